@@ -1,11 +1,17 @@
 # Prometheus alert rules. Each `for` outlasts the restart of one node.
 # The label `cause` is the name that `ottla cluster health`, `ottla doctor` and the console use; see docs/TROUBLESHOOTING.md.
+# The labels job, cluster, namespace and ottla_cluster identify a cluster; all but job are optional.
 groups:
   - name: ottla
     rules:
+      # The jobs that scrape Ottla. Apache Kafka's exporters have series of the same names.
+      - record: job:ottla:info
+        expr: group by (job) (ottla_build_info) or label_replace(vector(1), "job", "ottla", "", "")
       # A node that is merely cut off from the active controller raises OttlaMetadataStale.
       - alert: OttlaNoActiveController
-        expr: max(ottla_health_issues{cause="no-active-controller"}) > 0 unless max(kafka_controller_kafkacontroller_activecontrollercount) > 0
+        expr: >-
+          max by (job, cluster, namespace, ottla_cluster) (ottla_health_issues{cause="no-active-controller"}) > 0
+          unless max by (job, cluster, namespace, ottla_cluster) (kafka_controller_kafkacontroller_activecontrollercount) > 0
         for: 1m
         labels: {severity: critical, cause: no-active-controller}
         annotations:
@@ -22,20 +28,32 @@ groups:
         labels: {severity: critical, cause: node-unresponsive}
         annotations:
           summary: "{{ $labels.instance }} is down"
+      # A pod without an address is no target, so it has no `up`. The second `unless` covers targets that have just gained
+      # the label ottla_cluster. After you remove a cluster, silence this alert for a day.
+      - alert: OttlaClusterAbsent
+        expr: >-
+          group by (job, cluster, namespace, ottla_cluster) (max_over_time(up{job="ottla"}[1d]))
+          unless group by (job, cluster, namespace, ottla_cluster) (up{job="ottla"})
+          unless group by (job, cluster, namespace) (up{job="ottla"})
+          or on () (absent(up{job="ottla"}) unless on () ottla_build_info)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus has no target for the cluster; check its pods and the scrape configuration"
       - alert: OttlaBrokerDown
-        expr: max(ottla_health_issues{cause="broker-down"}) > 0
+        expr: max by (job, cluster, namespace, ottla_cluster) (ottla_health_issues{cause="broker-down"}) > 0
         for: 2m
         labels: {severity: critical, cause: broker-down}
         annotations:
           summary: "{{ $value }} brokers are fenced or not registered"
       - alert: OttlaVoterDown
-        expr: max(ottla_health_issues{cause="voter-down"}) > 0
+        expr: max by (job, cluster, namespace, ottla_cluster) (ottla_health_issues{cause="voter-down"}) > 0
         for: 2m
         labels: {severity: critical, cause: voter-down}
         annotations:
           summary: "{{ $value }} controllers do not fetch the metadata log"
       - alert: OttlaVoterLagging
-        expr: max(ottla_health_issues{cause="voter-lagging"}) > 0
+        expr: max by (job, cluster, namespace, ottla_cluster) (ottla_health_issues{cause="voter-lagging"}) > 0
         for: 5m
         labels: {severity: warning, cause: voter-lagging}
         annotations:
@@ -58,25 +76,29 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a corrupt replica; see its /readyz"
       - alert: OttlaPartitionsOffline
-        expr: max(kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+        expr: >-
+          max by (job, cluster, namespace, ottla_cluster) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+          and on (job) job:ottla:info
         for: 1m
         labels: {severity: critical, cause: partition-offline}
         annotations:
           summary: "{{ $value }} partitions are offline (no leader)"
       - alert: OttlaTooFewReplicas
-        expr: sum(kafka_server_replicamanager_underminisrpartitioncount) > 0
+        expr: >-
+          sum by (job, cluster, namespace, ottla_cluster) (kafka_server_replicamanager_underminisrpartitioncount) > 0
+          and on (job) job:ottla:info
         for: 2m
         labels: {severity: critical, cause: under-min-isr}
         annotations:
           summary: "{{ $value }} partitions are below min.insync.replicas and reject acks=all"
       - alert: OttlaUnderReplicated
-        expr: max(ottla_health_issues{cause="under-replicated"}) > 0
+        expr: max by (job, cluster, namespace, ottla_cluster) (ottla_health_issues{cause="under-replicated"}) > 0
         for: 10m
         labels: {severity: warning, cause: under-replicated}
         annotations:
           summary: "{{ $value }} partitions are under-replicated"
       - alert: OttlaReassignmentSlow
-        expr: max(ottla_health_issues{cause="reassignment"}) > 0
+        expr: max by (job, cluster, namespace, ottla_cluster) (ottla_health_issues{cause="reassignment"}) > 0
         for: 12h
         labels: {severity: warning, cause: reassignment}
         annotations:
@@ -88,33 +110,39 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot determine the health of the cluster; see its /readyz"
       - alert: OttlaInternalTopicReplicas
-        expr: max(ottla_health_issues{cause="internal-topic-replicas"}) > 0
+        expr: max by (job, cluster, namespace, ottla_cluster) (ottla_health_issues{cause="internal-topic-replicas"}) > 0
         for: 1h
         labels: {severity: warning, cause: internal-topic-replicas}
         annotations:
           summary: "{{ $value }} partitions of internal topics have too few replicas"
       # The remaining node-local causes. The series has the label `cause`.
       - alert: OttlaTrouble
-        expr: sum by (instance, cause) (ottla_troubles{cause!~"old-client|denied|log-in|quota|directory-offline|disk-full|corrupt-batch"}) > 0
+        expr: ottla_troubles{cause!~"old-client|denied|log-in|quota|directory-offline|disk-full|corrupt-batch"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has the health issue {{ $labels.cause }}; see its /readyz"
       - alert: OttlaDiskLow
-        expr: ottla_log_directory_free_bytes / ottla_log_directory_size_bytes < 0.1 and on (instance) ottla_health_issues{cause="disk-low"} > 0
+        expr: >-
+          ottla_log_directory_free_bytes / ottla_log_directory_size_bytes < 0.1
+          and on (job, cluster, namespace, ottla_cluster, instance) ottla_health_issues{cause="disk-low"} > 0
         for: 10m
         labels: {severity: warning, cause: disk-low}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} free disk space in {{ $labels.directory }}"
       # An earlier notice than `disk-low`, for capacity planning.
       - alert: OttlaDiskFilling
-        expr: ottla_log_directory_free_bytes / ottla_log_directory_size_bytes < 0.1 unless on (instance) ottla_health_issues{cause="disk-low"} > 0
+        expr: >-
+          ottla_log_directory_free_bytes / ottla_log_directory_size_bytes < 0.1
+          unless on (job, cluster, namespace, ottla_cluster, instance) ottla_health_issues{cause="disk-low"} > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} free disk space in {{ $labels.directory }}"
       - alert: OttlaCertificateEnds
-        expr: (ottla_certificate_days >= 0) < 14 and on (instance) ottla_troubles{cause="certificate"} > 0
+        expr: >-
+          (ottla_certificate_days >= 0) < 14
+          and on (job, cluster, namespace, ottla_cluster, instance) ottla_troubles{cause="certificate"} > 0
         labels: {severity: warning, cause: certificate}
         annotations:
           summary: "The certificate of {{ $labels.listener }} at {{ $labels.instance }} expires in {{ $value }} days"
@@ -124,20 +152,22 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.listener }} at {{ $labels.instance }} has expired, and clients reject it"
       - alert: OttlaGroupBehind
-        expr: max by (consumergroup) (kafka_consumergroup_lag_seconds) > 600
+        expr: >-
+          max by (job, cluster, namespace, ottla_cluster, consumergroup) (kafka_consumergroup_lag_seconds) > 600
+          and on (job) job:ottla:info
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "Consumer lag of group {{ $labels.consumergroup }} is {{ $value | humanizeDuration }}; the console shows the cause"
       # Unknown lag has no series, so OttlaGroupBehind cannot fire for it.
       - alert: OttlaGroupLagUnknown
-        expr: sum(ottla_consumergroup_lag_unknown_partitions) by (consumergroup) > 0
+        expr: sum by (job, cluster, namespace, ottla_cluster, consumergroup) (ottla_consumergroup_lag_unknown_partitions) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Consumer lag of group {{ $labels.consumergroup }} is unknown in {{ $value }} partitions; `ottla group lag` names them"
       - alert: OttlaGroupCoordinatorsUnavailable
-        expr: sum(ottla_group_coordinators_unavailable) > 0
+        expr: sum by (job, cluster, namespace, ottla_cluster) (ottla_group_coordinators_unavailable) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -150,24 +180,25 @@ groups:
         expr: >-
           min_over_time(kafka_server_brokertopicmetrics_remotecopylagsegments{topic!=""}[15m])
           > max_over_time(kafka_server_brokertopicmetrics_remotecopylagsegments{topic!=""}[15m] offset 30m)
+          and on (job) job:ottla:info
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} falls behind in copying {{ $labels.topic }} to remote storage; its disk keeps the segments"
       - alert: OttlaRemoteCopyErrors
-        expr: increase(kafka_server_brokertopicmetrics_remotecopyerrors_total{topic=""}[5m]) > 0
+        expr: increase(kafka_server_brokertopicmetrics_remotecopyerrors_total{topic=""}[5m]) > 0 and on (job) job:ottla:info
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} fails to copy segments to remote storage; see its /readyz"
       - alert: OttlaRemoteDeleteErrors
-        expr: increase(kafka_server_brokertopicmetrics_remotedeleteerrors_total{topic=""}[5m]) > 0
+        expr: increase(kafka_server_brokertopicmetrics_remotedeleteerrors_total{topic=""}[5m]) > 0 and on (job) job:ottla:info
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} fails to delete segments from remote storage; see its /readyz"
       - alert: OttlaRemoteFetchErrors
-        expr: increase(kafka_server_brokertopicmetrics_remotefetcherrors_total{topic=""}[5m]) > 0
+        expr: increase(kafka_server_brokertopicmetrics_remotefetcherrors_total{topic=""}[5m]) > 0 and on (job) job:ottla:info
         for: 10m
         labels: {severity: critical}
         annotations:

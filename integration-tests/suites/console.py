@@ -442,7 +442,7 @@ scrape_configs:
                     if not query(expression):
                         raise AssertionError(f"{panel['title']}: nothing for {expression}")
             for rule in yaml.safe_load((docs / "alerts.yaml").read_text())["groups"][0]["rules"]:
-                family = re.search(r"(kafka|ottla)_\w+|up", rule["expr"])[0]
+                family = re.search(r"\b((kafka|ottla)_(?!cluster\b)\w+|up)\b", rule["expr"])[0]
                 # Some have no samples while there is nothing to tell.
                 expect_in(f"# TYPE {family} " if family != "up" else "", ask(node, path="/metrics")[1])
         finally:

@@ -21,6 +21,10 @@ spec:
         - action: replace
           targetLabel: job
           replacement: ottla
+        # Tells the releases of a namespace apart. The label `cluster` usually names the Kubernetes cluster.
+        - action: replace
+          targetLabel: ottla_cluster
+          replacement: {{ include "ottla.name" . | quote }}
         {{- with $monitor.relabelings }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
