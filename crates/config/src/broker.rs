@@ -277,6 +277,24 @@ impl BrokerConfig {
         self.text(&prefixed).or_else(|| self.text(key)).map(trim)
     }
 
+    /// Like [`Self::listener_text`], with what the config providers return now. `None` unless the value in
+    /// effect came from a provider.
+    #[doc(hidden)]
+    pub fn resolve_again(
+        &self,
+        listener: &str,
+        key: &str,
+        host: &dyn Host,
+    ) -> Option<Result<String, ConfigError>> {
+        let prefixed = format!("listener.name.{}.{key}", listener.to_ascii_lowercase());
+        let name = if self.is_set(&prefixed) { &prefixed } else { key };
+        let is_dynamic = self.broker.contains_key(name) || self.cluster.contains_key(name);
+        let written = self.provided.written(name).filter(|_| !is_dynamic)?;
+        let mut settings = self.file.clone();
+        settings.insert(name.to_owned(), written.to_owned());
+        Some(providers::expand(&settings, name, host).map(|value| trim(&value.text).to_owned()))
+    }
+
     /// A setting for one SASL mechanism of a listener, else the listener's, else the general one.
     pub fn mechanism_text(&self, listener: &str, mechanism: &str, key: &str) -> Option<&str> {
         let prefix = format!("listener.name.{listener}.{mechanism}").to_ascii_lowercase();

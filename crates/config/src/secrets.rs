@@ -22,7 +22,14 @@ const LINES_MAX: usize = 5;
 
 /// The values that config providers returned, by setting name.
 #[derive(Clone, Default)]
-pub(crate) struct Provided(BTreeMap<String, Vec<String>>);
+pub(crate) struct Provided(BTreeMap<String, ProvidedSetting>);
+
+#[derive(Clone)]
+struct ProvidedSetting {
+    /// The setting's text with its placeholders.
+    written: String,
+    values: Vec<String>,
+}
 
 impl Provided {
     /// Replaces the placeholders in every setting that Ottla reads.
@@ -57,8 +64,8 @@ impl Provided {
         if is_secret && !expanded.unresolved.is_empty() {
             return Err(providers::unresolved_credential(name));
         }
-        settings.insert(name.to_owned(), expanded.text);
-        self.0.insert(name.to_owned(), expanded.values);
+        let written = settings.insert(name.to_owned(), expanded.text).unwrap_or_default();
+        self.0.insert(name.to_owned(), ProvidedSetting { written, values: expanded.values });
         Ok(())
     }
 
@@ -71,12 +78,17 @@ impl Provided {
         Self(others.map(|(name, values)| (name.clone(), values.clone())).collect())
     }
 
+    /// The text of a setting before its placeholders were replaced.
+    pub(crate) fn written(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(|setting| setting.written.as_str())
+    }
+
     pub(crate) fn contains(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
 
     pub(crate) fn redact(&self, message: &str) -> String {
-        let values = self.0.values().flatten();
+        let values = self.0.values().flat_map(|setting| &setting.values);
         // A message may repeat one item of a list.
         let parts = values.flat_map(|value| value.split([',', '\n']).chain([value.as_str()]));
         let mut parts: Vec<&str> =

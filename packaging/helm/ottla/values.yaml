@@ -91,7 +91,7 @@ tls:
   # A Secret with tls.crt, tls.key and ca.crt.
   secretName: ""
   # A key of that Secret with the private key and the chain in one PEM file, such as cert-manager's tls-combined.pem.
-  # It replaces tls.crt and tls.key, and nodes reload it without a restart.
+  # It replaces tls.crt and tls.key.
   combinedKey: ""
   # The certificate's subject, which becomes a super user.
   nodeSubject: CN=ottla-node

@@ -1,8 +1,11 @@
 //! Loads the node's TLS keys and certificates at startup, and reloads them when a file or a setting changes.
+//!
+//! A listener's key, certificate and trust store are replaced together or not at all.
 
-use std::cell::RefCell;
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::os::unix::fs::MetadataExt;
+mod source;
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +21,7 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::UnixTime;
 
+use self::source::{Provided, Source, prefixed, read_files};
 use crate::error::StartError;
 
 /// How often the key files are checked. A change takes effect once two checks agree, so that a file is not
@@ -48,6 +52,10 @@ struct State {
     seen: u64,
     /// The fingerprint at the last attempt to load the keys.
     tried: u64,
+    /// The providers' values that the keys in use came from.
+    provided: Provided,
+    /// The last error of a provider, so that it is logged once.
+    provider_error: Option<String>,
     names: Option<Names>,
     lifetime: Option<Lifetime>,
     client: Result<Arc<ClientConfig>, String>,
@@ -61,6 +69,7 @@ struct LoadedKeys {
     lifetime: Option<Lifetime>,
     client: Result<Arc<ClientConfig>, TlsError>,
     settings: Settings,
+    files: Files,
 }
 
 /// The ways in which this node uses a TLS listener.
@@ -97,7 +106,7 @@ impl<'a> Usage<'a> {
 
     /// Runs the checks of [`ListenerKeys::open`] whose outcome depends on no file and no secret.
     fn check_settings(self, config: &BrokerConfig) -> Result<(), TlsError> {
-        let settings = match settings(config, self.listener, &mut DefaultHasher::new()) {
+        let settings = match Source::new(config, self.listener).settings() {
             // Whether a password may be set depends on whether it is empty.
             Err(error) if error.setting.ends_with(".password") => {
                 let is_set = config.listener_text(self.listener, &error.setting).is_some();
@@ -172,10 +181,11 @@ impl TlsKeys {
     pub(crate) fn check(&self, config: &BrokerConfig, listener: &str) -> Result<(), String> {
         let is_match = |entry: &&ListenerKeys| entry.listener.eq_ignore_ascii_case(listener);
         let Some(entry) = self.0.iter().find(is_match) else { return Ok(()) };
-        if fingerprint(config, &entry.listener) == entry.state.lock().fingerprint {
+        let source = entry.source(config);
+        if source.fingerprint() == entry.state.lock().fingerprint {
             return Ok(());
         }
-        let loaded = entry.load_replacement(config).map(drop);
+        let loaded = entry.load_replacement(&source).map(drop);
         loaded.map_err(|error| describe_error(config, &entry.listener, &error))
     }
 
@@ -238,14 +248,14 @@ fn check_system_properties(property: &dyn Fn(&str) -> Option<String>) -> Result<
 impl ListenerKeys {
     fn open(config: &BrokerConfig, usage: Usage<'_>) -> Result<Self, TlsError> {
         let Usage { listener, serves, connects } = usage;
-        let fingerprint = fingerprint(config, listener);
-        let loaded = load(config, listener, serves)?;
+        let source = Source::new(config, listener);
+        let fingerprint = source.fingerprint();
+        let loaded = load(&source, serves)?;
         for warning in &loaded.settings.warnings {
             tracing::warn!(listener, "{warning}");
         }
         if connects {
-            let files = files(&loaded.settings)?;
-            loaded.settings.trust_each_other(&files, UnixTime::now())?;
+            loaded.settings.trust_each_other(&loaded.files, UnixTime::now())?;
             if usage.verifies_peers(config)
                 && let Err(error) = &loaded.client
             {
@@ -256,6 +266,8 @@ impl ListenerKeys {
             fingerprint,
             seen: fingerprint,
             tried: fingerprint,
+            provided: Provided::new(),
+            provider_error: None,
             names: loaded.server.as_ref().map(|server| server.names.clone()),
             lifetime: loaded.lifetime,
             client: loaded.client.map_err(|error| describe_error(config, listener, &error)),
@@ -265,39 +277,50 @@ impl ListenerKeys {
         Ok(Self { listener: listener.to_owned(), server, connects, state: Mutex::new(state) })
     }
 
+    fn source<'a>(&'a self, config: &'a BrokerConfig) -> Source<'a> {
+        let in_use = self.state.lock().provided.clone();
+        Source::new(config, &self.listener).refreshed(&in_use)
+    }
+
     /// Loads the keys from the current settings and files, and checks that they may replace those in use.
-    fn load_replacement(&self, config: &BrokerConfig) -> Result<LoadedKeys, TlsError> {
-        let loaded = load(config, &self.listener, self.server.is_some())?;
+    fn load_replacement(&self, source: &Source<'_>) -> Result<LoadedKeys, TlsError> {
+        let loaded = load(source, self.server.is_some())?;
         if let (Some(old), Some(new)) = (&self.state.lock().names, &loaded.server) {
             let allowed = old.may_become(&new.names, loaded.settings.changes);
             let setting = "the new certificate".to_owned();
             allowed.map_err(|problem| TlsError { setting, problem })?;
         }
         if self.connects {
-            loaded.settings.trust_each_other(&files(&loaded.settings)?, UnixTime::now())?;
+            loaded.settings.trust_each_other(&loaded.files, UnixTime::now())?;
         }
         Ok(loaded)
     }
 
     /// Reloads the keys if their fingerprint has changed. Unless `immediately` is set, waits until two
-    /// consecutive checks see the same fingerprint.
+    /// consecutive checks see the same fingerprint. Retries after a failure: a certificate may not be valid yet.
     fn reload(&self, config: &BrokerConfig, immediately: bool) {
-        let now = fingerprint(config, &self.listener);
+        let (listener, source) = (&*self.listener, self.source(config));
+        let now = source.fingerprint();
         {
             let mut state = self.state.lock();
+            if state.provider_error != source.provider_error {
+                state.provider_error.clone_from(&source.provider_error);
+                if let Some(error) = &source.provider_error {
+                    tracing::warn!(listener, "{error}; the previous value remains in use");
+                }
+            }
             if now == state.fingerprint {
                 // The settings and files match the keys in use, so clear the error of any reverted change.
                 (state.tried, state.problem) = (now, None);
             }
             let was_seen = std::mem::replace(&mut state.seen, now) == now;
-            if now == state.tried || !(was_seen || immediately) {
+            if now == state.fingerprint || !(was_seen || immediately) {
                 return;
             }
-            state.tried = now;
         }
-        let loaded = self.load_replacement(config);
+        let loaded = self.load_replacement(&source);
         let mut state = self.state.lock();
-        let listener = &*self.listener;
+        let is_retry = std::mem::replace(&mut state.tried, now) == now;
         match loaded {
             Ok(loaded) => {
                 if let (Some(tls), Some(new)) = (&self.server, loaded.server) {
@@ -312,8 +335,10 @@ impl ListenerKeys {
                 }
                 state.client =
                     loaded.client.map_err(|error| describe_error(config, listener, &error));
-                (state.fingerprint, state.problem) = (now, None);
+                (state.fingerprint, state.provided, state.problem) = (now, source.provided, None);
             }
+            // Keep the first message: it may contain the time, and each new one is logged.
+            Err(_) if is_retry => {}
             Err(error) => state.problem = Some(describe_error(config, listener, &error)),
         }
     }
@@ -334,8 +359,8 @@ impl ListenerKeys {
             _ => format!("expires in {days} days"),
         };
         Some(format!(
-            "the certificate of listener {listener} {when}; replace it, and Ottla reloads it \
-             without a restart"
+            "the certificate of listener {listener} {when}; replace it. Ottla reloads key files \
+             without a restart, but not its configuration file or environment"
         ))
     }
 }
@@ -354,66 +379,12 @@ fn peer_listeners(config: &BrokerConfig) -> Vec<&str> {
     controllers.into_iter().chain([config.inter_broker_listener()]).collect()
 }
 
-/// Reads a listener's TLS settings, and hashes each key and value that it reads into `seen`.
-fn settings(
-    config: &BrokerConfig,
-    listener: &str,
-    seen: &mut DefaultHasher,
-) -> Result<Settings, TlsError> {
-    let seen = RefCell::new(seen);
-    let get = |key: &str| {
-        // Without a listener prefix, `ssl.client.auth` applies only to SSL listeners, not to SASL_SSL.
-        let is_general =
-            key != "ssl.client.auth" || config.protocol(listener) == Some(SecurityProtocol::Ssl);
-        let value = match is_general {
-            true => config.listener_text(listener, key),
-            false => config.text(&prefixed(listener, key)),
-        };
-        (key, value).hash(&mut *seen.borrow_mut());
-        value
-    };
-    let algorithm = get("ssl.endpoint.identification.algorithm");
-    Settings::read(get).map(|settings| settings.checking_names(algorithm))
-}
-
-fn prefixed(listener: &str, key: &str) -> String {
-    format!("listener.name.{}.{key}", listener.to_ascii_lowercase())
-}
-
-/// Hashes a listener's TLS settings and the modification time and size of the files that they name.
-fn fingerprint(config: &BrokerConfig, listener: &str) -> u64 {
-    let mut seen = DefaultHasher::new();
-    if let Ok(settings) = settings(config, listener, &mut seen) {
-        for location in settings.locations().into_iter().flatten() {
-            let file = std::fs::metadata(location).ok();
-            file.map(|file| (file.mtime(), file.mtime_nsec(), file.size())).hash(&mut seen);
-        }
-    }
-    seen.finish()
-}
-
-fn files(settings: &Settings) -> Result<Files, TlsError> {
-    let [keys, trusted] = settings.locations();
-    let read = |key: &str, location: Option<&str>| {
-        let read =
-            location.map(|path| std::fs::read(path).map(ottla_config::text::normalize)).transpose();
-        read.map_err(|error| TlsError {
-            setting: format!("{key}={}", location.unwrap_or_default()),
-            problem: format!("failed to read the file: {error}"),
-        })
-    };
-    Ok(Files {
-        keys: read("ssl.keystore.location", keys)?,
-        trusted: read("ssl.truststore.location", trusted)?,
-    })
-}
-
-fn load(config: &BrokerConfig, listener: &str, serves: bool) -> Result<LoadedKeys, TlsError> {
-    let settings = settings(config, listener, &mut DefaultHasher::new())?;
-    let files = files(&settings)?;
+fn load(source: &Source<'_>, serves: bool) -> Result<LoadedKeys, TlsError> {
+    let settings = source.settings()?;
+    let files = read_files(&settings)?;
     let served = serves.then(|| settings.server_with_lifetime(&files)).transpose()?;
     let (server, lifetime) = served.unzip();
-    Ok(LoadedKeys { server, lifetime, client: settings.client(&files), settings })
+    Ok(LoadedKeys { server, lifetime, client: settings.client(&files), settings, files })
 }
 
 /// Formats an error with the listener's name. A setting that was set with a listener prefix is shown with it.
@@ -442,16 +413,4 @@ pub(crate) fn mapping_rules(
         let error = TlsError { setting: KEY.to_owned(), problem: error.to_string() };
         StartError::Tls(describe_error(config, listener, &error))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_request_for_revocation_checks_prevents_startup() {
-        let with = |value: &str| check_system_properties(&|_| Some(value.to_owned()));
-        assert!(with("TRUE").unwrap_err().contains("does not check revocation"));
-        assert_eq!(with("false"), Ok(()));
-    }
 }
