@@ -1,20 +1,27 @@
 //! The registry of local replicas.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytestring::ByteString;
 use ottla_metadata::TopicImage;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::{ErrorCode, Uuid};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::partition::Partition;
 
 type ByIndex = Vec<Option<Arc<Partition>>>;
 
+/// See [`Partitions::counts_by_topic`].
+type Counts = [u64; 7];
+
 /// The local replicas by topic id and partition index. Requests read it; metadata changes write it.
 #[derive(Default)]
 pub struct Partitions {
     by_topic: RwLock<hashbrown::HashMap<Uuid, ByIndex, foldhash::fast::FixedState>>,
+    /// The counts of the replicas that have left, until their topic is deleted. Locked after `by_topic`.
+    retired: Mutex<BTreeMap<Uuid, (ByteString, Counts)>>,
 }
 
 impl Partitions {
@@ -44,21 +51,23 @@ impl Partitions {
         if partitions.len() <= index {
             partitions.resize(index + 1, None);
         }
-        if let Some(slot) = partitions.get_mut(index) {
-            *slot = Some(partition);
+        if let Some(replaced) = partitions.get_mut(index).and_then(|slot| slot.replace(partition)) {
+            self.retire(&replaced);
         }
     }
 
     /// Removes and returns a replica.
     pub fn remove(&self, topic_id: Uuid, index: PartitionIndex) -> Option<Arc<Partition>> {
         let index = usize::try_from(index.0).ok()?;
-        self.by_topic.write().get_mut(&topic_id)?.get_mut(index)?.take()
+        let mut by_topic = self.by_topic.write();
+        by_topic.get_mut(&topic_id)?.get_mut(index)?.take().inspect(|removed| self.retire(removed))
     }
 
     /// Removes and returns all replicas of a topic.
     pub fn remove_topic(&self, topic_id: Uuid) -> Vec<Arc<Partition>> {
-        let removed = self.by_topic.write().remove(&topic_id);
-        removed.into_iter().flatten().flatten().collect()
+        let mut by_topic = self.by_topic.write();
+        self.retired.lock().remove(&topic_id);
+        by_topic.remove(&topic_id).into_iter().flatten().flatten().collect()
     }
 
     /// Counts the replicas in a log directory.
@@ -80,6 +89,34 @@ impl Partitions {
         self.matching(|partition| partition.directory().id == directory)
     }
 
+    /// Returns each topic's records in, bytes in, bytes out, failed produce requests, failed fetch requests,
+    /// produce requests and fetch requests. They include replicas that have left, so they never decrease.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn counts_by_topic(&self) -> BTreeMap<ByteString, Counts> {
+        let by_topic = self.by_topic.read();
+        let mut topics: BTreeMap<_, _> = self.retired.lock().values().cloned().collect();
+        let current: Vec<_> = by_topic
+            .values()
+            .flatten()
+            .flatten()
+            .map(|it| (it.name.topic.clone(), counts(it)))
+            .collect();
+        drop(by_topic);
+        for (topic, counts) in current {
+            add(topics.entry(topic).or_default(), counts);
+        }
+        topics
+    }
+
+    /// Keeps a replica's counts. The caller holds the write lock, so that readers count them exactly once.
+    fn retire(&self, partition: &Partition) {
+        let (name, mut retired) = (&partition.name, self.retired.lock());
+        let (_, sums) =
+            retired.entry(name.topic_id).or_insert_with(|| (name.topic.clone(), Counts::default()));
+        add(sums, counts(partition));
+    }
+
     fn matching(&self, matches: impl Fn(&Partition) -> bool) -> Vec<Arc<Partition>> {
         let by_topic = self.by_topic.read();
         let found = by_topic.values().flatten().flatten().filter(|partition| matches(partition));
@@ -88,4 +125,20 @@ impl Partitions {
         all.sort_by_key(|partition| (partition.name.topic_id, partition.name.index));
         all
     }
+}
+
+fn counts(Partition { traffic, requests, .. }: &Partition) -> Counts {
+    [
+        traffic.messages_in.get(),
+        traffic.bytes_in.get(),
+        traffic.bytes_out.get(),
+        requests.failed_produce.get(),
+        requests.failed_fetch.get(),
+        requests.produce.get(),
+        requests.fetch.get(),
+    ]
+}
+
+fn add(sums: &mut Counts, counts: Counts) {
+    sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
 }

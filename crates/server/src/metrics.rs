@@ -17,7 +17,6 @@ use std::sync::Arc;
 use ottla_broker::Broker;
 use ottla_broker::clients::quotas::{Quota, Usage};
 use ottla_broker::clients::telemetry::SampleKind;
-use ottla_broker::observability::metrics::Counter;
 use ottla_lag::Detail;
 use ottla_metadata::Image;
 use ottla_protocol::ApiKey;
@@ -164,35 +163,13 @@ fn render(status: &NodeStatus, scrapes: &ScrapeState) -> String {
 /// The limit on topics with per-topic series.
 const TOPICS_MAX: usize = 2000;
 
-/// The counters of every topic that has had requests, in the order of the families in [`traffic`].
-fn topics(broker: &Broker) -> BTreeMap<String, [u64; 7]> {
-    let mut topics: BTreeMap<String, [u64; 7]> = BTreeMap::new();
-    for partition in broker.partitions.all() {
-        let (traffic, requests) = (&partition.traffic, &partition.requests);
-        let counts = [
-            &traffic.messages_in,
-            &traffic.bytes_in,
-            &traffic.bytes_out,
-            &requests.failed_produce,
-            &requests.failed_fetch,
-            &requests.produce,
-            &requests.fetch,
-        ]
-        .map(Counter::get);
-        if counts != [0; 7] {
-            let sums = topics.entry(partition.name.topic.to_string()).or_default();
-            sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
-        }
-    }
-    topics
-}
-
 /// Renders the throughput of the broker and of each topic.
 fn traffic(page: &mut Page, broker: &Broker) {
     let metrics = &broker.metrics;
     let replicated = metrics.replication_bytes_out.get();
     let requests = |api| metrics.requests().find(|(key, _)| *key == api).map_or(0, |found| found.1);
-    let mut topics: Vec<_> = topics(broker).into_iter().collect();
+    let mut topics: Vec<_> = broker.partitions.counts_by_topic().into_iter().collect();
+    topics.retain(|(_, counts)| counts.iter().any(|count| *count > 0));
     // Topics that were only polled must not displace those with records.
     topics.sort_by_key(|(_, counts)| counts.starts_with(&[0; 3]));
     for (index, (name, help, total)) in [
