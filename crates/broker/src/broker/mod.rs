@@ -181,6 +181,7 @@ impl Broker {
     fn check_health(&self, now: Now) {
         self.quotas.report_throttled(&self.observability.health, now);
         self.logs.disk_monitor.report_offline_directories(now);
+        self.logs.report_unopened(now);
         self.publisher.report_stale_metadata(&self.observability.health);
         self.tiered.report_problems(&self.observability.health, now);
         internal_topics::check_health(

@@ -1,22 +1,20 @@
 //! The directories, replicas and scheduler that the log manager's components share. It calls none of them.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_config::keys;
-use ottla_metadata::Image;
-use ottla_protocol::ids::{Monotonic, PartitionIndex};
+use ottla_protocol::ids::Monotonic;
 use ottla_replication::Partitions;
 use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::{Disk, LogDisk};
-use parking_lot::Mutex;
 
 use super::LogJob;
 use super::claims::Claims;
+use super::postponed::Postponed;
 use super::recovery::RecoveryState;
 use super::tasks::{DirectoryState, DirectoryWork, Task};
 use crate::observability::health::HealthIssues;
@@ -38,26 +36,6 @@ pub(super) struct LogContext {
     /// Set once startup has opened its logs. A log opened later is recovered even after a clean shutdown.
     pub(super) is_serving: AtomicBool,
     pub(super) postponed: Postponed,
-}
-
-/// The replicas whose log could not be opened yet, usually because of a full disk.
-#[derive(Default)]
-pub(super) struct Postponed {
-    /// Whether a [`LogJob::OpenPartitions`] is scheduled.
-    pub(super) scheduled: AtomicBool,
-    pub(super) partitions: Mutex<BTreeSet<PartitionId>>,
-}
-
-impl Postponed {
-    pub(super) fn is_empty(&self) -> bool {
-        self.partitions.lock().is_empty()
-    }
-
-    pub(super) fn names(&self, image: &Image) -> Vec<(Arc<str>, PartitionIndex)> {
-        let name =
-            |&(id, index): &PartitionId| Some((Arc::clone(&image.topic_by_id(id)?.name), index));
-        self.partitions.lock().iter().filter_map(name).collect()
-    }
 }
 
 impl LogContext {

@@ -11,8 +11,10 @@ use ottla_config::TopicConfig;
 use ottla_metadata::placement::UNASSIGNED_DIRECTORY;
 use ottla_metadata::{Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::{Offset, PartitionIndex};
-use ottla_replication::partition::{Directory, Partition, PartitionName, is_directory_id};
+use ottla_protocol::ids::{Now, Offset, PartitionIndex};
+use ottla_replication::partition::{
+    Directory, Partition, PartitionId, PartitionName, is_directory_id,
+};
 use ottla_storage::dirs::{self, PartitionMetadata};
 use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError, checkpoint};
 
@@ -21,19 +23,48 @@ use super::damage::{Inspection, track_emptied};
 use super::recovery::RecoveryState;
 use super::repair::request_repair;
 use super::{LogJob, LogManager, topic_config};
+use crate::observability::health::{Cause, Kind};
+
+/// How long a log may stay unopened before it is a health issue. A recreated topic's log often waits briefly.
+const REPORT_AFTER_MS: i64 = 10_000;
 
 impl LogManager {
     /// Logs an error for a new replica of a tiered topic on a broker without tiered storage, and postpones it
     /// instead of creating its log.
     pub(crate) fn skip_tiered(&self, topic: &TopicImage, index: PartitionIndex) {
-        if self.ctx.postponed.partitions.lock().insert((topic.id, index)) {
-            tracing::error!(
-                "failed to create the replica {}-{index}: the topic has remote.storage.enable=true and tiered \
-                 storage is not enabled on this broker; set ottla.remote.storage.url and restart it, or reassign \
-                 the replica",
-                topic.name
-            );
+        const REASON: &str = "the topic has remote.storage.enable=true and tiered storage is not \
+                              enabled on this broker; set ottla.remote.storage.url and restart it, \
+                              or reassign the replica";
+        let now = self.ctx.runtime.now().monotonic;
+        if self.ctx.postponed.record((topic.id, index), REASON.to_owned(), now) {
+            tracing::error!("failed to create the replica {}-{index}: {REASON}", topic.name);
         }
+    }
+
+    /// Raises a health issue for each log that stays unopened, unless a disk's issue explains that.
+    pub(crate) fn report_unopened(&self, now: Now) {
+        let (health, image) = (&self.ctx.health, self.ctx.cache.image());
+        let is_explained = health.has(Cause::DirectoryOffline) || health.has(Cause::DiskFull);
+        let failures = self.ctx.postponed.partitions.lock().clone();
+        let lasting = failures.into_iter().filter(|(id, failure)| {
+            !is_explained
+                && self.ctx.is_serving()
+                && now.monotonic >= failure.since.plus_millis(REPORT_AFTER_MS)
+                && self.lacks_log(&image, *id)
+        });
+        let messages = lasting.filter_map(|((id, index), failure)| {
+            let name = format!("{}-{index}", image.topic_by_id(id)?.name);
+            let message = format!("the replica of {name} is unavailable: {}", failure.reason);
+            Some((name, message))
+        });
+        health.replace_all(Kind::UnopenedLog, messages.collect(), now);
+    }
+
+    /// Whether a partition has a replica on this broker, but no open log.
+    fn lacks_log(&self, image: &Image, (id, index): PartitionId) -> bool {
+        let state = image.partition(id, index);
+        state.is_some_and(|state| state.replicas.contains(&self.ctx.cache.node_id()))
+            && self.ctx.partitions.get(id, index.0).is_none()
     }
 
     /// Whether any local replica has no open log.
@@ -53,19 +84,15 @@ impl LogManager {
         reopen: impl FnMut(&TopicImage),
     ) -> BTreeSet<Uuid> {
         let postponed = &self.ctx.postponed.partitions;
-        let ids: BTreeSet<Uuid> = postponed.lock().iter().map(|(id, _)| *id).collect();
+        let ids: BTreeSet<Uuid> = postponed.lock().keys().map(|(id, _)| *id).collect();
         ids.iter().filter_map(|id| image.topic_by_id(*id)).for_each(reopen);
-        postponed.lock().retain(|&(id, index)| {
-            let state = image.partition(id, index);
-            state.is_some_and(|state| state.replicas.contains(&self.ctx.cache.node_id()))
-                && self.ctx.partitions.get(id, index.0).is_none()
-        });
+        postponed.lock().retain(|id, _| self.lacks_log(image, *id));
         ids
     }
 
     fn postpone(&self, topic: &TopicImage, index: PartitionIndex, error: &OpenError) {
-        let postponed = &self.ctx.postponed;
-        if postponed.partitions.lock().insert((topic.id, index))
+        let now = self.ctx.runtime.now().monotonic;
+        if self.ctx.postponed.record((topic.id, index), error.to_string(), now)
             && !matches!(error, OpenError::Starting)
         {
             tracing::warn!("failed to open {}-{index}: {error}; retrying later", topic.name);
@@ -95,7 +122,7 @@ impl LogManager {
         }
         // Wait for a task that still works on a deleted log of this name: it would touch the new log's files.
         // Wait only once, because that task may be stuck and this thread publishes the metadata.
-        let is_retry = self.ctx.postponed.partitions.lock().contains(&(topic.id, index));
+        let is_retry = self.ctx.postponed.partitions.lock().contains_key(&(topic.id, index));
         let timeout = if is_retry { Duration::ZERO } else { CLAIM_TIMEOUT };
         let name = (ByteString::from(&*topic.name), index);
         // A postponed log may have files in any directory.
@@ -315,7 +342,7 @@ impl LogManager {
         }
         let name = dirs::log_dir_name(&topic.name, index);
         let online = all.filter(|(directory, _)| directory.offline().is_none());
-        let is_new = !self.ctx.postponed.partitions.lock().contains(&(topic.id, index));
+        let is_new = !self.ctx.postponed.partitions.lock().contains_key(&(topic.id, index));
         let has_files = |(directory, _): &(&Arc<Directory>, &RecoveryState)| {
             !(is_new && self.ctx.is_unresponsive(&directory.path))
                 && self.ctx.disk().exists(&directory.path.join(&name)).unwrap_or(false)

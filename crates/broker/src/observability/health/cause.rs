@@ -65,6 +65,8 @@ pub(crate) enum Kind {
     StaleMetadata,
     /// Remote storage holds segments that no partition uses, and that nobody has deleted.
     RemoteStray,
+    /// The log of a replica cannot be opened or created.
+    UnopenedLog,
 }
 
 impl From<Cause> for Kind {
@@ -80,6 +82,7 @@ impl Kind {
             Self::UncleanableLog => "uncleanable-log",
             Self::StaleMetadata => "stale-metadata",
             Self::RemoteStray => "remote-stray",
+            Self::UnopenedLog => "unopened-log",
         }
     }
 
@@ -88,7 +91,7 @@ impl Kind {
         match self {
             Self::Released(cause) => cause,
             Self::UncleanableLog | Self::RemoteStray => Cause::DiskLow,
-            Self::StaleMetadata => Cause::CorruptBatch,
+            Self::StaleMetadata | Self::UnopenedLog => Cause::CorruptBatch,
         }
     }
 }

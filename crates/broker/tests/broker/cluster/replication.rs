@@ -379,6 +379,41 @@ fn a_replica_that_a_full_disk_postponed_is_created_once_space_is_free() {
     assert_eq!(cluster.log_end(2, "t"), Offset(1), "acknowledged by both");
 }
 
+#[test]
+fn a_topics_counters_keep_the_counts_of_removed_replicas_until_it_is_deleted() {
+    let mut cluster = Cluster::start(3);
+    cluster.create("t", &[1]);
+    assert_eq!(cluster.produce(1, "t", "x"), Some((0, 0)));
+    let partitions = &cluster.node(1).broker.partitions;
+    let (before, name) = (partitions.counts_by_topic(), partitions.all()[0].name.clone());
+    assert_eq!(before[&name.topic][0], 1);
+    let removed = partitions.remove(name.topic_id, name.index).unwrap();
+    assert_eq!(partitions.counts_by_topic(), before);
+    partitions.insert(removed);
+    assert_eq!(
+        partitions.counts_by_topic()[&name.topic][0],
+        2,
+        "a new replica adds its own counts"
+    );
+    partitions.remove_topic(name.topic_id);
+    assert!(partitions.counts_by_topic().is_empty());
+}
+
+#[test]
+fn a_log_that_stays_unopened_is_a_critical_health_issue() {
+    let mut cluster = Cluster::start(3);
+    cluster.disks[1].fail(Fault::on(OpKind::Write).path("*/t-0/*").error(Errno::NoSpace));
+    cluster.create("t", &[2]);
+    let is_reported = |cluster: &Cluster| {
+        let issues = cluster.node(2).broker.health_issues();
+        issues.iter().any(|issue| issue.cause_name() == "unopened-log" && issue.is_critical())
+    };
+    assert!(!is_reported(&cluster));
+    cluster.until(is_reported, "reported");
+    cluster.disks[1].clear_faults();
+    cluster.until(|cluster| !is_reported(cluster), "resolved");
+}
+
 /// Broker 2 leads `a` and `b`, and its request to add broker 3 to both ISRs is held.
 fn expanding() -> Cluster {
     let mut cluster = Cluster::start(3);
