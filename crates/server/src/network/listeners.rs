@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ottla_broker::clients::quotas::IpRates;
 use ottla_broker::{Endpoint, Listener, ListenerKind};
+use ottla_client::java;
 use ottla_config::{BrokerConfig, keys};
 use ottla_net::{
     BoundListener, ConnectionLimits, ConnectionRate, ListenerLimits, MemoryBudget, Settings,
@@ -60,8 +61,24 @@ pub(crate) fn bind(
     listener: &ottla_config::Listener,
 ) -> Result<BoundListener, StartError> {
     let ottla_config::Listener { name, server, .. } = listener;
-    BoundListener::bind(&server.host, server.port, &settings(config, name))
+    let bind = |host| BoundListener::bind(host, server.port, &settings(config, name));
+    // Another process may hold the port for IPv6 only.
+    let dual_stack = also_binds_ipv6(config, listener).then(|| bind("").ok()).flatten();
+    dual_stack
+        .map_or_else(|| bind(&server.host), Ok)
         .map_err(|error| StartError::Listen { listener: name.clone(), error })
+}
+
+/// Java binds both address families for `0.0.0.0`. An IPv6 listener on the same port (KIP-797) rules that out.
+fn also_binds_ipv6(config: &BrokerConfig, listener: &ottla_config::Listener) -> bool {
+    let ottla_config::Listener { name, server, .. } = listener;
+    let mut all = config.broker_listeners().iter().chain(config.controller_listeners());
+    server.host == "0.0.0.0"
+        && !all.any(|other| {
+            other.name != *name && other.server.port == server.port && server.port != 0
+        })
+        && !java::property("java.net.preferIPv4Stack")
+            .is_some_and(|it| it.eq_ignore_ascii_case("true"))
 }
 
 /// Combines each listener's socket with its TLS and SASL state. `sockets` has the order of [`Authentication`].
@@ -242,6 +259,20 @@ fn settings(config: &BrokerConfig, listener: &str) -> Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_ipv4_wildcard_binds_like_an_empty_host_unless_its_port_is_shared() {
+        let load = |listeners: &str| {
+            let listeners = format!("{listeners},CONTROLLER://localhost:0");
+            BrokerConfig::load(None, &[("listeners", &listeners)]).unwrap().0
+        };
+        let [wildcard, empty] = ["PLAINTEXT://0.0.0.0:0", "PLAINTEXT://:0"]
+            .map(load)
+            .map(|config| bind(&config, &config.broker_listeners()[0]).unwrap().local_addr().ip());
+        assert_eq!(wildcard, empty);
+        let shared = load("PLAINTEXT://0.0.0.0:9092,SSL://[::1]:9092");
+        assert!(!also_binds_ipv6(&shared, &shared.broker_listeners()[0]));
+    }
 
     #[test]
     fn socket_buffers_are_the_kernels_unless_they_are_set() {
