@@ -445,6 +445,17 @@ fn whatever_is_printed_may_go_to_a_pipe_that_is_closed() {
 }
 
 #[test]
+fn a_bundle_on_standard_output_is_only_the_archive() {
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command.args(["debug", "bundle", "--admin=127.0.0.1:1", "-b", &node().address, "-"]);
+    let done = command.current_dir(scratch("bundle-stdout")).output().unwrap();
+    let mut archive = Vec::new();
+    std::io::copy(&mut flate2::read::MultiGzDecoder::new(&*done.stdout), &mut archive).unwrap();
+    assert!(done.status.success());
+    assert_eq!(tar::Archive::new(&*archive).entries().unwrap().count(), 11);
+}
+
+#[test]
 fn a_bundle_has_everything_but_the_token_of_the_page() {
     let home = scratch("bundle");
     let (file, log) = (home.join("b.tar.gz"), home.join("ottla.log"));

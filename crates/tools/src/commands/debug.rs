@@ -1,7 +1,7 @@
 //! `ottla debug bundle`: collects state, configuration, metrics and logs in one archive for troubleshooting.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, IsTerminal, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command as Process, Stdio};
@@ -61,7 +61,7 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 struct Bundle {
-    /// Output file
+    /// Output file, or - for standard output
     #[arg(value_name = "FILE", default_value = "ottla-debug.tar.gz")]
     file: PathBuf,
     /// Log file to include (only the end of a large file); may be repeated
@@ -81,8 +81,8 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
     let path = &bundle.file;
     let cannot =
         |error: io::Error| Failure::Failed(format!("failed to write {}: {error}", path.display()));
-    // Owner-only permissions: the bundle contains user and host names.
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    let is_stdout = path == Path::new("-");
+    let file = if is_stdout { open_stdout() } else { create(path) };
     let mut archive =
         tar::Builder::new(GzEncoder::new(file.map_err(cannot)?, Compression::default()));
     let mut count = 0;
@@ -121,10 +121,32 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
         let name = log.file_name().map_or("log".into(), |name| name.to_string_lossy());
         put(&format!("log-{}-{name}", index + 1), &without_tokens(bytes))?;
     }
-    archive.into_inner().and_then(GzEncoder::finish).map_err(cannot)?;
+    archive
+        .into_inner()
+        .and_then(GzEncoder::finish)
+        .and_then(|mut file| file.flush())
+        .map_err(cannot)?;
+    if is_stdout {
+        return Ok(());
+    }
     let mut out = Out::new(Format::Table);
     out.line(&format!("Wrote {count} files to {}.", path.display()))?;
     out.flush()
+}
+
+fn open_stdout() -> io::Result<Box<dyn Write>> {
+    if io::stdout().is_terminal() {
+        return Err(io::Error::other("standard output is a terminal; redirect it to a file"));
+    }
+    Ok(Box::new(io::stdout()))
+}
+
+fn create(path: &Path) -> io::Result<Box<dyn Write>> {
+    // Owner-only permissions: the bundle contains user and host names.
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    let advise =
+        |error| io::Error::other(format!("{error}; name another file, or - for standard output"));
+    Ok(Box::new(file.map_err(advise)?))
 }
 
 /// Runs an `ottla` subcommand, and returns its output or error message.
