@@ -164,7 +164,7 @@ manual:         ## the manual's command blocks under load on eight nodes, also w
 	integration-tests/run --only manual
 
 test-helm:      ## the Helm chart's four value sets through a rolling update, a scale-up and lost volumes under load; needs root
-	integration-tests/run --only helm-replay
+	integration-tests/run --only helm-replay,readiness
 
 streams:        ## Kafka Streams with exactly_once_v2, killed in the middle
 	integration-tests/run --only streams

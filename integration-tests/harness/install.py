@@ -91,6 +91,7 @@ NEEDS = {
     "limits": ["venv"],
     "audit": ["venv"],
     "quotas": ["venv", "tools"],
+    "readiness": ["venv"],
     "silence": [],
     "syncs": ["strace"],
     "health": ["venv", "prometheus"],

@@ -48,7 +48,7 @@ pub struct RealEnv {
     timer: Arc<Timer>,
     control_timers: [Arc<Timer>; 2],
     disk: Arc<RealDisk>,
-    pub(crate) peers: Peers,
+    pub(crate) peers: Arc<Peers>,
     net: NetServer,
     controller: NetServer,
     /// The connection limit that the file descriptor budget allows.
@@ -106,7 +106,7 @@ impl RealEnv {
                 timer("ottla-lifecycle", Broker::tick_lifecycle),
             ],
             disk,
-            peers: Peers::new(Arc::clone(&keys), fail_stop.clone()),
+            peers: Arc::new(Peers::new(Arc::clone(&keys), fail_stop.clone())),
             net,
             controller,
             connections_max,
@@ -128,7 +128,7 @@ impl RealEnv {
         self.job_queues.attach(broker);
         self.peers.attach(broker);
         self.control_timers.iter().try_for_each(|timer| timer.start(broker))?;
-        self.health.get().map_or(Ok(()), HealthMonitor::start)?;
+        self.health.get().map_or(Ok(()), |health| health.start(Arc::clone(&self.peers)))?;
         self.timer.start(broker)
     }
 

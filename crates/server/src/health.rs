@@ -3,6 +3,9 @@
 //! One thread polls the voters. Everything else reads its latest result and the metadata image, so that no
 //! probe or scrape waits for another node.
 
+mod brokers;
+mod exclusion;
+mod inbound;
 mod journal;
 mod state;
 mod sync;
@@ -22,10 +25,13 @@ use ottla_health::{ClusterState, Finding, NodeReport, Observed, Quorum, WireRepo
 use ottla_protocol::ids::BrokerId;
 use parking_lot::Mutex;
 
+use self::exclusion::Exclusion;
+use self::inbound::Greeter;
 use self::journal::Journal;
 pub(crate) use self::journal::subject;
 use self::sync::SyncProbe;
 use self::voters::{Poll, Poller};
+use crate::peers::Peers;
 
 const _: () = assert!(ottla_health::REPORT_TAG == ottla_broker::observability::health::REPORT_TAG);
 
@@ -52,6 +58,7 @@ pub(crate) struct HealthMonitor {
     journal: Mutex<Journal>,
     layout: state::LayoutCache,
     sync: SyncProbe,
+    exclusion: Mutex<Exclusion>,
     /// Dropping the sender ends the thread.
     running: Mutex<Option<mpsc::Sender<()>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -67,19 +74,20 @@ impl HealthMonitor {
             journal: Mutex::default(),
             layout: state::LayoutCache::default(),
             sync: SyncProbe::default(),
+            exclusion: Mutex::default(),
             running: Mutex::default(),
             thread: Mutex::default(),
         })
     }
 
     /// Starts polling the voters and logging the findings.
-    pub(crate) fn start(self: &Arc<Self>) -> io::Result<()> {
+    pub(crate) fn start(self: &Arc<Self>, peers: Arc<Peers>) -> io::Result<()> {
         let (running, stopped) = mpsc::channel();
         *self.running.lock() = Some(running);
         let monitor = Arc::clone(self);
         let run = move || {
-            let mut poller = Poller::default();
-            while let Some(pause) = monitor.round(&mut poller) {
+            let (mut poller, mut greeter) = (Poller::default(), Greeter::default());
+            while let Some(pause) = monitor.round(&peers, &mut poller, &mut greeter) {
                 if stopped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
                     return;
                 }
@@ -105,7 +113,7 @@ impl HealthMonitor {
     }
 
     /// Polls the voters once. Returns the pause until the next round; `None` if the node has stopped.
-    fn round(&self, poller: &mut Poller) -> Option<Duration> {
+    fn round(&self, peers: &Peers, poller: &mut Poller, greeter: &mut Greeter) -> Option<Duration> {
         let broker = self.broker.upgrade()?;
         let poll = Arc::new(poller.poll(&broker, state::own_wire_report(&broker)));
         self.running.lock().as_ref()?;
@@ -113,9 +121,16 @@ impl HealthMonitor {
         let state = self.state(&broker);
         let is_ready = self.is_ready();
         self.journal.lock().update(&assess(&state), is_ready, broker.env().now());
-        // Check here too, so that the probe passes for good even if nobody requests it at the right moment.
+        // Check here too, so that the probe passes even if nobody requests it at the right moment.
         if is_ready && !self.sync.has_passed() {
             let _ = self.sync.check(&broker, &state);
+        }
+        if self.sync.has_passed() {
+            let standing = exclusion::observe(&broker, peers, &state, &poll);
+            self.exclusion.lock().update(standing, Instant::now());
+        }
+        if matches!(state.quorum, Quorum::Active { .. }) {
+            greeter.greet(&broker);
         }
         Some(match (poll.is_denied, poll.is_settled()) {
             (true, _) => DENIED_PAUSE,
@@ -185,9 +200,12 @@ impl HealthMonitor {
         }
     }
 
-    /// Whether this node has caught up since it started. The error says what it waits for.
+    /// Whether this node has caught up since it started, and is still part of the cluster.
     pub(crate) fn check_sync(&self, broker: &Broker) -> Result<(), String> {
-        if self.sync.has_passed() { Ok(()) } else { self.sync.check(broker, &self.state(broker)) }
+        if !self.sync.has_passed() {
+            return self.sync.check(broker, &self.state(broker));
+        }
+        Ok(self.exclusion.lock().check(Instant::now())?)
     }
 
     /// The report for a client, with those of the controllers and the fenced brokers.

@@ -24,7 +24,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
 use self::dns::DnsCache;
-use self::probe::{Prober, is_unreachable};
+use self::probe::{Prober, is_silent, is_unreachable};
 use self::security::{AuthenticationError, CredentialCache, PeerSecurity};
 use crate::fail_stop::FailStop;
 use crate::job_queues::enable_inline_replication;
@@ -183,6 +183,22 @@ impl Peers {
         };
         runtime.spawn(connection.serve(calls, Weak::clone(broker)));
         connections.insert(key, sender);
+    }
+
+    /// Opens a TCP connection to each address, and reports for each whether the attempt timed out.
+    pub(crate) fn test_silence(
+        &self,
+        all: &[Address],
+        timeout: Duration,
+    ) -> std::sync::mpsc::Receiver<bool> {
+        let (sender, results) = std::sync::mpsc::channel();
+        if let Some(runtime) = self.state.lock().runtimes.get(&IoThread::Control) {
+            for to in all {
+                let (dns, to, sender) = (Arc::clone(&self.dns), to.clone(), sender.clone());
+                runtime.spawn(async move { sender.send(is_silent(&dns, &to, timeout).await) });
+            }
+        }
+        results
     }
 
     /// Closes all connections; pending calls never complete. Waits for a replica append in progress, because

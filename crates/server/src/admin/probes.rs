@@ -89,7 +89,7 @@ pub(super) async fn readyz(
     }
 }
 
-/// Like [`readyz`], but also 503 until the node's replicas and its controller have caught up once.
+/// Like [`readyz`], but also 503 until the node has caught up, and while the cluster runs without it.
 pub(super) async fn syncz(
     State(state): State<AdminState>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,

@@ -1,7 +1,7 @@
 //! `/syncz`: whether a node has caught up since it started, so that a rolling restart may stop the next one.
 //!
-//! The probe passes for good. If it failed again whenever a replica left the ISR, one slow leader would make
-//! all its followers unready.
+//! Once the probe has passed, only an exclusion from the cluster fails it. If it failed whenever a replica left
+//! the ISR, one slow leader would make all its followers unready.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use ottla_broker::Broker;
 use ottla_config::keys;
 use ottla_health::{ClusterState, Quorum, Voter};
+
+use super::inbound;
 
 /// How long a dedicated controller waits for a majority of the voters before it passes without one. The
 /// other voters may be waiting for this probe before they start.
@@ -58,6 +60,12 @@ impl SyncProbe {
             let waiting = state.partitions_to_join(id.0).count();
             if waiting > 0 {
                 return Err(format!("waiting for {waiting} replica(s) to join the ISR"));
+            }
+        }
+        if self.started.elapsed() < inbound::WAIT_MAX {
+            let missing = inbound::missing(broker, state);
+            if !missing.is_empty() {
+                return Err(format!("waiting for nodes {missing:?} to connect to this node"));
             }
         }
         self.has_passed.store(true, Ordering::Relaxed);

@@ -14,6 +14,8 @@ use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use ottla_raft::{Address, Description, ReplicaDescription};
 
+use super::brokers::receive_for;
+
 /// The first version of DescribeQuorum with the voters' timestamps.
 const VERSION: i16 = 1;
 /// How long a voter may take to respond.
@@ -27,6 +29,8 @@ pub(super) struct Poll {
     pub(super) quorum: Quorum,
     /// Whether each voter responded.
     pub(super) reachable: BTreeMap<i32, bool>,
+    /// The addresses of the other voters.
+    pub(super) addresses: BTreeMap<i32, Address>,
     /// The reports of the other voters and of fenced brokers.
     pub(super) reports: BTreeMap<i32, NodeReport>,
     /// The report that this node sent.
@@ -63,11 +67,12 @@ impl Poller {
     /// Sends `own` to the voters, and blocks until they have responded or [`TIMEOUT`] has passed.
     pub(super) fn poll(&mut self, broker: &Broker, own: WireReport) -> Poll {
         let local = broker.quorum.describe(broker.env().now());
-        let responses = ask(broker, &local, &own);
+        let addresses = other_voters(broker, &local);
+        let responses = ask(broker, &addresses, &own);
         let is_reachable = |id: i32| id == own.node || responses.contains_key(&id);
         let reachable =
             local.voters.iter().map(|voter| (voter.key.id.0, is_reachable(voter.key.id.0)));
-        let mut poll = Poll { reachable: reachable.collect(), own, ..Poll::default() };
+        let mut poll = Poll { reachable: reachable.collect(), addresses, own, ..Poll::default() };
         for report in responses.values().filter_map(|one| report_in(&one.unknown_tagged_fields)) {
             for (id, relayed) in report.relayed {
                 poll.reports.entry(id).or_insert(relayed);
@@ -115,40 +120,44 @@ pub(super) fn alone(broker: &Broker) -> Quorum {
     Quorum::Active { leader, voters: [(leader, Voter::InSync)].into() }
 }
 
+fn other_voters(broker: &Broker, local: &Description) -> BTreeMap<i32, Address> {
+    let config = broker.config();
+    let listener = config.controller_listener_names().first();
+    let address = |voter: &ReplicaDescription| {
+        let named = voter.endpoints.iter().find(|endpoint| Some(&endpoint.listener) == listener);
+        Some((voter.key.id.0, Address::from(named.or(voter.endpoints.first())?)))
+    };
+    local
+        .voters
+        .iter()
+        .filter(|voter| voter.key.id != broker.node_id())
+        .filter_map(address)
+        .collect()
+}
+
 /// Queries the other voters concurrently, and returns the responses by voter.
 fn ask(
     broker: &Broker,
-    local: &Description,
+    voters: &BTreeMap<i32, Address>,
     own: &WireReport,
 ) -> BTreeMap<i32, DescribeQuorumResponse> {
     let client_id = own.node.to_string().into();
     let Ok(request) = encode_request(VERSION, 0, Some(&client_id), &quorum_request(own)) else {
         return BTreeMap::new();
     };
-    let config = broker.config();
-    let listener = config.controller_listener_names().first();
     let (sender, responses) = mpsc::channel::<(i32, Bytes)>();
-    for voter in local.voters.iter().filter(|voter| voter.key.id.0 != own.node) {
-        let named = voter.endpoints.iter().find(|endpoint| Some(&endpoint.listener) == listener);
-        let Some(endpoint) = named.or(voter.endpoints.first()) else { continue };
-        let (id, sender) = (voter.key.id.0, sender.clone());
-        broker.send_to_controller(
-            Address::from(endpoint),
-            request.bytes.clone(),
-            TIMEOUT,
-            move |result| {
-                if let Ok(frame) = result {
-                    let _ = sender.send((id, frame));
-                }
-            },
-        );
+    for (&id, address) in voters {
+        let sender = sender.clone();
+        broker.send_to_controller(address.clone(), request.bytes.clone(), TIMEOUT, move |result| {
+            if let Ok(frame) = result {
+                let _ = sender.send((id, frame));
+            }
+        });
     }
     drop(sender);
-    let deadline = Instant::now() + TIMEOUT;
-    let next = || responses.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok();
     let decode =
         |(id, frame)| Some((id, decode_response::<DescribeQuorumRequest>(frame, VERSION).ok()?.1));
-    std::iter::from_fn(next).filter_map(decode).collect()
+    receive_for(TIMEOUT, responses).filter_map(decode).collect()
 }
 
 fn remote_claim(response: &DescribeQuorumResponse) -> Option<Claim> {

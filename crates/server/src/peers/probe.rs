@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_broker::CallError;
 use ottla_raft::Address;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use crate::peers::dns::DnsCache;
 
@@ -43,6 +45,15 @@ impl Prober {
     }
 }
 
+/// Whether a connection attempt times out, as across a broken network. The host of a stopped or frozen process
+/// responds, and the name of a deleted pod does not resolve.
+pub(crate) async fn is_silent(dns: &Arc<DnsCache>, to: &Address, limit: Duration) -> bool {
+    let Ok(Ok(resolved)) = timeout(limit, dns.resolve(&to.host, to.port)).await else {
+        return false;
+    };
+    timeout(limit, TcpStream::connect(&*resolved)).await.is_err()
+}
+
 /// Whether a connection failed because no process listens at the address, or its host is gone.
 pub(crate) fn is_unreachable(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::HostUnreachable)
@@ -51,6 +62,16 @@ pub(crate) fn is_unreachable(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_frozen_or_stopped_process_is_not_silent() {
+        let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stopped = ottla_platform::reserve_port().unwrap();
+        for port in [frozen.local_addr().unwrap().port(), stopped.port()] {
+            let to = Address { host: "127.0.0.1".to_owned(), port };
+            assert!(!is_silent(&Arc::default(), &to, Duration::from_secs(60)).await);
+        }
+    }
 
     #[tokio::test]
     async fn only_the_address_that_accepted_before_can_prove_a_broker_dead() {
