@@ -83,3 +83,8 @@ async fn retry_if<T>(
         }
     }
 }
+
+#[cfg(test)]
+mod mock;
+#[cfg(test)]
+mod tests;
