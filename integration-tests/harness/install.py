@@ -59,6 +59,7 @@ NEEDS = {
     "kcat": ["venv", "kcat"],
     "tools": ["tools"],
     "command": ["venv", "tools"],
+    "command-lines": ["venv", "tools"],
     "command-more": ["tools"],
     "secure-tools": ["venv", "kcat", "tools"],
     "image": ["venv"],
