@@ -198,7 +198,7 @@ impl BrokerBuilder {
         user.reject(&["log.dirs", "log.dir"], "use BrokerBuilder::data_dir")?;
         user.reject(&["process.roles"], "a Broker is both broker and controller")?;
         user.reject(&["security.inter.broker.protocol"], "set inter.broker.listener.name")?;
-        let mut settings = Settings::test_defaults();
+        let mut settings = Settings::default();
         if let Some(name) = inter_broker_listener(user) {
             settings.set("inter.broker.listener.name", name);
         }

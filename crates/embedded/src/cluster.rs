@@ -274,7 +274,7 @@ impl ClusterBuilder {
 
 /// The settings that the user may override, for topics with `replicas` replicas.
 fn defaults(replicas: usize) -> Settings {
-    let mut settings = Settings::test_defaults();
+    let mut settings = Settings::default();
     for key in REPLICATION_FACTORS {
         settings.set(key, replicas);
     }

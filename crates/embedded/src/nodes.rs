@@ -257,7 +257,7 @@ mod tests {
     fn a_fatal_error_is_reported_until_the_next_start() {
         let (mut ports, dir) = (Ports::default(), TempDir::create().unwrap());
         let path = dir.path().to_path_buf();
-        let loaded = Settings::test_defaults().load(&path, &mut ports).unwrap();
+        let loaded = Settings::default().load(&path, &mut ports).unwrap();
         let nodes = Nodes::start(vec![loaded], ports, Some(dir), START_TIMEOUT).unwrap();
         let plant = |reason| nodes.lock()[0].run.as_ref().unwrap().plant_failure(reason);
         plant("first");

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ottla_config::{BrokerConfig, keys};
-use ottla_server::{Loaded, Options, check_for_tests};
+use ottla_server::{Loaded, Options, check_for_tests, with_test_defaults};
 
 use crate::error::Error;
 use crate::ports::Ports;
@@ -13,11 +13,6 @@ use crate::ports::Ports;
 pub(crate) struct Settings(Vec<(String, String)>);
 
 impl Settings {
-    /// The base settings of every node.
-    pub(crate) fn test_defaults() -> Self {
-        Self(ottla_server::test_defaults())
-    }
-
     pub(crate) fn set(&mut self, key: impl Into<String>, value: impl ToString) {
         self.0.push((key.into(), value.to_string()));
     }
@@ -56,7 +51,7 @@ impl Settings {
 
     fn validate(&self, dir: &Path) -> Result<Loaded, Error> {
         let options = Options {
-            overrides: self.0.clone(),
+            overrides: with_test_defaults(&self.0),
             data_dir: Some(dir.to_path_buf()),
             ..Options::default()
         };

@@ -61,5 +61,5 @@ pub use quorum_recovery::{Standalone, stand_alone};
 pub use random::random_uuid;
 pub use server::{Node, runtime};
 #[doc(hidden)]
-pub use testing::{Fixture, InitialTopics, TopicSpec};
+pub use testing::{Fixture, InitialTopics, TopicSpec, with_test_defaults};
 pub use testing::{check_for_tests, test_defaults};

@@ -20,7 +20,7 @@ const UNKNOWN_KEY: [&str; 2] =
 
 /// These settings save time and files, and change nothing that a client may rely on. Timeouts and topic
 /// defaults stay as in production, because applications test against them.
-const DEFAULTS: [(&str, &str); 8] = [
+const DEFAULTS: [(&str, &str); 7] = [
     ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
     ("ottla.admin.listener", "127.0.0.1:0"),
     ("offsets.topic.num.partitions", "1"),
@@ -28,8 +28,6 @@ const DEFAULTS: [(&str, &str); 8] = [
     ("share.coordinator.state.topic.num.partitions", "1"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("group.streams.initial.rebalance.delay.ms", "0"),
-    // A share group's first assignment is empty, so this interval would delay its first records.
-    ("group.share.assignment.interval.ms", "0"),
 ];
 
 /// Marks a node as a test fixture; see [`ottla_broker::Broker::set_fixture`].
@@ -58,6 +56,17 @@ impl Fixture {
 #[must_use]
 pub fn test_defaults() -> Vec<(String, String)> {
     DEFAULTS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}
+
+/// Puts a fixture's defaults before the user's `overrides`: [`test_defaults`], and the shortest permitted
+/// assignment interval for share groups. Their first assignment is empty, so it delays their first records.
+#[doc(hidden)]
+#[must_use]
+pub fn with_test_defaults(overrides: &[(String, String)]) -> Vec<(String, String)> {
+    let min = overrides.iter().rfind(|(key, _)| key == "group.share.min.assignment.interval.ms");
+    let min = min.map_or("0", |(_, value)| value).to_owned();
+    let interval = ("group.share.assignment.interval.ms".to_owned(), min);
+    [test_defaults().as_slice(), &[interval], overrides].concat()
 }
 
 /// Rejects two mistakes that a node otherwise only logs, because a test rarely shows its log: an unknown key,

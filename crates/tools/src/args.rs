@@ -377,7 +377,7 @@ impl StartArgs {
         options.config = options.config.or(self.file);
         options.format = self.format;
         if self.for_tests {
-            options.overrides = [ottla_server::test_defaults(), options.overrides].concat();
+            options.overrides = ottla_server::with_test_defaults(&options.overrides);
         }
         if let Some(port) = self.port {
             let listeners = match self.for_tests {

@@ -118,3 +118,9 @@ async fn a_coordinator_that_cannot_exist_is_still_reported() {
     assert_eq!(found.error_code, ErrorCode::CoordinatorNotAvailable.code());
     assert!(found.error_message.unwrap().contains("offsets.topic.replication.factor is 3"));
 }
+
+#[test]
+fn the_default_assignment_interval_respects_the_users_minimum() {
+    let builder = Broker::builder().set("group.share.min.assignment.interval.ms", 500);
+    builder.start().unwrap().shutdown().unwrap();
+}
