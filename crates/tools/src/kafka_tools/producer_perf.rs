@@ -27,7 +27,7 @@ pub(super) const SPEC: Spec = Spec {
     values: &[
         BOOTSTRAP_SERVER,
         COMMAND_CONFIG,
-        ("command-property", "Producer properties, name=value ..."),
+        ("command-property", "One or more producer properties, name=value"),
         ("key-distribution", "none (the default), or with --record-key-range: range, random"),
         ("num-records", "The number of records to produce; required"),
         ("payload-delimiter", "The delimiter in --payload-file; a newline by default"),

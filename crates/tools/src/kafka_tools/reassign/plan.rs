@@ -241,7 +241,7 @@ mod tests {
                 "is different from size",
             ),
             (r#"{"topic":"t","replicas":[1]}"#, "No such field exists: `partition`"),
-            (r#"{"topic":"t","partition":0,"replicas":["x"]}"#, "replicas: [\"x\"] is not"),
+            (r#"{"topic":"t","partition":0,"replicas":["x"]}"#, "replicas: invalid value"),
         ] {
             let found = error(partitions);
             assert!(found.contains(want), "{partitions}: {found}");
