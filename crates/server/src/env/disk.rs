@@ -643,7 +643,16 @@ mod tests {
         let (file, is_memory) =
             (Arc::<Closer>::default().adopt(File::open(&path).unwrap()), OnceLock::from(false));
         let (monitor, dirty, written, fetched) = <_>::default();
-        let file = RealFile { file, monitor, dirty, written, fetched, is_memory, reserve: None };
+        let file = RealFile {
+            file,
+            monitor,
+            dirty,
+            written,
+            fetched,
+            is_memory,
+            reserve: None,
+            is_temporary: false,
+        };
         file.fetch(0, 10).unwrap();
         file.fetch(50, 10).unwrap();
         let known = [(0, 10), (2, 5), (50, 60), (5, 15), (20, 21)];
