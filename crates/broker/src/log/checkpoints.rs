@@ -194,12 +194,16 @@ impl Checkpoints {
             entries.retain(|entry| (entry.0, entry.1) != (topic, *index));
             entries.extend(log.entry(name).map(|offset| (topic, *index, offset)));
         }
-        entries.extend(postponed.iter().filter_map(|(topic, index)| {
+        let unopened = postponed.iter().filter_map(|(topic, index)| {
             Some((&**topic, *index, recovery?.entry(name, topic, *index)?))
-        }));
+        });
+        let unopened: Vec<_> = unopened.collect();
         if name == checkpoint::LOG_START && self.ctx.cache.config().has_tiered_storage() {
-            LogStartsById::write(self.ctx.disk(), &directory.path, &image, &entries)?;
+            let previous = recovery.and_then(|state| state.log_starts_by_id.as_ref());
+            LogStartsById::new(&image, &entries, &unopened, previous)
+                .write(self.ctx.disk(), &directory.path)?;
         }
+        entries.extend(unopened);
         checkpoint::write(self.ctx.disk(), &directory.path, name, entries)
     }
 }

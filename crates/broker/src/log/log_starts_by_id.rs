@@ -12,7 +12,10 @@ use ottla_storage::{Disk, EpochCache, checkpoint};
 
 const FILE: &str = "ottla-log-start-offset-checkpoint";
 
-/// One log directory's copy, as the previous process wrote it.
+/// A topic name, a partition and its log start offset.
+type Entry<'a> = (&'a str, PartitionIndex, Offset);
+
+/// One log directory's copy.
 pub(super) struct LogStartsById(checkpoint::Offsets);
 
 impl LogStartsById {
@@ -23,22 +26,31 @@ impl LogStartsById {
         Ok(parsed.map(|offsets| Self(offsets.unwrap_or_default())))
     }
 
-    /// Must precede the write of Kafka's file, so that no crash leaves a higher offset there.
-    pub(super) fn write(
-        disk: &dyn Disk,
-        dir: &Path,
+    /// Copies the entries of Kafka's file. Those of `unopened` logs are not confirmed yet, so they keep their
+    /// `previous` offsets.
+    pub(super) fn new(
         image: &Image,
-        entries: &[(&str, PartitionIndex, Offset)],
-    ) -> Result<(), DirsError> {
-        let by_id = entries.iter().filter_map(|&(topic, index, offset)| {
-            Some((image.topic(topic)?.id.to_string(), index, offset))
+        open: &[Entry<'_>],
+        unopened: &[Entry<'_>],
+        previous: Option<&Self>,
+    ) -> Self {
+        let by_id = |&(topic, index, offset): &Entry<'_>| {
+            Some(((image.topic(topic)?.id.to_string(), index), offset))
+        };
+        let kept = unopened.iter().filter_map(by_id).filter_map(|(key, offset)| {
+            let offset = previous.map_or(Some(offset), |copy| copy.0.get(&key).copied())?;
+            Some((key, offset))
         });
-        let by_id: Vec<_> = by_id.collect();
+        Self(kept.chain(open.iter().filter_map(by_id)).collect())
+    }
+
+    /// Must precede the write of Kafka's file, so that no crash leaves a higher offset there.
+    pub(super) fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DirsError> {
         checkpoint::write(
             disk,
             dir,
             FILE,
-            by_id.iter().map(|(id, index, offset)| (&**id, *index, *offset)),
+            self.0.iter().map(|((id, index), offset)| (&**id, *index, *offset)),
         )
     }
 
@@ -69,5 +81,23 @@ impl LogStartsById {
             );
         }
         Ok(confirmed.min(checkpointed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_fixtures::fake::{LOCAL, image, topic};
+
+    use super::*;
+
+    #[test]
+    fn an_unopened_log_keeps_its_confirmed_offset() {
+        let image = image(topic("orders", &[LOCAL], 0));
+        let at = |offset| [("orders", PartitionIndex(0), Offset(offset))];
+        for confirmed in [&at(2)[..], &[]] {
+            let previous = LogStartsById::new(&image, confirmed, &[], None);
+            assert_eq!(previous.0.len(), confirmed.len());
+            assert_eq!(LogStartsById::new(&image, &[], &at(9), Some(&previous)).0, previous.0);
+        }
     }
 }
