@@ -119,3 +119,21 @@ fn a_running_consumer_follows_new_partitions_and_topics() {
     ok(&format!("topic produce {topic}-new third"));
     all_print("third");
 }
+
+#[test]
+fn a_member_that_is_evicted_behind_a_blocked_pipe_continues_where_it_was() {
+    let (lines, group) = (jobs(3000), fresh("blocked"));
+    let (topic, address) = (topic_with(&lines), &node().address);
+    let mut consumer = crate::support::start(&format!(
+        "kafka-console-consumer --bootstrap-server {address} --topic {topic} --group {group} \
+         --from-beginning --consumer-property session.timeout.ms=6000"
+    ));
+    consumer.line();
+    crate::support::until("the eviction", || {
+        ok(&format!("group describe {group}")).contains("Empty")
+    });
+    ok(&format!("topic produce {topic} last"));
+    for line in lines.lines().skip(1).chain(["last"]) {
+        assert_eq!(consumer.line(), line);
+    }
+}

@@ -126,6 +126,9 @@ struct Reader<'a> {
     fetcher: Fetcher,
     /// The offsets to commit: the fetcher's positions at the last successful flush.
     written: Offsets,
+    /// The offsets that were written but rejected as a commit. A blocked output stops the heartbeats, so the
+    /// group may evict the member and then assign it the same partitions.
+    uncommitted: Offsets,
     committed_at: Instant,
     /// For [`Stop::AtEnds`], the end offset of each partition that has been started.
     ends: Offsets,
@@ -146,6 +149,7 @@ impl<'a> Reader<'a> {
             must_join: true,
             fetcher,
             written: Offsets::new(),
+            uncommitted: Offsets::new(),
             committed_at: Instant::now(),
             ends: Offsets::new(),
             active_at: Instant::now(),
@@ -252,13 +256,15 @@ impl<'a> Reader<'a> {
                 Err(failure) if is_rebalance(&failure) => {
                     print_error(format_args!("ottla: {failure}"));
                     self.must_join = true;
+                    self.uncommitted.append(&mut self.written);
                 }
                 done => done?,
             }
         }
         if self.must_join {
             // Forget the old assignment, so that a signal cannot commit its offsets in the new generation.
-            self.retain(|_| false);
+            self.fetcher.remove_finished(|_, _| true);
+            self.written.clear();
         }
         self.join(cluster).await
     }
@@ -280,6 +286,7 @@ impl<'a> Reader<'a> {
     fn retain(&mut self, keeps: impl Fn(&TopicPartition) -> bool) {
         self.fetcher.remove_finished(|partition, _| !keeps(partition));
         self.written.retain(|partition, _| keeps(partition));
+        self.uncommitted.retain(|partition, _| keeps(partition));
     }
 
     /// Starts the assigned partitions that have no position yet. Returns one that must wait for a leader.
@@ -304,13 +311,14 @@ impl<'a> Reader<'a> {
             let left = positions.iter().filter_map(|(p, at)| Some(self.ends.get(p)? - at));
             sink.expect(left.map(|left| u64::try_from(left).unwrap_or(0)).sum());
         }
+        self.uncommitted.retain(|partition, _| !positions.contains_key(partition));
         self.written.extend(positions.clone());
         self.fetcher.add(positions);
         self.active_at = Instant::now();
         Ok(offline.pop())
     }
 
-    /// The committed offset of each partition, or else the requested start position.
+    /// The committed or written offset of each partition, or else the requested start position.
     async fn start_positions(
         &self,
         cluster: &mut Cluster,
@@ -323,8 +331,9 @@ impl<'a> Reader<'a> {
         };
         let (mut positions, mut initial, mut added) = (Offsets::new(), Vec::new(), Vec::new());
         for partition in partitions.iter().cloned() {
-            if let Some(committed) = committed.get(&partition) {
-                positions.insert(partition, committed.offset);
+            let committed = committed.get(&partition).map(|committed| committed.offset);
+            if let Some(offset) = committed.max(self.uncommitted.get(&partition).copied()) {
+                positions.insert(partition, offset);
             } else if settings.requires_commit {
                 return Err(failed(format_args!(
                     "{partition} has no committed offset, and auto.offset.reset is none"
