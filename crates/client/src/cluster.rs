@@ -253,7 +253,8 @@ impl Cluster {
         self.connection(&self.bootstrap.clone()).await?.version::<R>(i16::MAX)
     }
 
-    /// Sends a request. If a reused connection fails, reconnects once: brokers close idle connections.
+    /// Sends a request. If a reused connection fails, reconnects once: brokers close idle connections. A
+    /// request that timed out is not resent, because the broker may have applied it.
     async fn call_address<R: Request>(
         &mut self,
         address: &Address,
@@ -261,13 +262,14 @@ impl Cluster {
         max: i16,
     ) -> Outcome<R::Response> {
         let mut may_retry = self.connections.contains_key(address);
+        let deadline = self.deadline();
         loop {
             let response = self.connection(address).await?.call(request, max).await;
             if !matches!(response, Err(Failure::Unreachable(_))) {
                 return response;
             }
             self.connections.remove(address);
-            if !std::mem::take(&mut may_retry) {
+            if !std::mem::take(&mut may_retry) || Instant::now() >= deadline {
                 return response;
             }
         }

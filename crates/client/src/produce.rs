@@ -34,6 +34,8 @@ const BATCH_BYTES: usize = 512 << 10;
 pub const JAVA_BATCH_BYTES: usize = 16 << 10;
 /// When the open batches reach this total size, all of them are sent.
 const OPEN_BYTES: usize = 16 << 20;
+/// How many requests of a flush may time out without idempotence. Each retry of one can write a duplicate.
+const TIMEOUTS_MAX: u32 = 3;
 
 /// The producer's settings.
 #[derive(Debug, Clone, Copy)]
@@ -206,12 +208,17 @@ impl Producer {
         }
         let timeout = self.settings.delivery_timeout.unwrap_or(cluster.target.timeout);
         let (mut since, mut retries) = (Instant::now(), 0);
+        let mut timeouts = 0;
         while !pending.is_empty() {
-            match self.send(cluster, &mut pending).await {
+            let deadline = cluster.deadline();
+            let sent = self.send(cluster, &mut pending).await;
+            timeouts += u32::from(self.id.is_none() && sent.is_err() && Instant::now() >= deadline);
+            match sent {
                 Ok(()) => (since, retries) = (Instant::now(), 0),
                 Err(failure)
                     if self.may_retry(&failure)
                         && retries < self.settings.retries_max
+                        && timeouts <= TIMEOUTS_MAX
                         && since.elapsed() < timeout =>
                 {
                     retries += 1;
