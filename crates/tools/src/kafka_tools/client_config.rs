@@ -152,7 +152,7 @@ impl Options {
     }
 }
 
-/// Rejects invalid and unsupported values, and warns of unknown names.
+/// Rejects invalid and unsupported values. Only warns of unknown names, and of values that have no effect.
 fn check_properties(properties: &Properties, client: Client) -> Outcome {
     let protocol = properties.first(&["security.protocol"]).unwrap_or_default().to_lowercase();
     for (name, value) in BTreeMap::from_iter(properties.clone()) {
@@ -161,12 +161,20 @@ fn check_properties(properties: &Properties, client: Client) -> Outcome {
             || ottla_config::Kind::Broker.find(&name).is_some()
             || ["config.providers.", "listener.name."].iter().any(|start| name.starts_with(start));
         if !is_known {
+            // The lines of a secret become names if their continuation is broken.
+            let is_name = name.contains('.') && !name.contains(|c: char| c.is_ascii_uppercase());
+            let name = if is_name { &name } else { "[hidden]" };
             print_error(format_args!("WARN Ignoring the unknown client property {name}"));
         }
         let is_unused = |layer: &str| name.starts_with(layer) && !protocol.contains(layer);
         let row = table::rows(&name).find(|row| row.clients.contains(&client));
         if let Some(row) = row.filter(|_| !is_unused("ssl") && !is_unused("sasl")) {
-            check_value(row, &name, value.trim())?;
+            match check_value(row, &name, value.trim()) {
+                Err(failure) if row.rule == Rule::Harmless || value.trim().is_empty() => {
+                    print_error(format_args!("WARN {failure}; ignoring it"));
+                }
+                checked => checked?,
+            }
         }
     }
     Ok(())
@@ -249,7 +257,9 @@ mod tests {
             (Client::Producer, "transactional.id=t", false),
             (Client::Producer, "interceptor.classes=com.example.Encrypt", false),
             (Client::Producer, "interceptor.classes= partitioner.rack.aware=FALSE", true),
-            (Client::Producer, "linger.ms=soon", false),
+            (Client::Producer, "batch.size=large", false),
+            (Client::Producer, "linger.ms=0.5 client.dns.lookup=default request.timeout.ms=", true),
+            (Client::Consumer, "auto.offset.reset=smallest", true),
             (Client::Producer, "acks=1 enable.idempotence=true", false),
             (Client::Consumer, "enable.auto.commit=no", false),
             (Client::Consumer, "transactional.id=t acks=7 no.such=1", true),

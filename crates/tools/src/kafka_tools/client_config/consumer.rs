@@ -74,9 +74,10 @@ impl ClientConfig {
 
     fn offset_reset(&self) -> Outcome<Option<OffsetSpec>> {
         match self.text("auto.offset.reset").unwrap_or("latest") {
-            "earliest" => Ok(Some(OffsetSpec::Earliest)),
-            "latest" => Ok(Some(OffsetSpec::Latest)),
-            "none" => Ok(None),
+            // The further names are librdkafka's.
+            "earliest" | "smallest" | "beginning" => Ok(Some(OffsetSpec::Earliest)),
+            "latest" | "largest" | "end" => Ok(Some(OffsetSpec::Latest)),
+            "none" | "error" => Ok(None),
             other => match other.strip_prefix("by_duration:").map(parse_iso_duration) {
                 Some(Ok(length @ 0..)) => {
                     Ok(Some(OffsetSpec::Time((now_millis() - length).max(0))))
