@@ -57,6 +57,19 @@ fn flags_override_variables_which_override_the_default_profile() {
     assert!(run(&home, "top --profile live").err.contains("has no ottla.admin.listener"));
     ok(&home, "profile use live");
     ok(&home, "health");
+    let bundle = run(&home, "debug bundle");
+    assert!(
+        bundle.code == 0 && bundle.err.contains("has no ottla.admin.listener"),
+        "{}",
+        bundle.err
+    );
+    ok(&home, &format!("profile set live ottla.admin.listener={}", node().admin));
+    let bundle = run(&home, &format!("OTTLA_BROKERS={dead} debug bundle second --profile live"));
+    assert!(
+        !bundle.err.contains(&dead) && !bundle.err.contains("admin listener"),
+        "{}",
+        bundle.err
+    );
 }
 
 #[test]

@@ -17,6 +17,13 @@ const TOKEN_VARIABLE: &str = "OTTLA_CONSOLE_TOKEN";
 /// The timeout of one HTTP request.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The address of the local node's admin listener. A container's variable may move its port.
+pub(super) fn local_address() -> String {
+    let configured = std::env::var("KAFKA_OTTLA_ADMIN_LISTENER").unwrap_or_default();
+    let port = configured.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
+    format!("127.0.0.1:{}", port.unwrap_or(9644))
+}
+
 /// A client of a node's admin listener. Dropping it logs out.
 pub(super) struct Admin {
     agent: Agent,

@@ -12,7 +12,7 @@ use flate2::write::GzEncoder;
 use serde_json::Value;
 
 use super::Servers;
-use super::admin_listener::Admin;
+use super::admin_listener::{Admin, local_address};
 use super::servers::Selection;
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::{Format, Out, array};
@@ -67,14 +67,17 @@ struct Bundle {
     /// Log file to include (only the end of a large file); may be repeated
     #[arg(long = "log", value_name = "FILE")]
     logs: Vec<PathBuf>,
-    /// Admin listener of the node (ottla.admin.listener)
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9644")]
-    admin: String,
+    /// Admin listener of the node [default: ottla.admin.listener from the profile, or
+    /// 127.0.0.1:9644]
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
 }
 
 pub(crate) fn run(args: &DebugArgs) -> Outcome {
     let Command::Bundle(bundle) = &args.command;
     let servers = args.servers.select()?;
+    let admin = servers.admin_listener(bundle.admin.as_deref(), &local_address());
+    let admin = admin.inspect_err(|failure| warn_incomplete("the admin listener", failure)).ok();
     // Read the logs first, so that a missing log leaves no partial archive.
     let logs: Vec<Vec<u8>> =
         bundle.logs.iter().map(|log| read_tail(log)).collect::<Outcome<_>>()?;
@@ -96,7 +99,7 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
         archive.append_data(&mut header, format!("ottla-debug/{name}"), bytes).map_err(cannot)
     };
     let run = |words: &str| {
-        let output = run_self(&servers, &bundle.admin, words);
+        let output = run_self(&servers, admin.as_ref().map_or("", |(address, _)| address), words);
         output.unwrap_or_else(|error| {
             warn_incomplete(words, &error);
             format!("{words}: {error}\n").into_bytes()
@@ -113,7 +116,8 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
     for id in brokers {
         put(&format!("broker-{id}.json"), &run(&format!("config list broker {id} -o json")))?;
     }
-    for (name, page) in pages(&bundle.admin, &servers) {
+    for (name, page) in admin.iter().flat_map(|(address, credentials)| pages(address, *credentials))
+    {
         let page = page.inspect_err(|failure| warn_incomplete(name, failure));
         put(name, page.unwrap_or_else(|failure| format!("{failure}\n")).as_bytes())?;
     }
@@ -156,13 +160,7 @@ fn run_self(servers: &Selection, admin: &str, words: &str) -> io::Result<Vec<u8>
     if words.starts_with("doctor") {
         command.args(["--admin", admin]);
     }
-    command.env_remove("OTTLA_PROFILE").env_remove("OTTLA_BROKERS");
-    if let Some(brokers) = &servers.address {
-        command.env("OTTLA_BROKERS", brokers);
-    }
-    if let Some(config) = &servers.file {
-        command.env("OTTLA_CLIENT_CONFIG", config);
-    }
+    servers.pass_to(&mut command);
     let done = command.output()?;
     // `doctor` and `cluster health` also fail when their report is complete.
     if done.stdout.is_empty() || (!done.status.success() && words.contains(" list ")) {
@@ -182,9 +180,9 @@ fn ids(output: &[u8]) -> Vec<i64> {
 }
 
 /// Fetches [`PAGES`], and returns each result with its file name. Logs in first if details are redacted.
-fn pages(address: &str, servers: &Selection) -> Vec<(&'static str, Outcome<String>)> {
+fn pages(address: &str, credentials: Option<&Path>) -> Vec<(&'static str, Outcome<String>)> {
     // Continue without the client configuration if it is unreadable; the bundle's other files show the error.
-    let admin = Admin::new(address, servers.file.as_deref()).or_else(|_| Admin::new(address, None));
+    let admin = Admin::new(address, credentials).or_else(|_| Admin::new(address, None));
     let admin = admin.inspect_err(|failure| warn_incomplete(address, failure));
     let Ok(mut admin) = admin else { return Vec::new() };
     let troubles = admin.page("troubles").unwrap_or_default();

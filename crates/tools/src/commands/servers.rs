@@ -15,6 +15,8 @@ use crate::failure::{Failure, Outcome};
 use crate::profiles::{Profiles, bootstrap_servers};
 use crate::properties::Properties;
 
+const ADMIN_LISTENER: &str = "ottla.admin.listener";
+
 /// The bootstrap servers and the client credentials.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Servers {
@@ -69,29 +71,33 @@ pub(super) struct Selection {
     /// The client configuration.
     pub(super) file: Option<PathBuf>,
     /// The profile that the file belongs to.
-    pub(super) profile: Option<String>,
+    profile: Option<String>,
+    is_profile_flag: bool,
 }
 
 /// An option's value, from a flag or from the environment.
 #[derive(Debug, Clone)]
-pub(super) struct Given {
+struct Given {
     value: OsString,
     is_flag: bool,
 }
 
 /// Parses an option into a [`Given`].
 #[derive(Clone)]
-pub(super) struct WithSource;
+struct WithSource;
 
 impl Servers {
     pub(super) fn select(&self) -> Outcome<Selection> {
-        self.client.select(self.brokers.as_ref())
+        self.client.select_with(self.brokers.as_ref())
     }
 }
 
 impl ClientArgs {
-    /// `address` is the option that names the servers directly.
-    pub(super) fn select(&self, address: Option<&Given>) -> Outcome<Selection> {
+    pub(super) fn select(&self) -> Outcome<Selection> {
+        self.select_with(None)
+    }
+
+    fn select_with(&self, address: Option<&Given>) -> Outcome<Selection> {
         let file = self.client_config.as_ref().filter(|file| !file.value.is_empty());
         let is_flag = |given: Option<&Given>| given.is_some_and(|given| given.is_flag);
         let is_direct = address.is_some() || file.is_some();
@@ -121,13 +127,24 @@ impl ClientArgs {
                 None => file.map(|file| PathBuf::from(&file.value)),
             },
             profile: name,
+            is_profile_flag: is_flag(self.profile.as_ref()),
         })
     }
 }
 
 impl Selection {
-    pub(super) fn settings(&self) -> Outcome<Properties> {
+    fn settings(&self) -> Outcome<Properties> {
         self.file.as_deref().map(Properties::read).transpose()?.unwrap_or_default().resolved()
+    }
+
+    /// Makes a child process of this program select the same cluster. It inherits the variables and the default.
+    pub(super) fn pass_to(&self, child: &mut std::process::Command) {
+        child.args(self.address.iter().flat_map(|address| ["-b", address]));
+        match (&self.profile, &self.file) {
+            (Some(name), _) if self.is_profile_flag => child.args(["--profile", name]),
+            (None, Some(file)) => child.arg("-C").arg(file),
+            _ => child,
+        };
     }
 
     pub(super) fn target(&self, timeout: Duration) -> Outcome<Target> {
@@ -144,8 +161,25 @@ impl Selection {
         Ok(target.with_access(access))
     }
 
+    /// The admin listener to use, which is the `named` one, the profile's, or without a profile the `local` one.
+    /// Also returns the client configuration to log in with, unless the listener is foreign to the profile.
+    pub(super) fn admin_listener(
+        &self,
+        named: Option<&str>,
+        local: &str,
+    ) -> Outcome<(String, Option<&Path>)> {
+        if self.profile.is_none() {
+            return Ok((named.unwrap_or(local).to_owned(), self.file.as_deref()));
+        }
+        let settings = self.settings()?;
+        let own = settings.first(&[ADMIN_LISTENER]);
+        let address = self.or_local(named.or(own), ADMIN_LISTENER, local)?;
+        let is_trusted = own == Some(address) || self.is_profile_flag;
+        Ok((address.to_owned(), self.file.as_deref().filter(|_| is_trusted)))
+    }
+
     /// Falls back to the `local` address, except for a profile, which may stand for another cluster.
-    pub(super) fn or_local<'a>(
+    fn or_local<'a>(
         &self,
         address: Option<&'a str>,
         key: &str,

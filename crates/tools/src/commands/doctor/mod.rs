@@ -139,14 +139,12 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
         let assessed = is_connected.then(|| block_on(cluster::check(target))).transpose()?;
         let configured = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
         let is_named = args.admin.is_some() || config.is_set("ottla.admin.listener");
-        let admin = args.admin.as_deref().unwrap_or(configured);
+        let selection = args.common.servers.select()?;
         // Check the default admin address only if a broker is local: the address points at this machine.
-        if !admin.is_empty() && (is_named || is_local) {
-            findings.extend(node::check(
-                admin,
-                is_named,
-                args.common.servers.select()?.file.as_deref(),
-            ));
+        let local = if is_named || is_local { configured } else { "" };
+        let admin = selection.admin_listener(args.admin.as_deref(), local).ok();
+        if let Some((admin, credentials)) = admin.filter(|(address, _)| !address.is_empty()) {
+            findings.extend(node::check(&admin, is_named, credentials));
         }
         if let Some(assessed) = assessed {
             cluster::add(&mut findings, assessed);

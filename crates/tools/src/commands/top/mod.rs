@@ -12,8 +12,8 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use self::snapshot::Snapshot;
-use super::admin_listener::Admin;
-use super::servers::{ClientArgs, Given, WithSource};
+use super::admin_listener::{Admin, local_address};
+use super::servers::ClientArgs;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
 
@@ -34,8 +34,8 @@ Examples:
 pub(crate) struct TopArgs {
     /// Admin listener of the node [default: ottla.admin.listener from the profile, or
     /// 127.0.0.1:9644]
-    #[arg(long, value_name = "HOST:PORT", value_parser = WithSource)]
-    admin: Option<Given>,
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
     #[command(flatten)]
     client: ClientArgs,
     /// Refresh interval in seconds
@@ -53,12 +53,10 @@ pub(crate) fn run(args: &TopArgs) -> Outcome {
     let interval = Duration::try_from_secs_f64(args.interval).map_err(|_| {
         Failure::Usage(format!("--interval {} is not a valid duration", args.interval))
     })?;
-    let selection = args.client.select(args.admin.as_ref())?;
-    let (settings, key) = (selection.settings()?, "ottla.admin.listener");
-    let of_profile = selection.profile.as_ref().and(settings.first(&[key]));
-    let address =
-        selection.or_local(selection.address.as_deref().or(of_profile), key, "127.0.0.1:9644")?;
-    let mut console = Admin::new(address, selection.file.as_deref())?;
+    let selection = args.client.select()?;
+    let (address, credentials) =
+        selection.admin_listener(args.admin.as_deref(), &local_address())?;
+    let mut console = Admin::new(&address, credentials)?;
     let first = Snapshot::fetch(&mut console)?;
     let is_screen =
         std::io::stdout().is_terminal() && std::env::var_os("TERM") != Some("dumb".into());
