@@ -17,6 +17,7 @@ use crate::transport::{Connector, ResponseFuture, Transport};
 use crate::{Access, Address, Cluster, Target};
 
 pub(super) const TOPIC: &str = "t";
+pub(super) const SHORT_TIMEOUT: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
 pub(super) struct State {
@@ -33,6 +34,8 @@ pub(super) struct State {
     pub(super) batch_bytes_max: Option<usize>,
     /// The appended values. All partitions share one log and one sequence.
     pub(super) values: Vec<Vec<u8>>,
+    /// How many more Produce requests time out.
+    pub(super) timeouts: u32,
     first_batch: Option<Records>,
 }
 
@@ -68,6 +71,14 @@ impl Connector for Mock {
 impl Transport for Link {
     fn request(&mut self, frame: Bytes) -> ResponseFuture<'_> {
         let mut state = self.0.state();
+        if RequestFrame::parse(frame.clone()).unwrap().key == ApiKey::Produce
+            && take(&mut state.timeouts)
+        {
+            return Box::pin(async {
+                tokio::time::sleep(SHORT_TIMEOUT).await;
+                Err(Failure::Unreachable("no response".to_owned()))
+            });
+        }
         Box::pin(std::future::ready(match state.dead.contains(&self.1) {
             true => Err(Failure::Unreachable("connection refused".to_owned())),
             false => Ok(state.respond(self.1, RequestFrame::parse(frame).unwrap())),

@@ -6,7 +6,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Compression, Record, TimestampType};
 
-use super::mock::{Mock, State, TOPIC};
+use super::mock::{Mock, SHORT_TIMEOUT, State, TOPIC};
 use crate::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::admin::topics::NewTopic;
 use crate::consume::{Fetcher, Next, Sink};
@@ -164,4 +164,17 @@ async fn the_producer_stops_at_its_retry_limit() {
     let settings = ProducerSettings { retries_max: 1, ..ProducerSettings::default() };
     assert!(produce(&mut cluster, settings, &[vec![1]]).await.is_err());
     assert!(produce(&mut cluster, settings, &[vec![1]]).await.is_ok());
+}
+
+#[tokio::test]
+async fn only_an_idempotent_producer_keeps_resending_after_timeouts() {
+    for (is_idempotent, retries_max, resent) in [(false, 0, 0), (false, 8, 3), (true, 8, 8)] {
+        let (mock, mut cluster) = Mock::start().await;
+        (mock.state().timeouts, cluster.target.timeout) = (100, SHORT_TIMEOUT);
+        let delivery_timeout = Some(Duration::MAX);
+        let settings =
+            ProducerSettings { is_idempotent, retries_max, delivery_timeout, ..Default::default() };
+        assert!(produce(&mut cluster, settings, &[vec![1]]).await.is_err());
+        assert_eq!(mock.state().timeouts, 99 - resent, "{settings:?}");
+    }
 }
