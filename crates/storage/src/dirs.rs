@@ -128,8 +128,11 @@ pub enum DirsError {
         /// The configured `metadata.log.dir`.
         expected: PathBuf,
     },
-    /// The cluster id is not a base64-encoded UUID.
-    #[error("invalid cluster ID {0:?}: expected 22 characters of URL-safe base64")]
+    /// The cluster id is empty, too long or has an unsupported character.
+    #[error(
+        "invalid cluster ID {0:?}: expected 1 to 255 letters, digits or characters of -_.+/=; \
+         generate one with `kafka-storage random-uuid`"
+    )]
     InvalidClusterId(String),
     /// A directory id with a reserved value.
     #[error("directory ID {0} is reserved; choose a random ID")]

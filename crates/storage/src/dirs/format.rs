@@ -55,7 +55,9 @@ pub struct Formatted {
 /// node, an id is invalid, or I/O failed. All checks precede the first write.
 pub fn format_dirs(disk: &dyn Disk, params: &FormatParams<'_>) -> Result<Formatted, DirsError> {
     let FormatParams { cluster_id, node_id, metadata, .. } = *params;
-    if cluster_id.parse::<Uuid>().is_err() {
+    // Kafka does not require a UUID, and many Compose files use a name.
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.+/=".contains(c);
+    if !(1..=255).contains(&cluster_id.len()) || !cluster_id.chars().all(is_allowed) {
         return Err(DirsError::InvalidClusterId(cluster_id.to_owned()));
     }
     let mut dirs: Vec<&(PathBuf, Uuid)> = params.dirs.iter().collect();

@@ -157,7 +157,8 @@ fn formatting_rejects_formatted_and_foreign_directories() {
 fn formatting_checks_its_ids() {
     let dirs = |ids: [Uuid; 2]| [(PathBuf::from("/a"), ids[0]), (PathBuf::from("/b"), ids[1])];
     for (cluster_id, ids, want) in [
-        ("x", [id(1), id(2)], "22 characters"),
+        ("", [id(1), id(2)], "invalid cluster ID"),
+        ("$(random-uuid)", [id(1), id(2)], "invalid cluster ID"),
         (CLUSTER, [id(1), id(1)], "same directory.id"),
         (CLUSTER, [id(1), Uuid::LOST_DIRECTORY], "reserved"),
     ] {
