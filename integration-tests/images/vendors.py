@@ -121,6 +121,22 @@ def example_configuration_starts(folders: Path) -> None:
         line = f"kafka-storage.sh format {flag} -t $CLUSTER_ID -c {file} && kafka-server-start.sh {file}"
         with running(folders, command=["sh", "-c", line]) as container:
             shell(container, "ottla health")
+            expect_in("To apply KAFKA_* variables", container.text())
+
+
+def cluster_id_need_not_be_a_uuid(folders: Path) -> None:
+    for first, second in [("local-cluster", "local-cluster"), ("MkU3OEVBNTcwNTJENDM2Qg==", "other")]:
+        with volume() as data:
+            for given in (first, second):
+                with running(folders, {"/var/lib/kafka/data": data}, env={"CLUSTER_ID": given}) as container:
+                    expect_in(first, shell(container, f"kafka-cluster cluster-id {SERVER}"))
+                    expect(f"cluster id {given}: ignored" in container.text(), given != first, "a note about the id")
+
+
+def zookeeper_brokers_on_one_network(folders: Path) -> None:
+    with running(folders, env={"KAFKA_ZOOKEEPER_CONNECT": "localhost:2181"}) as container:
+        second = "ottla container run KAFKA_PORT=9192 KAFKA_LOG_DIRS=/tmp/second KAFKA_OTTLA_ADMIN_LISTENER="
+        expect_in("KAFKA_CONTROLLER_QUORUM_VOTERS", shell(container, second, 1).splitlines()[-1])
 
 
 def acl_authorizer_enforces_acls(folders: Path) -> None:
@@ -143,4 +159,5 @@ def zookeeper_volume_is_rejected(folders: Path) -> None:
 CASES = [
     scripts_and_health_checks, console_link_at_any_log_level, log_dir_applies_unless_data_exists, bitnami_volume_and_init_scripts,
     debezium_volume_and_variables, example_configuration_starts, acl_authorizer_enforces_acls, zookeeper_volume_is_rejected,
+    cluster_id_need_not_be_a_uuid, zookeeper_brokers_on_one_network,
 ]

@@ -57,11 +57,19 @@ pub(super) fn complete(
             _ if is_bitnami => "Bitnami's image uses it for text logs",
             DirState { has_data: true, .. } => "this node already has data",
             _ if !state(first(requested)).is_writable => "it is not writable",
-            _ => "it is not on a volume",
+            _ => "a data volume is mounted elsewhere",
         };
         notes.push(format!(
             "{LOG_DIR}={requested}: ignored, because {reason}; the data is in {chosen}. To change \
              that, move the data and set KAFKA_LOG_DIRS"
+        ));
+    }
+    if let Some(other) = vendors.iter().find(|dir| state(dir).has_data)
+        && !dirs.iter().any(|dir| state(dir).has_data)
+    {
+        notes.push(format!(
+            "{chosen} is empty, but {other} holds a node's data; to use it, set \
+             KAFKA_LOG_DIRS={other}"
         ));
     }
     let is_volume = |dir: &&String| !TEMPORARY.contains(&dir.as_str()) && state(dir).is_mounted;
@@ -126,8 +134,11 @@ fn choose<'a>(
         let DirState { has_data, is_mounted, is_writable } = state(first(dir));
         let is_preferred = !has_data && is_writable && Some(*dir) == requested;
         // A mount on /tmp is usually scratch space.
-        let is_scratch = !has_data && TEMPORARY.contains(dir);
-        (!has_data, !is_mounted, !is_preferred, is_scratch)
+        let is_scratch = !has_data && is_mounted && dir.starts_with("/tmp/");
+        // Users also mount their scripts on /kafka.
+        let is_unrelated =
+            !has_data && !is_writable && dir.starts_with("/kafka/") && Some(*dir) != requested;
+        (!has_data, !is_mounted || is_unrelated, is_scratch, !is_preferred)
     };
     vendors.iter().map(String::as_str).chain(requested).min_by_key(rank).unwrap_or(DEFAULT)
 }
@@ -163,7 +174,11 @@ mod tests {
             ("KAFKA_LOG_DIR=/d,/e", "/d", "/d /var", "/d,/e", ""),
             ("KAFKA_LOG_DIR=/d", DEFAULT, "/d", DEFAULT, "already has data"),
             ("KAFKA_LOG_DIR=/d", "/d /var", "/d /var", DEFAULT, "already has data"),
-            ("KAFKA_LOG_DIR=/d", "", "/var", DEFAULT, "not on a volume"),
+            ("KAFKA_LOG_DIR=/d", "", "/var", DEFAULT, "mounted elsewhere"),
+            ("KAFKA_LOG_DIR=/tmp/d", "", "/tmp /var", DEFAULT, "mounted elsewhere"),
+            ("KAFKA_LOG_DIR=/tmp/d", "", "/tmp", "/tmp/d", ""),
+            ("KAFKA_LOG_DIRS=/e", DEFAULT, "", "/e", "holds a node's data"),
+            ("NODE_ID=9", "", "/kafka/data", DEFAULT, "not on a volume"),
             ("KAFKA_LOG_DIR=/root", "", "", DEFAULT, "not writable"),
             ("KAFKA_LOG_DIR=/root", "", "/root", "/root", ""),
             ("KAFKA_LOG_DIR=/d", "", "/d /bitnami", BITNAMI, "text logs"),
@@ -179,7 +194,7 @@ mod tests {
             let notes = complete(&mut settings, &environment, &|dir| DirState {
                 has_data: is_in(data, dir),
                 is_mounted: is_in(mounts, dir),
-                is_writable: dir != "/root",
+                is_writable: !["/root", "/kafka/data/9"].contains(&dir),
             });
             assert_eq!(settings["log.dirs"], want, "{row:?}");
             assert_eq!(notes.is_empty(), note.is_empty(), "{row:?}: {notes:?}");

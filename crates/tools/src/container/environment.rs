@@ -41,7 +41,7 @@ pub(super) struct Environment {
 }
 
 /// Ignored variables, grouped by reason. A `*` matches any text.
-const WITHOUT_EFFECT: [(&str, &[&str]); 6] = [
+const WITHOUT_EFFECT: [(&str, &[&str]); 7] = [
     (
         "only tune a JVM, which Ottla does not use; metrics are at /metrics on \
          ottla.admin.listener",
@@ -77,12 +77,16 @@ const WITHOUT_EFFECT: [(&str, &[&str]); 6] = [
         "hold shell commands, which this image does not run; set the resulting values instead",
         &[
             "BROKER_ID_COMMAND",
-            "CUSTOM_INIT_SCRIPT",
             "HOSTNAME_COMMAND",
             "KAFKA_*_COMMAND",
             "PORT_COMMAND",
             "RACK_COMMAND",
         ],
+    ),
+    (
+        "hold a script, which this image does not run; mount it as a .sh file in a directory \
+         that KAFKA_INITSCRIPTS_DIR names",
+        &["CUSTOM_INIT_SCRIPT"],
     ),
     (
         "control formatting, but this image formats every empty volume",

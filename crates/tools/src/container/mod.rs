@@ -30,6 +30,7 @@ use self::security::Folders;
 use crate::failure::{Failure, Outcome, file_error};
 use crate::secrets;
 
+pub(crate) use self::mounted::print_server_start_note;
 pub(crate) use self::ready::print_ready_lines;
 
 /// The configuration path in Confluent's image, which third-party scripts rely on.
@@ -195,27 +196,15 @@ fn check_id(settings: &Settings) -> Result<(), String> {
 
 fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     let (config, warnings) = load(text, environment)?;
-    let advertised = config.advertised_listeners();
     let gateway = host::gateway();
-    if let (Some(open), Some(_)) = (advertised.iter().find(|l| l.server.host.is_empty()), gateway) {
-        println!(
-            "ottla: advertising localhost:{0} to clients on the container's host; other \
-             containers get the address that they connected to. If the host port is not {0}, or \
-             for clients on other machines, set KAFKA_ADVERTISED_LISTENERS",
-            open.server.port
-        );
+    if gateway.is_some() {
+        print_network_notes(&config, text);
     }
     if let Some(stored) = host::cluster_id(config.metadata_log_dir())
         && let Some(given) = &environment.cluster_id
         && ![&stored, IMAGE_CLUSTER_ID].contains(&given.as_str())
     {
         println!("ottla: cluster id {given}: ignored; the data belongs to cluster {stored}");
-    }
-    if gateway.is_some() && !text.contains("ottla.admin.listener") {
-        println!(
-            "ottla: to open the console from the host, set \
-             KAFKA_OTTLA_ADMIN_LISTENER=0.0.0.0:9644 and publish 127.0.0.1:9644:9644"
-        );
     }
     let is_new = host::node_id(config.metadata_log_dir()).is_none();
     let users = || security::first_users(&config, &environment.security);
@@ -234,20 +223,54 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     let voters = quorum::first_voters(&environment.quorum)?;
     if voters != FirstVoters::Configured {
         ottla_server::format_for_start(&loaded, voters)
-            .map_err(|error| start_failure(&error, &loaded.config, environment))?;
+            .map_err(|error| start_failure(&error, text, &loaded.config, environment))?;
     }
     let result = ottla_server::run_loaded(&loaded, started, |node| {
         topics::create(&environment.topics, node);
         print_ready_lines(node);
     });
-    result.map_err(|error| start_failure(&error, &loaded.config, environment))
+    result.map_err(|error| start_failure(&error, text, &loaded.config, environment))
 }
 
-/// Extends a startup error with its variables, and with the owner of an unwritable data directory.
-fn start_failure(error: &StartError, config: &BrokerConfig, environment: &Environment) -> Failure {
+/// Prints what clients outside the container need. `text` is the source of `config`.
+fn print_network_notes(config: &BrokerConfig, text: &str) {
+    let advertised = config.advertised_listeners();
+    if let Some(open) = advertised.iter().find(|l| l.server.host.is_empty()) {
+        println!(
+            "ottla: advertising localhost:{0} to clients on the container's host; other \
+             containers get the address that they connected to. If the host port is not {0}, or \
+             for clients on other machines, set KAFKA_ADVERTISED_LISTENERS",
+            open.server.port
+        );
+    }
+    for listener in config.broker_listeners() {
+        if ["localhost", "127.0.0.1", "::1"].contains(&listener.server.host.as_str()) {
+            println!(
+                "ottla: listener {0} is bound to loopback, which published ports and other \
+                 containers cannot reach; for those, use {0}://:{1} in KAFKA_LISTENERS",
+                listener.name, listener.server.port
+            );
+        }
+    }
+    if !text.contains("ottla.admin.listener") {
+        println!(
+            "ottla: to open the console from the host, set \
+             KAFKA_OTTLA_ADMIN_LISTENER=0.0.0.0:9644 and publish 127.0.0.1:9644:9644"
+        );
+    }
+}
+
+/// Extends a startup error with its variables and, if one is known, the remedy in a container.
+fn start_failure(
+    error: &StartError,
+    text: &str,
+    config: &BrokerConfig,
+    environment: &Environment,
+) -> Failure {
     let message = with_variables(&error.to_string(), environment);
     let mut dirs = config.log_dirs().iter().map(String::as_str).chain([config.metadata_log_dir()]);
-    Failure::Failed(match dirs.find_map(data_dir::ownership_advice) {
+    let advice = zookeeper::port_advice(text, &message);
+    Failure::Failed(match advice.or_else(|| dirs.find_map(data_dir::ownership_advice)) {
         Some(advice) => format!("{message}. {advice}"),
         None => message,
     })

@@ -27,6 +27,18 @@ const UNREAD_PATHS: [&str; 5] = [
 /// The lines of the image's example files, written by `docker/build`.
 const STOCK: &str = "/usr/share/ottla/stock.properties";
 
+/// In the image, tells the user of `kafka-server-start` what only the default command does.
+pub(crate) fn print_server_start_note(file: &str) {
+    if std::path::Path::new(STOCK).exists() && file != super::PROPERTIES {
+        println!(
+            "ottla: kafka-server-start takes its settings only from {file}. To apply KAFKA_* \
+             variables, replace ZooKeeper and format the volume, remove the container's command \
+             and mount the file at {}",
+            PATHS[0]
+        );
+    }
+}
+
 /// The settings of the first file that the user supplied.
 pub(super) fn settings() -> Outcome<Settings> {
     let stock = std::fs::read_to_string(STOCK).unwrap_or_default();

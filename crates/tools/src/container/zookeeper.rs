@@ -66,6 +66,13 @@ pub(super) fn replace_authorizer(
     ))
 }
 
+/// Explains a conflict on the default controller port, which brokers on the host's network share.
+pub(super) fn port_advice(text: &str, error: &str) -> Option<String> {
+    (text.contains(MARKER) && error.starts_with("CONTROLLER: failed to listen")).then(|| {
+        format!("If several brokers share this network, use a controller port for each, {REMEDY}")
+    })
+}
+
 /// If the properties in `text` have the [`MARKER`], adds a warning and drops the image's cluster id, which
 /// would hide separate clusters from clients. A formatted directory keeps its id.
 pub(super) fn prepare_launch(text: &str, loaded: &mut Loaded) {

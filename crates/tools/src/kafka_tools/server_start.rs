@@ -37,6 +37,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         }
     };
     let configuration = configuration(file, &options).or_else(|error| usage(&SPEC, &error))?;
+    crate::container::print_server_start_note(file);
     if in_background {
         return exit(daemon(&configuration, file, &options));
     }
