@@ -4,8 +4,10 @@ import os
 import shutil
 import tempfile
 import time
+from contextlib import suppress
 
 from selenium import webdriver
+from selenium.common.exceptions import StaleElementReferenceException
 from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.by import By
 
@@ -70,9 +72,11 @@ class Browser:
 
     def click(self, text):
         for element in self.find("main button, main a, main summary, header button"):
-            if element.text == text:
-                element.click()
-                return
+            # A refresh may replace the other elements meanwhile.
+            with suppress(StaleElementReferenceException):
+                if element.text == text:
+                    element.click()
+                    return
         raise AssertionError(f"nothing to click says {text!r}")
 
     def type(self, name, text):
