@@ -13,12 +13,12 @@ use super::{Exit, exit, parse, usage};
 use crate::failure::{Failure, Outcome, file_error};
 
 pub(super) const SPEC: Spec = Spec {
-    about: "usage: kafka-server-start [-daemon] server.properties [--override key=value]*\n\
-            Starts a broker; it runs until SIGTERM or SIGINT. Its directories must have been formatted \
-            with kafka-storage. With -daemon it runs in the background, and what it logs is added to \
-            kafkaServer.out in $LOG_DIR, else in `logs` beside the directory of this program.",
+    about: "usage: kafka-server-start [-daemon] server.properties [--override key=value]*\nRuns \
+             a broker until SIGTERM or SIGINT. Format its directories with kafka-storage first. \
+             With -daemon, it runs in the background and logs to kafkaServer.out in $LOG_DIR, by \
+             default ../logs relative to the binary.",
     flags: &[],
-    values: &[("override", "A setting that wins over the file, key=value; may be repeated")],
+    values: &[("override", "Override a property of the file, key=value; may be repeated")],
     optional: &[],
 };
 
@@ -99,8 +99,8 @@ fn daemon(configuration: &Configuration, file: &str, options: &Options) -> Outco
         let text = std::fs::read(&path).unwrap_or_default();
         let new = text.get(usize::try_from(length).unwrap_or(0)..).unwrap_or_default();
         let new = String::from_utf8_lossy(new);
-        let why = new.lines().last().unwrap_or("it ended at once");
-        return Err(Failure::Failed(format!("{why}\n{} has all of it", path.display())));
+        let why = new.lines().last().unwrap_or("the broker exited during startup");
+        return Err(Failure::Failed(format!("{why}\nSee {} for the full log", path.display())));
     }
     eprintln!("Started as process {}; it logs to {}", child.id(), path.display());
     Ok(())
@@ -143,7 +143,7 @@ fn open(path: &Path) -> Outcome<File> {
         .and_then(|()| OpenOptions::new().create(true).append(true).open(path));
     opened.map_err(|error| {
         let path = path.display();
-        Failure::Failed(format!("{path}: {error}; LOG_DIR names the directory for the output"))
+        Failure::Failed(format!("{path}: {error}; set LOG_DIR to a writable directory"))
     })
 }
 
