@@ -1,6 +1,7 @@
 """The files in docker/ that describe a cluster: three containers each, as an engine or Kubernetes would run them."""
 
 import atexit
+import json
 import os
 import re
 import shutil
@@ -22,6 +23,10 @@ FOLDERS = Path(tempfile.mkdtemp(prefix="integration-image-folders-"))
 atexit.register(shutil.rmtree, FOLDERS, ignore_errors=True)
 HOST = "localhost:9092,localhost:9093,localhost:9094"
 WAITING = "waiting for the controllers"
+LOG_IN = """import sys, urllib.request as web
+headers = {"Origin": sys.argv[1], "Content-Type": "application/json"}
+web.build_opener(web.ProxyHandler({})).open(web.Request(f"{sys.argv[1]}/api/v1/session", sys.argv[2].encode(), headers), timeout=60)
+"""
 
 
 def start(project, ready, *alive):
@@ -59,6 +64,11 @@ def load(project, command, noted):
     code, out = project.run(sys.executable, HOME / "images" / "load.py", command, HOST, noted, timeout=60)
     expect(code, 0, f"{out}: exit status")
     return out.split()
+
+
+def log_in(project: Project, origin: str, **credentials: str) -> None:
+    """Logs in to a console from the host."""
+    expect(project.run(sys.executable, "-c", LOG_IN, origin, json.dumps(credentials)), (0, ""), f"login at {origin}")
 
 
 def kill_each(project, noted):
@@ -99,6 +109,9 @@ def compose_keeps_what_is_acknowledged_whichever_container_is_killed():
         start(project, "health")
         code, out = project.run(sys.executable, HOME / "images" / "client.py", 9092, 9092)
         expect((code, sorted(out.split())), (0, [*HOST.split(","), "works"]), "a client on the host")
+        for node in project.running.values():
+            link = node.wait("the login link", lambda node=node: re.search(r"(http://localhost:\d+)/#token=(\w+)\n", node.text()))
+            log_in(project, link[1], token=link[2])
         produce(project, "node1", "node2:29092", "inside", "a", "b")
         expect(consume(project, "node3", "node1:29092", "inside", 2), ["a", "b"], "a client in a container")
         topics = ["load", "inside", "topic", "__consumer_offsets", "__transaction_state"]
@@ -127,6 +140,7 @@ def compose_with_tls_and_log_ins_loses_nothing_and_lets_nobody_else_in():
         project.tool("node1", *topics, *ours, "--create", "--topic", "load")
         code, out = project.running["node1"].run(*topics, "--list", user=USER, timeout=SECONDS)
         expect(code != 0, True, f"who does not log in is refused: {out}")
+        log_in(project, "http://localhost:9644", user="admin", password=(secrets / "password").read_text().strip())
         with connecting(secrets / "confluent-kafka.json"):
             code, out = project.run(sys.executable, HOME / "images" / "client.py", 9092, 9092)
             expect((code, sorted(out.split())), (0, [*HOST.split(","), "works"]), "a client on the host")
