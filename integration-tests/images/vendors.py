@@ -101,8 +101,9 @@ def bitnami_volume_and_init_scripts(folders: Path) -> None:
             expect_in("num.partitions=7", shell(container, "cat /etc/kafka/kafka.properties"))
         with running(folders, mounts, 'set `user: "1001"`', **options):
             pass
-        with running(folders, mounts, user="1001:0", command=["/entrypoint.sh", "/run.sh"], **options):
-            expect((data / "runs").read_text(), "ran\n", "runs of the script")
+        with running(folders, mounts, user="1001:0", command=["/entrypoint.sh", "/run.sh"], **options) as container:
+            expect((data / "runs").read_text(), "ran\nran\n", "runs of the script")
+            expect_in("num.partitions=7", shell(container, "cat /etc/kafka/kafka.properties"))
     with running(folders, until=f"{path} failed with exit code 3", files={path: b"exit 3"}):
         pass
     with running(folders, env={"KAFKA_LISTENERS": "PLAINTEXT://:9092"}, files={path: b"exit 3"}) as container:
