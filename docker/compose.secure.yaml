@@ -5,7 +5,8 @@
 #
 # Programs on this machine connect to localhost:9092,localhost:9093,localhost:9094, containers beside them to
 # node1:29092,node2:29092,node3:29092.
-# The console is at http://localhost:9644, 9645 and 9646. Log in as admin.
+# The console is at http://localhost:9644, 9645 and 9646. Log in as admin. It has no TLS, and other containers of
+# the network can read its metrics.
 x-node: &node
   image: ottla:dev
   # The image is built locally. Remove this line to use one from a registry.

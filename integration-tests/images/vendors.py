@@ -112,9 +112,14 @@ def bitnami_volume_and_init_scripts(folders: Path) -> None:
 
 def debezium_volume_and_variables(folders: Path) -> None:
     options = {"env": {"BROKER_ID": "2", "CREATE_TOPICS": "first:1:1"}, "command": ["/docker-entrypoint.sh", "start"]}
-    with volume() as data, running(folders, {"/kafka/data": data}, **options) as container:
-        expect_in("node.id=2", (data / "2" / "meta.properties").read_text())
-        expect_in("first", shell(container, f"kafka-topics {SERVER} --list"))
+    with volume() as data:
+        with running(folders, {"/kafka/data": data}, **options) as container:
+            expect_in("node.id=2", (data / "2" / "meta.properties").read_text())
+            expect_in("first", shell(container, f"kafka-topics {SERVER} --list"))
+        # Neither a missing id nor a role hides the data.
+        env = {"NODE_ROLE": "controller", "KAFKA_CONTROLLER_QUORUM_VOTERS": "2@localhost:9093"}
+        with running(folders, {"/kafka/data": data}, env=env) as container:
+            expect_in("first", shell(container, f"kafka-topics {SERVER} --list"))
 
 
 def example_configuration_starts(folders: Path) -> None:

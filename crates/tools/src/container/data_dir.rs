@@ -8,6 +8,7 @@ use rustix::fs::{Access, access};
 
 use super::defaults::{Settings, list};
 use super::environment::{Environment, LOG_DIR};
+use super::host;
 
 /// The directory of Confluent's image.
 const DEFAULT: &str = "/var/lib/kafka/data";
@@ -40,7 +41,12 @@ pub(super) fn complete(
     environment: &Environment,
     state: &dyn Fn(&str) -> DirState,
 ) -> Vec<String> {
-    let vendors = vendor_dirs(settings, environment);
+    let stored = stored_under_kafka();
+    let mut vendors = vendor_dirs(settings, environment, &stored);
+    let others: Vec<_> = vendors.iter().chain(&stored).cloned().collect();
+    if state(DEFAULT).is_mounted {
+        vendors.retain(|dir| !dir.starts_with("/kafka/") || state(dir).is_writable);
+    }
     let requested = environment.log_dir.as_deref();
     let is_bitnami = environment.is_bitnami || state(BITNAMI).is_mounted;
     let is_configured = !configured(settings).is_empty();
@@ -64,7 +70,7 @@ pub(super) fn complete(
              that, move the data and set KAFKA_LOG_DIRS"
         ));
     }
-    if let Some(other) = vendors.iter().find(|dir| state(dir).has_data)
+    if let Some(other) = others.iter().find(|dir| state(dir).has_data)
         && !dirs.iter().any(|dir| state(dir).has_data)
     {
         notes.push(format!(
@@ -96,6 +102,22 @@ pub(super) fn is_formatted(settings: &Settings) -> bool {
     dirs.iter().flatten().any(|dir| DirState::of(dir).has_data)
 }
 
+/// Ignores Debezium's `NODE_ROLE=controller` for a node with replicas, which has run without applying it.
+pub(super) fn keep_broker_role(
+    settings: &mut Settings,
+    environment: &Environment,
+) -> Option<String> {
+    let (role, variable) = environment.settings.get("process.roles")?;
+    let dir = configured(settings)
+        .into_iter()
+        .find(|dir| role == "controller" && variable == "NODE_ROLE" && host::has_replicas(dir))?;
+    settings.remove("process.roles");
+    Some(format!(
+        "NODE_ROLE=controller: ignored, because {dir} holds replicas; set \
+         KAFKA_PROCESS_ROLES to override"
+    ))
+}
+
 /// If this process cannot write to `dir` or one of its entries, names the owner and the remedy.
 pub(super) fn ownership_advice(dir: &str) -> Option<String> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
@@ -112,15 +134,32 @@ pub(super) fn ownership_advice(dir: &str) -> Option<String> {
     })
 }
 
-/// The default directories of Kafka's images, in order of preference. The last two are Debezium's and
-/// wurstmeister's.
-fn vendor_dirs(settings: &Settings, environment: &Environment) -> Vec<String> {
+/// The default directories of Kafka's images, in order of preference. Those under /kafka are Debezium's and
+/// wurstmeister's. Their names change with the variables and the host name, so this node's `stored` ones follow.
+fn vendor_dirs(settings: &Settings, environment: &Environment, stored: &[String]) -> Vec<String> {
     let id = |key: &&str| settings.get(*key)?.trim().parse().ok().filter(|id| *id >= 0);
-    let id = ["node.id", "broker.id"].iter().find_map(id).or(environment.node_id).unwrap_or(1);
+    let given = ["node.id", "broker.id"].iter().find_map(id).or(environment.node_id);
+    let is_own =
+        |dir: &&String| host::node_id(dir).is_some_and(|id| given.is_none_or(|own| own == id));
+    let id = given.unwrap_or(1);
     let system = rustix::system::uname();
     let host = system.nodename().to_string_lossy();
     let fixed = [DEFAULT, BITNAMI].into_iter().chain(TEMPORARY).map(str::to_owned);
-    fixed.chain([format!("/kafka/data/{id}"), format!("/kafka/kafka-logs-{host}")]).collect()
+    fixed
+        .chain([format!("/kafka/data/{id}"), format!("/kafka/kafka-logs-{host}")])
+        .chain(stored.iter().filter(is_own).cloned())
+        .collect()
+}
+
+/// The formatted directories in Debezium's and wurstmeister's volumes.
+fn stored_under_kafka() -> Vec<String> {
+    let entries =
+        ["/kafka/data", "/kafka"].into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+    let formatted =
+        entries.map(|entry| entry.path()).filter(|dir| dir.join(META_PROPERTIES).exists());
+    let mut dirs: Vec<_> = formatted.map(|dir| dir.display().to_string()).collect();
+    dirs.sort();
+    dirs
 }
 
 /// Prefers existing data, then a volume, then the requested directory. Data in a vendor's directory comes
@@ -179,6 +218,7 @@ mod tests {
             ("KAFKA_LOG_DIR=/tmp/d", "", "/tmp", "/tmp/d", ""),
             ("KAFKA_LOG_DIRS=/e", DEFAULT, "", "/e", "holds a node's data"),
             ("NODE_ID=9", "", "/kafka/data", DEFAULT, "not on a volume"),
+            ("NODE_ID=9", "/kafka/data/9", "/kafka /var", DEFAULT, "holds a node's data"),
             ("KAFKA_LOG_DIR=/root", "", "", DEFAULT, "not writable"),
             ("KAFKA_LOG_DIR=/root", "", "/root", "/root", ""),
             ("KAFKA_LOG_DIR=/d", "", "/d /bitnami", BITNAMI, "text logs"),

@@ -4,12 +4,17 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 
 use ottla_server::RealDisk;
-use ottla_storage::dirs::MetaProperties;
+use ottla_storage::dirs::{LogKind, MetaProperties, list_logs};
 
 /// Reads the node ID from a data directory's `meta.properties`.
 pub(super) fn node_id(dir: &str) -> Option<i32> {
     let meta = MetaProperties::read(&RealDisk::default(), Path::new(dir)).ok()??;
     Some(meta.node_id.0)
+}
+
+pub(super) fn has_replicas(dir: &str) -> bool {
+    list_logs(&RealDisk::default(), Path::new(dir))
+        .is_ok_and(|listing| listing.logs.iter().any(|log| log.kind == LogKind::Normal))
 }
 
 /// Reads the cluster ID from a data directory's `meta.properties`.

@@ -139,13 +139,19 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     settings.extend(environment.values());
     resolve_addresses(&mut settings)?;
     quorum::complete(&mut settings, &quorum::first_voters(&environment.quorum)?)?;
-    let placement = data_dir::complete(&mut settings, environment, &data_dir::DirState::of);
+    let mut placement = data_dir::complete(&mut settings, environment, &data_dir::DirState::of);
+    placement.extend(data_dir::keep_broker_role(&mut settings, environment));
     if !data_dir::is_formatted(&settings) {
         environment.check_commands(&settings).map_err(Failure::Failed)?;
     }
     let stored_id = data_dir::configured(&settings).first().and_then(|dir| host::node_id(dir));
-    let host_info =
-        HostInfo { node_id: stored_id.or(environment.node_id), is_local: &host::is_local };
+    // The only voter takes its id from the list of voters.
+    let is_only_voter = defaults::list(&settings, "controller.quorum.voters").len() == 1
+        && defaults::list(&settings, "process.roles") != ["broker"];
+    let host_info = HostInfo {
+        node_id: stored_id.or(environment.node_id.filter(|_| !is_only_voter)),
+        is_local: &host::is_local,
+    };
     let lacks_quorum = zookeeper::check(settings.clone(), environment)?;
     let (mut settings, mut notes) = complete(settings, &host_info);
     notes.extend(zookeeper::replace_authorizer(&mut settings, environment));

@@ -80,7 +80,12 @@ fn without_stock(text: &str, stock: &str) -> Option<String> {
     if text.lines().next() != stock.lines().next() {
         return Some(text.to_owned());
     }
-    let changed = |line| if stock.lines().any(|known| known == line) { "" } else { line };
+    let mut unseen: Vec<_> = stock.lines().collect();
+    let changed = |line| {
+        let unchanged =
+            unseen.iter().position(|known| *known == line).map(|at| unseen.swap_remove(at));
+        if unchanged.is_some() { "" } else { line }
+    };
     let text = text.lines().map(changed).collect::<Vec<_>>().join("\n");
     (!text.trim().is_empty()).then_some(text)
 }
