@@ -147,7 +147,7 @@ mod tests {
             let [user, operation, kind, name, host] = words[..] else { panic!("{line}") };
             let subject = ResourceArgs::new(kind, Some(name)).unwrap();
             let user = principal(user).unwrap();
-            for acl in syntax::acls(&user, operation, &subject, host, permission).unwrap() {
+            for acl in syntax::new_acls(&user, operation, &subject, host, permission).unwrap() {
                 let acl = Acl { id: Uuid((number as u128 + 1).to_be_bytes()), ..acl };
                 rules.insert(acl.clone());
                 all.push(acl);
