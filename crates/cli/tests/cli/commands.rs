@@ -211,6 +211,8 @@ fn a_group_goes_on_where_it_stopped_and_is_reset_and_deleted() {
     assert_eq!(lag(), 4);
     let file = scratch("reset").join("offsets.csv");
     std::fs::write(&file, format!("{topic},0,1\n{topic},1,1\n")).unwrap();
+    let planned = json(&format!("group reset {group} --to file:{} -t {topic}:1", file.display()));
+    assert_eq!((&planned[0]["partition"], planned.get(1)), (&json!(1), None));
     ok(&format!("group reset {group} --to file:{} --execute", file.display()));
     assert_eq!(lag(), 3);
     ok(&format!("group reset {group} --to duration:PT1H --execute"));

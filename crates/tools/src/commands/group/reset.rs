@@ -46,8 +46,19 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let file = file_of(&args.to)?;
-    let offsets = offsets_of(file.as_ref(), &args.group)?;
-    let moves = cluster.plan_offset_reset(&args.group, &args.topics, &args.to, offsets).await?;
+    let mut offsets = offsets_of(file.as_ref(), &args.group)?.cloned();
+    if let Some(offsets) = offsets.as_mut().filter(|_| !args.topics.is_empty()) {
+        let selected = cluster.resolve_scopes(&args.group, &args.topics).await?;
+        *offsets =
+            selected.iter().filter_map(|partition| offsets.remove_entry(partition)).collect();
+        if offsets.is_empty() {
+            return Err(Failure::NotFound(
+                "the file has no offset that --topic selects".to_owned(),
+            ));
+        }
+    }
+    let moves =
+        cluster.plan_offset_reset(&args.group, &args.topics, &args.to, offsets.as_ref()).await?;
     if moves.is_empty() {
         return Err(Failure::NotFound(format!(
             "group {} has no committed offsets; specify topics with --topic",
