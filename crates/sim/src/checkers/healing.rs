@@ -16,6 +16,8 @@ use crate::workload::Activity;
 /// The time in which an otherwise healthy cluster must replace a dead broker. It covers a controller failover,
 /// the session timeout, the delay, two rounds of storage reports and the copying.
 const REPAIR_TIME: u64 = 40 * SECOND;
+/// The part of that time that follows the fencing. A broker with a full disk may be fenced long after its fault.
+const FENCED_TIME: u64 = 35 * SECOND;
 
 impl Simulation {
     /// Whether self-healing runs and no client reassigns partitions.
@@ -28,6 +30,8 @@ impl Simulation {
         if !self.heals_alone() {
             return Ok(());
         }
+        let fenced = before.brokers().filter(|it| before.is_alive(it.id) && !image.is_alive(it.id));
+        self.faults.fenced_at.extend(fenced.map(|broker| (broker.id.0, self.now)));
         let down = |image: &Image| {
             let holders = partitions(image).flat_map(original);
             holders.filter(|id| !image.is_alive(*id)).collect::<BTreeSet<_>>()
@@ -58,7 +62,9 @@ impl Simulation {
     /// Checks that no partition with a leader and a spare broker still depends on a long-dead broker.
     pub(crate) fn check_repair(&self) -> Result<(), Violation> {
         let Some((dead, since)) = self.availability.sole_outage() else { return Ok(()) };
-        let is_due = self.now > since + REPAIR_TIME && self.network.flakiness.is_none();
+        let is_due = self.now > since + REPAIR_TIME
+            && self.faults.fenced_at.get(&dead.0).is_none_or(|at| self.now > at + FENCED_TIME)
+            && self.network.flakiness.is_none();
         let has_spare = self.topology.brokers > self.topology.replicas;
         // The administration client sets throttles that can make the copying arbitrarily slow.
         let is_slow =

@@ -50,6 +50,8 @@ pub(crate) struct Faults {
     has_deleted_state_backup: bool,
     /// The number of replicas that self-healing began to copy.
     pub(crate) healing_moves: u64,
+    /// When each broker was last fenced, in a run with self-healing.
+    pub(crate) fenced_at: BTreeMap<i32, u64>,
 }
 
 /// The action that runs when a fault ends.
