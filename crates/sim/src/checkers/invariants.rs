@@ -39,6 +39,7 @@ struct ReplicaState {
     replica: Weak<Partition>,
     leader_epoch: i32,
     high_watermark: i64,
+    is_empty: bool,
 }
 
 impl InvariantChecker {
@@ -93,9 +94,13 @@ impl InvariantChecker {
         if self.mutation == ClusterMutation::HighWatermarkGoesBack && high_watermark % 10 == 9 {
             high_watermark -= 5;
         }
-        let seen = self.high_watermarks.entry((partition_id, machine)).or_insert_with(|| {
-            ReplicaState { replica: Weak::new(), leader_epoch: epoch, high_watermark }
-        });
+        let seen =
+            self.high_watermarks.entry((partition_id, machine)).or_insert_with(|| ReplicaState {
+                replica: Weak::new(),
+                leader_epoch: epoch,
+                high_watermark,
+                is_empty: false,
+            });
         let is_same = seen.replica.as_ptr() == Arc::as_ptr(partition);
         let before = seen.high_watermark;
         if !is_same {
@@ -103,9 +108,14 @@ impl InvariantChecker {
         }
         let is_same_epoch = is_same && seen.leader_epoch == epoch;
         (seen.leader_epoch, seen.high_watermark) = (epoch, high_watermark);
+        // An empty follower restarts at the base of its leader's first batch, which may precede the log start offset.
+        let is_empty = partition
+            .with_replica(|log, _| log.log_start_offset() == log.log_end_offset())
+            .unwrap_or(false);
+        let was_empty = std::mem::replace(&mut seen.is_empty, is_empty);
         if is_same_epoch
             && high_watermark < before
-            && (partition.is_leader() || !self.lossy.contains(&partition_id))
+            && (partition.is_leader() || !(self.lossy.contains(&partition_id) || was_empty))
         {
             let is_truncated = partition.log_end_offset().0 < before;
             let kind = if is_truncated {
@@ -114,9 +124,9 @@ impl InvariantChecker {
                 ViolationKind::OffsetRegressed
             };
             return Err(kind.with(format!(
-                "the high watermark of {name} on {machine} went from {before} to {high_watermark} in \
-                 epoch {epoch}"
-)));
+                "the high watermark of {name} on {machine} went from {before} to \
+                 {high_watermark} in epoch {epoch}"
+            )));
         }
         Ok(())
     }
