@@ -7,15 +7,18 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// An empty directory that no other test uses, as long as `name` is used once in this test program.
+/// An empty directory that no other test uses. A second call with the same `name` in one thread empties it again.
 ///
 /// It is removed when the test program has ended, however that happens: a node in a `static` is never
 /// dropped and writes until the end, and a test that fails does not reach its last line.
 #[must_use]
 pub fn scratch(name: &str) -> PathBuf {
     static ROOT: OnceLock<(PathBuf, Child)> = OnceLock::new();
-    let path = ROOT.get_or_init(root).0.join(name);
+    static THREADS: AtomicUsize = AtomicUsize::new(0);
+    thread_local!(static THREAD: usize = THREADS.fetch_add(1, Ordering::Relaxed));
+    let path = ROOT.get_or_init(root).0.join(THREAD.with(usize::to_string)).join(name);
     let _ = fs::remove_dir_all(&path);
     fs::create_dir_all(&path).unwrap();
     path
@@ -38,6 +41,14 @@ fn root() -> (PathBuf, Child) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn concurrent_tests_may_use_the_same_name() {
+        let file = scratch("same").join("file");
+        fs::write(&file, "").unwrap();
+        let other = std::thread::spawn(|| scratch("same")).join().unwrap();
+        assert!(file.exists() && !other.join("file").exists());
+    }
 
     #[test]
     fn a_directory_is_gone_when_its_process_has_ended() {
