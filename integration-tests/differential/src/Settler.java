@@ -20,6 +20,7 @@ final class Settler {
 
     private final Side side;
     private final Map<String, JsonNode> ongoing = new HashMap<>();
+    private final Map<String, JsonNode> lastStarts = new HashMap<>();
     private long barriers;
 
     Settler(Side side) {
@@ -70,6 +71,15 @@ final class Settler {
                 return now.get("transactionTimeoutMs").asInt() > EXPIRING_MS;
             } else if (state.startsWith("Prepare")) {
                 return false;
+            }
+            JsonNode start = now.path("transactionStartTimeMs");
+            boolean isNew = !start.equals(lastStarts.put(id, start)) && !ongoing.containsKey(id);
+            if (isNew && state.equals("CompleteAbort") && now.get("transactionTimeoutMs").asInt() <= EXPIRING_MS) {
+                // On a slow machine, the transaction expires before the first description lists its partitions.
+                for (TopicPartition partition : side.state.partitions()) {
+                    side.ledger.endTransaction(partition, now.get("producerId").asLong(), false);
+                    new LogObserver(side).awaitEnd(partition);
+                }
             }
             JsonNode ended = Objects.requireNonNullElse(ongoing.remove(id), object());
             for (JsonNode topic : ownTopics(ended)) {
