@@ -8,12 +8,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Now};
 
 use crate::action::{Action, ResignReason};
 use crate::message::{
-    BeginEpochRequest, EndEpochRequest, RaftRequest, RaftResponse, Rejection, RequestOutcome,
-    VoteRequest, VoteResult,
+    BeginEpochRequest, EndEpochRequest, OutboundRequest, RaftRequest, RaftResponse, Rejection,
+    RequestOutcome, VoteRequest, VoteResult,
 };
 use crate::node::{Quorum, Role};
 use crate::quorum_state::QuorumState;
@@ -110,16 +111,33 @@ impl Quorum {
     }
 
     fn request_votes(&mut self, pre_vote: bool, out: &mut Vec<Action>) {
-        self.send_to_voters(out, |this, voter| {
-            RaftRequest::Vote(VoteRequest {
-                candidate: this.config.replica,
-                epoch: this.state.epoch,
-                last_epoch: this.last_epoch,
-                log_end: this.log_end,
-                pre_vote,
-                voter: Some(voter.key),
-            })
-        });
+        self.send_to_voters(out, |this, voter| this.vote_request(pre_vote, voter.key));
+    }
+
+    fn vote_request(&self, pre_vote: bool, voter: ReplicaKey) -> RaftRequest {
+        RaftRequest::Vote(VoteRequest {
+            candidate: self.config.replica,
+            epoch: self.state.epoch,
+            last_epoch: self.last_epoch,
+            log_end: self.log_end,
+            pre_vote,
+            voter: Some(voter),
+        })
+    }
+
+    /// Sends the pre-vote to a leader of a lower epoch that is missing from this node's outdated voter set.
+    /// This node cannot fetch the new set until the quorum has moved past its epoch.
+    fn announce_epoch(&mut self, from: BrokerId, response: RaftResponse, out: &mut Vec<Action>) {
+        if matches!(self.role, Role::Candidate(_))
+            && let Some((id, address)) = response.leader.zip(response.address)
+            && id != from
+            && self.voter_set().get(id).is_none()
+        {
+            let to = ReplicaKey { id, directory_id: Uuid::ZERO };
+            self.last_request += 1;
+            let (number, ask) = (self.last_request, self.vote_request(true, to));
+            out.push(Action::Ask(OutboundRequest { number, to, address, ask }));
+        }
     }
 
     /// Returns a random duration below `max`.
@@ -177,6 +195,7 @@ impl Quorum {
             return self.follow_reported_leader(&response, now);
         }
         if response.epoch < self.state.epoch && !response.granted {
+            self.announce_epoch(from, response, out);
             return self.record_vote(number, from, false, now, out);
         }
         let names_other = response.leader.is_some_and(|leader| leader != self.config.replica.id);
@@ -227,8 +246,9 @@ impl Quorum {
     ) {
         let majority = self.voter_set().majority();
         let voters = self.voter_set().len();
+        let is_voter = self.voter_set().get(from).is_some();
         let Role::Candidate(candidate) = &mut self.role else { return };
-        if number <= candidate.last_stale_request || candidate.is_elected {
+        if number <= candidate.last_stale_request || candidate.is_elected || !is_voter {
             return;
         }
         let needs_all = candidate.is_pre_vote
@@ -292,7 +312,10 @@ impl Quorum {
         let refused = self.check_key(request.voter).err();
         let is_log_up_to_date =
             (request.last_epoch, request.log_end) >= (self.last_epoch, self.log_end);
-        if request.epoch > self.state.epoch {
+        // An observer cannot start an election. In an epoch that no voter knows, it would never follow a leader again.
+        let keeps_leader =
+            request.pre_vote && !self.may_vote() && !self.is_leading() && self.has_live_leader(now);
+        if request.epoch > self.state.epoch && !keeps_leader {
             if self.is_alone() && self.is_leading() {
                 // The sole voter stays the leader by moving to an epoch above the request's epoch.
                 // It still responds as an unattached voter in the request's epoch would.

@@ -753,3 +753,55 @@ fn a_slow_write_of_the_quorum_state_does_not_use_up_the_election_timeout() {
     quorum.state_persisted(Duration::from_mins(1));
     assert_eq!(quorum.timeout_extension(), Duration::from_secs(8));
 }
+
+#[test]
+fn an_observer_keeps_its_leader_after_a_pre_vote_from_a_higher_epoch() {
+    let (mut quorum, epoch) = (quorum(VoterSource::Log(voters(&[2])), 4, 9), LeaderEpoch(4));
+    quorum.step(Input::Start, at(0)).unwrap();
+    quorum.step(begin_epoch(2, epoch), at(0)).unwrap();
+    let number = quorum.fetch_due(at(0)).unwrap().number;
+    let fetched = Fetched {
+        error: ErrorCode::None,
+        leader: Some(BrokerId(2)),
+        address: None,
+        epoch,
+        high_watermark: Offset(9),
+        place: FetchValidation::Here,
+    };
+    quorum.fetched(number, &fetched, at(1));
+    let (result, stored) =
+        request_vote(&mut quorum, VoteRequest { pre_vote: true, ..vote(103, 3) });
+    assert_eq!(
+        (result.granted, result.leader, result.epoch, stored),
+        (false, fetched.leader, epoch, None)
+    );
+}
+
+#[test]
+fn a_removed_voter_tells_an_unknown_leader_its_higher_epoch_without_counting_its_vote() {
+    let mut quorum = quorum(VoterSource::Log(voters(&[1, 2, 3])), 103, 9);
+    quorum.step(Input::Start, at(0)).unwrap();
+    let mut actions = quorum.step(Input::Tick, at(5000)).unwrap();
+    let address = quorum.voter_address(BrokerId(2));
+    for (id, response) in [
+        (
+            2,
+            RaftResponse {
+                leader: Some(BrokerId(4)),
+                address,
+                epoch: LeaderEpoch(6),
+                granted: false,
+            },
+        ),
+        (4, RaftResponse { leader: None, address: None, epoch: LeaderEpoch(103), granted: true }),
+    ] {
+        let number = actions.iter().find_map(|action| match action {
+            Action::Ask(request) if request.to.id.0 == id => Some(request.number),
+            _ => None,
+        });
+        let outcome =
+            RequestOutcome { number: number.unwrap(), from: BrokerId(id), said: Some(response) };
+        actions = quorum.step(Input::Answered(outcome), at(5001)).unwrap();
+    }
+    assert_eq!((actions, quorum.leader().1), (vec![], LeaderEpoch(103)));
+}
