@@ -223,8 +223,29 @@ impl Environment {
     }
 
     fn set(&mut self, key: &str, value: &str, variable: &str) {
-        self.settings.insert(key.to_owned(), (value.trim().to_owned(), variable.to_owned()));
+        self.settings.insert(key.to_owned(), (join_lines(key, value.trim()), variable.to_owned()));
     }
+}
+
+/// Removes line continuations. Kafka's images copy a value into a properties file, whose reader does that.
+fn join_lines(key: &str, value: &str) -> String {
+    let (mut joined, mut continues) = (String::new(), false);
+    for line in value.split_inclusive('\n') {
+        let line = if continues { line.trim_start_matches([' ', '\t']) } else { line };
+        let text = line.trim_end_matches(['\r', '\n']);
+        let backslashes = text.len() - text.trim_end_matches('\\').len();
+        continues = line.ends_with('\n') && backslashes % 2 == 1;
+        joined.push_str(text.strip_suffix('\\').filter(|_| continues).unwrap_or(line));
+    }
+    if !key.ends_with("sasl.jaas.config") {
+        return joined;
+    }
+    // A folded YAML string has a space in place of the line break. Every second part is a quoted value.
+    let parts = joined.split('"').zip([false, true].into_iter().cycle());
+    let parts = parts.map(
+        |(part, is_quoted)| if is_quoted { part.to_owned() } else { part.replace("\\ ", " ") },
+    );
+    parts.collect::<Vec<_>>().join("\"")
 }
 
 /// Accepted keys that the table of broker settings lacks: legacy addresses and authorizer settings.
@@ -416,5 +437,20 @@ mod tests {
         );
         let own = [("KAFKA_CREATE_TOPICS", "a;b"), ("KAFKA_CREATE_TOPICS_SEPARATOR", ";")];
         assert_eq!(topics(&own), ["a", "b"]);
+    }
+
+    #[test]
+    fn line_continuations_are_removed_as_in_a_properties_file() {
+        for (key, value, want) in [
+            ("listeners", "A://:1,\\\r\n   B://:2", "A://:1,B://:2"),
+            (
+                "sasl.jaas.config",
+                "M required \\\n a=\"b\" \\ c=\"d\\ e\";",
+                "M required a=\"b\"  c=\"d\\ e\";",
+            ),
+            ("ssl.key.password", "a\\ b\\\\\n c\\", "a\\ b\\\\\n c\\"),
+        ] {
+            assert_eq!(join_lines(key, value), want);
+        }
     }
 }

@@ -92,6 +92,10 @@ impl Spec {
         let mut beginning = self.all().filter(|(known, _)| known.starts_with(name));
         match (beginning.next(), beginning.next()) {
             (Some(one), None) => Ok(one),
+            (None, _) if name == "zookeeper" => Err(format!(
+                "{name} is not a recognized option, so nothing was done; run this command with \
+                 --bootstrap-server HOST:PORT after the broker has started"
+            )),
             (None, _) => Err(format!("{name} is not a recognized option")),
             (Some(_), Some(_)) => Err(format!("{name} is not a unique option")),
         }
