@@ -1,6 +1,6 @@
 //! Rack-aware placement of new replicas; the counterpart of Kafka's `StripedReplicaPlacer`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::BrokerId;
@@ -38,7 +38,7 @@ pub enum PlacementError {
     NoBrokers,
 }
 
-/// The active and the fenced brokers of one rack. Both lists start at a random broker, so that
+/// The active and the fenced brokers of one rack. Both lists are in random order, so that
 /// different topics get different placements.
 #[derive(Debug)]
 struct Rack {
@@ -48,8 +48,8 @@ struct Rack {
 
 /// Assigns `replicas` brokers to each of `partitions` partitions, striped over the racks. The first
 /// replica is on an active broker. Fenced brokers are used only if the active ones are too few or
-/// would leave the racks uneven. The starting rack and brokers are random, so that different topics
-/// start on different brokers.
+/// would leave the racks uneven. The racks and their brokers are in random order, so that even topics
+/// with one partition spread a broker's leaderships over all others when it fails.
 ///
 /// # Errors
 ///
@@ -71,9 +71,12 @@ pub fn place(
         _ => {}
     }
     let mut racks = racks(&usable, random);
-    let start = random.below(racks.len());
-    racks.rotate_left(start);
-    Ok((0..partitions).map(|partition| place_partition(&racks, partition, replicas)).collect())
+    shuffle(&mut racks, random);
+    let leaders: Vec<_> =
+        (0..partitions).filter_map(|partition| leader_of(&racks, partition)).collect();
+    let mut counts = Counts::default();
+    leaders.iter().for_each(|leader| counts.add(&[], leader.id));
+    Ok(leaders.iter().map(|leader| add_followers(&racks, leader, replicas, &mut counts)).collect())
 }
 
 /// Returns the log directory for a new replica on `broker`. If the broker has exactly one
@@ -106,29 +109,80 @@ fn racks(brokers: &[&BrokerRegistration], random: &mut dyn Random) -> Vec<Rack> 
     }
     let mut racks: Vec<Rack> = by_rack.into_values().collect();
     for list in racks.iter_mut().flat_map(|rack| [&mut rack.active, &mut rack.fenced]) {
-        let start = random.below(list.len());
-        list.rotate_left(start);
+        shuffle(list, random);
     }
     racks
 }
 
-/// Chooses the replicas of one partition. Successive partitions take their leaders from the racks
-/// in round-robin order, and their followers from the racks after the leader's. Within a rack, the
-/// brokers take turns as leader. Once all of them have had a turn, the choice of followers shifts,
-/// so that a leader does not always get the same followers.
-fn place_partition(racks: &[Rack], partition: usize, replicas: usize) -> Vec<BrokerId> {
-    let leaders: Vec<&Rack> = racks.iter().filter(|rack| !rack.active.is_empty()).collect();
-    let Some(lead_rack) = pick(&leaders, partition) else { return Vec::new() };
-    let round = partition / leaders.len().max(1);
-    let mut chosen: Vec<BrokerId> = Vec::with_capacity(replicas);
-    chosen.extend(pick(&lead_rack.active, round));
-    let first = racks.iter().position(|rack| std::ptr::eq(rack, *lead_rack)).unwrap_or(0);
+/// The leader of a new partition.
+struct Leader {
+    id: BrokerId,
+    /// The position of its rack.
+    rack: usize,
+    /// The number of earlier partitions that it leads.
+    turn: usize,
+}
+
+/// The replicas that have been placed so far.
+#[derive(Default)]
+struct Counts {
+    replicas: BTreeMap<BrokerId, usize>,
+    /// By leader and first follower. The first follower becomes the leader when the leader fails.
+    successors: BTreeMap<(BrokerId, BrokerId), usize>,
+}
+
+impl Counts {
+    /// Counts a replica on `id`, which follows the partition's replicas `chosen`.
+    fn add(&mut self, chosen: &[BrokerId], id: BrokerId) {
+        *self.replicas.entry(id).or_default() += 1;
+        if let [leader] = chosen {
+            *self.successors.entry((*leader, id)).or_default() += 1;
+        }
+    }
+
+    /// Returns the rack's broker with the fewest replicas that is not `chosen` yet. For a first follower, the
+    /// replicas with which the broker already succeeds this leader count twice.
+    fn next_in(&self, rack: &Rack, chosen: &[BrokerId]) -> Option<BrokerId> {
+        let load = |id: &BrokerId| {
+            let replicas = self.replicas.get(id).unwrap_or(&0);
+            let succeeds =
+                if let [leader] = chosen { self.successors.get(&(*leader, *id)) } else { None };
+            (replicas + succeeds.unwrap_or(&0), replicas)
+        };
+        let from = |list: &[BrokerId]| {
+            // Start behind the previous replica, so that the brokers of one rack form stripes.
+            let start = list.iter().position(|id| Some(id) == chosen.last()).unwrap_or(0);
+            let rotated = list.iter().cycle().skip(start).take(list.len()).copied();
+            rotated.filter(|id| !chosen.contains(id)).min_by_key(load)
+        };
+        from(&rack.active).or_else(|| from(&rack.fenced))
+    }
+}
+
+/// Successive partitions take their leaders from the racks in round-robin order. Within a rack, the
+/// active brokers take turns.
+fn leader_of(racks: &[Rack], partition: usize) -> Option<Leader> {
+    let leading: Vec<_> =
+        racks.iter().enumerate().filter(|(_, rack)| !rack.active.is_empty()).collect();
+    let &(rack, Rack { active, .. }) = pick(&leading, partition)?;
+    let round = partition / leading.len();
+    Some(Leader { id: *pick(active, round)?, rack, turn: round / active.len() })
+}
+
+/// Returns the replicas of one partition. The followers come from the racks after the leader's.
+fn add_followers(
+    racks: &[Rack],
+    leader: &Leader,
+    replicas: usize,
+    counts: &mut Counts,
+) -> Vec<BrokerId> {
+    let mut chosen = vec![leader.id];
     // Vary the first follower's rack, so that a broker's leaderships fail over to all other racks.
-    let skipped = (round / lead_rack.active.len().max(1)) % racks.len().saturating_sub(1).max(1);
+    let skipped = leader.turn % racks.len().saturating_sub(1).max(1);
     while chosen.len() < replicas {
         let candidates = (1..=racks.len()).filter_map(|step| {
-            let rack = pick(racks, first + skipped + chosen.len() - 1 + step)?;
-            Some((rack, next_in(rack, &chosen, round)?))
+            let rack = pick(racks, leader.rack + skipped + chosen.len() - 1 + step)?;
+            Some((rack, counts.next_in(rack, &chosen)?))
         });
         // Prefer the rack with the fewest replicas of this partition, even if that means choosing a
         // fenced broker. Fencing is temporary, but the replica assignment is permanent.
@@ -138,21 +192,16 @@ fn place_partition(racks: &[Rack], partition: usize, replicas: usize) -> Vec<Bro
             (used.count(), rack.fenced.contains(id))
         });
         let Some((_, id)) = best else { break };
+        counts.add(&chosen, id);
         chosen.push(id);
     }
     chosen
 }
 
-fn next_in(rack: &Rack, chosen: &[BrokerId], round: usize) -> Option<BrokerId> {
-    let taken: BTreeSet<BrokerId> = chosen.iter().copied().collect();
-    let from = |list: &[BrokerId]| {
-        let shift = round + round / list.len().max(1) + chosen.len();
-        (0..list.len())
-            .filter_map(|at| pick(list, at + shift))
-            .copied()
-            .find(|id| !taken.contains(id))
-    };
-    from(&rack.active).or_else(|| from(&rack.fenced))
+fn shuffle<T>(list: &mut [T], random: &mut dyn Random) {
+    for last in (1..list.len()).rev() {
+        list.swap(last, random.below(last + 1));
+    }
 }
 
 fn pick<T>(list: &[T], index: usize) -> Option<&T> {

@@ -71,6 +71,60 @@ fn a_rack_that_is_down_gets_a_replica_before_another_rack_gets_two() {
     }
 }
 
+fn in_racks(brokers: i32, racks: i32) -> Cluster {
+    let mut cluster = Cluster::new();
+    for id in 1..=brokers {
+        let (request, rack) = (registration(id, incarnation(id as u128)), (id % racks).to_string());
+        cluster.run(m::BrokerRegistrationRequest { rack: Some(rack.into()), ..request });
+        cluster.send_heartbeat(id, false, false);
+    }
+    cluster
+}
+
+#[test]
+fn the_brokers_of_a_rack_get_about_equally_many_replicas() {
+    for (brokers, racks) in [(3, 2), (4, 1), (5, 1), (5, 2), (6, 3), (9, 3), (10, 3)] {
+        let (cluster, random) = (in_racks(brokers, racks), &mut ottla_metadata::SplitMix64(1));
+        for (size, factor) in (1..40).chain([219, 360]).flat_map(|size| [(size, 2), (size, 3)]) {
+            let placed = ottla_metadata::placement::place(cluster.image(), random, size, factor)
+                .unwrap()
+                .concat();
+            for rack in 0..racks {
+                let ids = (1..=brokers).filter(|id| id % racks == rack);
+                let counts: Vec<_> =
+                    ids.map(|id| placed.iter().filter(|one| one.0 == id).count()).collect();
+                let spread = counts.iter().max().unwrap() - counts.iter().min().unwrap();
+                assert!(
+                    spread <= 2,
+                    "{brokers} brokers, {racks} racks, {size} x {factor}: {counts:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn topics_of_any_size_spread_the_leaderships_of_a_failed_broker() {
+    for (brokers, racks) in [(3, 3), (3, 1), (6, 3), (5, 1), (9, 3)] {
+        let cluster = in_racks(brokers, racks);
+        let random = &mut ottla_metadata::SplitMix64(1);
+        for size in [1, 3, 6, 50, 6000] {
+            let place =
+                |_| ottla_metadata::placement::place(cluster.image(), random, size, 3).unwrap();
+            let led: Vec<_> =
+                (0..6000 / size).flat_map(place).filter(|all| all[0] == BrokerId(1)).collect();
+            let others = (2..=brokers).filter(|id| racks == 1 || id % racks != 1);
+            let taken: Vec<_> =
+                others.map(|id| led.iter().filter(|all| all[1] == BrokerId(id)).count()).collect();
+            let (least, most) = (taken.iter().min().unwrap(), taken.iter().max().unwrap());
+            assert!(
+                2 * most <= 3 * least,
+                "{brokers} brokers, {racks} racks, {size} partitions: {taken:?}"
+            );
+        }
+    }
+}
+
 /// Runs the periodic checks at a time and returns the number of elections.
 fn check_at(cluster: &mut Cluster, millis: u64) -> usize {
     cluster.millis = millis;
