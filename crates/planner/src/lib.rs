@@ -11,6 +11,7 @@
 mod balance;
 mod draft;
 mod drain;
+mod failover;
 mod layout;
 mod leaders;
 mod plan;
@@ -32,6 +33,7 @@ pub fn plan(layout: &Layout, goal: &Goal) -> Plan {
             let receivers: BTreeSet<i32> = layout.brokers.keys().copied().collect();
             balance::plan(&mut draft, &receivers, usize::MAX);
             leaders::plan(&mut draft, &receivers);
+            failover::plan(&mut draft);
         }
         Goal::Fill { brokers, moves_max } => {
             balance::plan(&mut draft, brokers, *moves_max);

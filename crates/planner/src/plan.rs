@@ -10,7 +10,8 @@ pub enum Goal {
     /// These brokers, running or not, hold no replicas.
     Drain(BTreeSet<i32>),
     /// Replicas are spread over as many racks as possible, and the available brokers have about the same
-    /// bytes, small partitions and preferred leaders. Offline and reassigning partitions stay as they are.
+    /// bytes, small partitions and preferred leaders. The leaderships of a broker that fails go to the others
+    /// evenly. Offline and reassigning partitions stay as they are.
     Balance,
     /// As `Balance`, but replicas move only to `brokers`, and only their partitions change leaders.
     Fill {

@@ -188,3 +188,17 @@ fn removing_replicas_keeps_the_isr_the_racks_and_min_isr() {
     assert_eq!(obstacles(&plan(&layout, &factor(1, false))), [below; 2]);
     assert_eq!(plan(&layout, &factor(1, true)).changes.len(), 2);
 }
+
+#[test]
+fn balancing_spreads_the_leaderships_that_a_failed_broker_leaves() {
+    let rotations = [(&[1, 2, 3][..], 10), (&[2, 3, 1], 10), (&[3, 1, 2], 10)];
+    let layout = layout(&["a", "b", "c"], &rotations.repeat(60));
+    let changes = plan(&layout, &Goal::Balance).changes;
+    assert!(changes.iter().all(|change| change.adding().count() == 0 && !change.changes_leader()));
+    let layout = reach(layout, &Goal::Balance);
+    for failed in 1..=3 {
+        let mut taken = counts(&layout, |one, at| u64::from(at == 1 && one.replicas[0] == failed));
+        taken.sort_unstable();
+        assert_eq!(taken, [0, 29, 31], "broker {failed}");
+    }
+}

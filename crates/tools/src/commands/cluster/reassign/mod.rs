@@ -125,7 +125,7 @@ fn show(changes: &[Change], out: &mut Out) -> Outcome {
     out.rows(&COLUMNS, changes.iter().flat_map(|change| rows(change, is_table)).collect())
 }
 
-/// One row per moved replica, or one for the preferred leader if no replica moves.
+/// One row per moved replica, or one for the preferred leader or its successor if no replica moves.
 fn rows(change: &Change, is_table: bool) -> Vec<Value> {
     let row = |kind: &str, from: Option<i32>, to: Option<i32>, bytes: u64| {
         let bytes = if is_table { json!(show_bytes(bytes)) } else { json!(bytes) };
@@ -135,7 +135,8 @@ fn rows(change: &Change, is_table: bool) -> Vec<Value> {
         })
     };
     if batch::is_reorder(change) {
-        return vec![row("leader", change.from.first().copied(), change.to.first().copied(), 0)];
+        let (kind, at) = if change.changes_leader() { ("leader", 0) } else { ("failover", 1) };
+        return vec![row(kind, change.from.get(at).copied(), change.to.get(at).copied(), 0)];
     }
     let moves = change.removing().zip(change.adding());
     moves.map(|(from, to)| row("replica", Some(from), Some(to), change.bytes)).collect()
