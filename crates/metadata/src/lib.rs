@@ -66,6 +66,8 @@ pub use image::{
     Difference, Image, LeaderRecovery, Listener, PartitionImage, ProducerIdBlock, Provenance,
     QuotaEntity, ReplayError, ScramCredential, TopicImage, VersionRange,
 };
+#[doc(hidden)]
+pub use image::{Revision, TopicNames};
 pub use loader::Loader;
 pub use log_report::LogReport;
 pub use random::{Random, SplitMix64};

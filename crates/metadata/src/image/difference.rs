@@ -63,7 +63,7 @@ impl Image {
 }
 
 /// Returns the keys that were added, removed or changed between `before` and `after`.
-fn changed<'a, K: Ord, V: PartialEq>(
+pub(super) fn changed<'a, K: Ord, V: PartialEq>(
     before: &'a OrdMap<K, V>,
     after: &'a OrdMap<K, V>,
 ) -> impl Iterator<Item = &'a K> {

@@ -6,6 +6,7 @@ pub(crate) mod convert;
 mod difference;
 mod indexes;
 pub(crate) mod replay;
+mod revision;
 mod security;
 mod topics;
 
@@ -25,6 +26,7 @@ pub use cluster::{BrokerRegistration, ControllerRegistration, Listener, VersionR
 pub use difference::Difference;
 pub(crate) use indexes::{Indexed, PartitionId};
 pub use replay::ReplayError;
+pub use revision::{Revision, TopicNames};
 pub use security::{DelegationToken, QuotaEntity, ScramCredential};
 pub use topics::{LeaderRecovery, PartitionImage, TopicImage};
 
@@ -124,6 +126,8 @@ pub struct Image {
     tokens: OrdMap<Arc<str>, Arc<DelegationToken>>,
     next_producer_id: Option<ProducerIdBlock>,
     zk_migration_state: Option<i8>,
+    placement_revision: Revision,
+    acl_revision: Revision,
 }
 
 /// The most recently allocated block of producer ids.

@@ -113,6 +113,7 @@ impl Image {
                 return Err(ReplayError::Transaction(record_name(record)));
             }
         }
+        self.revise(record);
         Ok(())
     }
 
