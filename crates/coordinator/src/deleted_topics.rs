@@ -7,14 +7,11 @@
 //! interrupted an earlier search.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use ottla_metadata::Image;
-use ottla_protocol::Uuid;
 use ottla_protocol::ids::Now;
 
 use crate::command::{GroupUndo, Output, Undo};
-use crate::offsets::{Committed, OffsetKey};
+use crate::offsets::OffsetKey;
 use crate::records;
 use crate::shard::GroupShard;
 use crate::timers::Timer;
@@ -34,51 +31,6 @@ const PAUSE_MS: i64 = 1;
 /// The delay before retrying tombstones whose append failed, for example on a full disk.
 const RETRY_MS: i64 = 5_000;
 
-/// A coordinator shard's view of the cluster's topics, and its progress in deleting the committed
-/// offsets of deleted topics.
-#[derive(Debug, Default)]
-pub(crate) struct Topics {
-    /// The latest metadata image. Until one is set, no topic is considered deleted.
-    image: Option<Arc<Image>>,
-    /// The number of metadata images received.
-    image_version: u64,
-    /// The key of the next committed offset to check for a deleted topic. With `None`, the check
-    /// starts at the first offset.
-    next: Option<OffsetKey>,
-}
-
-impl Topics {
-    pub(crate) fn replace(&mut self, image: &Arc<Image>) {
-        self.image = Some(Arc::clone(image));
-        self.image_version += 1;
-    }
-
-    /// Returns the latest metadata image, or an empty one if none has been set.
-    pub(crate) fn image(&self) -> Arc<Image> {
-        self.image.clone().unwrap_or_default()
-    }
-
-    /// Returns a counter that increases with each metadata image; 0 until the first.
-    pub(crate) fn image_version(&self) -> u64 {
-        self.image_version
-    }
-
-    /// Whether the metadata image lacks this topic id; `false` until an image is set.
-    pub(crate) fn is_deleted(&self, id: Uuid) -> bool {
-        self.image.as_ref().is_some_and(|image| image.topic_by_id(id).is_none())
-    }
-
-    /// Fills in the topic id of an offset that was stored without one, by looking up the topic
-    /// name.
-    pub(crate) fn fill_topic_id(&self, name: &str, committed: &mut Committed) {
-        if committed.topic_id.is_zero()
-            && let Some(topic) = self.image.as_ref().and_then(|image| image.topic(name))
-        {
-            committed.topic_id = topic.id;
-        }
-    }
-}
-
 impl GroupShard {
     /// Whether `key` has a pending transactional offset for a topic that still exists.
     pub(crate) fn is_unstable(&self, key: &OffsetKey) -> bool {
@@ -97,8 +49,8 @@ impl GroupShard {
 
     /// Schedules a pass over all committed offsets that deletes the offsets of deleted topics.
     pub(crate) fn start_deleted_topics_cleanup(&mut self, now: Now) {
-        if self.topics.image.is_some() {
-            self.topics.next = None;
+        if self.topics.has_image() {
+            self.deleted_topics_from = None;
             self.timers.set(Timer::DeletedTopics, now.monotonic);
         }
     }
@@ -106,7 +58,7 @@ impl GroupShard {
     /// Schedules a retry after the tombstones for offsets of deleted topics failed to append. The
     /// retry checks the committed offsets again, starting at the key `from`.
     pub(crate) fn retry_deleted_topics_cleanup(&mut self, from: Option<OffsetKey>, now: Now) {
-        self.topics.next = from;
+        self.deleted_topics_from = from;
         self.timers.set(Timer::DeletedTopics, now.monotonic.plus_millis(RETRY_MS));
     }
 
@@ -114,7 +66,7 @@ impl GroupShard {
     /// stopped. A call stops when the tombstones fill a record batch, or after it has checked
     /// [`SCANNED_MAX`] offsets. If offsets remain, it schedules another call.
     pub(crate) fn delete_offsets_of_deleted_topics(&mut self, now: Now, out: &mut Output) {
-        let from = self.topics.next.take();
+        let from = self.deleted_topics_from.take();
         let mut bytes_left = BATCH_BYTES_MAX.min(self.config.message_bytes_max);
         let mut offsets_left = SCANNED_MAX;
         let mut last = None;
@@ -146,7 +98,7 @@ impl GroupShard {
             out.records.push(tombstone);
         }
         if !is_done {
-            self.topics.next = last.map(OffsetKey::from);
+            self.deleted_topics_from = last.map(OffsetKey::from);
             self.timers.set(Timer::DeletedTopics, now.monotonic.plus_millis(PAUSE_MS));
         }
         if !out.records.is_empty() {

@@ -1,6 +1,8 @@
 //! The interface between a coordinator's state machine and the broker's coordinator runtime.
 //! Kafka's counterparts are `CoordinatorShard` and `CoordinatorResult`.
 
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -58,6 +60,15 @@ pub trait Machine: Debug + Send + Sized {
     fn can_respond_early(&self, _command: &Self::Command) -> bool {
         false
     }
+
+    /// Whether handling `command` now may take much longer than decoding it did, for example to compute
+    /// an assignment. The runtime handles such a command off the network threads.
+    fn is_expensive(&self, _command: &Self::Command, _ctx: &CommandContext) -> bool {
+        false
+    }
+
+    /// Reports the time at which an expensive command and the replay of its records have finished.
+    fn finished(&mut self, _now: Now) {}
 
     /// Handles a command. Each command gets exactly one response. The response is in the returned
     /// [`Output`], or in the `Output` of a later call if the command has to wait.
@@ -240,4 +251,18 @@ pub(crate) fn detach(text: &ByteString) -> ByteString {
 /// Copies `bytes`, so that storing them does not keep the request's whole buffer alive.
 pub(crate) fn detach_bytes(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
+}
+
+/// Removes a key, and frees the map's memory if it was the last. An emptied `BTreeMap` keeps a node
+/// for 11 entries, and an empty group stays in memory until its offsets expire.
+pub(crate) fn remove_and_shrink<K, Q, V>(map: &mut BTreeMap<K, V>, key: &Q) -> Option<V>
+where
+    K: Ord + Borrow<Q>,
+    Q: Ord + ?Sized,
+{
+    let removed = map.remove(key);
+    if map.is_empty() {
+        map.clear();
+    }
+    removed
 }

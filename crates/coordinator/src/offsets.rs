@@ -20,7 +20,7 @@ use ottla_protocol::messages::{
     TxnOffsetCommitResponse,
 };
 
-use crate::machine::{LogPosition, detach};
+use crate::machine::{LogPosition, detach, remove_and_shrink};
 use crate::uncommitted::Uncommitted;
 
 /// One committed offset.
@@ -366,7 +366,7 @@ fn remove_nested<V>(
     let partitions = map.get_mut(topic)?;
     let removed = partitions.remove(&partition);
     if partitions.is_empty() {
-        map.remove(topic);
+        remove_and_shrink(map, topic);
     }
     removed
 }

@@ -3,6 +3,8 @@
 //!
 //! After loading, each group id has exactly one type, and every committed offset has a group.
 
+mod replay;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -12,20 +14,16 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerId, Timestamp};
 use ottla_protocol::messages::leave_group_request::MemberIdentity;
 use ottla_protocol::messages::{
-    GroupMetadataValue, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, LeaveGroupRequest,
-    LeaveGroupResponse, ListGroupsResponse, SyncGroupRequest, SyncGroupResponse,
+    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, LeaveGroupRequest, LeaveGroupResponse,
+    ListGroupsResponse, SyncGroupRequest, SyncGroupResponse,
 };
 
-use crate::classic::{
-    ClassicGroup, GroupState, Join, Member, Protocols, Step, join_error, leave_result,
-};
+use crate::classic::{ClassicGroup, Join, Protocols, Step, join_error, leave_result};
 use crate::command::{Command, GroupAction, GroupUndo, Output, Response, Undo};
 use crate::config::GroupConfig;
 use crate::consumer::{self, Change, ConsumerGroup};
-use crate::deleted_topics::Topics;
 use crate::machine::{
     CommandContext, LogPosition, LogRecord, Machine, Ticket, coordinator_error, detach,
-    detach_bytes,
 };
 use crate::membership::Membership;
 use crate::offsets::{Committed, OffsetKey, Offsets};
@@ -33,6 +31,7 @@ use crate::records::{self, Entry, ReplayError};
 use crate::share::{ShareGroup, ShareGroupChange};
 use crate::streams::{self, StreamsGroup};
 use crate::timers::{RETRY_MS, Timer, Timers};
+use crate::topics::Topics;
 use crate::type_conflicts::GroupType;
 use crate::uncommitted::Uncommitted;
 
@@ -65,6 +64,13 @@ pub struct GroupShard {
     /// protocols from this map, so that members can rejoin with any protocol that they all support.
     pub(crate) downgraded_protocols: BTreeMap<ByteString, Protocols>,
     pub(crate) topics: Topics,
+    /// The key of the next committed offset to check for a deleted topic. With `None`, the check
+    /// starts at the first offset.
+    pub(crate) deleted_topics_from: Option<OffsetKey>,
+    /// `group.consumer.regex.refresh.interval.ms`, which the released [`GroupConfig`] cannot hold.
+    pub(crate) regex_refresh_ms: i32,
+    /// The group for which the current command has stored a target assignment.
+    pub(crate) assigned: Option<ByteString>,
     pub(crate) timers: Timers<Timer>,
     /// The coordinator checks groups for expired offsets in group id order, and pauses when it has
     /// filled a batch with tombstones. It then resumes with the first group after this group id.
@@ -97,6 +103,9 @@ impl Machine for GroupShard {
             joining_offsets: None,
             downgraded_protocols: BTreeMap::new(),
             topics: Topics::default(),
+            deleted_topics_from: None,
+            regex_refresh_ms: consumer::REGEX_REFRESH_MS,
+            assigned: None,
             timers: Timers::default(),
             sweep_from: None,
             changed: Uncommitted::default(),
@@ -147,8 +156,16 @@ impl Machine for GroupShard {
         }
     }
 
+    fn is_expensive(&self, command: &Command, ctx: &CommandContext) -> bool {
+        self.may_take_long(command, ctx)
+    }
+
+    fn finished(&mut self, now: Now) {
+        self.restart_assignment_interval(now);
+    }
+
     fn handle(&mut self, ticket: Ticket, command: Command, ctx: &CommandContext) -> Output {
-        self.now = ctx.now;
+        (self.now, self.assigned) = (ctx.now, None);
         self.downgraded_protocols.clear();
         let mut out = Output::default();
         let response = match command {
@@ -296,6 +313,12 @@ impl Machine for GroupShard {
                 self.detect_type_conflict(group, kind);
             }
         }
+        if let Entry::Consumer(group, Change::Assignment(Some(_)))
+        | Entry::Share(group, ShareGroupChange::Assignment(Some(_)))
+        | Entry::Streams(group, streams::Change::Targets(Some(_))) = &entry
+        {
+            self.assigned = Some(group.clone());
+        }
         match entry {
             Entry::Offset(key, Some(value)) => {
                 self.replay_offset(&key, Committed::from_value(&value, offset), producer);
@@ -348,6 +371,15 @@ impl Machine for GroupShard {
     }
 
     fn append_failed(&mut self, output: Output, error: ErrorCode, now: Now) -> Output {
+        // The heartbeat has marked its group as up to date, but the update is lost.
+        match output.records.last().and_then(|record| records::parse(record, Offset::NONE).ok()) {
+            Some(Entry::Consumer(id, _)) => {
+                self.consumers.get_mut(&id).map(ConsumerGroup::invalidate)
+            }
+            Some(Entry::Share(id, _)) => self.shares.get_mut(&id).map(ShareGroup::invalidate),
+            Some(Entry::Streams(id, _)) => self.streams.get_mut(&id).map(StreamsGroup::invalidate),
+            _ => None,
+        };
         let mut out = Output { completions: output.completions, ..Output::default() };
         out.completions.iter_mut().for_each(|(_, response)| response.fail(error));
         let code = coordinator_error(error);
@@ -411,6 +443,28 @@ impl Machine for GroupShard {
 }
 
 impl GroupShard {
+    /// Sets `group.consumer.regex.refresh.interval.ms`.
+    #[doc(hidden)]
+    pub fn set_regex_refresh_interval(&mut self, millis: i32) {
+        self.regex_refresh_ms = millis;
+    }
+
+    /// Counts the assignment interval from the end of the assignment that was just computed. If it counted
+    /// from the start, then after an assignment that took longer than the interval, each join would
+    /// compute another.
+    fn restart_assignment_interval(&mut self, now: Now) {
+        let Some(id) = self.assigned.take() else { return };
+        let epochs = self
+            .consumers
+            .get_mut(&id)
+            .map(|group| &mut group.epochs)
+            .or_else(|| self.shares.get_mut(&id).map(|group| &mut group.epochs))
+            .or_else(|| self.streams.get_mut(&id).map(|group| &mut group.epochs));
+        if let Some(epochs) = epochs.filter(|epochs| epochs.assigned_at != 0) {
+            epochs.assigned_at = now.wall.0;
+        }
+    }
+
     /// The number of groups of all types in this shard.
     pub(crate) fn groups_count(&self) -> usize {
         self.groups.len() + self.consumers.len() + self.shares.len() + self.streams.len()
@@ -446,7 +500,7 @@ impl GroupShard {
         } else if let Some(group) = self.shares.get(id)
             && group.members().contains_key(member)
         {
-            group.remove(id, member, &self.topics.image(), &mut out.records);
+            group.remove(id, member, &self.topics, &mut out.records);
         } else if let Some(group) = self.streams.get(id)
             && group.members().contains_key(member)
         {
@@ -588,148 +642,8 @@ impl GroupShard {
         LeaveGroupResponse { members, ..Default::default() }
     }
 
-    /// Ensures that group `id` exists, by creating a classic group that only stores offsets if
-    /// necessary. Returns the stored copy of the id, which does not share the caller's buffer.
-    fn ensure_group(&mut self, id: &ByteString) -> ByteString {
-        let own = self.groups.get_key_value(id).map(|(own, _)| own);
-        let own = own.or_else(|| self.consumers.get_key_value(id).map(|(own, _)| own));
-        let own = own.or_else(|| self.streams.get_key_value(id).map(|(own, _)| own));
-        if let Some(own) = own {
-            return own.clone();
-        }
-        let own = detach(id);
-        self.groups.insert(own.clone(), ClassicGroup::new(own.clone(), Timestamp::NONE));
-        own
-    }
-
-    fn replay_offset(&mut self, key: &OffsetKey, mut committed: Committed, producer: ProducerId) {
-        self.topics.fill_topic_id(&key.topic, &mut committed);
-        // This is a fast path for loading. Most offset records belong to a group and topic that are
-        // already stored, so their names need not be copied.
-        if !self.is_loaded
-            && producer == ProducerId::NONE
-            && let Some(partitions) = self.offsets.loaded_topic(key)
-        {
-            partitions.insert(key.partition, committed);
-            return;
-        }
-        let (group, topic) = (self.ensure_group(&key.group), detach(&key.topic));
-        self.offsets.put(OffsetKey { group, topic, partition: key.partition }, committed, producer);
-    }
-
-    fn replay_group(&mut self, id: &ByteString, value: &GroupMetadataValue) {
-        match self.groups.get_mut(id) {
-            // This coordinator wrote the record itself, and changed the classic group in memory
-            // beforehand. Only the transition to `Stable` was deferred until the record was
-            // appended.
-            Some(group) if self.is_loaded && group.members.len() >= value.members.len() => {
-                group.apply_assignment(value.generation)
-            }
-            _ => {
-                let mut group = restore(detach(id), value);
-                for (member, protocols) in std::mem::take(&mut self.downgraded_protocols) {
-                    group.update(&member, |member| member.protocols = protocols);
-                }
-                let is_downgrade = self.is_loaded && group.needs_rebalance();
-                self.groups.insert(group.id.clone(), group);
-                if is_downgrade {
-                    // No JoinGroup or SyncGroup is waiting in the downgraded group. Starting the
-                    // rebalance therefore produces no responses, and the `Output` can be discarded.
-                    self.with_group(id, self.now, &mut Output::default(), |group, step| {
-                        group.members.keys().for_each(|id| group.renew_session(step, id));
-                        group.prepare_rebalance(step);
-                    });
-                }
-            }
-        }
-    }
-
-    fn replay_consumer(&mut self, id: ByteString, change: Change) {
-        if matches!(change, Change::Group(None)) {
-            if self.consumers.remove(&id).is_some() && self.offsets.group(&id).is_some() {
-                self.ensure_group(&id);
-            }
-        } else if let Some(group) = self.consumers.get_mut(&id) {
-            if self.is_loaded
-                && let Change::Member(member, None) = &change
-                && let Some(protocols) = group.classic_protocols(member)
-            {
-                self.downgraded_protocols.entry(member.clone()).or_insert(protocols);
-            }
-            let reassigned = match &change {
-                // Leave a classic-protocol member's rebalance timer alone. The member's JoinGroup,
-                // SyncGroup and Heartbeat requests start and stop that timer.
-                Change::Current(member, Some(_)) if group.is_classic(member) => None,
-                Change::Current(member, _) => Some(member.clone()),
-                _ => None,
-            };
-            group.apply(change);
-            if let Some(member) = reassigned.filter(|_| self.is_loaded) {
-                group.reset_rebalance_timeout(&id, &member, &mut self.timers, self.now);
-            }
-        } else if change.has_value() {
-            self.remove_classic(&id);
-            self.consumers.entry(id).or_default().apply(change);
-        }
-    }
-
     fn is_live_streams_group(&self, id: &str) -> bool {
         self.streams.get(id).is_some_and(|group| !group.is_empty())
-    }
-
-    fn replay_streams(&mut self, id: ByteString, change: streams::Change) {
-        if self.is_loaded {
-            self.on_streams_record(&id, &change);
-        }
-        if matches!(change, streams::Change::Group(None)) {
-            if self.streams.remove(&id).is_some() && self.offsets.group(&id).is_some() {
-                self.ensure_group(&id);
-            }
-        } else if let Some(group) = self.streams.get_mut(&id) {
-            let reassigned = match &change {
-                streams::Change::Current(member, _) => Some(member.clone()),
-                _ => None,
-            };
-            group.apply(change);
-            if let Some(member) = reassigned.filter(|_| self.is_loaded) {
-                group.reset_rebalance_timeout(&id, &member, &mut self.timers, self.now);
-            }
-        } else if change.has_value() {
-            self.remove_classic(&id);
-            self.streams.entry(id).or_default().apply(change);
-        }
-    }
-
-    fn replay_share(&mut self, id: ByteString, change: ShareGroupChange) {
-        use ShareGroupChange::{Assignment, Current, Group, Member, StatePartitions, Target};
-        match change {
-            Group(None) => drop(self.shares.remove(&id)),
-            Assignment(None) | StatePartitions(None) => {}
-            Member(_, None) | Target(_, None) | Current(_, None) => {
-                if let Some(group) = self.shares.get_mut(&id) {
-                    group.apply(change);
-                }
-            }
-            update => self.shares.entry(id).or_default().apply(update),
-        }
-    }
-
-    /// Removes a deleted classic group. If the group still has offsets, an empty group with the
-    /// same id is created to hold them.
-    fn remove_deleted_classic(&mut self, id: &ByteString) {
-        self.remove_classic(id);
-        if self.offsets.group(id).is_some() {
-            self.ensure_group(id);
-        }
-    }
-
-    /// Removes a classic group and cancels its join and sync timers. Session timers keep running,
-    /// because an upgrade to a consumer group keeps the members.
-    fn remove_classic(&mut self, id: &ByteString) {
-        let Some(group) = self.groups.remove(id) else { return };
-        self.waiting -= group.waiting();
-        self.timers.cancel(Timer::Join(group.id.clone()));
-        self.timers.cancel(Timer::Sync(group.id.clone()));
     }
 }
 
@@ -752,38 +666,6 @@ pub(crate) fn fail_parked_requests(
             group.renew_session(step, &id);
         }
     }
-}
-
-/// Rebuilds a classic group from its record, as `Stable` if it has members and `Empty` otherwise.
-fn restore(id: ByteString, value: &GroupMetadataValue) -> ClassicGroup {
-    let mut group = ClassicGroup::new(id, Timestamp(value.current_state_timestamp));
-    let protocol = value.protocol.as_ref().map(detach);
-    for stored in &value.members {
-        let timeouts = (stored.session_timeout, stored.rebalance_timeout);
-        let member = Member {
-            instance: stored.group_instance_id.as_ref().map(detach),
-            client_id: detach(&stored.client_id),
-            client_host: detach(&stored.client_host),
-            session_ms: timeouts.0,
-            rebalance_ms: if timeouts.1 == -1 { timeouts.0 } else { timeouts.1 },
-            protocols: protocol
-                .iter()
-                .map(|name| (name.clone(), detach_bytes(&stored.subscription)))
-                .collect(),
-            assignment: detach_bytes(&stored.assignment),
-            join: None,
-            sync: None,
-            is_new: false,
-        };
-        group.add(detach(&stored.member_id), member, &value.protocol_type);
-    }
-    group.generation = value.generation;
-    group.protocol_type = Some(detach(&value.protocol_type)).filter(|kind| !kind.is_empty());
-    group.protocol = protocol;
-    group.leader = value.leader.as_ref().map(detach);
-    group.state = if value.members.is_empty() { GroupState::Empty } else { GroupState::Stable };
-    group.compute_subscribed();
-    group
 }
 
 #[cfg(test)]

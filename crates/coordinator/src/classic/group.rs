@@ -354,6 +354,13 @@ impl ClassicGroup {
         if self.members.is_empty() {
             self.protocol = None;
             self.transition(GroupState::Empty, now);
+            // Unlike the removal of the last entry, `clear` frees a map's memory.
+            self.members.clear();
+            self.static_members.clear();
+            self.supported.clear();
+            if self.pending_joins.is_empty() {
+                self.pending_joins.clear();
+            }
         } else {
             self.protocol = self.select_protocol();
             self.transition(GroupState::CompletingRebalance, now);

@@ -84,6 +84,10 @@ struct Balance {
     /// identified by its index in `classes`.
     subscribers: BTreeMap<Uuid, Vec<usize>>,
     owners: BTreeMap<(Uuid, i32), usize>,
+    /// The topic that is being assigned, and the least loaded member of each of its subscriptions. A
+    /// partition therefore costs no search through the subscriptions.
+    topic: Option<Uuid>,
+    candidates: Loads,
 }
 
 fn uniform(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Partitions> {
@@ -173,15 +177,20 @@ impl Balance {
             class_of,
             subscribers,
             owners: BTreeMap::new(),
+            topic: None,
+            candidates: Loads::new(),
         }
     }
 
     /// Finds the subscriber of `topic` with the fewest assigned partitions. Returns its number of
     /// partitions and its member index.
-    fn least_loaded(&self, topic: Uuid) -> Option<(usize, usize)> {
-        let classes =
-            self.subscribers.get(&topic)?.iter().filter_map(|class| self.classes.get(*class));
-        classes.filter_map(|loads| loads.first().copied()).min()
+    fn least_loaded(&mut self, topic: Uuid) -> Option<(usize, usize)> {
+        if self.topic.replace(topic) != Some(topic) {
+            let classes = self.subscribers.get(&topic).into_iter().flatten();
+            self.candidates =
+                classes.filter_map(|class| self.classes.get(*class)?.first().copied()).collect();
+        }
+        self.candidates.first().copied()
     }
 
     fn load(&self, member: usize) -> usize {
@@ -198,8 +207,10 @@ impl Balance {
     fn set_load(&mut self, member: usize, load: usize) {
         let class = self.class_of.get(member).and_then(|class| self.classes.get_mut(*class));
         let (Some(loads), Some(slot)) = (class, self.loads.get_mut(member)) else { return };
+        let is_subscribed = loads.first().is_some_and(|first| self.candidates.remove(first));
         loads.remove(&(*slot, member));
         loads.insert((load, member));
+        self.candidates.extend(loads.first().filter(|_| is_subscribed));
         *slot = load;
     }
 
@@ -372,6 +383,111 @@ mod tests {
                 loads.iter().max()
                     <= loads.iter().min().map(|least_loaded| least_loaded + 1).as_ref()
             );
+        }
+    }
+
+    /// Adds and removes members and partitions at random. Calls `check` with the members, who have their
+    /// previous assignment, and the partition counts. It returns the new assignment.
+    fn churn(
+        is_mixed: bool,
+        check: impl Fn(&[MemberSpec<'_>], &BTreeMap<Uuid, i32>) -> Vec<Partitions>,
+    ) {
+        for seed in 0..200 {
+            let (mut rng, id) =
+                (ottla_testkit::Rng::new(seed), ByteString::from(format!("seed {seed}")));
+            let mut topics: BTreeMap<_, _> = (0..=seed % 4)
+                .map(|n| (Uuid::from_u128(n.into()), 1 + rng.below(1 + seed / 5) as i32))
+                .collect();
+            let mut members: Vec<(Rc<[Uuid]>, Partitions)> = Vec::new();
+            for _ in 0..15 {
+                members.retain(|_| rng.below(8) > 0);
+                for _ in 0..rng.below(6).max(members.is_empty().into()) {
+                    let list =
+                        topics.keys().copied().filter(|_| !is_mixed || rng.below(2) == 0).collect();
+                    members.insert(
+                        rng.below(members.len() as u64 + 1) as usize,
+                        (list, Partitions::new()),
+                    );
+                }
+                topics.values_mut().for_each(|count| *count += i32::from(rng.below(8) == 0));
+                let specs = members.iter().map(|(list, target)| MemberSpec {
+                    id: &id,
+                    instance: None,
+                    topics: Rc::clone(list),
+                    target: Some(target),
+                });
+                let targets = check(&specs.collect::<Vec<_>>(), &topics);
+                members.iter_mut().zip(targets).for_each(|(member, target)| member.1 = target);
+            }
+        }
+    }
+
+    fn flat(target: &Partitions) -> BTreeSet<(Uuid, i32)> {
+        target.iter().flat_map(|(topic, all)| all.iter().map(|p| (*topic, *p))).collect()
+    }
+
+    #[test]
+    fn equal_subscriptions_are_balanced_with_the_fewest_possible_moves() {
+        churn(false, |members, topics| {
+            let (targets, total) =
+                (uniform(members, topics), topics.values().sum::<i32>() as usize);
+            let (quota, extras, seed) =
+                (total / members.len(), total % members.len(), members[0].id);
+            assert!(
+                targets.iter().all(|target| (quota..=quota + 1).contains(&flat(target).len())),
+                "{seed}"
+            );
+            let before: Vec<_> =
+                members.iter().map(|member| flat(member.target.unwrap())).collect();
+            let kept: usize =
+                before.iter().zip(&targets).map(|(old, new)| (old & &flat(new)).len()).sum();
+            let above = before.iter().filter(|old| old.len() > quota).count();
+            let possible =
+                before.iter().map(|old| old.len().min(quota)).sum::<usize>() + above.min(extras);
+            assert_eq!(kept, possible, "{seed}");
+            targets
+        });
+    }
+
+    #[test]
+    fn no_member_keeps_a_partition_from_a_subscriber_with_two_fewer() {
+        churn(true, |members, topics| {
+            let targets = uniform(members, topics);
+            for (member, own) in members.iter().zip(&targets) {
+                let rivals = targets
+                    .iter()
+                    .filter(|other| member.topics.iter().any(|topic| other.contains_key(topic)));
+                assert!(
+                    rivals.map(|other| flat(other).len()).max() <= Some(flat(own).len() + 1),
+                    "{}",
+                    member.id
+                );
+            }
+            targets
+        });
+    }
+
+    #[test]
+    fn share_assignments_cover_all_members_and_partitions() {
+        for is_mixed in [false, true] {
+            churn(is_mixed, |members, topics| {
+                let read =
+                    topics.iter().filter(|(id, _)| members.iter().any(|m| m.topics.contains(id)));
+                let partitions = read.map(|(id, count)| (*id, (0..*count).collect())).collect();
+                let (targets, seed) = (assign_shared(members, &partitions), members[0].id);
+                assert_eq!(
+                    targets.iter().flat_map(flat).collect::<BTreeSet<_>>(),
+                    flat(&partitions),
+                    "{seed}"
+                );
+                for (member, target) in members.iter().zip(&targets) {
+                    assert_eq!(target.is_empty(), member.topics.is_empty(), "{seed}");
+                    assert!(target.keys().all(|topic| member.topics.contains(topic)), "{seed}");
+                }
+                let loads = || targets.iter().map(|target| flat(target).len());
+                assert!(is_mixed || loads().max().unwrap() <= loads().min().unwrap() + 1, "{seed}");
+                targets
+            });
         }
     }
 

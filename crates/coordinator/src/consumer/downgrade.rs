@@ -9,14 +9,16 @@ use ottla_metadata::Image;
 use ottla_protocol::ids::Now;
 use ottla_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 
+use super::ConsumerGroup;
 use super::heartbeat::partitions;
 use super::migration::{CONSUMER, encode_assignment};
-use super::{ConsumerGroup, subscription};
 use crate::classic::{ClassicGroup, GroupState, Member, SKIP_ASSIGNMENT_FROM};
 use crate::machine::{CommandContext, LogRecord};
+use crate::membership::Membership;
 use crate::records::{group_metadata, subscription_of};
 use crate::shard::GroupShard;
 use crate::timers::{RETRY_MS, Timer};
+use crate::topics::Topics;
 
 impl GroupShard {
     /// Removes members from a consumer group. If all remaining members use the classic protocol,
@@ -38,7 +40,7 @@ impl GroupShard {
             records.extend(group.tombstones(group_id));
             records.push(group_metadata(&classic));
         } else {
-            group.remove(group_id, removed, &image, records);
+            group.remove(group_id, removed, &self.topics, records);
         }
     }
 
@@ -69,7 +71,7 @@ impl GroupShard {
         topics.dedup();
         let keeps_assignment = group.regexes.is_empty()
             && group.members.get(replaced)?.subscribed_topic_names == topics
-            && group.is_reconciled(replaced, &image);
+            && group.is_reconciled(replaced, &self.topics);
         classic.leader = keeps_assignment.then(|| id.clone());
         records.extend(group.tombstones(group_id));
         records.push(group_metadata(&classic));
@@ -100,8 +102,7 @@ impl GroupShard {
     }
 
     pub(super) fn needs_downgrade(&self, group: &ConsumerGroup) -> bool {
-        self.may_downgrade(group.members.len())
-            && group.members.values().all(|member| member.classic_member_metadata.is_some())
+        self.may_downgrade(group.members.len()) && group.classic_members == group.members.len()
     }
 
     fn may_downgrade(&self, size: usize) -> bool {
@@ -112,10 +113,9 @@ impl GroupShard {
 impl ConsumerGroup {
     /// Whether the target assignment is up to date and every member has reached it. The member
     /// epoch of `replaced`, the static member that is being replaced, is not checked.
-    fn is_reconciled(&self, replaced: &ByteString, image: &Image) -> bool {
-        let names = subscription::names(self.members.values(), &self.regexes);
+    fn is_reconciled(&self, replaced: &ByteString, topics: &Topics) -> bool {
         self.epochs.group == self.epochs.assignment
-            && self.metadata_hash == subscription::metadata_hash(image, &names)
+            && self.metadata_hash == topics.metadata_hash(&self.subscribed_names())
             && self.current.iter().all(|(id, current)| {
                 let target = self.targets.get(id).into_iter().flatten();
                 let target = target.flat_map(|(topic, all)| all.iter().map(move |p| (topic, p)));
@@ -133,6 +133,11 @@ impl ConsumerGroup {
         image: &Image,
         now: Now,
     ) -> Option<ClassicGroup> {
+        if self.classic_members + removed.iter().filter(|id| !self.is_classic(id)).count()
+            < self.members.len()
+        {
+            return None;
+        }
         let mut group = ClassicGroup::new(id.clone(), now.wall);
         for (member_id, member) in self.members.iter().filter(|(id, _)| !removed.contains(id)) {
             let classic = member.classic_member_metadata.as_ref()?;

@@ -3,7 +3,7 @@
 //! `GroupMetadataManager.consumerGroupHeartbeat`.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use ottla_metadata::Image;
@@ -18,25 +18,22 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use super::assignor::{Assignor, MemberSpec};
 use super::reconcile::{self, Reconciliation};
-use super::subscription::{self, TopicFilter, TopicLists};
+use super::regexes::{Resolution, Resolver, TopicFilter};
+use super::subscription::{self, TopicLists};
 use super::{Assigned, ConsumerGroup, MemberAssignment, Partitions, ResolvedRegexes, records};
 use crate::classic::GroupState;
 use crate::command::Output;
 use crate::config::{ConsumerConfig, GroupTimings};
+use crate::counts::Preview;
 use crate::machine::{CommandContext, LogRecord};
 use crate::membership::{JOIN_EPOCH, Membership, Rejection, STATIC_LEAVE_EPOCH, Sender};
 use crate::pattern::{Alphabet, COMPILED_BYTES_MAX, PATTERN_BYTES_MAX, whole_match};
 use crate::shard::{GroupShard, fail_parked_requests};
 use crate::timers::Timer;
+use crate::topics::Topics;
 
 /// The first ConsumerGroupHeartbeat version in which clients generate their member ids (KIP-1082).
 const MEMBER_ID_FROM: i16 = 1;
-/// The minimum interval at which metadata changes make a group re-evaluate its regex subscriptions.
-const REGEX_REFRESH_INTERVAL_MS: i64 = 1_000;
-
-/// A regex is resolved again after this time even without a metadata change, because its topics depend
-/// on the principal that sends the heartbeat.
-const REGEX_AGE_MS_MAX: i64 = 600_000;
 
 /// A ConsumerGroupHeartbeat with its context. The JoinGroup of a classic-protocol member is also
 /// converted to this form.
@@ -61,25 +58,23 @@ struct Plan<'a> {
     stored_id: Option<&'a ByteString>,
     member: &'a Member,
     image: &'a Image,
-    /// Whether the group's subscribed topics were already checked for changes in the current
-    /// metadata image.
-    is_refreshed: bool,
+    topics: &'a Topics,
+    /// `None` for a converted JoinGroup.
+    resolver: Option<Resolver<'a>>,
     /// Whether this heartbeat creates the group, so that the log has no records of it yet.
     is_new: bool,
     now: Now,
 }
 
 /// The group's epochs and assignment after [`Plan::update_group`].
-struct GroupUpdate {
+struct GroupUpdate<'a> {
     epoch: i32,
     assignment_epoch: i32,
     /// The member's target assignment, if this heartbeat computed a new one.
     new_target: Option<Partitions>,
-    /// The topics that each of the group's regex subscriptions matches. This is `None` if the
-    /// heartbeat did not need to check the regexes.
-    regexes: Option<ResolvedRegexes>,
-    /// Whether the updated group accounts for all topic changes in the current metadata image.
-    is_refreshed: bool,
+    /// The topics that each of the group's regex subscriptions matches.
+    regexes: Cow<'a, ResolvedRegexes>,
+    resolution: Option<Resolution>,
 }
 
 /// The result of a heartbeat: the response, and the changes to make to timers and in-memory state.
@@ -91,11 +86,8 @@ pub(super) struct Outcome {
     /// leaving member's timer keeps running, so the member still expires if the records of its
     /// departure fail to append.
     session_ms: Option<i32>,
-    /// Whether `group_epoch` accounts for all topic changes in the current metadata image.
-    is_refreshed: bool,
-    group_epoch: i32,
-    /// Whether this heartbeat resolved the group's regexes against a new metadata image.
-    is_resolved: bool,
+    /// Set if this heartbeat resolved the group's regexes.
+    resolution: Option<Resolution>,
 }
 
 impl GroupShard {
@@ -115,9 +107,9 @@ impl GroupShard {
             self.join_or_update(&heartbeat, &mut records)
         });
         match outcome {
-            Ok(outcome) => {
+            Ok(mut outcome) => {
                 out.records = records;
-                self.after_consumer_heartbeat(&request.group_id, &outcome, ctx.now);
+                self.after_consumer_heartbeat(&request.group_id, &mut outcome, ctx.now);
                 // If this heartbeat upgrades a classic group, fail that group's waiting JoinGroup
                 // and SyncGroup requests, so that their senders rejoin.
                 self.with_group(&request.group_id, ctx.now, out, |group, step| {
@@ -133,27 +125,41 @@ impl GroupShard {
         }
     }
 
-    /// Renews the member's session. If the group is up to date with the current metadata image,
-    /// also stores the image's version, so that later heartbeats can skip the check for topic
-    /// changes.
+    /// Renews the member's session, and marks the group as up to date with the metadata, unless the
+    /// member leaves.
     pub(super) fn after_consumer_heartbeat(
         &mut self,
         group: &ByteString,
-        outcome: &Outcome,
+        outcome: &mut Outcome,
         now: Now,
     ) {
-        if let Some(millis) = outcome.session_ms {
-            self.timers.renew_session(group, &outcome.member_id, millis.into(), now);
-        }
+        let Some(millis) = outcome.session_ms else { return };
+        self.timers.renew_session(group, &outcome.member_id, millis.into(), now);
         if let Some(known) = self.consumers.get_mut(group) {
-            if outcome.is_refreshed {
-                known.refreshed_image = self.topics.image_version();
-                known.refreshed_epoch = outcome.group_epoch;
-            }
-            if outcome.is_resolved {
-                known.resolved = now.monotonic;
+            known.refreshed = Some(self.topics.version());
+            if let Some(resolution) = outcome.resolution.take() {
+                known.resolution = Some(Box::new(resolution));
             }
         }
+    }
+
+    /// Whether the heartbeat of an existing member may do more than reconcile that member.
+    pub(crate) fn may_update_consumer_group(
+        &self,
+        request: &Request,
+        filter: &TopicFilter,
+        now: Now,
+    ) -> bool {
+        let Some(group) = self.consumers.get(&request.group_id) else { return false };
+        let refresh_ms = self.regex_refresh_ms;
+        request.subscribed_topic_names.is_some()
+            || request.subscribed_topic_regex.is_some()
+            || request.server_assignor.is_some()
+            || group.epochs.is_assigning()
+            || !group.is_refreshed(&self.topics)
+            || (!group.subscriptions.regexes.is_empty()
+                && Resolver { group, image: &self.topics.image(), filter, refresh_ms, now }
+                    .is_due())
     }
 
     /// Handles the heartbeat of a member that joins or stays in the group.
@@ -200,7 +206,8 @@ impl GroupShard {
         if let Some(old) = stored_id.filter(|old| *old != member_id) {
             records.extend(records::member_tombstones(&request.group_id, old));
         }
-        if before != Some(&*member) || stored_id != Some(member_id) {
+        if !before.is_some_and(|before| is_equal(before, &*member)) || stored_id != Some(member_id)
+        {
             records.push(records::member(&request.group_id, member_id, &member));
         }
         let image = self.topics.image();
@@ -211,11 +218,14 @@ impl GroupShard {
             stored_id,
             member: &member,
             image: &image,
-            is_refreshed: !is_new
-                && group.refreshed_image == self.topics.image_version()
-                && group.epochs.group >= group.refreshed_epoch
-                && (group.regexes.is_empty()
-                    || ctx.now.monotonic < group.resolved.plus_millis(REGEX_AGE_MS_MAX)),
+            topics: &self.topics,
+            resolver: heartbeat.filter.map(|filter| Resolver {
+                group,
+                image: &image,
+                filter,
+                refresh_ms: self.regex_refresh_ms,
+                now: ctx.now,
+            }),
             is_new: is_new && group.is_empty(),
             now: ctx.now,
         };
@@ -359,22 +369,16 @@ impl ConsumerGroup {
         &self,
         group_id: &ByteString,
         removed: &[&ByteString],
-        image: &Image,
+        topics: &Topics,
         to: &mut Vec<LogRecord>,
     ) {
         to.extend(removed.iter().flat_map(|id| records::member_tombstones(group_id, id)));
-        let others = || self.members.iter().filter(|(id, _)| !removed.contains(id)).map(|(_, m)| m);
-        let mut regexes = self.regexes.clone();
-        regexes.retain(|text, _| {
-            let is_used = others().any(|member| subscription::regex(member) == Some(text));
-            if !is_used {
-                to.push(records::regex_tombstone(group_id, text));
-            }
-            is_used
-        });
-        let hash = subscription::metadata_hash(image, &subscription::names(others(), &regexes));
+        let removed = self.distinct_members(removed.iter().copied());
+        let left = self.subscriptions.preview(&removed, None);
+        let regexes = self.used_regexes(group_id, &left.regexes, to);
+        let hash = self.hash_after(&left.topics, &regexes, topics);
         to.push(records::group(group_id, self.epochs.bumped(), hash));
-        if others().next().is_none() {
+        if removed.len() == self.members.len() {
             // The group is now empty. Reset the assignment timestamp, so that the next member to
             // join does not wait for the assignment interval.
             to.push(records::assignment(group_id, self.epochs.bumped(), 0));
@@ -383,7 +387,23 @@ impl ConsumerGroup {
 
     /// The server-side assignor that the most members request.
     pub(super) fn preferred_assignor(&self) -> Option<&ByteString> {
-        preferred(self.members.values())
+        self.subscriptions.assignors.current().most_used()
+    }
+
+    fn is_refreshed(&self, topics: &Topics) -> bool {
+        self.refreshed == Some(topics.version())
+    }
+
+    fn distinct_members<'a>(&self, ids: impl Iterator<Item = &'a ByteString>) -> Vec<&Member> {
+        ids.collect::<BTreeSet<_>>().into_iter().filter_map(|id| self.members.get(id)).collect()
+    }
+
+    /// Returns the metadata hash for the subscribed `names` and the resolved `regexes`.
+    fn hash_after(&self, names: &Preview<'_>, regexes: &ResolvedRegexes, topics: &Topics) -> i64 {
+        if self.is_refreshed(topics) && names.has_same_names() && is_equal(regexes, &self.regexes) {
+            return self.metadata_hash;
+        }
+        topics.metadata_hash(&subscription::names(names, regexes))
     }
 }
 
@@ -397,12 +417,9 @@ fn sender(request: &Request) -> Sender<'_> {
     }
 }
 
-fn preferred<'a>(members: impl Iterator<Item = &'a Member>) -> Option<&'a ByteString> {
-    let mut votes: BTreeMap<&ByteString, usize> = BTreeMap::new();
-    for name in members.filter_map(|member| member.server_assignor.as_ref()) {
-        *votes.entry(name).or_default() += 1;
-    }
-    votes.into_iter().max_by_key(|(_, count)| *count).map(|(name, _)| name)
+/// Compares two values, in constant time if one is borrowed from the other.
+fn is_equal<T: PartialEq>(a: &T, b: &T) -> bool {
+    std::ptr::eq(a, b) || a == b
 }
 
 /// Applies a heartbeat to the member's metadata. Fields that the request omits keep their values.
@@ -465,8 +482,8 @@ impl Plan<'_> {
         let request = heartbeat.request;
         let times = config.of(self.image, self.group_id);
         let target_before = self.stored_id.and_then(|id| self.group.targets.get(id));
-        let GroupUpdate { epoch, assignment_epoch, new_target, regexes, is_refreshed } =
-            self.update_group(heartbeat, config, times, records);
+        let GroupUpdate { assignment_epoch, new_target, regexes, resolution, .. } =
+            self.update_group(config, times, records);
         let none = Partitions::new();
         let target = new_target.as_ref().or(target_before).unwrap_or(&none);
         if new_target.is_none()
@@ -475,9 +492,8 @@ impl Plan<'_> {
         {
             records.push(records::target(self.group_id, self.member_id, target));
         }
-        let regexes = regexes.as_ref().unwrap_or(&self.group.regexes);
         let (current, changed) =
-            self.reconcile(request, assignment_epoch, target, regexes, records);
+            self.reconcile(request, assignment_epoch, target, &regexes, records);
         let sends_assignment = request.member_epoch == JOIN_EPOCH || changed || is_full(request);
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(self.member_id.clone()),
@@ -490,9 +506,7 @@ impl Plan<'_> {
             response,
             member_id: self.member_id.clone(),
             session_ms: Some(session_timeout_ms(self.member, times)),
-            is_refreshed,
-            group_epoch: epoch,
-            is_resolved: is_refreshed && !self.is_refreshed,
+            resolution,
         }
     }
 
@@ -500,38 +514,55 @@ impl Plan<'_> {
     /// and computes a new target assignment if one is due.
     fn update_group(
         &self,
-        heartbeat: &Heartbeat<'_>,
         config: &ConsumerConfig,
         times: GroupTimings,
         records: &mut Vec<LogRecord>,
-    ) -> GroupUpdate {
+    ) -> GroupUpdate<'_> {
         let before = self.stored_id.and_then(|id| self.group.members.get(id));
         let is_same = self.keeps_subscription();
         let mut update = GroupUpdate {
             epoch: self.group.epochs.group,
             assignment_epoch: self.group.epochs.assignment,
             new_target: None,
-            regexes: None,
-            is_refreshed: true,
+            regexes: Cow::Borrowed(&self.group.regexes),
+            resolution: None,
         };
         let is_due =
             |epoch| self.group.epochs.is_assignment_due(epoch, self.now, times.assignment_ms);
-        if is_same && self.is_refreshed && before == Some(self.member) && !is_due(update.epoch) {
+        // Regexes are resolved with the ACLs of the heartbeat's sender. A sender without a regex
+        // may lack access to the topics that other members' regexes match, so it triggers no
+        // refresh.
+        let refreshes = subscription::regex(self.member).is_some()
+            && self.resolver.as_ref().is_some_and(Resolver::is_due);
+        if before.is_some_and(|before| is_equal(before, self.member))
+            && self.stored_id == Some(self.member_id)
+            && self.group.is_refreshed(self.topics)
+            && !refreshes
+            && !is_due(update.epoch)
+        {
             return update;
         }
-        let members = self.members();
-        let (resolved, is_refreshed) = self.resolve(&members, heartbeat.filter, records);
-        let names = subscription::names(members.iter().map(|(_, member)| *member), &resolved);
-        let hash = subscription::metadata_hash(self.image, &names);
+        let replaced =
+            self.group.distinct_members(self.stored_id.into_iter().chain([self.member_id]));
+        let next = self.group.subscriptions.preview(&replaced, Some(self.member));
+        update.regexes = self.group.used_regexes(self.group_id, &next.regexes, records);
+        if let Some(resolver) = &self.resolver
+            && (refreshes
+                || next.regexes.names().any(|text| !self.group.regexes.contains_key(text)))
+        {
+            update.resolution =
+                Some(resolver.resolve(self.group_id, &next.regexes, &mut update.regexes, records));
+        }
+        let hash = self.group.hash_after(&next.topics, &update.regexes, self.topics);
         let is_subscribed = !self.member.subscribed_topic_names.is_empty()
             || subscription::regex(self.member).is_some();
         let is_changed = match before {
             None => is_subscribed,
             Some(_) => !is_same,
         };
-        let assignor = config.assignor(preferred(members.iter().map(|(_, member)| *member)));
+        let assignor = config.assignor(next.assignors.most_used());
         if is_changed
-            || resolved != self.group.regexes
+            || !is_equal(&*update.regexes, &self.group.regexes)
             || hash != self.group.metadata_hash
             || assignor != config.assignor(self.group.preferred_assignor())
         {
@@ -541,17 +572,18 @@ impl Plan<'_> {
             records.push(records::group(self.group_id, update.epoch, hash));
         }
         if is_due(update.epoch) {
-            update.new_target = Some(self.assign(assignor, &members, &resolved, records));
+            update.new_target =
+                Some(self.assign(assignor, &self.members(), &update.regexes, records));
             update.assignment_epoch = update.epoch;
             records.push(records::assignment(self.group_id, update.epoch, self.now.wall.0));
         }
-        GroupUpdate { regexes: Some(resolved), is_refreshed, ..update }
+        update
     }
 
     /// Whether the member is already in the group with the same topic names and regex.
     fn keeps_subscription(&self) -> bool {
         self.stored_id.and_then(|id| self.group.members.get(id)).is_some_and(|before| {
-            before.subscribed_topic_names == self.member.subscribed_topic_names
+            is_equal(&before.subscribed_topic_names, &self.member.subscribed_topic_names)
                 && subscription::regex(before) == subscription::regex(self.member)
         })
     }
@@ -567,49 +599,6 @@ impl Plan<'_> {
         let index = members.partition_point(|(known, _)| *known < self.member_id);
         members.insert(index, (self.member_id, self.member));
         members
-    }
-
-    /// Returns the topics that each regex subscription matches, and whether those results are up to
-    /// date with the current metadata image. The regexes are evaluated again only if one of them is
-    /// new or a refresh is due.
-    fn resolve(
-        &self,
-        members: &[(&ByteString, &Member)],
-        filter: Option<&TopicFilter>,
-        to: &mut Vec<LogRecord>,
-    ) -> (ResolvedRegexes, bool) {
-        let known = &self.group.regexes;
-        let mut regexes = ResolvedRegexes::new();
-        for text in members.iter().filter_map(|(_, member)| subscription::regex(member)) {
-            if !regexes.contains_key(text) {
-                regexes.insert(text.clone(), known.get(text).cloned().unwrap_or_default());
-            }
-        }
-        for text in known.keys().filter(|text| !regexes.contains_key(*text)) {
-            to.push(records::regex_tombstone(self.group_id, text));
-        }
-        let is_new = regexes.keys().any(|text| !known.contains_key(text));
-        let since = self.group.resolved.plus_millis(REGEX_REFRESH_INTERVAL_MS);
-        let is_due = self.now.monotonic >= since;
-        // Regexes are resolved with the ACLs of the heartbeat's sender. A sender without a regex
-        // may lack access to the topics that other members' regexes match, so it triggers no
-        // refresh.
-        let has_regex = subscription::regex(self.member).is_some();
-        let needs_refresh = is_new || (has_regex && !self.is_refreshed && is_due);
-        let Some(filter) = filter.filter(|_| needs_refresh) else {
-            return (regexes, self.is_refreshed || known.is_empty());
-        };
-        let version = self.image.provenance().offset;
-        for (text, topics) in &mut regexes {
-            // A Kafka coordinator may have resolved a regex that exceeds the limits here.
-            let matching =
-                subscription::matching(self.image, text, filter).unwrap_or_else(|| topics.clone());
-            if *topics != matching || !known.contains_key(text) {
-                *topics = matching;
-                to.push(records::regex(self.group_id, text, topics, version, self.now.wall));
-            }
-        }
-        (regexes, true)
     }
 
     /// Computes the group's target assignment, and adds the records that store it. Returns the

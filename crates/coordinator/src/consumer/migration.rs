@@ -135,8 +135,9 @@ impl GroupShard {
         let classic = classic_metadata(request);
         let heartbeat =
             Heartbeat { request: &heartbeat, filter: None, ctx, classic: Some(classic) };
-        let outcome = self.join_or_update(&heartbeat, records).map_err(|rejection| rejection.0)?;
-        self.after_consumer_heartbeat(&request.group_id, &outcome, ctx.now);
+        let mut outcome =
+            self.join_or_update(&heartbeat, records).map_err(|rejection| rejection.0)?;
+        self.after_consumer_heartbeat(&request.group_id, &mut outcome, ctx.now);
         let sync_by = ctx.now.monotonic.plus_millis(heartbeat.request.rebalance_timeout_ms.into());
         self.timers.set(revocation(&request.group_id, id), sync_by);
         Ok(JoinGroupResponse {
@@ -280,7 +281,7 @@ impl GroupShard {
                 MemberAssignment { epoch, previous: epoch, assigned, ..Default::default() };
             currents.push((member_id, current));
         }
-        let names = super::subscription::names(group.members.values(), &group.regexes);
+        let names = group.subscribed_names();
         let assigned: BTreeSet<_> =
             currents.iter().flat_map(|(_, current)| partitions(&current.assigned)).collect();
         // Reject the upgrade if a custom assignor gave a partition two owners. Kafka cannot load a
@@ -296,7 +297,7 @@ impl GroupShard {
         // An incomplete classic assignment must be recomputed, which needs a group epoch bump. A
         // heartbeat that only replaces a static member causes no bump. So store a wrong metadata
         // hash, which looks like a topic change and forces the bump.
-        let hash = super::subscription::metadata_hash(&image, &names);
+        let hash = self.topics.metadata_hash(&names);
         group.metadata_hash = if is_complete { hash } else { !hash };
         records.push(records::group(id, epoch, group.metadata_hash));
         for (member_id, current) in &currents {
@@ -340,16 +341,10 @@ impl GroupShard {
 impl ConsumerGroup {
     /// Whether the request has a protocol that all classic members of the group support.
     fn shares_protocol(&self, request: &JoinGroupRequest) -> bool {
-        let others: Vec<&ClassicMemberMetadata> = self
-            .members
-            .values()
-            .filter_map(|member| member.classic_member_metadata.as_ref())
-            .collect();
-        request.protocols.iter().any(|protocol| {
-            others.iter().all(|other| {
-                other.supported_protocols.iter().any(|known| known.name == protocol.name)
-            })
-        })
+        request
+            .protocols
+            .iter()
+            .any(|protocol| self.protocols.get(&protocol.name) == self.classic_members)
     }
 
     /// Whether another member still owns a partition of this member's target assignment.

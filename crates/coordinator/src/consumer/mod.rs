@@ -11,24 +11,27 @@ mod heartbeat;
 mod migration;
 mod reconcile;
 mod records;
+mod regexes;
 mod subscription;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::ConsumerGroupMemberMetadataValue;
 
 pub use assignor::Assignor;
 pub(crate) use assignor::MemberSpec;
 pub(crate) use describe::describe_error;
 pub(crate) use records::{Change, change, group_tombstones};
-pub use subscription::TopicFilter;
-pub(crate) use subscription::metadata_hash;
+pub(crate) use regexes::REGEX_REFRESH_MS;
+pub use regexes::TopicFilter;
 
+use self::regexes::Resolution;
+use self::subscription::Subscriptions;
 use crate::classic::Protocols;
-use crate::machine::LogRecord;
+use crate::counts::Counts;
+use crate::machine::{LogRecord, remove_and_shrink};
 use crate::membership::{GroupEpochs, MemberState, Membership, Progress};
 
 /// Partition indexes by topic id.
@@ -42,7 +45,7 @@ pub(crate) type ResolvedRegexes = BTreeMap<ByteString, Vec<ByteString>>;
 /// A consumer group: a group that uses the KIP-848 rebalance protocol.
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerGroup {
-    epochs: GroupEpochs,
+    pub(crate) epochs: GroupEpochs,
     /// The hash of the subscribed topics' metadata at the current group epoch.
     metadata_hash: i64,
     members: BTreeMap<ByteString, ConsumerGroupMemberMetadataValue>,
@@ -53,14 +56,13 @@ pub(crate) struct ConsumerGroup {
     owners: BTreeMap<(Uuid, i32), ByteString>,
     /// Member ids by instance id.
     instances: BTreeMap<ByteString, ByteString>,
-    /// The version of the metadata image in which the group's topics were last checked for changes.
-    /// This field is not persisted.
-    refreshed_image: u64,
-    /// The group epoch after that check. If the stored epoch is lower, its append has failed.
-    refreshed_epoch: i32,
-    /// The time at which the group's regex subscriptions were last matched against the topic names.
-    /// This field is not persisted.
-    resolved: Monotonic,
+    subscriptions: Subscriptions,
+    /// The number of classic-protocol members, and how many of them support each protocol.
+    classic_members: usize,
+    protocols: Counts,
+    /// The `Topics::version` for which `metadata_hash` is known to be right. It is not persisted.
+    refreshed: Option<u64>,
+    resolution: Option<Box<Resolution>>,
 }
 
 /// A member's current assignment, with its epochs and reconciliation state.
@@ -121,25 +123,43 @@ impl ConsumerGroup {
             Change::Group(None) | Change::Assignment(None) => {}
             Change::Member(id, value) => self.apply_member(id, value.map(|value| *value)),
             Change::Target(id, Some(target)) => drop(self.targets.insert(id, target)),
-            Change::Target(id, None) => drop(self.targets.remove(&id)),
+            Change::Target(id, None) => drop(remove_and_shrink(&mut self.targets, &id)),
             Change::Current(id, current) => self.apply_current(id, current),
             Change::Regex(text, Some(topics)) => drop(self.regexes.insert(text, topics)),
-            Change::Regex(text, None) => drop(self.regexes.remove(&text)),
+            Change::Regex(text, None) => drop(remove_and_shrink(&mut self.regexes, &text)),
+        }
+        if self.subscriptions.regexes.is_empty() {
+            self.resolution = None;
+        }
+    }
+
+    /// Makes the next heartbeat check the group's topics and regexes again.
+    pub(crate) fn invalidate(&mut self) {
+        self.refreshed = None;
+        if let Some(resolution) = &mut self.resolution {
+            resolution.invalidate();
         }
     }
 
     fn apply_member(&mut self, id: ByteString, value: Option<ConsumerGroupMemberMetadataValue>) {
-        if let Some(old) = self.members.remove(&id)
-            && let Some(instance) = old.instance_id
-            && self.instances.get(&instance) == Some(&id)
-        {
-            self.instances.remove(&instance);
+        if let Some(old) = remove_and_shrink(&mut self.members, &id) {
+            self.subscriptions.remove(&old);
+            self.classic_members -= usize::from(old.classic_member_metadata.is_some());
+            self.protocols.remove(protocol_names(&old));
+            if let Some(instance) = old.instance_id
+                && self.instances.get(&instance) == Some(&id)
+            {
+                remove_and_shrink(&mut self.instances, &instance);
+            }
         }
         if let Some(mut value) = value {
             value.subscribed_topic_names.sort_unstable();
             if let Some(instance) = &value.instance_id {
                 self.instances.insert(instance.clone(), id.clone());
             }
+            self.subscriptions.add(&value);
+            self.classic_members += usize::from(value.classic_member_metadata.is_some());
+            self.protocols.add(protocol_names(&value));
             self.members.insert(id, value);
         }
     }
@@ -149,10 +169,10 @@ impl ConsumerGroup {
             let topics = current.assigned.iter().chain(&current.revoking);
             topics.flat_map(|(topic, p)| p.keys().map(|partition| (*topic, *partition))).collect()
         };
-        if let Some(old) = self.current.remove(&id) {
+        if let Some(old) = remove_and_shrink(&mut self.current, &id) {
             for key in partitions(&old) {
                 if self.owners.get(&key) == Some(&id) {
-                    self.owners.remove(&key);
+                    remove_and_shrink(&mut self.owners, &key);
                 }
             }
         }
@@ -177,8 +197,14 @@ impl ConsumerGroup {
     }
 
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        let names = self.members.values().flat_map(|member| &member.subscribed_topic_names);
-        names.chain(self.regexes.values().flatten()).any(|name| *name == topic)
+        let has =
+            |names: &Vec<ByteString>| names.binary_search_by(|name| (**name).cmp(topic)).is_ok();
+        self.subscriptions.topics.get(topic) > 0 || self.regexes.values().any(has)
+    }
+
+    /// The names of all subscribed topics, including topics that do not exist.
+    fn subscribed_names(&self) -> BTreeSet<&ByteString> {
+        subscription::names(&self.subscriptions.topics.current(), &self.regexes)
     }
 
     /// The epoch in which a member got a partition; `None` if the member does not own it.
@@ -201,4 +227,10 @@ impl ConsumerGroup {
         let distinct = classic.supported_protocols.iter().filter(|p| seen.insert(&p.name));
         Some(distinct.map(|p| (p.name.clone(), p.metadata.clone())).collect())
     }
+}
+
+fn protocol_names(member: &ConsumerGroupMemberMetadataValue) -> BTreeSet<&ByteString> {
+    let protocols =
+        member.classic_member_metadata.iter().flat_map(|classic| &classic.supported_protocols);
+    protocols.map(|protocol| &protocol.name).collect()
 }

@@ -41,32 +41,47 @@ pub(crate) fn assign(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec
 /// Assigns `partitions` so that every subscriber gets at least one. A partition may go to several
 /// members.
 fn share(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec<Partitions> {
-    let mut vacancies = vacancies(members, partitions);
-    let mut assigned: Vec<_> = members.iter().map(|member| (member, BTreeSet::new())).collect();
-    // Give each member one partition. The first pass handles only the members that can keep a
-    // partition from their previous assignment.
-    for must_keep in [true, false] {
-        for (member, own) in assigned.iter_mut().filter(|(_, own)| own.is_empty()) {
-            let open = |id: &PartitionId| vacancies.get(id).copied().unwrap_or(0);
-            let candidates = subscribed(member, partitions)
-                .filter(|id| !must_keep || (had(member, *id) && open(id) > 0));
-            if let Some(id) = candidates.max_by_key(open) {
-                own.insert(id);
-                vacancies.entry(id).and_modify(|open| *open = open.saturating_sub(1));
+    let mut subscribers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
+    let mut previous: BTreeMap<PartitionId, Vec<usize>> = BTreeMap::new();
+    for (index, member) in members.iter().enumerate() {
+        for topic in member.topics.iter().filter(|topic| partitions.contains_key(topic)) {
+            subscribers.entry(*topic).or_default().push(index);
+        }
+        kept(member, partitions).for_each(|id| previous.entry(id).or_default().push(index));
+    }
+    let mut vacancies = Vacancies::new(members, &subscribers, partitions);
+    let mut assigned = vec![BTreeSet::new(); members.len()];
+    // Give each member one partition, first to those that can keep one from their previous assignment.
+    for (member, own) in members.iter().zip(&mut assigned) {
+        let open = kept(member, partitions).map(|id| (vacancies.open(id), id));
+        own.extend(open.filter(|(open, _)| *open > 0).max().map(|(_, id)| vacancies.fill(id)));
+    }
+    for (member, own) in members.iter().zip(&mut assigned).filter(|(_, own)| own.is_empty()) {
+        let best = member.topics.iter().filter_map(|topic| vacancies.most_open(*topic)).max();
+        own.extend(best.map(|(_, id)| vacancies.fill(id)));
+    }
+    // Fill the remaining vacancies with the least loaded subscribers. A previous reader wins a tie.
+    for (topic, subscribers) in subscribers {
+        let load = |member: usize| Some((assigned.get(member)?.len(), member));
+        let mut loads: BTreeSet<_> = subscribers.into_iter().filter_map(load).collect();
+        for (id, open) in vacancies.open.range((topic, 0)..=(topic, i32::MAX)) {
+            let previous = previous.get(id).map_or(&[][..], Vec::as_slice);
+            let rank = |member: &usize| {
+                let own = assigned.get(*member).filter(|own| !own.contains(id))?;
+                Some((own.len(), previous.binary_search(member).is_err(), *member))
+            };
+            let lightest = loads.iter().filter_map(|(_, member)| rank(member)).take(*open);
+            let candidates: BTreeSet<_> =
+                lightest.chain(previous.iter().filter_map(rank)).collect();
+            for (load, _, member) in candidates.into_iter().take(*open) {
+                let Some(own) = assigned.get_mut(member) else { continue };
+                own.insert(*id);
+                loads.remove(&(load, member));
+                loads.insert((load + 1, member));
             }
         }
     }
-    for (id, open) in vacancies.into_iter().filter(|(_, open)| *open > 0) {
-        let mut candidates: Vec<_> = assigned
-            .iter_mut()
-            .filter(|(member, own)| subscribes(member, id.0) && !own.contains(&id))
-            .collect();
-        candidates.sort_by_cached_key(|(member, own)| (own.len(), !had(member, id)));
-        for (_, own) in candidates.into_iter().take(open) {
-            own.insert(id);
-        }
-    }
-    let by_topic = |(_, own): (_, BTreeSet<PartitionId>)| {
+    let by_topic = |own: BTreeSet<PartitionId>| {
         let mut target = Partitions::new();
         for (topic, index) in own {
             target.entry(topic).or_default().insert(index);
@@ -76,36 +91,68 @@ fn share(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec<Partitions>
     assigned.into_iter().map(by_topic).collect()
 }
 
-/// Returns how many members to assign to each partition. The number is `ceil(n / p)`, where `n` is
-/// the number of the partition's subscribers, and `p` is the smallest number of partitions that any
-/// of them subscribes to.
-fn vacancies(members: &[MemberSpec<'_>], partitions: &Partitions) -> BTreeMap<PartitionId, usize> {
-    let sizes: Vec<_> =
-        members.iter().map(|member| (member, subscribed(member, partitions).count())).collect();
-    let mut vacancies = BTreeMap::new();
-    for (topic, indexes) in partitions {
-        let sizes =
-            sizes.iter().filter(|(member, _)| subscribes(member, *topic)).map(|(_, size)| *size);
-        let needed = sizes.clone().count().div_ceil(sizes.min().unwrap_or(0).max(1));
-        vacancies.extend(indexes.iter().map(|index| ((*topic, *index), needed)));
+/// How many more members each partition needs.
+#[derive(Default)]
+struct Vacancies {
+    open: BTreeMap<PartitionId, usize>,
+    /// The same entries as (topic, vacancies, partition index).
+    by_topic: BTreeSet<(Uuid, usize, i32)>,
+}
+
+impl Vacancies {
+    /// A partition needs `ceil(n / p)` members, where `n` is the number of its subscribers, and `p` is the
+    /// smallest number of partitions that any of them subscribes to.
+    fn new(
+        members: &[MemberSpec<'_>],
+        subscribers: &BTreeMap<Uuid, Vec<usize>>,
+        partitions: &Partitions,
+    ) -> Self {
+        let size = |member: &MemberSpec<'_>| {
+            member.topics.iter().filter_map(|topic| partitions.get(topic)).map(BTreeSet::len).sum()
+        };
+        let sizes: Vec<usize> = members.iter().map(size).collect();
+        let mut vacancies = Self::default();
+        for (topic, subscribers) in subscribers {
+            let smallest =
+                subscribers.iter().filter_map(|member| sizes.get(*member).copied()).min();
+            let needed = subscribers.len().div_ceil(smallest.unwrap_or(0).max(1));
+            for index in partitions.get(topic).into_iter().flatten() {
+                vacancies.set((*topic, *index), needed);
+            }
+        }
+        vacancies
     }
-    vacancies
+
+    fn open(&self, id: PartitionId) -> usize {
+        self.open.get(&id).copied().unwrap_or(0)
+    }
+
+    /// Returns the topic's partition with the most vacancies, after their number.
+    fn most_open(&self, topic: Uuid) -> Option<(usize, PartitionId)> {
+        let mut all = self.by_topic.range((topic, 0, 0)..=(topic, usize::MAX, i32::MAX));
+        all.next_back().map(|(_, open, index)| (*open, (topic, *index)))
+    }
+
+    /// Counts one more member for the partition, and returns the partition.
+    fn fill(&mut self, id: PartitionId) -> PartitionId {
+        self.set(id, self.open(id).saturating_sub(1));
+        id
+    }
+
+    fn set(&mut self, (topic, index): PartitionId, open: usize) {
+        if let Some(before) = self.open.insert((topic, index), open) {
+            self.by_topic.remove(&(topic, before, index));
+        }
+        self.by_topic.insert((topic, open, index));
+    }
 }
 
-fn subscribed(
-    member: &MemberSpec<'_>,
-    partitions: &Partitions,
-) -> impl Iterator<Item = PartitionId> {
-    let topics = member.topics.iter().filter_map(|topic| partitions.get_key_value(topic));
-    topics.flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index)))
-}
-
-fn subscribes(member: &MemberSpec<'_>, topic: Uuid) -> bool {
-    member.topics.binary_search(&topic).is_ok()
-}
-
-fn had(member: &MemberSpec<'_>, id: PartitionId) -> bool {
-    member.target.is_some_and(|target| contains(target, id))
+/// Returns those of `partitions` that the member had and still subscribes to.
+fn kept(member: &MemberSpec<'_>, partitions: &Partitions) -> impl Iterator<Item = PartitionId> {
+    let topics = member.target.into_iter().flatten();
+    let topics = topics.filter(|(topic, _)| member.topics.binary_search(topic).is_ok());
+    let had = topics.flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index)));
+    had.filter(|id| contains(partitions, *id))
 }
 
 fn contains(partitions: &Partitions, (topic, index): PartitionId) -> bool {

@@ -2,9 +2,9 @@
 //! then reconciles the member. Kafka's counterpart is `GroupMetadataManager.streamsGroupHeartbeat`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytestring::ByteString;
-use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Now;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
@@ -28,11 +28,13 @@ use super::{Assignment, Change, MemberAssignment, StreamsGroup, TaskOffsets, Tas
 use crate::classic::GroupState;
 use crate::command::Output;
 use crate::config::StreamsSettings;
-use crate::consumer::metadata_hash;
 use crate::machine::{CommandContext, LogRecord, detach};
-use crate::membership::{JOIN_EPOCH, Membership, Rejection, STATIC_LEAVE_EPOCH};
+use crate::membership::{
+    JOIN_EPOCH, MemberState, Membership, Progress, Rejection, STATIC_LEAVE_EPOCH,
+};
 use crate::shard::GroupShard;
 use crate::timers::Timer;
+use crate::topics::Topics;
 
 /// The default of `streams.task.offset.interval.ms`. The coordinator puts this value in heartbeat
 /// responses, and the broker overwrites it with the group's setting.
@@ -57,7 +59,8 @@ struct Outcome {
     session_ms: Option<i32>,
     /// The initial rebalance delay to start, if the member joins an empty group.
     delay_ms: Option<i32>,
-    is_refreshed: bool,
+    /// The topology, resolved against the current topics; `None` if the member leaves.
+    configured: Option<Arc<ConfiguredTopology>>,
     /// Whether the member's interactive query endpoint, or the tasks that it serves, changed.
     endpoints_changed: bool,
 }
@@ -95,6 +98,27 @@ impl GroupShard {
         }
     }
 
+    /// Whether the heartbeat of an existing member may do more than reconcile that member.
+    pub(crate) fn may_update_streams_group(&self, request: &Request, ctx: &CommandContext) -> bool {
+        let Some(group) = self.streams.get(&request.group_id) else { return false };
+        let standbys = self.config.streams.of(&self.topics.image(), &request.group_id).standbys;
+        let is_reconciled = |member: Progress| {
+            member.state == MemberState::Stable && member.epoch == group.epochs.assignment
+        };
+        // A member whose tasks change gets the endpoints of all members.
+        let lists_endpoints = group.endpoints > 0
+            && (request.endpoint_information_epoch != group.transient.endpoint_epoch
+                || !group.progress(&request.member_id).is_some_and(is_reconciled));
+        lists_endpoints
+            || group
+                .members
+                .get(&request.member_id)
+                .is_some_and(|before| updated_member(request, Some(before), ctx) != *before)
+            || group.epochs.is_assigning()
+            || group.standbys != Some(standbys)
+            || group.configured(&self.topics).is_none()
+    }
+
     fn after_streams_heartbeat(&mut self, request: &Request, outcome: &Outcome, now: Now) {
         let (group, member) = (detach(&request.group_id), detach(&request.member_id));
         if let Some(millis) = outcome.session_ms {
@@ -116,8 +140,8 @@ impl GroupShard {
                 }
             });
         if let Some(known) = self.streams.get_mut(&group) {
-            if outcome.is_refreshed {
-                known.transient.refreshed_image = self.topics.image_version();
+            if let Some(configured) = &outcome.configured {
+                known.transient.refreshed = Some((self.topics.version(), Arc::clone(configured)));
             }
             if outcome.endpoints_changed {
                 known.transient.endpoint_epoch = outcome.response.endpoint_information_epoch;
@@ -181,14 +205,19 @@ impl GroupShard {
             member: &member,
             stored_id,
             topology,
-            image: &image,
+            topics: &self.topics,
             settings: self.config.streams.of(&image, group_id),
-            is_refreshed: group.transient.refreshed_image == self.topics.image_version(),
             is_delayed: self.timers.is_set(&Timer::InitialRebalanceDelay(group_id.clone())),
             now: ctx.now,
         };
-        let configured = topology::configure(&image, topology);
-        check_inputs(topology, &configured)?;
+        let configured = match group.configured(&self.topics) {
+            Some(configured) => Arc::clone(configured),
+            None => {
+                let configured = topology::configure(&image, topology);
+                check_inputs(topology, &configured)?;
+                Arc::new(configured)
+            }
+        };
         Ok(heartbeat.execute(configured, records))
     }
 
@@ -423,20 +452,19 @@ struct Heartbeat<'a> {
     member: &'a Member,
     stored_id: Option<&'a ByteString>,
     topology: &'a StreamsGroupTopologyValue,
-    image: &'a Image,
+    topics: &'a Topics,
     settings: StreamsSettings,
-    is_refreshed: bool,
     /// Whether the group is in its initial rebalance delay.
     is_delayed: bool,
     now: Now,
 }
 
 impl Heartbeat<'_> {
-    fn execute(&self, configured: ConfiguredTopology, to: &mut Vec<LogRecord>) -> Outcome {
+    fn execute(&self, configured: Arc<ConfiguredTopology>, to: &mut Vec<LogRecord>) -> Outcome {
         let Self { group, request, member, settings, .. } = self;
         let (group_id, member_id) = (&request.group_id, &request.member_id);
         let before = self.stored_id.and_then(|id| group.members.get(id));
-        let hash = metadata_hash(self.image, &topology::topics(self.topology));
+        let hash = self.metadata_hash();
         let validated = if configured.is_ready() { self.topology.epoch } else { -1 };
         // A static member that restarts with another client id or endpoint causes no rebalance.
         let is_changed = before.is_none_or(|before| match request.instance_id {
@@ -453,8 +481,7 @@ impl Heartbeat<'_> {
         });
         let standbys_changed = group.standbys != Some(settings.standbys);
         let mut epoch = group.epochs.group;
-        let is_outdated =
-            !self.is_refreshed && (hash, validated) != (group.metadata_hash, group.validated);
+        let is_outdated = (hash, validated) != (group.metadata_hash, group.validated);
         if is_changed || standbys_changed || is_outdated {
             epoch = group.epochs.bumped();
             to.push(records::group(group_id, epoch, (hash, validated), Some(settings.standbys)));
@@ -498,11 +525,18 @@ impl Heartbeat<'_> {
         self.add_endpoints(&mut response, &configured, &current.assigned, endpoints_changed);
         Outcome {
             response,
-            to_create: configured.to_create,
+            to_create: configured.to_create.clone(),
             session_ms: Some(settings.times.session_ms),
             delay_ms: is_first.then_some(settings.initial_delay_ms),
-            is_refreshed: epoch == group.epochs.group,
+            configured: Some(configured),
             endpoints_changed,
+        }
+    }
+
+    fn metadata_hash(&self) -> i64 {
+        match self.group.configured(self.topics) {
+            Some(_) => self.group.metadata_hash,
+            None => self.topics.metadata_hash(&topology::topics(self.topology)),
         }
     }
 
@@ -625,13 +659,12 @@ impl Heartbeat<'_> {
     fn is_free(&self, id: &ByteString, partition: i32, target: &Assignment) -> bool {
         let runs = |tasks: &Assignment| tasks.runs(id, partition);
         let is_active = runs(target);
-        self.group.current.iter().filter(|(other, _)| Some(*other) != self.stored_id).all(
+        self.group.holders(id, partition).filter(|(other, _)| Some(*other) != self.stored_id).all(
             |(other, has)| {
                 let process = self.group.members.get(other).map(|member| &member.process_id);
                 let is_same_process = process == Some(&self.member.process_id);
                 let is_run = is_active && (runs(&has.assigned) || runs(&has.revoking));
-                let has_copy = has.assigned.has(id, partition) || has.revoking.has(id, partition);
-                !(is_run || is_same_process && has_copy)
+                !(is_run || is_same_process)
             },
         )
     }
@@ -642,6 +675,9 @@ impl Heartbeat<'_> {
         configured: &ConfiguredTopology,
         own: &Assignment,
     ) -> Vec<EndpointToPartitions> {
+        if self.group.endpoints == 0 && self.member.user_endpoint.is_none() {
+            return Vec::new();
+        }
         let partitions = |tasks: &Tasks| -> Vec<TopicPartition> {
             let mut topics: BTreeMap<&ByteString, Vec<i32>> = BTreeMap::new();
             for sub in &self.topology.subtopologies {

@@ -14,6 +14,7 @@ mod topology;
 mod validation;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_protocol::messages::{StreamsGroupMemberMetadataValue, StreamsGroupTopologyValue};
@@ -22,8 +23,11 @@ pub(crate) use describe::describe_error;
 pub(crate) use heartbeat::heartbeat_error;
 pub(crate) use records::{Change, change, group_tombstones};
 
-use crate::machine::LogRecord;
+use self::reconcile::each;
+use self::topology::ConfiguredTopology;
+use crate::machine::{LogRecord, remove_and_shrink};
 use crate::membership::{GroupEpochs, MemberState, Membership, Progress, STATIC_LEAVE_EPOCH};
+use crate::topics::Topics;
 
 /// A set of tasks: partition indexes by subtopology id.
 pub(crate) type Tasks = BTreeMap<ByteString, BTreeSet<i32>>;
@@ -65,6 +69,12 @@ pub(crate) struct MemberAssignment {
 }
 
 impl MemberAssignment {
+    /// Returns the assigned tasks and those pending revocation, both active and standby.
+    fn tasks(&self) -> impl Iterator<Item = (&ByteString, i32)> {
+        let both = [&self.assigned, &self.revoking].into_iter();
+        both.flat_map(|tasks| each(&tasks.active).chain(each(&tasks.standby)))
+    }
+
     /// Returns the epoch in which the member got an active task. Returns `None` if the task is
     /// neither assigned to the member nor pending revocation.
     fn active_since(&self, subtopology: &ByteString, partition: i32) -> Option<i32> {
@@ -77,7 +87,7 @@ impl MemberAssignment {
 /// A streams group's topology, members and task assignments.
 #[derive(Debug)]
 pub(crate) struct StreamsGroup {
-    epochs: GroupEpochs,
+    pub(crate) epochs: GroupEpochs,
     /// The hash of the subscribed topics' metadata at the current group epoch.
     metadata_hash: i64,
     /// The topology epoch that was validated against the cluster's topics. This is -1 while a topic
@@ -89,6 +99,13 @@ pub(crate) struct StreamsGroup {
     members: BTreeMap<ByteString, StreamsGroupMemberMetadataValue>,
     targets: BTreeMap<ByteString, Assignment>,
     current: BTreeMap<ByteString, MemberAssignment>,
+    /// Member ids by instance id.
+    instances: BTreeMap<ByteString, ByteString>,
+    /// The members that have each task as active, standby or pending revocation, as (partition,
+    /// subtopology id, member id).
+    holders: BTreeSet<(i32, ByteString, ByteString)>,
+    /// The number of members with an interactive query endpoint.
+    endpoints: usize,
     /// The state that is kept only in memory.
     transient: TransientState,
 }
@@ -96,9 +113,8 @@ pub(crate) struct StreamsGroup {
 /// Group state that is not stored in the log, and is lost when the coordinator moves.
 #[derive(Debug, Default)]
 struct TransientState {
-    /// The version of the metadata image in which the group's topics were last checked for changes.
-    /// This field is not persisted.
-    refreshed_image: u64,
+    /// The `Topics::version` at which the group's topics were last checked for changes, and the result.
+    refreshed: Option<(u64, Arc<ConfiguredTopology>)>,
     /// The endpoint information epoch. It increases when a member's interactive query endpoint
     /// changes, or when the tasks of a member with an endpoint change.
     endpoint_epoch: i32,
@@ -125,6 +141,9 @@ impl Default for StreamsGroup {
             members: BTreeMap::new(),
             targets: BTreeMap::new(),
             current: BTreeMap::new(),
+            instances: BTreeMap::new(),
+            holders: BTreeSet::new(),
+            endpoints: 0,
             transient: TransientState::default(),
         }
     }
@@ -152,8 +171,7 @@ impl Membership for StreamsGroup {
     }
 
     fn static_member(&self, instance_id: &str) -> Option<&ByteString> {
-        let mut members = self.members.iter();
-        Some(members.find(|(_, member)| member.instance_id.as_deref() == Some(instance_id))?.0)
+        self.instances.get(instance_id)
     }
 }
 
@@ -172,22 +190,76 @@ impl StreamsGroup {
                 self.epochs.assigned_at = value.assignment_timestamp;
             }
             Change::Group(None) | Change::Topology(None) | Change::Targets(None) => {}
-            Change::Member(id, Some(value)) => drop(self.members.insert(id, value)),
+            Change::Member(id, Some(value)) => {
+                self.remove_member(&id);
+                self.instances
+                    .extend(value.instance_id.clone().map(|instance| (instance, id.clone())));
+                self.endpoints += usize::from(value.user_endpoint.is_some());
+                self.members.insert(id, value);
+            }
             Change::Member(id, None) => {
-                self.transient.offsets.remove(&id);
-                if self.members.remove(&id).is_some_and(|member| member.user_endpoint.is_some()) {
+                remove_and_shrink(&mut self.transient.offsets, &id);
+                if self.remove_member(&id).is_some_and(|member| member.user_endpoint.is_some()) {
                     self.transient.endpoint_epoch = self.transient.endpoint_epoch.wrapping_add(1);
+                }
+                if self.members.is_empty() {
+                    self.invalidate();
                 }
                 self.end_shutdown_if_complete();
             }
             Change::Target(id, Some(target)) => drop(self.targets.insert(id, target)),
-            Change::Target(id, None) => drop(self.targets.remove(&id)),
+            Change::Target(id, None) => drop(remove_and_shrink(&mut self.targets, &id)),
             Change::Current(id, Some(current)) => {
+                self.remove_current(&id);
+                self.holders.extend(current.tasks().map(|(name, p)| (p, name.clone(), id.clone())));
                 self.current.insert(id, current);
                 self.end_shutdown_if_complete();
             }
-            Change::Current(id, None) => drop(self.current.remove(&id)),
+            Change::Current(id, None) => self.remove_current(&id),
         }
+    }
+
+    fn remove_member(&mut self, id: &ByteString) -> Option<StreamsGroupMemberMetadataValue> {
+        let member = remove_and_shrink(&mut self.members, id)?;
+        self.endpoints -= usize::from(member.user_endpoint.is_some());
+        if let Some(instance) = &member.instance_id
+            && self.instances.get(instance) == Some(id)
+        {
+            remove_and_shrink(&mut self.instances, instance);
+        }
+        Some(member)
+    }
+
+    fn remove_current(&mut self, id: &ByteString) {
+        let Some(old) = remove_and_shrink(&mut self.current, id) else { return };
+        for (subtopology, partition) in old.tasks() {
+            self.holders.remove(&(partition, subtopology.clone(), id.clone()));
+        }
+        if self.current.is_empty() {
+            self.holders.clear();
+        }
+    }
+
+    /// Returns the members that have a task in any role, with their assignments.
+    fn holders(
+        &self,
+        subtopology: &ByteString,
+        partition: i32,
+    ) -> impl Iterator<Item = (&ByteString, &MemberAssignment)> {
+        let from = self.holders.range((partition, subtopology.clone(), ByteString::new())..);
+        let same = from.take_while(move |(p, name, _)| *p == partition && name == subtopology);
+        same.filter_map(|(_, _, member)| self.current.get_key_value(member))
+    }
+
+    /// Returns the resolved topology, unless the topics may have changed since the last heartbeat.
+    fn configured(&self, topics: &Topics) -> Option<&Arc<ConfiguredTopology>> {
+        let (version, configured) = self.transient.refreshed.as_ref()?;
+        (*version == topics.version()).then_some(configured)
+    }
+
+    /// Makes the next heartbeat check the group's topics again.
+    pub(crate) fn invalidate(&mut self) {
+        self.transient.refreshed = None;
     }
 
     /// Drops a request to shut down the application once no member runs. A static member that has

@@ -99,7 +99,7 @@ pub(super) fn collect<'a>(tasks: impl Iterator<Item = Task<'a>>) -> Tasks {
     all
 }
 
-fn each(tasks: &Tasks) -> impl Iterator<Item = Task<'_>> {
+pub(super) fn each(tasks: &Tasks) -> impl Iterator<Item = Task<'_>> {
     tasks.iter().flat_map(|(id, partitions)| partitions.iter().map(move |p| (id, *p)))
 }
 

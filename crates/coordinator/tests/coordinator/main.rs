@@ -16,6 +16,7 @@ fn seeds(usual: u64) -> std::ops::Range<u64> {
 
 mod consumers;
 mod log_bytes;
+mod memory;
 mod node;
 mod scripts;
 mod share;

@@ -99,7 +99,7 @@ impl<M: Machine> Node<M> {
         (ticket, self.settle(out))
     }
 
-    fn context(&self, api_version: i16) -> CommandContext {
+    pub(crate) fn context(&self, api_version: i16) -> CommandContext {
         CommandContext {
             now: self.now,
             client_id: "client".into(),

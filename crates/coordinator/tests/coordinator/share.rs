@@ -371,6 +371,29 @@ fn initial_partitions_are_assigned_together_and_added_ones_start_at_zero() {
 }
 
 #[test]
+fn many_topics_are_initialized_with_one_record_and_do_not_wait_for_a_slow_one() {
+    let mut node = GroupNode::new(GroupConfig::default());
+    node.delete_topics(image(&(1..=100).map(|id| (id, 2)).collect::<Vec<_>>()));
+    let request = ShareGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "a".into(),
+        subscribed_topic_names: Some((1..=100).map(|id| format!("t{id}").into()).collect()),
+        ..Default::default()
+    };
+    node.handle(Command::ShareGroupHeartbeat(request.into()), 1);
+    node.advance(0);
+    let before = node.log.len();
+    for action in node.actions.split_off(1) {
+        let GroupAction::BeginShare { key, .. } = action else { panic!("{action:?}") };
+        node.handle(Command::ShareBegun(key), 0);
+    }
+    node.fail_next_append();
+    node.advance(2000);
+    assert_eq!(node.log.len() - before, 2, "the partitions and the group's hash");
+    assert_eq!(heartbeat_as(&mut node, "a", 2), (3, Some(198)));
+}
+
+#[test]
 fn a_deleted_topic_is_revoked_before_the_next_assignment_is_due() {
     let mut node = GroupNode::new(GroupConfig::default());
     node.delete_topics(image(&[(1, 1)]));

@@ -1,6 +1,7 @@
 //! ShareGroupHeartbeat (KIP-932): updates the member, the group epoch and the assignment. Kafka's
 //! counterpart is `GroupMetadataManager.shareGroupHeartbeat`.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -16,12 +17,14 @@ use ottla_protocol::{ErrorCode, Uuid};
 use super::records::Records;
 use super::{Member, ShareGroup};
 use crate::command::Output;
-use crate::consumer::{MemberSpec, Partitions, metadata_hash};
+use crate::consumer::{MemberSpec, Partitions};
+use crate::counts::Preview;
 use crate::machine::{CommandContext, LogRecord, detach};
 use crate::membership::{JOIN_EPOCH, LEAVE_EPOCH, Membership, Progress, Rejection, Sender};
 use crate::shard::GroupShard;
 use crate::share::assignor;
 use crate::timers::Timer;
+use crate::topics::Topics;
 
 impl GroupShard {
     pub(crate) fn share_heartbeat(
@@ -70,18 +73,12 @@ impl GroupShard {
                 member_epoch: LEAVE_EPOCH,
                 ..Default::default()
             };
-            group.remove(group_id, member_id, &image, &mut out.records);
+            group.remove(group_id, member_id, &self.topics, &mut out.records);
             return Ok(response);
         }
         group.resolve_member(sender(request), self.config.share.size_max, || true)?;
         let times = self.config.share.of(&image, group_id);
-        let image_version = self.topics.image_version();
-        let plan = Plan {
-            group,
-            image: &image,
-            now: ctx.now,
-            is_refreshed: group.refreshed_image == image_version,
-        };
+        let plan = Plan { group, image: &image, topics: &self.topics, now: ctx.now };
         let mut records = Records { group: group_id, to: &mut out.records };
         let outcome = plan.execute(&mut records, request, ctx, times.assignment_ms);
         let response = ShareGroupHeartbeatResponse {
@@ -95,15 +92,20 @@ impl GroupShard {
             self.timers
                 .set_if_absent(Timer::InitializeShareState(detach(group_id)), ctx.now.monotonic);
         }
-        // Mark the group as up to date with the metadata image only if this heartbeat wrote no
-        // records. Records may fail to append, and the next heartbeat must then repeat the check.
-        if out.records.is_empty()
-            && let Some(known) = self.shares.get_mut(group_id)
-        {
-            known.refreshed_image = image_version;
+        if let Some(known) = self.shares.get_mut(group_id) {
+            known.refreshed = Some(self.topics.version());
         }
         self.timers.renew_session(group_id, member_id, times.session_ms.into(), ctx.now);
         Ok(response)
+    }
+
+    /// Whether the heartbeat of an existing member may do more than update that member's assignment.
+    pub(crate) fn may_update_share_group(&self, request: &Request) -> bool {
+        self.shares.get(&request.group_id).is_some_and(|group| {
+            request.subscribed_topic_names.is_some()
+                || group.epochs.is_assigning()
+                || !group.is_refreshed(&self.topics)
+        })
     }
 
     /// Whether a share group has subscribed partitions that only a later heartbeat can assign.
@@ -111,10 +113,10 @@ impl GroupShard {
     #[must_use]
     pub fn is_share_assignment_pending(&self, group_id: &str) -> bool {
         self.shares.get(group_id).is_some_and(|group| {
-            let names = group.members.values().flat_map(|member| &member.subscribed_topic_names);
+            let names = group.subscribers.current().names().collect();
             !group.initializing.is_empty()
                 || group.epochs.is_assigning()
-                || group.has_unassigned(&self.topics.image(), &names.collect())
+                || group.has_unassigned(&self.topics.image(), &names)
         })
     }
 
@@ -143,17 +145,30 @@ impl ShareGroup {
     /// Whether a topic in `names` has an initialized share partition that is in no member's target
     /// assignment. Returns false if a new target assignment is already pending.
     fn has_unassigned(&self, image: &Image, names: &BTreeSet<&ByteString>) -> bool {
-        let mut topics = names.iter().filter_map(|name| image.topic(name));
-        !self.epochs.is_assigning()
-            && topics.any(|topic| {
-                let assigned: BTreeSet<&i32> = self
-                    .targets
-                    .values()
-                    .filter_map(|target| target.get(&topic.id))
-                    .flatten()
-                    .collect();
-                self.initialized.get(&topic.id).into_iter().flatten().any(|p| !assigned.contains(p))
-            })
+        if self.epochs.is_assigning() {
+            return false;
+        }
+        let targets = self.targets.values().flatten();
+        let assigned: BTreeSet<_> =
+            targets.flat_map(|(topic, all)| all.iter().map(|p| (*topic, *p))).collect();
+        names.iter().filter_map(|name| image.topic(name)).any(|topic| {
+            let mut initialized = self.initialized.get(&topic.id).into_iter().flatten();
+            initialized.any(|p| !assigned.contains(&(topic.id, *p)))
+        })
+    }
+
+    fn is_refreshed(&self, topics: &Topics) -> bool {
+        self.refreshed == Some(topics.version())
+    }
+
+    /// Returns the subscribed topics if they or their metadata may differ from those of the stored hash.
+    fn names_to_check<'a>(
+        &self,
+        subscribers: &Preview<'a>,
+        topics: &Topics,
+    ) -> Option<BTreeSet<&'a ByteString>> {
+        let is_known = self.is_refreshed(topics) && subscribers.has_same_names();
+        (!is_known).then(|| subscribers.names().collect())
     }
 
     /// Adds to `to` the records that remove a member from the group. The removal bumps the group
@@ -162,15 +177,15 @@ impl ShareGroup {
         &self,
         group: &ByteString,
         member: &ByteString,
-        image: &Image,
+        topics: &Topics,
         to: &mut Vec<LogRecord>,
     ) {
         let mut records = Records { group, to };
         records.member_tombstones(member);
-        let others = self.members.iter().filter(|(id, _)| *id != member);
-        let names: BTreeSet<&ByteString> =
-            others.flat_map(|(_, member)| &member.subscribed_topic_names).collect();
-        records.group(self.epochs.bumped(), metadata_hash(image, &names));
+        let own = self.members.get(member).into_iter().flat_map(|own| &own.subscribed_topic_names);
+        let names = self.names_to_check(&self.subscribers.preview(own, []), topics);
+        let hash = names.map_or(self.metadata_hash, |names| topics.metadata_hash(&names));
+        records.group(self.epochs.bumped(), hash);
         if self.members.len() == 1 {
             records.assignment(self.epochs.bumped(), 0);
         }
@@ -183,9 +198,7 @@ struct Plan<'a> {
     group: &'a ShareGroup,
     image: &'a Image,
     now: Now,
-    /// Whether the group's subscribed topics were already checked for changes in the current
-    /// metadata image.
-    is_refreshed: bool,
+    topics: &'a Topics,
 }
 
 struct Outcome {
@@ -203,19 +216,11 @@ impl Plan<'_> {
         ctx: &CommandContext,
         assignment_ms: i32,
     ) -> Outcome {
-        let Self { group, image, .. } = self;
+        let group = self.group;
         let id = &request.member_id;
         let before = group.members.get(id);
-        let mut member =
-            before.cloned().unwrap_or_else(|| Member { rack_id: None, ..Default::default() });
-        (member.client_id, member.client_host) = (ctx.client_id.clone(), ctx.client_host.clone());
-        member.rack_id = request.rack_id.clone().or(member.rack_id);
-        if let Some(names) = &request.subscribed_topic_names {
-            member.subscribed_topic_names.clone_from(names);
-            member.subscribed_topic_names.sort_unstable();
-            member.subscribed_topic_names.dedup();
-        }
-        if before != Some(&member) {
+        let member = updated_member(request, before, ctx);
+        if matches!(&member, Cow::Owned(member) if before != Some(member)) {
             records.member(id, Some(&member));
         }
         let members = || {
@@ -223,21 +228,11 @@ impl Plan<'_> {
             members.insert(id, &member);
             members
         };
-        let mut epoch = group.epochs.group;
-        let is_changed = before
-            .is_none_or(|before| before.subscribed_topic_names != member.subscribed_topic_names);
-        let mut initializes = false;
-        if is_changed || !self.is_refreshed {
-            let members = members();
-            let names: BTreeSet<&ByteString> =
-                members.values().flat_map(|member| &member.subscribed_topic_names).collect();
-            let hash = metadata_hash(image, &names);
-            if is_changed || hash != group.metadata_hash || group.has_unassigned(image, &names) {
-                epoch = group.epochs.bumped();
-                records.group(epoch, hash);
-            }
-            initializes = self.mark_initializing(records, &names);
-        }
+        let names_before = before.map(|before| &before.subscribed_topic_names);
+        let names = &member.subscribed_topic_names;
+        let changed = (request.subscribed_topic_names.is_some() && names_before != Some(names))
+            .then(|| group.subscribers.preview(names_before.into_iter().flatten(), names));
+        let (epoch, initializes) = self.update_group(records, changed);
         let mut assignment_epoch = group.epochs.assignment;
         let mut own = None;
         if group.epochs.is_assignment_due(epoch, self.now, assignment_ms) {
@@ -271,11 +266,48 @@ impl Plan<'_> {
         }
     }
 
+    /// Bumps the group epoch if a subscription has `changed` or the topics have. Returns the group epoch,
+    /// and whether the group has any initializing partition.
+    fn update_group(&self, records: &mut Records<'_>, changed: Option<Preview<'_>>) -> (i32, bool) {
+        let Self { group, image, topics, .. } = self;
+        let is_changed = changed.is_some();
+        let names =
+            group.names_to_check(&changed.unwrap_or_else(|| group.subscribers.current()), topics);
+        let hash = names.as_ref().map_or(group.metadata_hash, |names| topics.metadata_hash(names));
+        // If only other topics have changed, the group's partitions need no check.
+        let mut known = group.initialized.keys().chain(group.initializing.keys());
+        let names = names.filter(|_| {
+            group.refreshed.is_none()
+                || hash != group.metadata_hash
+                || known.any(|id| topics.is_deleted(*id))
+        });
+        let mut epoch = group.epochs.group;
+        if is_changed
+            || hash != group.metadata_hash
+            || names.as_ref().is_some_and(|names| group.has_unassigned(image, names))
+        {
+            epoch = group.epochs.bumped();
+            records.group(epoch, hash);
+        }
+        match names {
+            Some(names) => (epoch, self.mark_initializing(records, &names)),
+            None => (epoch, !group.initializing.is_empty()),
+        }
+    }
+
     /// Returns the member's target assignment, restricted to the topics that still exist and that
     /// the member still subscribes to.
     fn subscribed(&self, target: Option<&Partitions>, member: &Member) -> Partitions {
-        let topics = member.subscribed_topic_names.iter().filter_map(|name| self.image.topic(name));
-        topics.filter_map(|topic| Some((topic.id, target?.get(&topic.id)?.clone()))).collect()
+        let is_subscribed = |id: Uuid| {
+            self.image.topic_by_id(id).is_some_and(|topic| {
+                member
+                    .subscribed_topic_names
+                    .binary_search_by(|name| (**name).cmp(&topic.name))
+                    .is_ok()
+            })
+        };
+        let topics = target.into_iter().flatten().filter(|(id, _)| is_subscribed(**id));
+        topics.map(|(id, partitions)| (*id, partitions.clone())).collect()
     }
 
     /// Marks each partition of the topics in `names` as initializing, unless the group already
@@ -312,15 +344,17 @@ impl Plan<'_> {
     ) -> Option<Partitions> {
         let group = self.group;
         let ready = |topic: &Uuid| group.initialized.contains_key(topic);
+        // Members with equal subscriptions share one list.
+        let mut lists: BTreeMap<&[ByteString], Rc<[Uuid]>> = BTreeMap::new();
         let specs: Vec<MemberSpec<'_>> = members
             .iter()
             .map(|(id, member)| {
-                let names = member.subscribed_topic_names.iter();
-                let topics: BTreeSet<Uuid> = names
-                    .filter_map(|name| Some(self.image.topic(name)?.id))
-                    .filter(ready)
-                    .collect();
-                let topics: Rc<[Uuid]> = topics.into_iter().collect();
+                let topics =
+                    lists.entry(&member.subscribed_topic_names).or_insert_with_key(|names| {
+                        let ids = names.iter().filter_map(|name| Some(self.image.topic(name)?.id));
+                        ids.filter(ready).collect::<BTreeSet<_>>().into_iter().collect()
+                    });
+                let topics = Rc::clone(topics);
                 MemberSpec { id, instance: None, topics, target: group.targets.get(*id) }
             })
             .collect();
@@ -336,6 +370,31 @@ impl Plan<'_> {
         }
         found
     }
+}
+
+/// Applies a heartbeat to the member's metadata. Fields that the request omits keep their values.
+fn updated_member<'a>(
+    request: &Request,
+    before: Option<&'a Member>,
+    ctx: &CommandContext,
+) -> Cow<'a, Member> {
+    if let Some(before) = before
+        && request.subscribed_topic_names.is_none()
+        && (request.rack_id.is_none() || request.rack_id == before.rack_id)
+        && (&before.client_id, &before.client_host) == (&ctx.client_id, &ctx.client_host)
+    {
+        return Cow::Borrowed(before);
+    }
+    let mut member =
+        before.cloned().unwrap_or_else(|| Member { rack_id: None, ..Default::default() });
+    (member.client_id, member.client_host) = (ctx.client_id.clone(), ctx.client_host.clone());
+    member.rack_id = request.rack_id.clone().or(member.rack_id);
+    if let Some(names) = &request.subscribed_topic_names {
+        member.subscribed_topic_names.clone_from(names);
+        member.subscribed_topic_names.sort_unstable();
+        member.subscribed_topic_names.dedup();
+    }
+    Cow::Owned(member)
 }
 
 fn sender(request: &Request) -> Sender<'_> {

@@ -11,6 +11,7 @@ mod records;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
+use ottla_protocol::Uuid;
 use ottla_protocol::messages::ShareGroupMemberMetadataValue as Member;
 use ottla_protocol::messages::share_group_state_partition_metadata_value::TopicPartitionsInfo;
 
@@ -19,12 +20,14 @@ pub(crate) use records::{ShareGroupChange, share_group_change};
 
 use super::state::ShareKey;
 use crate::consumer::Partitions;
+use crate::counts::Counts;
+use crate::machine::remove_and_shrink;
 use crate::membership::{GroupEpochs, Membership, Progress};
 
 /// A share group's members, assignments and share partitions.
 #[derive(Debug, Default)]
 pub(crate) struct ShareGroup {
-    epochs: GroupEpochs,
+    pub(crate) epochs: GroupEpochs,
     /// The hash of the subscribed topics' metadata at the current group epoch.
     metadata_hash: i64,
     members: BTreeMap<ByteString, Member>,
@@ -36,10 +39,14 @@ pub(crate) struct ShareGroup {
     initializing: Partitions,
     /// The partitions in `initializing` for which the share coordinator has already confirmed the
     /// initialization. This field is not persisted.
-    confirmed: Partitions,
-    /// The version of the metadata image in which the group's topics were last checked for changes.
-    /// This field is not persisted.
-    refreshed_image: u64,
+    confirmed: BTreeSet<(Uuid, i32)>,
+    /// The number of partitions in `initializing`.
+    initializing_count: usize,
+    /// How many members subscribe to each topic.
+    subscribers: Counts,
+    /// The `Topics::version` at which the group's topics were last checked for changes. This field is
+    /// not persisted.
+    refreshed: Option<u64>,
 }
 
 /// The share group metadata that is needed to describe, alter or delete its offsets.
@@ -105,20 +112,30 @@ impl ShareGroup {
                     }
                     !partitions.is_empty()
                 });
-                // Make the next heartbeat check the group's topics again, so that it assigns the
-                // newly initialized partitions.
-                self.refreshed_image = 0;
+                self.initializing_count = self.initializing.values().map(BTreeSet::len).sum();
+                let confirmed = self.confirmed.iter().copied();
+                self.confirmed = confirmed.filter(|id| self.is_initializing(*id)).collect();
+                // The next heartbeat assigns the newly initialized partitions.
+                self.invalidate();
             }
             Change::Group(None) | Change::Assignment(None) | Change::StatePartitions(None) => {}
-            Change::Member(id, Some(value)) => drop(self.members.insert(id, value)),
-            Change::Member(id, None) => drop(self.members.remove(&id)),
+            Change::Member(id, value) => {
+                if let Some(old) = remove_and_shrink(&mut self.members, &id) {
+                    self.subscribers.remove(&old.subscribed_topic_names);
+                }
+                if let Some(mut value) = value {
+                    value.subscribed_topic_names.sort_unstable();
+                    self.subscribers.add(&value.subscribed_topic_names);
+                    self.members.insert(id, value);
+                }
+            }
             Change::Target(id, Some(value)) => {
                 let topics = value.topic_partitions.into_iter();
                 let target =
                     topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()));
                 self.targets.insert(id, target.collect());
             }
-            Change::Target(id, None) => drop(self.targets.remove(&id)),
+            Change::Target(id, None) => drop(remove_and_shrink(&mut self.targets, &id)),
             Change::Current(id, Some(value)) => {
                 let progress = Progress {
                     epoch: value.member_epoch,
@@ -131,8 +148,17 @@ impl ShareGroup {
                 self.current
                     .insert(id, MemberAssignment { progress, assigned: assigned.collect() });
             }
-            Change::Current(id, None) => drop(self.current.remove(&id)),
+            Change::Current(id, None) => drop(remove_and_shrink(&mut self.current, &id)),
         }
+    }
+
+    /// Makes the next heartbeat check the group's topics again.
+    pub(crate) fn invalidate(&mut self) {
+        self.refreshed = None;
+    }
+
+    fn is_initializing(&self, (topic, partition): (Uuid, i32)) -> bool {
+        self.initializing.get(&topic).is_some_and(|partitions| partitions.contains(&partition))
     }
 
     pub(crate) fn state(&self) -> &'static str {

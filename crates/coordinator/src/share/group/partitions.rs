@@ -4,12 +4,14 @@
 use std::collections::BTreeSet;
 
 use bytestring::ByteString;
+use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Now;
 
 use super::records::Records;
 use super::{ShareGroup, ShareGroupState};
 use crate::command::{GroupAction, Output};
+use crate::consumer::Partitions;
 use crate::machine::detach;
 use crate::membership::Membership;
 use crate::shard::GroupShard;
@@ -25,7 +27,8 @@ const INITIALIZE_RETRY_MS: i64 = 500;
 const EPOCH_JUMP: i32 = 1_000;
 
 impl GroupShard {
-    /// Requests the initialization of a group's pending share partitions, and schedules a retry.
+    /// Requests the initialization of a group's pending share partitions, and schedules a retry. Topics
+    /// that are complete do not wait for that retry.
     pub(crate) fn initialize_share_partitions(
         &mut self,
         id: &ByteString,
@@ -33,6 +36,7 @@ impl GroupShard {
         out: &mut Output,
     ) {
         let Some(group) = self.shares.get(id) else { return };
+        group.store_confirmed(id, &self.topics.image(), out);
         out.actions.extend(group.initialize_actions(id));
         if !group.initializing.is_empty() {
             let again = now.monotonic.plus_millis(INITIALIZE_RETRY_MS);
@@ -40,33 +44,17 @@ impl GroupShard {
         }
     }
 
-    /// Handles the successful initialization of a share partition.
-    ///
-    /// A topic's partitions are marked as initialized together, once all of them have succeeded.
-    /// Otherwise a partition that needs a retry would look like a new partition of an initialized
-    /// topic. It would then start at offset 0 and ignore `share.auto.offset.reset`.
+    /// Handles the successful initialization of a share partition. The record lists all of the group's
+    /// partitions, so only the last confirmation writes it.
     pub(crate) fn on_share_partition_initialized(&mut self, key: &ShareKey, out: &mut Output) {
-        let Some(group) = self.shares.get_mut(&key.group) else { return };
-        let mut initializing = group.initializing.clone();
-        let Some(partitions) = initializing.remove(&key.topic_id) else { return };
-        group.confirmed.entry(key.topic_id).or_default().insert(key.partition);
-        if !group
-            .confirmed
-            .get(&key.topic_id)
-            .is_some_and(|confirmed| partitions.is_subset(confirmed))
+        let id = (key.topic_id, key.partition);
+        if let Some(group) = self.shares.get_mut(&key.group)
+            && group.is_initializing(id)
         {
-            return;
-        }
-        group.confirmed.remove(&key.topic_id);
-        let mut initialized = group.initialized.clone();
-        initialized.entry(key.topic_id).or_default().extend(partitions);
-        let mut records = Records { group: &key.group, to: &mut out.records };
-        records.state_partitions(&self.topics.image(), &initializing, &initialized);
-        if !group.epochs.is_assigning() {
-            // Reset the metadata hash, in case a broker of an earlier release becomes the
-            // coordinator. Such a broker assigns the newly initialized partitions only if the hash
-            // differs.
-            records.group(group.epochs.group, 0);
+            group.confirmed.insert(id);
+            if group.confirmed.len() == group.initializing_count {
+                group.store_confirmed(&key.group, &self.topics.image(), out);
+            }
         }
     }
 
@@ -80,7 +68,7 @@ impl GroupShard {
     pub fn share_state_fenced(&self, key: &ShareKey) -> crate::Output<Self> {
         let mut out = Output::default();
         if let Some(group) = self.shares.get(&key.group)
-            && group.initializing.get(&key.topic_id).is_some_and(|all| all.contains(&key.partition))
+            && group.is_initializing((key.topic_id, key.partition))
         {
             let mut records = Records { group: &key.group, to: &mut out.records };
             records.group(group.epochs.group.saturating_add(EPOCH_JUMP), group.metadata_hash);
@@ -121,7 +109,10 @@ impl GroupShard {
         let Some(group) = self.shares.get(id) else { return };
         Records { group: id, to: &mut out.records }.group_tombstones();
         let keys = group.keys(id).into_iter();
-        let initialized = keys.filter(|key| group.initialized.contains_key(&key.topic_id));
+        let initialized = keys.filter(|key| {
+            group.initialized.contains_key(&key.topic_id)
+                || group.confirmed.contains(&(key.topic_id, key.partition))
+        });
         out.actions.extend(initialized.map(GroupAction::EndShare));
     }
 
@@ -181,16 +172,40 @@ impl GroupShard {
 }
 
 impl ShareGroup {
+    /// Marks the topics as initialized whose partitions are all confirmed.
+    ///
+    /// A topic's partitions are marked together. Otherwise a partition that needs a retry would look like
+    /// a new partition of an initialized topic. It would then start at offset 0 and ignore
+    /// `share.auto.offset.reset`.
+    fn store_confirmed(&self, group: &ByteString, image: &Image, out: &mut Output) {
+        let (complete, initializing): (Partitions, Partitions) =
+            self.initializing.clone().into_iter().partition(|(topic, partitions)| {
+                partitions.iter().all(|partition| self.confirmed.contains(&(*topic, *partition)))
+            });
+        if complete.is_empty() {
+            return;
+        }
+        let mut initialized = self.initialized.clone();
+        for (topic, partitions) in complete {
+            initialized.entry(topic).or_default().extend(partitions);
+        }
+        let mut records = Records { group, to: &mut out.records };
+        records.state_partitions(image, &initializing, &initialized);
+        if !self.epochs.is_assigning() {
+            // Reset the metadata hash, in case a broker of an earlier release becomes the
+            // coordinator. Such a broker assigns the newly initialized partitions only if the hash
+            // differs.
+            records.group(self.epochs.group, 0);
+        }
+    }
+
     /// Builds an initialization request for each partition that the share coordinator has not yet
     /// confirmed. A new partition of an already initialized topic starts at offset 0. Other
     /// partitions start according to `share.auto.offset.reset`.
     fn initialize_actions(&self, group: &ByteString) -> Vec<GroupAction> {
         let partitions = self.initializing.iter().flat_map(|(topic, partitions)| {
             let start_offset = if self.initialized.contains_key(topic) { 0 } else { -1 };
-            let confirmed = self.confirmed.get(topic);
-            let left = partitions
-                .iter()
-                .filter(move |p| confirmed.is_none_or(|confirmed| !confirmed.contains(p)));
+            let left = partitions.iter().filter(|p| !self.confirmed.contains(&(*topic, **p)));
             left.map(move |partition| (*topic, *partition, start_offset))
         });
         let action = |(topic_id, partition, start_offset)| GroupAction::BeginShare {

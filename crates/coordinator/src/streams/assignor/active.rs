@@ -1,7 +1,8 @@
 //! Assigns the active tasks of a streams group evenly. A task preferably stays with its previous
 //! owner. The second choice is a process that has local state for the task.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
 
 use super::{Member, Placement, Task};
 
@@ -129,40 +130,43 @@ impl<'a> Placer<'a, '_> {
     /// fewest tasks per member wins.
     fn spread(&mut self, members: &[Member], tasks: &[&'a Task]) {
         let subtopology = tasks.first().map(|task| task.id.0);
-        let mut processes = vec![ProcessLoad::default(); members.len()];
-        let mut counts = Vec::with_capacity(members.len());
+        let mut processes = vec![Process::default(); members.len()];
         for member in members {
             let held = self.placement.of(*member);
-            counts
-                .push((*member, held.iter().filter(|task| Some(task.id.0) == subtopology).count()));
-            if let Some(process) = processes.get_mut(member.process) {
-                process.members += 1;
-                process.tasks += held.len();
+            let Some(process) = processes.get_mut(member.process) else { continue };
+            process.members += 1;
+            process.tasks += held.len();
+            if self.has_capacity(*member, true) {
+                let count = held.iter().filter(|task| Some(task.id.0) == subtopology).count();
+                process.candidates.push(Reverse((count, held.len(), *member)));
             }
         }
-        for task in tasks {
-            let candidates =
-                counts.iter_mut().filter(|(member, _)| self.has_capacity(*member, true));
-            let best = candidates.min_by_key(|(member, count)| {
-                // A process's load is its number of tasks per member. Scale the load up, so that
-                // integer division does not lose the fraction.
-                let load =
-                    processes.get(member.process).map(|p| p.tasks * members.len() / p.members);
-                (*count, load, self.placement.of(*member).len())
-            });
-            if let Some((member, count)) = best
-                && let Some(process) = processes.get_mut(member.process)
-            {
-                *count += 1;
+        let next = |process: &mut Process| {
+            let Reverse((count, held, member)) = process.candidates.pop()?;
+            // A process's load is its number of tasks per member. Scale the load up, so that
+            // integer division does not lose the fraction.
+            Some(Reverse((count, process.tasks * members.len() / process.members, held, member)))
+        };
+        let mut best: BinaryHeap<_> = processes.iter_mut().filter_map(next).collect();
+        let mut tasks = tasks.iter();
+        while let Some(Reverse((count, _, held, member))) = best.pop()
+            && let Some(process) = processes.get_mut(member.process)
+        {
+            if self.has_capacity(member, true) {
+                let Some(task) = tasks.next() else { return };
+                self.add(member, task);
                 process.tasks += 1;
-                self.add(*member, task);
+                process.candidates.push(Reverse((count + 1, held + 1, member)));
             }
+            best.extend(next(process));
         }
     }
 }
 
 #[derive(Clone, Default)]
-struct ProcessLoad {
+struct Process {
     members: usize,
     tasks: usize,
+    /// The members that may have capacity, by their tasks of the current subtopology and by all their tasks.
+    candidates: BinaryHeap<Reverse<(usize, usize, Member)>>,
 }

@@ -90,8 +90,10 @@ impl<'a> Placement<'a> {
     }
 
     fn remove(&mut self, member: Member, task: &Task) {
-        if let Some(tasks) = self.0.get_mut(member.index) {
-            tasks.retain(|other| other.id != task.id);
+        if let Some(tasks) = self.0.get_mut(member.index)
+            && let Some(at) = tasks.iter().rposition(|other| other.id == task.id)
+        {
+            tasks.remove(at);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Assigns standby tasks evenly, never to a process that already has the task.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Member, Placement, Task, TaskId};
 
@@ -25,19 +25,20 @@ pub(super) fn place<'a>(
     for member in members {
         processes.extend(active.of(*member).iter().map(|task| (task.id, vec![member.process])));
     }
-    let mut placer = Placer { active, standby: Placement::new(members), processes };
+    let mut placer =
+        Placer { active, standby: Placement::new(members), processes, open: BTreeSet::new() };
     for task in tasks {
         placer.fill(task, &task.standbys, replicas);
     }
     for task in tasks {
         placer.fill(task, &task.local, replicas);
     }
+    placer.open = members.iter().map(|member| (placer.load(*member), *member)).collect();
     for task in tasks {
-        placer.fill(task, members, replicas);
+        placer.fill_anywhere(task, replicas);
     }
-    let mut open = members.to_vec();
-    while !open.is_empty() {
-        placer.relieve_busiest(&mut open);
+    while !placer.open.is_empty() {
+        placer.relieve_busiest();
     }
     placer.standby
 }
@@ -47,6 +48,8 @@ struct Placer<'a, 'p> {
     standby: Placement<'a>,
     /// For each task, the processes that have it as an active or standby task.
     processes: BTreeMap<TaskId, Vec<usize>>,
+    /// The members that are being balanced, by their load.
+    open: BTreeSet<(usize, Member)>,
 }
 
 impl<'a> Placer<'a, '_> {
@@ -60,7 +63,32 @@ impl<'a> Placer<'a, '_> {
 
     fn add(&mut self, member: Member, task: &'a Task) {
         self.processes.entry(task.id).or_default().push(member.process);
-        self.standby.add(member, task);
+        self.change(member, |standby| standby.add(member, task));
+    }
+
+    /// Changes a member's standby tasks, and updates its place in `open`.
+    fn change(&mut self, member: Member, change: impl FnOnce(&mut Placement<'a>)) {
+        let is_open = self.open.remove(&(self.load(member), member));
+        change(&mut self.standby);
+        if is_open {
+            self.open.insert((self.load(member), member));
+        }
+    }
+
+    fn by_load(&self) -> impl Iterator<Item = Member> {
+        self.open.iter().map(|(_, member)| *member)
+    }
+
+    /// Assigns the standby replicas that `task` still lacks to the least loaded members.
+    fn fill_anywhere(&mut self, task: &'a Task, replicas: usize) {
+        for _ in self.processes(task).len()..=replicas {
+            let taken = self.processes(task);
+            let Some(member) = self.by_load().find(|member| !taken.contains(&member.process))
+            else {
+                return;
+            };
+            self.add(member, task);
+        }
     }
 
     /// Assigns standby replicas of `task` to `candidates` until the task has `replicas` of them.
@@ -86,27 +114,27 @@ impl<'a> Placer<'a, '_> {
         })
     }
 
-    /// Moves one standby task from the most loaded member to a less loaded member. `open` holds the
-    /// members that are still being balanced. If no direct move is allowed, each member in a chain
-    /// passes one task to the next.
+    /// Moves one standby task from the most loaded member to a less loaded member. If no direct move is
+    /// allowed, each member in a chain passes one task to the next.
     ///
     /// If no such chain exists, no member that the search visited can shed a task either. All
     /// visited members are then removed from `open`.
-    fn relieve_busiest(&mut self, open: &mut Vec<Member>) {
-        open.sort_by_key(|member| self.load(*member));
-        let mut unreached = open.clone();
-        let Some(busiest) = unreached.pop() else { return };
-        let is_lighter = |member: &Member| self.load(*member) + WEIGHT < self.load(busiest);
-        if !unreached.first().is_some_and(is_lighter) {
-            return open.clear();
+    fn relieve_busiest(&mut self) {
+        let Some((load, busiest)) = self.open.last().copied() else { return };
+        let lighter = || self.by_load().take_while(|member| self.load(*member) + WEIGHT < load);
+        if lighter().next().is_none() {
+            return self.open.clear();
         }
+        // Most moves are direct, and need no list of all members.
+        let mut unreached: Option<Vec<Member>> = None;
         // Search breadth-first for a chain of task moves. Each entry of `reached` has a member, and
         // the index of the entry whose member would pass it a task.
         let mut reached = vec![(busiest, None)];
         let mut index = 0;
         while let Some((from, _)) = reached.get(index).copied() {
             let can_take = |to: &Member| self.movable(from, *to).next().is_some();
-            if let Some(to) = unreached.iter().copied().take_while(is_lighter).find(can_take) {
+            let found = lighter().find(can_take);
+            if let Some(to) = found {
                 let path = std::iter::successors(reached.get(index), |(_, at)| {
                     reached.get::<usize>((*at)?)
                 });
@@ -114,10 +142,15 @@ impl<'a> Placer<'a, '_> {
                     [to].into_iter().chain(path.map(|(member, _)| *member)).collect();
                 return self.shift(&path);
             }
+            let unreached = unreached.get_or_insert_with(|| {
+                self.by_load().filter(|member| *member != busiest).collect()
+            });
             reached.extend(unreached.extract_if(.., |to| can_take(to)).map(|to| (to, Some(index))));
             index += 1;
         }
-        *open = unreached;
+        for (member, _) in reached {
+            self.open.remove(&(self.load(member), member));
+        }
     }
 
     /// Moves standby tasks along `path`: each member takes one task from the member after it. The
@@ -129,7 +162,7 @@ impl<'a> Placer<'a, '_> {
         });
         for (task, from, to) in moves.collect::<Vec<_>>() {
             self.processes.entry(task.id).or_default().retain(|process| *process != from.process);
-            self.standby.remove(from, task);
+            self.change(from, |standby| standby.remove(from, task));
             self.add(to, task);
         }
     }

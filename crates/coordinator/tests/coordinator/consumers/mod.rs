@@ -3,6 +3,7 @@
 
 mod commits;
 mod group_types;
+mod incremental;
 mod migration;
 mod patterns;
 mod simulation;
