@@ -26,6 +26,7 @@
 mod budget;
 pub mod client;
 mod connection;
+mod delay;
 mod driver;
 mod inbox;
 mod limits;
@@ -48,6 +49,7 @@ pub use connection::{
     Acceptor, CloseReason, Connection, ConnectionId, ConnectionInfo, FileSlice, FileSource, Part,
     Refusal,
 };
+pub use delay::{EventLoopDelays, run_blocking};
 pub use limits::{ConnectionLimits, ListenerLimits};
 pub use listener::{BoundListener, Settings};
 pub use metrics::{NetCounters, NetMetrics};
@@ -55,6 +57,5 @@ pub use outbox::OUTBOX_BYTES;
 pub use pending::HANDSHAKE_MAX;
 pub use rates::ConnectionRate;
 pub use server::NetServer;
-pub use task::run_blocking;
 pub use tls::ListenerTls;
 pub use wake::Waker;

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::delay::EventLoopDelays;
+
 /// What the connections of a listener did since the start. Plain counters: reading them is free of
 /// locks, and two of them need not be of the same instant.
 #[derive(Debug, Default)]
@@ -21,6 +23,7 @@ pub struct NetMetrics {
     pub(crate) budget_waits: AtomicU64,
     pub(crate) panics: AtomicU64,
     pub(crate) handshakes_failed: AtomicU64,
+    delays: EventLoopDelays,
 }
 
 /// A reading of [`NetMetrics`].
@@ -59,6 +62,12 @@ pub struct NetCounters {
 }
 
 impl NetMetrics {
+    /// How long the listener's connections have occupied the network threads.
+    #[must_use]
+    pub const fn event_loop_delays(&self) -> &EventLoopDelays {
+        &self.delays
+    }
+
     /// The counters now.
     #[must_use]
     pub fn read(&self) -> NetCounters {

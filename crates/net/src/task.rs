@@ -74,8 +74,8 @@ pub(crate) fn release_queue() {
     queue.iter().for_each(|next| next.wake_own());
 }
 
-/// Runs a long computation of a connection. Another thread takes over this thread's other connections meanwhile.
-pub fn run_blocking(work: impl FnOnce()) {
+/// Hands this thread's other connections to another thread while `work` runs.
+pub(crate) fn run_blocking(work: impl FnOnce()) {
     release_queue();
     match runtime::Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),

@@ -143,6 +143,7 @@ fn render(status: &NodeStatus, scrapes: &ScrapeState) -> String {
     requests(&mut page, &status.broker);
     latency::render(&mut page, &status.broker, &mut scrapes.quantiles.lock());
     listeners(&mut page, status);
+    latency::event_loop(&mut page, status);
     replicas::render(&mut page, &status.broker);
     gauges::render(&mut page, &status.broker);
     health::render(&mut page, status);

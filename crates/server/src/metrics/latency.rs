@@ -9,6 +9,7 @@ use ottla_broker::observability::metrics::Latencies;
 use ottla_protocol::ids::Monotonic;
 
 use crate::metrics::Page;
+use crate::status::NodeStatus;
 
 /// The quantiles that Kafka's histograms report.
 const QUANTILES: [f64; 6] = [0.5, 0.75, 0.95, 0.98, 0.99, 0.999];
@@ -67,6 +68,24 @@ pub(super) fn render(page: &mut Page, broker: &Broker, window: &mut QuantileWind
     page.head(SECONDS, "histogram", help);
     for (request, latency) in &latencies {
         histogram(page, request, &latency.total);
+    }
+}
+
+/// Renders how long the connections of each listener have kept a network thread from the others.
+pub(super) fn event_loop(page: &mut Page, status: &NodeStatus) {
+    const NAME: &str = "ottla_event_loop_delay_seconds";
+    let help = "Time for which a connection occupied a network thread, if 1 ms or more.";
+    page.head(NAME, "histogram", help);
+    for (listener, metrics) in &*status.listeners.lock() {
+        let (label, delays, mut total) =
+            (("listener", listener.as_str()), metrics.event_loop_delays(), 0);
+        for (bound, count) in delays.cumulative() {
+            let bound = if bound.is_finite() { bound.to_string() } else { "+Inf".to_owned() };
+            page.sample(&format!("{NAME}_bucket"), &[label, ("le", &bound)], count);
+            total = count;
+        }
+        page.sample(&format!("{NAME}_sum"), &[label], delays.sum().as_secs_f64());
+        page.sample(&format!("{NAME}_count"), &[label], total);
     }
 }
 
