@@ -238,3 +238,17 @@ fn a_mount_id_is_stable_and_absent_for_an_unknown_file_system() {
     assert_eq!(mount_id(&std::env::temp_dir().join(".")), id);
     assert_eq!(mount_id("/proc".as_ref()), None);
 }
+
+#[test]
+fn free_pages_between_live_allocations_are_released() {
+    if !(is_linux() && cfg!(target_env = "gnu")) {
+        return release_free_memory();
+    }
+    let blocks: Vec<_> = (0..4096).map(|_| std::hint::black_box(vec![1_u8; 32 << 10])).collect();
+    let kept: Vec<_> = blocks.into_iter().step_by(16).collect();
+    let before = process_usage().resident_bytes.unwrap();
+    release_free_memory();
+    let after = process_usage().resident_bytes.unwrap();
+    assert!(after + (32 << 20) < before, "{before} bytes before, {after} after");
+    assert!(kept.iter().flatten().all(|byte| *byte == 1));
+}

@@ -28,3 +28,7 @@ pub fn dirty_bytes() -> Option<u64> {
 pub fn cgroup_memory_limit() -> Option<u64> {
     None
 }
+
+/// Does nothing: POSIX cannot make the allocator return its free pages.
+#[doc(hidden)]
+pub fn release_free_memory() {}

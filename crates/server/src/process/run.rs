@@ -12,6 +12,7 @@ use super::signals::Signals;
 use super::systemd::ServiceManager;
 use super::temporary_dir::TemporaryDir;
 use super::{parent, ready_line};
+use crate::background::BackgroundThread;
 use crate::config::{Loaded, Options};
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
@@ -22,6 +23,8 @@ use crate::testing::{Fixture, InitialTopics, check_for_tests};
 
 /// How long a fixture waits for the other brokers and its initial topics.
 const TOPICS_TIMEOUT: Duration = Duration::from_secs(60);
+/// Buffers that are free only for a moment must be faulted in again after each trim, so trims are rare.
+const TRIM_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The options of `ottla start` for a program that runs the node as its child, such as a test.
 #[derive(Debug, Clone, Default)]
@@ -159,6 +162,9 @@ impl Process {
         log_ready(&node, started);
         manager.ready(&runtime);
         ready(&node);
+        let _trimmer = start_trimmer().inspect_err(|error| {
+            tracing::warn!("failed to start the thread that releases free memory: {error}");
+        });
         // An error means that the sender is gone, which happens only when the process exits.
         let _ = runtime.block_on(async {
             match orphaned {
@@ -173,6 +179,15 @@ impl Process {
         node.stop(&runtime);
         Ok(())
     }
+}
+
+/// Starts the thread that returns free memory to the system. An embedded node leaves that to its process.
+fn start_trimmer() -> std::io::Result<BackgroundThread> {
+    BackgroundThread::spawn(std::thread::Builder::new().name("ottla-trim".to_owned()), |signal| {
+        while signal.sleep(TRIM_INTERVAL) {
+            ottla_platform::release_free_memory();
+        }
+    })
 }
 
 fn log_ready(node: &Node, started: Instant) {
