@@ -78,11 +78,6 @@ fn values(config: &BrokerConfig) -> impl Iterator<Item = Warning> {
             "group.coordinator.rebalance.protocols lacks classic, which cannot be disabled",
         ),
         (
-            config.is_set(keys::GROUP_CONSUMER_REGEX_REFRESH_INTERVAL_MS.name()),
-            "group.consumer.regex.refresh.interval.ms has no effect: regular expressions are \
-             resolved again when the metadata changes and every ten minutes",
-        ),
-        (
             !(0..=4).contains(&config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_COMPRESSION_CODEC)),
             "share.coordinator.state.topic.compression.codec is not between 0 and 4, so the topic \
              is not compressed",

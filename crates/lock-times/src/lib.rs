@@ -67,6 +67,18 @@ impl<T> Mutex<T> {
         Some(Guard::new(self.statistics(), self.inner.try_lock()?))
     }
 
+    /// See [`parking_lot::Mutex::try_lock_for`].
+    #[track_caller]
+    pub fn try_lock_for(&self, timeout: Duration) -> Option<MutexGuard<'_, T>> {
+        let inner = self.inner.try_lock().or_else(|| {
+            let since = Instant::now();
+            let inner = self.inner.try_lock_for(timeout);
+            self.statistics().record_wait(since.elapsed());
+            inner
+        });
+        Some(Guard::new(self.statistics(), inner?))
+    }
+
     /// See [`parking_lot::Mutex::get_mut`].
     pub fn get_mut(&mut self) -> &mut T {
         self.inner.get_mut()

@@ -46,6 +46,12 @@ impl MemoryPlan {
         usize::try_from((self.limit >> 30).clamp(1, 4)).unwrap_or(1)
     }
 
+    /// Returns how many Produce requests may be recompressed concurrently: one per 512 MiB, from 2 to 16.
+    #[must_use]
+    pub fn recompressions(self) -> usize {
+        usize::try_from((self.limit >> 29).clamp(2, 16)).unwrap_or(2)
+    }
+
     fn fraction(self, divisor: u64, max: u64) -> usize {
         usize::try_from((self.limit / divisor).clamp(4 * MIB, max)).unwrap_or(usize::MAX)
     }

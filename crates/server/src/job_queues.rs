@@ -5,7 +5,7 @@
 //! directory has its own limit on threads, so a hung disk occupies none that another disk needs.
 //!
 //! The queues need no size limit, because the code that submits jobs limits them. At most one flush and one
-//! read per partition, one flush and one snapshot of the metadata log, one load per coordinator partition and
+//! read per partition, one flush and one snapshot of the metadata log, one load and one backlog per shard and
 //! one run of each periodic job per log directory are queued. There is one removal per deleted segment or directory,
 //! and a node waits for each console report before it requests the next.
 
@@ -93,6 +93,8 @@ type JobPool = Arc<Pool<JobSequence, Group, Job>>;
 enum Group {
     /// The flushes of the log directory with this id.
     Flushes(Uuid),
+    /// The backlogs of the coordinator shards in the log directory with this id.
+    Shards(Uuid),
     /// The other partition jobs of the log directory with this id.
     Directory(Uuid),
     /// The background work of all log directories, which `background.threads` limits.
@@ -177,6 +179,9 @@ impl JobQueues {
                 (Group::Remote(dir.map(|dir| dir.id)), self.cores.max(THREADS_MIN))
             }
             (_, None) => (Group::Unlimited, usize::MAX),
+            (Job::Log(_), Some(dir)) if job.queue() == JobQueue::Data => {
+                (Group::Shards(dir.id), self.cores.max(THREADS_MIN))
+            }
             (Job::Log(_), Some(_)) => (Group::Background, self.background_threads()),
             (Job::Flush(_), Some(dir)) => {
                 (Group::Flushes(dir.id), self.cores.max(FLUSH_THREADS_MIN))

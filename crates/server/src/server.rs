@@ -27,8 +27,8 @@ use crate::testing::Fixture;
 /// How long a shutdown waits for connections to write their last responses.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The limit on threads that read uncached file ranges for connections.
-const BLOCKING_THREADS_MAX: usize = 16;
+/// The limit on threads that read uncached file ranges, run expensive requests or recompress batches.
+const BLOCKING_THREADS_MAX: usize = 32;
 
 /// A running node: a broker, a controller or both. Call [`Node::stop`] to shut it down gracefully.
 ///

@@ -108,7 +108,7 @@ pub enum Job {
     RemoveDirectory(PathBuf),
     /// Starts the scrubbers that have work.
     Scrub,
-    /// Does background work in one log directory, or runs one step of a cleaner or a mover.
+    /// Does background work in one log directory or for a coordinator shard, or runs one step of a cleaner or a mover.
     Log(LogTask),
     /// Runs one step of tiered storage. It never waits for the object store.
     Remote(RemoteJob),
@@ -120,6 +120,7 @@ impl Job {
     pub fn queue(&self) -> JobQueue {
         match self {
             Self::StepQuorum(step) if step.is_planning() => JobQueue::Reports,
+            Self::Log(task) if task.shard().is_some() => JobQueue::Data,
             Self::FlushMetadata
             | Self::StepQuorum(_)
             | Self::ChangeVoters(..)
@@ -303,6 +304,7 @@ impl From<CoordinatorJob> for Job {
             CoordinatorJob::Flush(partition) => Self::Flush(partition),
             CoordinatorJob::LoadShard(partition) => Self::LoadShard(partition),
             CoordinatorJob::Committed(partition) => Self::Committed(partition),
+            CoordinatorJob::Backlog(partition) => Self::Log(LogTask::for_shard(partition)),
             CoordinatorJob::FinishMarkers => Self::FinishMarkers,
             CoordinatorJob::ShareBegun(key) => Self::ShareBegun(key),
             CoordinatorJob::ShareForgotten(key) => Self::ShareForgotten(key),
@@ -361,7 +363,10 @@ impl Broker {
             Job::ShareBegun(key) => self.coordinators.share_state_initialized(key),
             Job::ShareForgotten(key) => self.coordinators.share_state_fenced(&key),
             Job::DeadLetters(work) => self.shares.write_dead_letters(work),
-            Job::Log(task) => self.logs.run_task(task),
+            Job::Log(task) => match task.shard() {
+                Some(partition) => self.coordinators.run_backlog(partition),
+                None => self.logs.run_task(task),
+            },
             Job::Remote(job) => job.run(),
             Job::Retention => self.logs.run_all(DirectoryWork::Retention),
             Job::ExpireProducers => self.logs.run_all(DirectoryWork::ExpireProducers),

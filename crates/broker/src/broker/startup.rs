@@ -191,6 +191,7 @@ impl Broker {
         let client_state = ClientState {
             security: Security::new(&config, &*runtime)?,
             admission: Admission::new(runtime.memory()),
+            recompression: Admission::for_recompression(runtime.memory()),
             auto_topics: Arc::default(),
             fenced: FencedBrokers::default(),
             disconnected: DisconnectedProducers::default(),

@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 
 /// The queue of expensive requests. It holds at most one per connection.
 pub(crate) struct Admission {
-    plan: MemoryPlan,
+    running_max: usize,
+    response_bytes_max: usize,
     state: Mutex<State>,
 }
 
@@ -27,12 +28,20 @@ struct State {
 
 impl Admission {
     pub(crate) fn new(plan: MemoryPlan) -> Arc<Self> {
-        Arc::new(Self { plan, state: Mutex::default() })
+        Self::with_limits(plan.expensive_requests(), plan.response_bytes())
+    }
+
+    /// Creates the separate queue of the Produce requests whose batches the broker compresses.
+    pub(crate) fn for_recompression(plan: MemoryPlan) -> Arc<Self> {
+        Self::with_limits(plan.recompressions(), usize::MAX)
+    }
+
+    fn with_limits(running_max: usize, response_bytes_max: usize) -> Arc<Self> {
+        Arc::new(Self { running_max, response_bytes_max, state: Mutex::default() })
     }
 
     fn has_capacity(&self, state: &State) -> bool {
-        state.running < self.plan.expensive_requests()
-            && state.response_bytes < self.plan.response_bytes()
+        state.running < self.running_max && state.response_bytes < self.response_bytes_max
     }
 
     /// Changes the state, and wakes the first request in the queue if it can start.
@@ -76,7 +85,7 @@ impl Admission {
 
     /// Returns the part of the response budget that is not charged.
     pub(crate) fn free_response_bytes(&self) -> usize {
-        self.plan.response_bytes().saturating_sub(self.state.lock().response_bytes)
+        self.response_bytes_max.saturating_sub(self.state.lock().response_bytes)
     }
 
     /// Charges `len` bytes to the response budget until the returned bytes are dropped.

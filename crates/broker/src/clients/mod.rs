@@ -33,6 +33,7 @@ use crate::security::Security;
 pub(crate) struct ClientState {
     pub(crate) security: Security,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) recompression: Arc<Admission>,
     pub(crate) auto_topics: Arc<AutoTopics>,
     pub(crate) fenced: FencedBrokers,
     pub(crate) disconnected: DisconnectedProducers,

@@ -4,8 +4,8 @@
 
 use ottla_config::{BrokerConfig, Key, TopicConfig, keys};
 use ottla_coordinator::{
-    Assignor, ConsumerConfig, GroupAction, GroupConfig, GroupShard, GroupTime, ShareGroupConfig,
-    StreamsConfig,
+    Assignor, Command, ConsumerConfig, GroupAction, GroupConfig, GroupShard, GroupTime,
+    ShareGroupConfig, StreamsConfig,
 };
 use ottla_metadata::Image;
 use ottla_protocol::records::Compression;
@@ -44,6 +44,10 @@ impl Coordinator for GroupShard {
         }
     }
 
+    fn configure(&mut self, config: &BrokerConfig) {
+        self.set_regex_refresh_interval(config.get(keys::GROUP_CONSUMER_REGEX_REFRESH_INTERVAL_MS));
+    }
+
     fn log_settings(config: &BrokerConfig) -> LogSettings {
         let codec = i16::try_from(config.get(keys::OFFSETS_TOPIC_COMPRESSION_CODEC)).ok();
         LogSettings {
@@ -51,6 +55,18 @@ impl Coordinator for GroupShard {
             compression: codec.and_then(Compression::from_id).unwrap_or(Compression::None),
             commit_timeout_ms: Some(config.get(keys::OFFSETS_COMMIT_TIMEOUT_MS).into()),
             load_bytes: config.get(keys::OFFSETS_LOAD_BUFFER_SIZE).unsigned_abs(),
+        }
+    }
+
+    fn is_large_read(command: &Command) -> bool {
+        match command {
+            Command::OffsetFetch { group, .. } => group.topics.is_none(),
+            Command::ListGroups { .. }
+            | Command::DescribeGroups(_)
+            | Command::DescribeConsumerGroups(_)
+            | Command::DescribeShareGroups(_)
+            | Command::DescribeStreamsGroups(_) => true,
+            _ => false,
         }
     }
 

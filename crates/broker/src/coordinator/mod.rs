@@ -47,6 +47,7 @@ pub(crate) enum CoordinatorJob {
     Flush(Arc<Partition>),
     LoadShard(Arc<Partition>),
     Committed(Arc<Partition>),
+    Backlog(Arc<Partition>),
     FinishMarkers,
     ShareBegun(ShareKey),
     ShareForgotten(ShareKey),
@@ -194,6 +195,13 @@ impl Coordinators {
     pub(crate) fn on_committed(&self, partition: &Partition) {
         if let Some(shards) = self.coordinator_of(&partition.name.topic) {
             shards.committed(partition.name.index.0, self);
+        }
+    }
+
+    /// Handles the commands that were left for a thread that may block.
+    pub(crate) fn run_backlog(&self, partition: &Partition) {
+        if let Some(shards) = self.coordinator_of(&partition.name.topic) {
+            shards.run_backlog(partition.name.index.0, self);
         }
     }
 

@@ -5,7 +5,11 @@
 //! far, except that a read of committed state responds at once. Responses are completed and actions run after
 //! the lock is released. Loading a shard replays the whole partition in the same way.
 //!
+//! The submitting thread handles a cheap command itself, unless the shard is busy: see `backlog`.
+//!
 //! Kafka's counterpart is `CoordinatorRuntime`.
+
+mod backlog;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -21,13 +25,14 @@ use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_runtime::wait::{Promise, Waiter, Wake};
 use ottla_runtime::{LogLimit, Runtime, Scheduler};
 use ottla_storage::{TxnEnd, TxnMarker, VerificationGuard};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
+use self::backlog::Backlog;
 use crate::coordinator::shard_log::{LoadError, LogSettings};
 use crate::coordinator::{CoordinatorJob, Coordinators, shard_log};
 
 /// The maximum timers that one shard runs per tick. If more are due, the next tick follows at once.
-const TIMERS_PER_TICK_MAX: usize = 1000;
+const TIMERS_PER_TICK_MAX: usize = 100;
 
 /// The maximum appends for one command or timer. After a failed append, the machine may emit more records.
 const APPENDS_PER_STEP_MAX: usize = 3;
@@ -40,8 +45,17 @@ pub trait Coordinator: Machine + 'static {
     /// Builds the state machine's configuration.
     fn config(config: &BrokerConfig, image: &Image) -> Self::Config;
 
+    /// Applies the static settings that [`Self::config`] cannot hold, before the log is replayed.
+    fn configure(&mut self, _config: &BrokerConfig) {}
+
     /// Returns the settings for writing and loading the coordinator's log.
     fn log_settings(config: &BrokerConfig) -> LogSettings;
+
+    /// Whether the response can be far larger than the command. Such a read never joins the backlog: its request
+    /// must keep its admission slot, which bounds the memory of these responses.
+    fn is_large_read(_command: &Self::Command) -> bool {
+        false
+    }
 
     /// Runs an action of the shard with this partition index. Called with no lock held.
     fn run_action(coordinators: &Coordinators, index: i32, action: Self::Action);
@@ -71,6 +85,7 @@ struct Loads {
 struct Shard<M: Machine> {
     partition: Arc<Partition>,
     state: Mutex<State<M>>,
+    backlog: Backlog<M>,
     /// Fires when the high watermark next advances. Used only if the partition has followers.
     commit_waiter: Mutex<Option<Arc<Waiter>>>,
 }
@@ -143,6 +158,8 @@ pub(super) trait AnyShards {
     fn load(&self, index: i32, coordinators: &Coordinators);
     /// Sends the responses and runs the actions whose records are now below the high watermark.
     fn committed(&self, index: i32, coordinators: &Coordinators);
+    /// Handles the commands in a shard's backlog.
+    fn run_backlog(&self, index: i32, coordinators: &Coordinators);
     /// Runs the shards' timers that are due. Returns the earliest remaining deadline.
     fn tick(&self, coordinators: &Coordinators, now: Now) -> Monotonic;
     /// Passes a changed configuration to the state machines.
@@ -156,9 +173,13 @@ impl<M: Coordinator> AnyShards for Shards<M> {
         let shard = Shard {
             partition: Arc::clone(partition),
             state: Mutex::new(State::Loading),
+            backlog: Backlog::new(),
             commit_waiter: Mutex::default(),
         };
-        self.shards.write().insert(partition.name.index.0, Arc::new(shard));
+        let replaced = self.shards.write().insert(partition.name.index.0, Arc::new(shard));
+        if let Some(replaced) = replaced {
+            replaced.backlog.close();
+        }
         self.loads.lock().remaining += 1;
     }
 
@@ -202,27 +223,15 @@ impl<M: Coordinator> AnyShards for Shards<M> {
         }
     }
 
+    fn run_backlog(&self, index: i32, coordinators: &Coordinators) {
+        if let Some(shard) = self.online_shard(index, coordinators.runtime.now()) {
+            shard.run_backlog(coordinators);
+        }
+    }
+
     fn tick(&self, coordinators: &Coordinators, now: Now) -> Monotonic {
         let shards = self.indexes().into_iter().filter_map(|index| self.online_shard(index, now));
-        let deadlines = shards.map(|shard| {
-            let mut state = shard.state.lock();
-            let State::Active(active) = &mut *state else { return Monotonic::NEVER };
-            let mut effects = Effects { responses: active.time_out(now), ..Effects::default() };
-            // Run the due timers one by one, because each call of `tick` writes at most one batch.
-            for _ in 0..TIMERS_PER_TICK_MAX {
-                if active.deadline() > now.monotonic {
-                    break;
-                }
-                active.update_position(&shard.partition);
-                let output = active.machine.tick(now);
-                effects.add(active.apply_output(&shard.partition, output, None, now));
-                active.machine.log_tick(coordinators);
-            }
-            let deadline = active.deadline();
-            drop(state);
-            shard.apply_effects(coordinators, effects, deadline);
-            deadline
-        });
+        let deadlines = shards.map(|shard| shard.tick_or_defer(coordinators, now));
         deadlines.min().unwrap_or(Monotonic::NEVER)
     }
 
@@ -274,6 +283,7 @@ impl<M: Coordinator> Shards<M> {
         let config = coordinators.cache.config();
         let settings = M::log_settings(&config);
         let mut machine = M::new(M::config(&config, &coordinators.cache.image()));
+        machine.configure(&config);
         machine.set_image(&self.image.read());
         let replayed = shard_log::replay(partition, settings.load_bytes, &mut machine);
         let mut state = shard.state.lock();
@@ -371,40 +381,11 @@ impl<M: Coordinator> Shards<M> {
         index: i32,
         submission: Submission<M>,
     ) -> Arc<Promise<M::Response>> {
-        let Submission { command, context, guard } = submission;
-        let reject = |error| Promise::completed(M::refuse(&command, error));
-        let Some(shard) = self.online_shard(index, context.now) else {
-            return reject(ErrorCode::NotCoordinator);
+        let Some(shard) = self.online_shard(index, submission.context.now) else {
+            return Promise::completed(M::refuse(&submission.command, ErrorCode::NotCoordinator));
         };
-        let mut state = shard.state.lock();
-        let active = match &mut *state {
-            State::Active(active) => active,
-            State::Loading => return reject(ErrorCode::CoordinatorLoadInProgress),
-            State::Unloaded(error) => return reject(*error),
-        };
-        let Some(position) = active.update_position(&shard.partition) else {
-            return reject(ErrorCode::NotCoordinator);
-        };
-        let is_early = (active.loaded_end..position.log_end).contains(&position.high_watermark)
-            && active.machine.can_respond_early(&command);
-        let ticket = Ticket(active.next_ticket);
-        active.next_ticket += 1;
         let promise = Promise::new();
-        active.promises.insert(ticket, Arc::clone(&promise));
-        let before = active.deadline();
-        let mut output = active.machine.handle(ticket, command, &context);
-        let is_early = is_early && output.records.is_empty();
-        let early = output.completions.pop_if(|(completed, _)| is_early && *completed == ticket);
-        let mut effects = active.apply_output(&shard.partition, output, guard, context.now);
-        if let Some((_, response)) = early {
-            let promise = active.promises.remove(&ticket);
-            effects.responses.extend(promise.map(|promise| (promise, response)));
-        }
-        let deadline = active.deadline();
-        drop(state);
-        // Schedule a tick only if the deadline moved earlier: the previous deadline already has one.
-        let new_deadline = if deadline < before { deadline } else { Monotonic::NEVER };
-        shard.apply_effects(coordinators, effects, new_deadline);
+        shard.submit(coordinators, submission, Arc::clone(&promise));
         promise
     }
 
@@ -444,14 +425,17 @@ impl<M: Coordinator> Shards<M> {
     /// As [`Partition::append_marker`]; also `NotLeader` while the shard is loading.
     pub(super) fn append_marker(
         &self,
+        runtime: &dyn Runtime,
         index: i32,
         marker: &TxnMarker,
         bumped: bool,
         now: Now,
     ) -> Result<AppendOutcome, PartitionError> {
         let shard = self.shard(index).ok_or(PartitionError::NotLeader)?;
-        let mut state = shard.state.lock();
-        let State::Active(active) = &mut *state else { return Err(PartitionError::NotLeader) };
+        let mut state = shard.lock_off_network_thread(runtime);
+        let State::Active(active) = &mut *state else {
+            return Err(PartitionError::NotLeader);
+        };
         active.update_position(&shard.partition);
         let outcome = shard.partition.append_marker(marker, bumped, now)?;
         active.machine.replay_end_marker(marker.producer_id, marker.end == TxnEnd::Commit);
@@ -475,6 +459,77 @@ impl<M: Coordinator> Shards<M> {
 }
 
 impl<M: Coordinator> Shard<M> {
+    /// Handles a command under the lock `state`, and then releases the lock.
+    fn handle(
+        &self,
+        coordinators: &Coordinators,
+        mut state: MutexGuard<'_, State<M>>,
+        submission: Submission<M>,
+        promise: Arc<Promise<M::Response>>,
+        is_deferred: bool,
+    ) {
+        let Submission { command, context, guard } = submission;
+        let reject = |state, error| {
+            drop(state);
+            promise.complete(M::refuse(&command, error));
+        };
+        let active = match &mut *state {
+            State::Active(active) => active,
+            State::Loading => return reject(state, ErrorCode::CoordinatorLoadInProgress),
+            &mut State::Unloaded(error) => return reject(state, error),
+        };
+        let Some(position) = active.update_position(&self.partition) else {
+            return reject(state, ErrorCode::NotCoordinator);
+        };
+        let is_early = (active.loaded_end..position.log_end).contains(&position.high_watermark)
+            && active.machine.can_respond_early(&command);
+        let ticket = Ticket(active.next_ticket);
+        active.next_ticket += 1;
+        active.promises.insert(ticket, promise);
+        let before = active.deadline();
+        let mut output = active.machine.handle(ticket, command, &context);
+        let is_early = is_early && output.records.is_empty();
+        let early = output.completions.pop_if(|(completed, _)| is_early && *completed == ticket);
+        let mut effects = active.apply_output(&self.partition, output, guard, context.now);
+        if let Some((_, response)) = early {
+            let promise = active.promises.remove(&ticket);
+            effects.responses.extend(promise.map(|promise| (promise, response)));
+        }
+        if is_deferred {
+            active.machine.finished(coordinators.runtime.now());
+        }
+        let deadline = active.deadline();
+        drop(state);
+        // Schedule a tick only if the deadline moved earlier: the previous deadline already has one.
+        let new_deadline = if deadline < before { deadline } else { Monotonic::NEVER };
+        self.apply_effects(coordinators, effects, new_deadline);
+    }
+
+    /// Runs the timers that were due at `now`. Returns the next deadline.
+    fn tick(
+        &self,
+        coordinators: &Coordinators,
+        mut state: MutexGuard<'_, State<M>>,
+        now: Now,
+    ) -> Monotonic {
+        let State::Active(active) = &mut *state else { return Monotonic::NEVER };
+        let mut effects = Effects { responses: active.time_out(now), ..Effects::default() };
+        // Run the due timers one by one, because each call of `tick` writes at most one batch.
+        for _ in 0..TIMERS_PER_TICK_MAX {
+            if active.deadline() > now.monotonic {
+                break;
+            }
+            active.update_position(&self.partition);
+            let output = active.machine.tick(now);
+            effects.add(active.apply_output(&self.partition, output, None, now));
+            active.machine.log_tick(coordinators);
+        }
+        let deadline = active.deadline();
+        drop(state);
+        self.apply_effects(coordinators, effects, deadline);
+        deadline
+    }
+
     /// Performs `effects` and schedules a tick at `deadline`. The caller must not hold the `state` lock.
     fn apply_effects(&self, coordinators: &Coordinators, effects: Effects<M>, deadline: Monotonic) {
         if effects.flush {
@@ -497,10 +552,16 @@ impl<M: Coordinator> Shard<M> {
     }
 
     fn committed(&self, coordinators: &Coordinators) {
-        let effects = match &mut *self.state.lock() {
-            State::Active(active) => active.release(self.partition.high_watermark()),
-            State::Loading | State::Unloaded(_) => return,
-        };
+        if let Some(state) = self.lock_or_defer_release(coordinators) {
+            self.release(coordinators, state);
+        }
+    }
+
+    /// Sends the responses and runs the actions whose records are below the high watermark.
+    fn release(&self, coordinators: &Coordinators, mut state: MutexGuard<'_, State<M>>) {
+        let State::Active(active) = &mut *state else { return };
+        let effects = active.release(self.partition.high_watermark());
+        drop(state);
         self.apply_effects(coordinators, effects, Monotonic::NEVER);
     }
 
@@ -510,8 +571,9 @@ impl<M: Coordinator> Shard<M> {
         if !self.partition.has_followers() {
             return;
         }
-        let is_waiting =
-            matches!(&*self.state.lock(), State::Active(active) if !active.uncommitted.is_empty());
+        let is_waiting = self.lock_or_defer_release(coordinators).is_some_and(
+            |state| matches!(&*state, State::Active(active) if !active.uncommitted.is_empty()),
+        );
         let mut commit_waiter = self.commit_waiter.lock();
         if !is_waiting || commit_waiter.as_ref().is_some_and(|waiter| !waiter.has_fired()) {
             return;
@@ -529,6 +591,7 @@ impl<M: Coordinator> Shard<M> {
     }
 
     fn unload(&self, error: ErrorCode, now: Now) {
+        self.backlog.close();
         let state = std::mem::replace(&mut *self.state.lock(), State::Unloaded(error));
         let State::Active(mut active) = state else { return };
         let waiting: Vec<_> = active.uncommitted.drain(..).flat_map(|u| u.completions).collect();

@@ -9,7 +9,9 @@ use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use ottla_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use ottla_protocol::messages::{OffsetCommitRequest, PartitionRecord, TopicRecord};
+use ottla_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, OffsetCommitRequest, PartitionRecord, TopicRecord,
+};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_replication::partition::Partition;
 use ottla_runtime::wait::Promise;
@@ -65,6 +67,7 @@ impl Fixture {
             match job {
                 CoordinatorJob::LoadShard(partition) => self.coordinators.load(&partition),
                 CoordinatorJob::Committed(partition) => self.coordinators.on_committed(&partition),
+                CoordinatorJob::Backlog(partition) => self.coordinators.run_backlog(&partition),
                 _ => panic!("unexpected job"),
             }
         }
@@ -98,6 +101,21 @@ impl Fixture {
             topics: vec![topic],
             ..Default::default()
         }))
+    }
+
+    fn join_another_group(&self) {
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: "other".into(),
+            member_id: "member".into(),
+            rebalance_timeout_ms: 1000,
+            subscribed_topic_names: Some(vec!["orders".into()]),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        self.submit(Command::ConsumerGroupHeartbeat {
+            request: request.into(),
+            filter: <_>::default(),
+        });
     }
 
     fn fetch_offset(&self) -> i64 {
@@ -178,4 +196,63 @@ fn a_new_leader_epoch_loads_a_shard_that_is_unloaded() {
         .on_leader_change(&fixture.partition, Some(fixture.partition.leader_epoch()));
     fixture.run_jobs();
     assert_eq!(fixture.coordinators.groups().loaded_indexes(), [0]);
+}
+
+#[test]
+fn an_assignment_runs_in_a_job_and_later_commands_follow_in_order() {
+    let fixture = Fixture::loaded();
+    fixture.join_another_group();
+    let commits: Vec<_> = (1..=100).map(|offset| fixture.commit(offset)).collect();
+    assert_eq!(fixture.partition.log_end_offset(), Offset(0));
+    fixture.run_jobs();
+    fixture.commit(101);
+    fixture.run_jobs();
+    fixture.replicate_to(fixture.partition.log_end_offset());
+    assert!(commits.iter().all(|commit| outcome(commit) == Some(ErrorCode::None)));
+    assert_eq!(fixture.fetch_offset(), 101);
+}
+
+#[test]
+fn neither_a_command_nor_a_followers_fetch_waits_for_a_busy_shard() {
+    let fixture = Fixture::loaded();
+    let first = fixture.commit(42);
+    // `look` holds the shard's lock.
+    fixture.coordinators.groups().look(|_| fixture.replicate_to(Offset(1)));
+    assert_eq!(outcome(&first), None);
+    fixture.run_jobs();
+    assert_eq!(outcome(&first), Some(ErrorCode::None));
+
+    let second = only(fixture.coordinators.groups().look(|_| fixture.commit(43)));
+    fixture.run_jobs();
+    fixture.replicate_to(Offset(2));
+    assert_eq!(outcome(&second), Some(ErrorCode::None));
+}
+
+#[test]
+fn unloading_fails_the_backlog() {
+    let fixture = Fixture::loaded();
+    fixture.join_another_group();
+    let commit = fixture.commit(42);
+    fixture.coordinators.unload(&fixture.partition);
+    assert_eq!(outcome(&commit), Some(ErrorCode::NotCoordinator));
+    fixture.elect();
+    fixture.run_jobs();
+    assert_eq!(fixture.partition.log_end_offset(), Offset(0));
+}
+
+#[test]
+fn a_session_does_not_expire_while_its_heartbeat_is_in_the_backlog() {
+    let fixture = Fixture::loaded();
+    fixture.join_another_group();
+    fixture.run_jobs();
+    let end = fixture.partition.log_end_offset();
+    let tick_after_a_minute = || {
+        fixture.deps.runtime.advance(60_000);
+        fixture.coordinators.tick(internal_context(&*fixture.deps.runtime).now);
+        fixture.run_jobs();
+        fixture.partition.log_end_offset()
+    };
+    fixture.join_another_group();
+    assert_eq!(tick_after_a_minute(), end);
+    assert!(tick_after_a_minute() > end, "a silent member expires");
 }

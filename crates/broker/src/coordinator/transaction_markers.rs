@@ -188,7 +188,13 @@ impl Coordinators {
         partition.check_in_sync()?;
         let now = self.runtime.now();
         let outcome = if partition.name.topic == OFFSETS_TOPIC {
-            self.groups.append_marker(partition.name.index.0, marker, bumped, now)?
+            self.groups.append_marker(
+                &*self.runtime,
+                partition.name.index.0,
+                marker,
+                bumped,
+                now,
+            )?
         } else {
             partition.append_marker(marker, bumped, now)?
         };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_protocol::ids::Now;
-use ottla_protocol::records::RecordError;
+use ottla_protocol::records::{BatchView, Compression, RecordError};
 use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_runtime::Runtime;
 use ottla_storage::{
@@ -24,7 +24,7 @@ pub(crate) enum Failure {
 }
 
 /// How many decompressed bytes one `BatchValidator` may validate while the network thread's other connections
-/// wait. This much takes tens of milliseconds.
+/// wait. This much takes tens of milliseconds. A byte that is also recompressed counts [`Recompression::weight`] times.
 const INLINE_INFLATED_BYTES_MAX: u64 = 64 << 20;
 
 /// Counts the decompressed bytes of one request, or of pipelined Produce requests that are appended together.
@@ -35,6 +35,29 @@ const INLINE_INFLATED_BYTES_MAX: u64 = 64 << 20;
 #[derive(Default)]
 pub(crate) struct BatchValidator {
     inflated_bytes: u64,
+}
+
+/// The conversion of a batch to its topic's `compression.type`.
+pub(crate) struct Recompression {
+    /// The rough cost of one decompressed byte, in nanoseconds. Validation alone costs about one.
+    pub(crate) weight: u64,
+    pub(crate) source: Compression,
+}
+
+impl Recompression {
+    /// Returns `None` if the batch keeps its codec, or is malformed.
+    pub(crate) fn of(bytes: &[u8], rules: &ProduceRules) -> Option<Self> {
+        let target = rules.compression?;
+        let source = BatchView::parse(bytes).ok()?.header().compression().ok()?;
+        let weight = match (target, rules.compression_level) {
+            (Compression::Zstd, Some(16..)) => 500,
+            (Compression::Zstd, Some(10..)) | (Compression::Gzip, Some(8..)) => 100,
+            (Compression::Zstd, Some(5..)) | (Compression::Gzip, _) => 25,
+            (Compression::Zstd, _) => 6,
+            _ => 3,
+        };
+        (source != target).then_some(Self { weight, source })
+    }
 }
 
 /// Limits the decompressed size of a batch to the node's request memory, since the cleaner and ListOffsets must
@@ -60,12 +83,13 @@ impl LogManager {
             |rules: &ProduceRules| validate_with_record_limit(bytes, rules, record_bytes_max, now);
         let rules = &within_memory(rules, &*self.ctx.runtime);
         let remaining = INLINE_INFLATED_BYTES_MAX.saturating_sub(validator.inflated_bytes);
-        if remaining > 0 {
-            let inflated_bytes_max = rules.inflated_bytes_max.min(remaining);
+        let weight = Recompression::of(bytes, rules).map_or(1, |conversion| conversion.weight);
+        if remaining / weight >= bytes.len() as u64 {
+            let inflated_bytes_max = rules.inflated_bytes_max.min(remaining / weight);
             let result = validate(&ProduceRules { inflated_bytes_max, ..*rules });
             // The decompressed size of a rejected batch is unknown, so it uses up the remaining budget.
             validator.inflated_bytes +=
-                result.as_ref().map_or(remaining, ValidatedBatch::inflated_bytes);
+                result.as_ref().map_or(remaining, |batch| batch.inflated_bytes() * weight);
             if !matches!(result, Err(ProduceError::Records(RecordError::InflatedTooLarge { .. }))) {
                 return result;
             }

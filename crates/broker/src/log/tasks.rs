@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use ottla_protocol::ids::BrokerId;
-use ottla_replication::partition::{Directory, PartitionId};
+use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_storage::{DeleteWork, Disk};
 use parking_lot::Mutex;
 
@@ -52,9 +52,11 @@ pub enum JobSequence {
     Remote,
     /// The updates of the files with which a restarted broker proves that it has lost no records.
     RestartProof,
+    /// The backlog of the coordinator shard that a partition stores.
+    Shard(PartitionId),
 }
 
-/// A unit of background work on one log directory, or one step of a cleaner or a mover.
+/// A unit of background work on one log directory or on a coordinator's log, or one step of a cleaner or a mover.
 pub struct LogTask(pub(super) Task);
 
 pub(super) enum Task {
@@ -66,6 +68,8 @@ pub(super) enum Task {
     Clean(usize),
     Move(usize),
     RestartProof,
+    /// The coordinators run this. It is here because the released `Job` cannot get another variant.
+    Shard(Arc<Partition>, Arc<Directory>),
 }
 
 /// The recurring work of a log directory. Each kind is queued at most once, so a hung disk builds no backlog.
@@ -103,6 +107,20 @@ pub(super) struct DirectoryState {
 }
 
 impl LogTask {
+    /// Creates the task that handles the backlog of a partition's coordinator shard.
+    pub(crate) fn for_shard(partition: Arc<Partition>) -> Self {
+        let directory = partition.directory();
+        Self(Task::Shard(partition, directory))
+    }
+
+    /// Returns the partition of a task from [`Self::for_shard`].
+    pub(crate) fn shard(&self) -> Option<&Partition> {
+        match &self.0 {
+            Task::Shard(partition, _) => Some(partition),
+            _ => None,
+        }
+    }
+
     /// Returns the log directory that the task works on; `None` if it may work on any.
     #[must_use]
     pub fn directory(&self) -> Option<&Arc<Directory>> {
@@ -112,6 +130,7 @@ impl LogTask {
             | Task::Delete(state, _)
             | Task::DeleteDeferred(state)
             | Task::RemoveDirectory(state, _) => Some(&state.directory),
+            Task::Shard(_, directory) => Some(directory),
             Task::Clean(_) | Task::Move(_) | Task::RestartProof => None,
         }
     }
@@ -135,6 +154,9 @@ impl LogTask {
             Task::Clean(worker) => JobSequence::Cleaner(*worker),
             Task::Move(worker) => JobSequence::Mover(*worker),
             Task::RestartProof => JobSequence::RestartProof,
+            Task::Shard(partition, _) => {
+                JobSequence::Shard((partition.name.topic_id, partition.name.index))
+            }
         }
     }
 
@@ -163,6 +185,7 @@ impl fmt::Debug for LogTask {
             Task::Clean(worker) => write!(f, "step of cleaner {worker}"),
             Task::Move(worker) => write!(f, "step of mover {worker}"),
             Task::RestartProof => write!(f, "update the restart proof"),
+            Task::Shard(partition, _) => write!(f, "backlog of {}", partition.name),
         }
     }
 }
@@ -246,6 +269,7 @@ impl LogManager {
                     self.cleaner.apply_retention(&partition);
                 }
             }
+            Task::Shard(..) => {}
             Task::Delete(_, work) => self.deleter.delete_segments(work),
             Task::DeleteDeferred(state) => self.deleter.delete_deferred(&state),
             Task::RemoveDirectory(_, path) => self.deleter.remove_directory(path),

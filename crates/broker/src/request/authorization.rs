@@ -60,6 +60,7 @@ impl Context<'_> {
             authorizer.is_super(principal)
                 || (has_acls && authorizer.decide(image.rules(), &query).allowed)
         })
+        .with_acls(self.image.acl_revision().clone())
     }
 
     fn decide(&self, operation: Operation, resource: Resource<'_>, log_if_denied: bool) -> bool {

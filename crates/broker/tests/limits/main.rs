@@ -257,6 +257,58 @@ fn a_produce_request_leaves_its_network_thread_when_it_decompresses_to_much() {
 }
 
 #[test]
+fn slow_recompression_leaves_the_network_thread_and_keeps_the_order() {
+    use m::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+    use m::produce_request::{PartitionProduceData, TopicProduceData};
+    use ottla_protocol::records::{BatchBuilder, BatchOptions, Compression};
+    let node = node();
+    let config = CreatableTopicConfig {
+        name: "compression.type".into(),
+        value: Some("gzip".into()),
+        ..Default::default()
+    };
+    let topic = CreatableTopic {
+        name: "gzip".into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        configs: vec![config],
+        ..Default::default()
+    };
+    let mut client = node.connect();
+    client.call(
+        &node,
+        7,
+        &m::CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() },
+    );
+    let (before, now) = (node.world.blocking_runs(), ottla_broker::Env::now(&*node.world));
+    let (none, zstd) = (Compression::None, Compression::Zstd);
+    // The second batch is large, and the last one decompresses to much.
+    let batches =
+        [(none, 100), (none, 200_000), (none, 100), (Compression::Gzip, 4 << 20), (zstd, 4 << 20)];
+    for (compression, bytes) in batches {
+        let mut batch = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
+        batch.append(now.wall, None, Some(&vec![0; bytes])).unwrap();
+        let records = Some(Records::Bytes(batch.build().unwrap().into()));
+        let partition_data = vec![PartitionProduceData { records, ..Default::default() }];
+        let topic_data =
+            vec![TopicProduceData { name: "gzip".into(), partition_data, ..Default::default() }];
+        let request =
+            m::ProduceRequest { acks: 1, timeout_ms: 1000, topic_data, ..Default::default() };
+        client.connection.begin_burst();
+        client
+            .connection
+            .frame(encode_request(9, 5, None, &request).unwrap().bytes.slice(4..), now);
+    }
+    client.connection.poll(now);
+    client.settle(&node);
+    for offset in 0..5 {
+        let response = client.answer::<m::ProduceRequest>(9).unwrap();
+        assert_eq!(response.responses[0].partition_responses[0].base_offset, offset);
+    }
+    assert_eq!(node.world.blocking_runs() - before, 2);
+}
+
+#[test]
 fn an_offset_fetch_of_too_many_groups_is_rejected() {
     let node = node();
     let group = m::offset_fetch_request::OffsetFetchRequestGroup {

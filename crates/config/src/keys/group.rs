@@ -43,8 +43,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "group.coordinator.threads",
         Is("4"),
-        "Number of group coordinator threads in the JVM broker. Ottla runs coordinators on the \
-         thread that handles the request.",
+        "Number of group coordinator threads in the JVM broker. Ottla starts its own on demand.",
     )
     .valid(AtLeast(1))
     .high()
@@ -174,8 +173,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "group.consumer.regex.refresh.interval.ms",
         Is("600000"),
-        "Interval at which Kafka resolves regular expression subscriptions again. Ottla does so \
-         when the metadata changes and every ten minutes, and warns if this key is set.",
+        "Interval at which regular expression subscriptions are matched against all topics again. \
+         New topics and changed ACLs take effect without waiting for it.",
     )
     .valid(AtLeast(10_000))
     .internal()

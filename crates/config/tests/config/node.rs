@@ -333,7 +333,7 @@ fn a_value_without_the_intended_effect_starts_with_a_warning() {
         ("replica.selector.class=a.Custom", Some("fetch from the leader")),
         ("replica.selector.class=a.RackAwareReplicaSelector", None),
         ("group.coordinator.rebalance.protocols=consumer", Some("lacks classic")),
-        ("group.consumer.regex.refresh.interval.ms=10000", Some("no effect")),
+        ("group.consumer.regex.refresh.interval.ms=10000", None),
         ("share.coordinator.state.topic.compression.codec=5", Some("not compressed")),
         ("listener.name.c.max.connections.per.ip=1", Some("cannot be set per listener")),
         ("listener.name.C.ssl.client.auth=required", Some("as listener.name.c.ssl.client.auth")),

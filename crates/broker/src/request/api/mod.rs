@@ -75,6 +75,7 @@ mod offset_fetch;
 mod offset_for_leader_epoch;
 mod operations;
 mod produce;
+mod produce_recompression;
 mod produce_txn;
 mod push_telemetry;
 mod raft;

@@ -22,6 +22,7 @@ use ottla_security::Resource;
 use ottla_storage::VerificationGuard;
 use parking_lot::Mutex;
 
+use super::produce_recompression::Turn;
 use super::produce_txn::{self, Guards};
 use super::txn_verification::Verification;
 use super::{Handler, Operation, Reply, Rule, Wait};
@@ -62,22 +63,27 @@ impl Handler for Produce {
             return reject_all(request, error);
         }
         let acks = request.acks;
+        let turn = Turn::if_needed(ctx, &request);
         // Keep a request out of the burst if it can block later requests, and append the burst's batches
-        // first. Transaction verification delays later requests, a rejection with acks=0 closes the
-        // connection, and a request quota pauses the connection.
+        // first. Transaction verification and recompression delay later requests, a rejection with acks=0
+        // closes the connection, and a request quota pauses the connection.
         let mut burst = ctx.burst;
-        let runs_alone =
-            || transactional.is_some() || acks == 0 || ctx.quotas.is_set(Quota::Request);
+        let runs_alone = || {
+            turn.is_some()
+                || transactional.is_some()
+                || acks == 0
+                || ctx.quotas.is_set(Quota::Request)
+        };
         if let Some(burst) = burst.take_if(|_| runs_alone()) {
             burst.lock().append(ctx.logs, ctx.now);
         }
         let step = match (transactional, burst) {
-            (None, None) => Step::append(ctx, request, Guards::default()),
+            (None, None) => Step::begin(ctx, request, Guards::default(), turn),
             (None, Some(burst)) => Step::InBurst(InBurst::new(ctx, request, burst)),
             (Some(producer), _) => match produce_txn::begin(ctx, &request, producer) {
-                (guards, None) => Step::append(ctx, request, guards),
+                (guards, None) => Step::begin(ctx, request, guards, turn),
                 (guards, Some(verification)) => {
-                    let verifying = Verifying { request, guards, verification };
+                    let verifying = Verifying { request, guards, verification, turn };
                     Step::Verifying(Box::new(verifying))
                 }
             },
@@ -100,6 +106,8 @@ struct Appending {
 enum Step {
     /// The transaction is being verified; nothing is appended yet.
     Verifying(Box<Verifying>),
+    /// The request waits for its turn to recompress batches; nothing is appended yet.
+    Queued(Box<Queued>),
     /// The next poll appends the batches, together with those of the other requests of the burst.
     InBurst(InBurst),
     /// All accepted batches are appended and wait for their acknowledgement.
@@ -110,6 +118,13 @@ struct Verifying {
     request: ProduceRequest,
     guards: Guards,
     verification: Verification,
+    turn: Option<Turn>,
+}
+
+struct Queued {
+    request: ProduceRequest,
+    guards: Guards,
+    turn: Turn,
 }
 
 struct InBurst {
@@ -144,10 +159,23 @@ impl InBurst {
 }
 
 impl Step {
+    /// Appends the batches now, unless the request has to wait for its `turn`.
+    fn begin(
+        ctx: &Context<'_>,
+        request: ProduceRequest,
+        mut guards: Guards,
+        turn: Option<Turn>,
+    ) -> Self {
+        match turn {
+            Some(turn) => Self::Queued(Box::new(Queued { request, guards, turn })),
+            None => Self::append(ctx, &request, &mut guards),
+        }
+    }
+
     /// Appends the batch of every partition in the request.
-    fn append(ctx: &Context<'_>, request: ProduceRequest, mut guards: Guards) -> Self {
+    fn append(ctx: &Context<'_>, request: &ProduceRequest, guards: &mut Guards) -> Self {
         let validator = &mut BatchValidator::default();
-        Self::acknowledging(ctx, &request, |entry| {
+        Self::acknowledging(ctx, request, |entry| {
             Some(entry.append(ctx, validator, guards.take(entry.at), None))
         })
     }
@@ -190,7 +218,7 @@ impl Step {
                 Some(with_leaders(ctx, std::mem::take(&mut acknowledge.response)))
             }
             Self::Acknowledging(_) | Self::InBurst(_) => None,
-            Self::Verifying(_) => self.poll(ctx, false),
+            Self::Verifying(_) | Self::Queued(_) => self.poll(ctx, false),
         }
     }
 
@@ -200,13 +228,17 @@ impl Step {
             let request = std::mem::take(&mut verifying.request);
             let mut guards = std::mem::take(&mut verifying.guards);
             guards.apply(results);
-            *self = Self::append(ctx, request, guards);
+            *self = Self::begin(ctx, request, guards, verifying.turn.take());
+        }
+        if let Self::Queued(queued) = self {
+            let Queued { request, guards, turn } = &mut **queued;
+            *self = turn.run(ctx, || Self::append(ctx, request, guards))?;
         }
         if let Self::InBurst(in_burst) = self {
             *self = in_burst.append(ctx);
         }
         match self {
-            Self::Verifying(_) | Self::InBurst(_) => None,
+            Self::Verifying(_) | Self::Queued(_) | Self::InBurst(_) => None,
             Self::Acknowledging(acknowledge) => acknowledge.poll(ctx, expired),
         }
     }
@@ -221,13 +253,14 @@ impl Wait<ProduceResponse> for Appending {
     fn deadline(&self) -> Monotonic {
         match &self.step {
             Step::Verifying(verifying) => verifying.verification.deadline(),
+            Step::Queued(_) => Monotonic::NEVER,
             Step::InBurst(_) => Monotonic(0),
             Step::Acknowledging(acknowledge) => acknowledge.deadline,
         }
     }
 
     fn holds_others(&self) -> bool {
-        matches!(self.step, Step::Verifying(_))
+        matches!(self.step, Step::Verifying(_) | Step::Queued(_))
     }
 
     fn reply(&self, response: ProduceResponse) -> Reply<ProduceResponse> {

@@ -1,0 +1,184 @@
+//! Keeps a shard's long work, and the waits for it, off the network threads.
+//!
+//! A command joins the shard's backlog if it is expensive, if the shard's lock stays taken, or if the backlog has
+//! earlier commands. One job at a time handles the backlog in order, so one thread's commands never overtake
+//! each other. Timers queue too, so that no session expires while its heartbeat waits.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_coordinator::Machine;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::{Monotonic, Now};
+use ottla_runtime::Runtime;
+use ottla_runtime::wait::Promise;
+use parking_lot::{Mutex, MutexGuard};
+
+use super::{Coordinator, Shard, State, Submission};
+use crate::coordinator::{CoordinatorJob, Coordinators};
+
+/// How long a network thread waits for a shard's lock. An offset commit holds it for tens of microseconds.
+const LOCK_WAIT_MAX: Duration = Duration::from_micros(500);
+/// The maximum commands in a backlog; further ones fail with COORDINATOR_LOAD_IN_PROGRESS, which clients retry.
+const COMMANDS_MAX: usize = 100_000;
+/// After this many commands, the job lets the backlogs of other shards have its thread.
+const COMMANDS_PER_JOB: usize = 64;
+
+/// The work that waits for a shard's job.
+pub(super) struct Backlog<M: Machine>(Mutex<Queue<M>>);
+
+enum Queued<M: Machine> {
+    Command(Submission<M>, Arc<Promise<M::Response>>),
+    /// Runs the timers that were due at this time.
+    Tick(Now),
+}
+
+struct Queue<M: Machine> {
+    commands: VecDeque<Queued<M>>,
+    /// Whether a thread has left it to the job to check the high watermark.
+    needs_release: bool,
+    /// Whether the job is queued or running.
+    has_job: bool,
+    /// Whether `commands` has a tick. That tick schedules the next.
+    has_tick: bool,
+    is_closed: bool,
+}
+
+impl<M: Machine> Backlog<M> {
+    pub(super) const fn new() -> Self {
+        let commands = VecDeque::new();
+        Self(Mutex::new(Queue {
+            commands,
+            needs_release: false,
+            has_job: false,
+            has_tick: false,
+            is_closed: false,
+        }))
+    }
+
+    /// Fails the queued commands and all later ones with NOT_COORDINATOR.
+    pub(super) fn close(&self) {
+        let mut queue = self.0.lock();
+        queue.is_closed = true;
+        let commands = std::mem::take(&mut queue.commands);
+        drop(queue);
+        for queued in commands {
+            if let Queued::Command(submission, promise) = queued {
+                promise.complete(M::refuse(&submission.command, ErrorCode::NotCoordinator));
+            }
+        }
+    }
+}
+
+impl<M: Coordinator> Shard<M> {
+    /// Handles a command on this thread, or adds it to the backlog.
+    pub(super) fn submit(
+        &self,
+        coordinators: &Coordinators,
+        submission: Submission<M>,
+        promise: Arc<Promise<M::Response>>,
+    ) {
+        let Submission { command, context, .. } = &submission;
+        if M::is_large_read(command) {
+            let state = self.lock_off_network_thread(&*coordinators.runtime);
+            return self.handle(coordinators, state, submission, promise, false);
+        }
+        if let Some(state) = self.lock_if_idle()
+            && !matches!(&*state, State::Active(active) if active.machine.is_expensive(command, context))
+        {
+            return self.handle(coordinators, state, submission, promise, false);
+        }
+        let mut queue = self.backlog.0.lock();
+        let error = if queue.is_closed {
+            ErrorCode::NotCoordinator
+        } else if queue.commands.len() >= COMMANDS_MAX {
+            ErrorCode::CoordinatorLoadInProgress
+        } else {
+            queue.commands.push_back(Queued::Command(submission, promise));
+            return self.ensure_job(coordinators, queue);
+        };
+        drop(queue);
+        promise.complete(M::refuse(command, error));
+    }
+
+    /// Runs the timers that are due and returns the next deadline, or leaves both to the job.
+    pub(super) fn tick_or_defer(&self, coordinators: &Coordinators, now: Now) -> Monotonic {
+        if let Some(state) = self.lock_if_idle() {
+            return self.tick(coordinators, state, now);
+        }
+        let mut queue = self.backlog.0.lock();
+        if !std::mem::replace(&mut queue.has_tick, true) {
+            queue.commands.push_back(Queued::Tick(now));
+        }
+        self.ensure_job(coordinators, queue);
+        Monotonic::NEVER
+    }
+
+    /// Takes the shard's lock. If that takes long, another thread takes over this thread's connections.
+    pub(super) fn lock_off_network_thread(
+        &self,
+        runtime: &dyn Runtime,
+    ) -> MutexGuard<'_, State<M>> {
+        let mut state = self.state.try_lock_for(LOCK_WAIT_MAX);
+        if state.is_none() {
+            runtime.run_blocking(&mut || state = Some(self.state.lock()));
+        }
+        state.unwrap_or_else(|| self.state.lock())
+    }
+
+    /// Takes the shard's lock. If that takes too long, the job checks the high watermark instead of the caller.
+    pub(super) fn lock_or_defer_release(
+        &self,
+        coordinators: &Coordinators,
+    ) -> Option<MutexGuard<'_, State<M>>> {
+        let state = self.state.try_lock_for(LOCK_WAIT_MAX);
+        if state.is_none() {
+            let mut queue = self.backlog.0.lock();
+            queue.needs_release = true;
+            self.ensure_job(coordinators, queue);
+        }
+        state
+    }
+
+    /// Runs the job.
+    pub(super) fn run_backlog(&self, coordinators: &Coordinators) {
+        for _ in 0..COMMANDS_PER_JOB {
+            let mut queue = self.backlog.0.lock();
+            if std::mem::take(&mut queue.needs_release) {
+                drop(queue);
+                self.release(coordinators, self.state.lock());
+                continue;
+            }
+            let Some(next) = queue.commands.pop_front() else {
+                queue.has_job = false;
+                return queue.commands.shrink_to_fit();
+            };
+            queue.has_tick &= !matches!(next, Queued::Tick(_));
+            drop(queue);
+            let state = self.state.lock();
+            match next {
+                Queued::Tick(now) => _ = self.tick(coordinators, state, now),
+                Queued::Command(mut submission, promise) => {
+                    // Sessions and timeouts count from now, however long the command has waited.
+                    submission.context.now = coordinators.runtime.now();
+                    self.handle(coordinators, state, submission, promise, true);
+                }
+            }
+        }
+        coordinators.runtime.submit(CoordinatorJob::Backlog(Arc::clone(&self.partition)));
+    }
+
+    fn lock_if_idle(&self) -> Option<MutexGuard<'_, State<M>>> {
+        let has_job = self.backlog.0.lock().has_job;
+        if has_job { None } else { self.state.try_lock_for(LOCK_WAIT_MAX) }
+    }
+
+    fn ensure_job(&self, coordinators: &Coordinators, mut queue: MutexGuard<'_, Queue<M>>) {
+        let had_job = std::mem::replace(&mut queue.has_job, true);
+        drop(queue);
+        if !had_job {
+            coordinators.runtime.submit(CoordinatorJob::Backlog(Arc::clone(&self.partition)));
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Keeps the Produce requests whose batches take long to recompress off the network threads.
+
+use std::sync::Arc;
+
+use ottla_protocol::Records;
+use ottla_protocol::messages::ProduceRequest;
+use ottla_protocol::messages::produce_request::TopicProduceData;
+use ottla_protocol::records::Compression;
+
+use crate::clients::admission::Admission;
+use crate::log::append::Recompression;
+use crate::request::context::Context;
+
+/// Up to this estimate, handing the thread's connections to another thread is not worth its cost.
+const INLINE_NANOS_MAX: u64 = 1_000_000;
+/// The assumed compression ratio of a compressed batch. `BatchValidator` catches much higher ones.
+const ASSUMED_RATIO: u64 = 5;
+/// Without a known size, a codec sets up its largest tables. That costs at least as much as this many bytes.
+const STREAM_BYTES_MIN: u64 = 16 << 10;
+
+/// A request's place in the queue for recompression.
+pub(super) struct Turn {
+    queue: Arc<Admission>,
+    ticket: Option<u64>,
+}
+
+impl Turn {
+    /// Returns `None` if the request is cheap enough for a network thread.
+    pub(super) fn if_needed(ctx: &Context<'_>, request: &ProduceRequest) -> Option<Self> {
+        let nanos: u64 =
+            request.topic_data.iter().filter_map(|topic| estimate_nanos(ctx, topic)).sum();
+        (nanos > INLINE_NANOS_MAX)
+            .then(|| Self { queue: Arc::clone(ctx.recompression), ticket: None })
+    }
+
+    /// Runs `work` off the network threads if it is this request's turn. Otherwise the request is woken then.
+    pub(super) fn run<T>(&mut self, ctx: &Context<'_>, mut work: impl FnMut() -> T) -> Option<T> {
+        let _running = self.queue.enter(&mut self.ticket, ctx.waiter)?;
+        let mut result = None;
+        ctx.env.run_blocking(&mut || result = Some(work()));
+        result
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        if let Some(ticket) = self.ticket {
+            self.queue.cancel(ticket);
+        }
+    }
+}
+
+fn estimate_nanos(ctx: &Context<'_>, topic: &TopicProduceData) -> Option<u64> {
+    let id = if topic.name.is_empty() { topic.topic_id } else { ctx.image.topic(&topic.name)?.id };
+    let partition =
+        topic.partition_data.iter().find_map(|data| ctx.partitions.get(id, data.index))?;
+    let rules = partition.produce_rules(ctx.version());
+    let estimates = topic.partition_data.iter().filter_map(|data| {
+        let bytes = data.records.as_ref().and_then(Records::as_bytes)?;
+        let Recompression { weight, source } = Recompression::of(bytes, &rules)?;
+        let size = bytes.len() as u64;
+        Some(
+            weight
+                * if source == Compression::None {
+                    size
+                } else {
+                    STREAM_BYTES_MIN.max(size * ASSUMED_RATIO)
+                },
+        )
+    });
+    Some(estimates.sum())
+}
