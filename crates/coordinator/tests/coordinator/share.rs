@@ -371,6 +371,25 @@ fn initial_partitions_are_assigned_together_and_added_ones_start_at_zero() {
 }
 
 #[test]
+fn an_added_partition_is_initialized_although_a_leave_stored_its_metadata_hash() {
+    let mut node = GroupNode::new(GroupConfig::default());
+    node.delete_topics(image(&[(1, 1)]));
+    heartbeat_as(&mut node, "a", 0);
+    heartbeat_as(&mut node, "b", 0);
+    node.advance(0);
+    assert_eq!(initializations(&mut node), [(0, -1)]);
+    let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(1), partition: 0 };
+    node.handle(Command::ShareBegun(key), 0);
+    node.advance(1000);
+    let (epoch, _) = heartbeat_as(&mut node, "a", 2);
+    node.delete_topics(image(&[(1, 2)]));
+    heartbeat_as(&mut node, "b", -1);
+    heartbeat_as(&mut node, "a", epoch);
+    node.advance(0);
+    assert_eq!(initializations(&mut node), [(1, 0)]);
+}
+
+#[test]
 fn many_topics_are_initialized_with_one_record_and_do_not_wait_for_a_slow_one() {
     let mut node = GroupNode::new(GroupConfig::default());
     node.delete_topics(image(&(1..=100).map(|id| (id, 2)).collect::<Vec<_>>()));

@@ -274,13 +274,6 @@ impl Plan<'_> {
         let names =
             group.names_to_check(&changed.unwrap_or_else(|| group.subscribers.current()), topics);
         let hash = names.as_ref().map_or(group.metadata_hash, |names| topics.metadata_hash(names));
-        // If only other topics have changed, the group's partitions need no check.
-        let mut known = group.initialized.keys().chain(group.initializing.keys());
-        let names = names.filter(|_| {
-            group.refreshed.is_none()
-                || hash != group.metadata_hash
-                || known.any(|id| topics.is_deleted(*id))
-        });
         let mut epoch = group.epochs.group;
         if is_changed
             || hash != group.metadata_hash
