@@ -67,7 +67,7 @@ pub trait Machine: Debug + Send + Sized {
         false
     }
 
-    /// Reports the time at which an expensive command and the replay of its records have finished.
+    /// Reports the time at which a command and the replay of its records have finished.
     fn finished(&mut self, _now: Now) {}
 
     /// Handles a command. Each command gets exactly one response. The response is in the returned

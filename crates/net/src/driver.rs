@@ -15,7 +15,7 @@ use tokio::time::Sleep;
 
 use crate::budget::MemoryBudget;
 use crate::connection::{CloseReason, Connection, ConnectionInfo, Part};
-use crate::delay::Turn;
+use crate::delay::PollTimer;
 use crate::inbox::{Inbox, Next};
 use crate::limits::Slot;
 use crate::listener::Settings;
@@ -463,14 +463,14 @@ impl Future for Driver {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
         let now = Instant::now();
-        let turn = Turn::start(now);
+        let timer = PollTimer::start(now);
         this.waker.register(cx.waker());
         let due = this.connection.deadline().is_some_and(|deadline| deadline <= now);
         if this.waker.take() || due {
             this.connection.poll(now);
         }
         let worked = this.work(cx, now);
-        if let Some(delay) = turn.end(Instant::now(), this.shared.metrics.event_loop_delays()) {
+        if let Some(delay) = timer.end(Instant::now(), this.shared.metrics.event_loop_delays()) {
             tracing::debug!(peer = %this.info.peer, ?delay, "a connection delayed the event loop");
         }
         match worked.and_then(|waits| this.check_deadlines(waits, now)) {

@@ -466,7 +466,6 @@ impl<M: Coordinator> Shard<M> {
         mut state: MutexGuard<'_, State<M>>,
         submission: Submission<M>,
         promise: Arc<Promise<M::Response>>,
-        is_deferred: bool,
     ) {
         let Submission { command, context, guard } = submission;
         let reject = |state, error| {
@@ -495,9 +494,7 @@ impl<M: Coordinator> Shard<M> {
             let promise = active.promises.remove(&ticket);
             effects.responses.extend(promise.map(|promise| (promise, response)));
         }
-        if is_deferred {
-            active.machine.finished(coordinators.runtime.now());
-        }
+        active.machine.finished(coordinators.runtime.now());
         let deadline = active.deadline();
         drop(state);
         // Schedule a tick only if the deadline moved earlier: the previous deadline already has one.

@@ -82,12 +82,12 @@ impl<M: Coordinator> Shard<M> {
         let Submission { command, context, .. } = &submission;
         if M::is_large_read(command) {
             let state = self.lock_off_network_thread(&*coordinators.runtime);
-            return self.handle(coordinators, state, submission, promise, false);
+            return self.handle(coordinators, state, submission, promise);
         }
         if let Some(state) = self.lock_if_idle()
             && !matches!(&*state, State::Active(active) if active.machine.is_expensive(command, context))
         {
-            return self.handle(coordinators, state, submission, promise, false);
+            return self.handle(coordinators, state, submission, promise);
         }
         let mut queue = self.backlog.0.lock();
         let error = if queue.is_closed {
@@ -162,7 +162,7 @@ impl<M: Coordinator> Shard<M> {
                 Queued::Command(mut submission, promise) => {
                     // Sessions and timeouts count from now, however long the command has waited.
                     submission.context.now = coordinators.runtime.now();
-                    self.handle(coordinators, state, submission, promise, true);
+                    self.handle(coordinators, state, submission, promise);
                 }
             }
         }

@@ -22,7 +22,7 @@ use ottla_security::Resource;
 use ottla_storage::VerificationGuard;
 use parking_lot::Mutex;
 
-use super::produce_recompression::Turn;
+use super::produce_recompression::RecompressionTicket;
 use super::produce_txn::{self, Guards};
 use super::txn_verification::Verification;
 use super::{Handler, Operation, Reply, Rule, Wait};
@@ -63,13 +63,13 @@ impl Handler for Produce {
             return reject_all(request, error);
         }
         let acks = request.acks;
-        let turn = Turn::if_needed(ctx, &request);
+        let ticket = RecompressionTicket::if_needed(ctx, &request);
         // Keep a request out of the burst if it can block later requests, and append the burst's batches
         // first. Transaction verification and recompression delay later requests, a rejection with acks=0
         // closes the connection, and a request quota pauses the connection.
         let mut burst = ctx.burst;
         let runs_alone = || {
-            turn.is_some()
+            ticket.is_some()
                 || transactional.is_some()
                 || acks == 0
                 || ctx.quotas.is_set(Quota::Request)
@@ -78,12 +78,12 @@ impl Handler for Produce {
             burst.lock().append(ctx.logs, ctx.now);
         }
         let step = match (transactional, burst) {
-            (None, None) => Step::begin(ctx, request, Guards::default(), turn),
+            (None, None) => Step::begin(ctx, request, Guards::default(), ticket),
             (None, Some(burst)) => Step::InBurst(InBurst::new(ctx, request, burst)),
             (Some(producer), _) => match produce_txn::begin(ctx, &request, producer) {
-                (guards, None) => Step::begin(ctx, request, guards, turn),
+                (guards, None) => Step::begin(ctx, request, guards, ticket),
                 (guards, Some(verification)) => {
-                    let verifying = Verifying { request, guards, verification, turn };
+                    let verifying = Verifying { request, guards, verification, ticket };
                     Step::Verifying(Box::new(verifying))
                 }
             },
@@ -118,13 +118,13 @@ struct Verifying {
     request: ProduceRequest,
     guards: Guards,
     verification: Verification,
-    turn: Option<Turn>,
+    ticket: Option<RecompressionTicket>,
 }
 
 struct Queued {
     request: ProduceRequest,
     guards: Guards,
-    turn: Turn,
+    ticket: RecompressionTicket,
 }
 
 struct InBurst {
@@ -159,15 +159,15 @@ impl InBurst {
 }
 
 impl Step {
-    /// Appends the batches now, unless the request has to wait for its `turn`.
+    /// Appends the batches now, unless the request has a `ticket` and must queue.
     fn begin(
         ctx: &Context<'_>,
         request: ProduceRequest,
         mut guards: Guards,
-        turn: Option<Turn>,
+        ticket: Option<RecompressionTicket>,
     ) -> Self {
-        match turn {
-            Some(turn) => Self::Queued(Box::new(Queued { request, guards, turn })),
+        match ticket {
+            Some(ticket) => Self::Queued(Box::new(Queued { request, guards, ticket })),
             None => Self::append(ctx, &request, &mut guards),
         }
     }
@@ -228,11 +228,11 @@ impl Step {
             let request = std::mem::take(&mut verifying.request);
             let mut guards = std::mem::take(&mut verifying.guards);
             guards.apply(results);
-            *self = Self::begin(ctx, request, guards, verifying.turn.take());
+            *self = Self::begin(ctx, request, guards, verifying.ticket.take());
         }
         if let Self::Queued(queued) = self {
-            let Queued { request, guards, turn } = &mut **queued;
-            *self = turn.run(ctx, || Self::append(ctx, request, guards))?;
+            let Queued { request, guards, ticket } = &mut **queued;
+            *self = ticket.run(ctx, || Self::append(ctx, request, guards))?;
         }
         if let Self::InBurst(in_burst) = self {
             *self = in_burst.append(ctx);

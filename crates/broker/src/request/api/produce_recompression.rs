@@ -19,33 +19,33 @@ const ASSUMED_RATIO: u64 = 5;
 const STREAM_BYTES_MIN: u64 = 16 << 10;
 
 /// A request's place in the queue for recompression.
-pub(super) struct Turn {
+pub(super) struct RecompressionTicket {
     queue: Arc<Admission>,
-    ticket: Option<u64>,
+    number: Option<u64>,
 }
 
-impl Turn {
+impl RecompressionTicket {
     /// Returns `None` if the request is cheap enough for a network thread.
     pub(super) fn if_needed(ctx: &Context<'_>, request: &ProduceRequest) -> Option<Self> {
         let nanos: u64 =
             request.topic_data.iter().filter_map(|topic| estimate_nanos(ctx, topic)).sum();
         (nanos > INLINE_NANOS_MAX)
-            .then(|| Self { queue: Arc::clone(ctx.recompression), ticket: None })
+            .then(|| Self { queue: Arc::clone(ctx.recompression), number: None })
     }
 
     /// Runs `work` off the network threads if it is this request's turn. Otherwise the request is woken then.
     pub(super) fn run<T>(&mut self, ctx: &Context<'_>, mut work: impl FnMut() -> T) -> Option<T> {
-        let _running = self.queue.enter(&mut self.ticket, ctx.waiter)?;
+        let _running = self.queue.enter(&mut self.number, ctx.waiter)?;
         let mut result = None;
         ctx.env.run_blocking(&mut || result = Some(work()));
         result
     }
 }
 
-impl Drop for Turn {
+impl Drop for RecompressionTicket {
     fn drop(&mut self) {
-        if let Some(ticket) = self.ticket {
-            self.queue.cancel(ticket);
+        if let Some(number) = self.number {
+            self.queue.cancel(number);
         }
     }
 }
