@@ -72,14 +72,14 @@ impl FromStr for ResetTarget {
             ("duration", _) => parse_duration(value).map(Self::Duration),
             ("file", path) if !path.is_empty() => Ok(Self::File(path.into())),
             // A bare number could be an offset, a shift or a time.
-            _ if text.parse::<i64>().is_err()
-                && let Ok(time) = parse_time(text) =>
-            {
-                Ok(Self::Time(time))
-            }
-            _ => Err("expected earliest, latest, current, a time such as -1h, offset:N, shift:N, \
-                      datetime:TIME, duration:LENGTH or file:PATH"
-                .to_owned()),
+            _ => match parse_time(text) {
+                Ok(time) if text.parse::<i64>().is_err() => Ok(Self::Time(time)),
+                _ => Err(
+                    "expected earliest, latest, current, a time such as -1h, offset:N, shift:N, \
+                          datetime:TIME, duration:LENGTH or file:PATH"
+                        .to_owned(),
+                ),
+            },
         }
     }
 }
