@@ -51,13 +51,6 @@ impl BrokerLiveness {
         self.send_probes(now).min(self.send_checks())
     }
 
-    /// Probes every broker. A newly active controller calls this, because it has received no heartbeats yet.
-    pub fn probe_all(&self) {
-        for broker in self.cache.image().brokers() {
-            self.suspect(broker.id);
-        }
-    }
-
     /// Records the outcome of a request to a broker. The first connection failure starts a probe.
     pub(crate) fn on_response<T>(&self, id: BrokerId, response: &Result<T, CallError>) {
         let mut failed_since = self.failed_since.lock();

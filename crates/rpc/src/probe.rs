@@ -68,16 +68,21 @@ pub struct Probe {
 }
 
 impl BrokerLiveness {
-    /// Starts to probe a broker whose connection broke, or that a new controller has not heard from.
+    /// Probes every broker. A newly active controller calls this, because it has received no heartbeats yet.
+    /// The refusals that it saw as a standby count.
+    pub fn probe_all(&self) {
+        let now = self.runtime.monotonic();
+        self.probes.lock().values_mut().for_each(|target| target.suspect(now));
+        self.runtime.schedule_control(now);
+    }
+
+    /// Starts to probe a broker whose connection broke.
     pub(crate) fn suspect(&self, id: BrokerId) {
         let now = self.runtime.monotonic();
-        let mut targets = self.probes.lock();
-        let Some(target) = targets.get_mut(&id) else { return };
-        (target.is_suspected, target.confirm_at) = (true, None);
-        for endpoint in target.listeners.values_mut().filter(|endpoint| endpoint.was_reached) {
-            (endpoint.probes, endpoint.next_at) = (0, now);
+        if let Some(target) = self.probes.lock().get_mut(&id) {
+            target.on_disconnect(now);
+            self.runtime.schedule_control(now);
         }
-        self.runtime.schedule_control(now);
     }
 
     /// Sends the probes that are due and submits a job for each dead broker. Returns the next deadline.
@@ -173,6 +178,21 @@ impl Target {
         }
     }
 
+    fn on_disconnect(&mut self, now: Monotonic) {
+        if !self.is_suspected {
+            // The refusals of an earlier incident prove nothing: the broker may have been reachable since.
+            self.listeners.values_mut().for_each(|endpoint| endpoint.refused_at = None);
+        }
+        self.suspect(now);
+    }
+
+    fn suspect(&mut self, now: Monotonic) {
+        (self.is_suspected, self.confirm_at) = (true, None);
+        for endpoint in self.listeners.values_mut().filter(|endpoint| endpoint.was_reached) {
+            (endpoint.probes, endpoint.next_at) = (0, now);
+        }
+    }
+
     fn was_reached(&self) -> bool {
         self.listeners.values().any(|endpoint| endpoint.was_reached)
     }
@@ -208,5 +228,29 @@ impl Probe {
             liveness.runtime.schedule_control(now);
         });
         liveness.transport.send(TrafficClass::Probe.into(), to, frame, TIMEOUT, then);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_earlier_refusal_counts_after_an_election_but_not_after_a_new_disconnection() {
+        let refused = || {
+            let endpoint = Endpoint {
+                was_reached: true,
+                refused_at: Some(Monotonic(0)),
+                ..Endpoint::default()
+            };
+            let listeners = [(Address { host: "localhost".into(), port: 1 }, endpoint)].into();
+            Target { epoch: 1, is_suspected: false, confirm_at: None, listeners }
+        };
+        let now = Monotonic(0).plus_millis(750);
+        let (mut elected, mut disconnected) = (refused(), refused());
+        elected.suspect(now);
+        disconnected.on_disconnect(now);
+        assert!(elected.is_dead(now));
+        assert!(!disconnected.is_dead(now));
     }
 }
