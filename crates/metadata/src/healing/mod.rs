@@ -164,6 +164,10 @@ impl Healer {
         self.mode = mode;
         let settings = Settings::of(image, config);
         let holders: BTreeSet<BrokerId> = image.replica_holders().collect();
+        if self.ledger != Ledger::read(image) {
+            // The last step's records were not appended, for example to a full disk, so its moves never began.
+            self.planned = None;
+        }
         let mut step = Step::new(image, config, &holders, self.ledger.take());
         let known = image.brokers().map(|broker| broker.id).chain(holders.iter().copied());
         let down = known.filter(|id| !image.is_alive(*id));

@@ -206,6 +206,18 @@ fn a_planning_task_that_is_dropped_is_repeated() {
 }
 
 #[test]
+fn moves_whose_records_were_not_appended_are_planned_again() {
+    let mut healing = Healing::new(3, &[&[1, 3]]);
+    planning_task(&mut healing).run();
+    healing.tasks = None;
+    healing.cluster.millis += 1000;
+    let now = healing.cluster.now();
+    assert!(!healing.cluster.controller.heal(now).unwrap().records.is_empty());
+    healing.wait(5);
+    assert_eq!(healing.adding(), [2]);
+}
+
+#[test]
 fn self_healing_is_off_by_default() {
     let mut cluster = Cluster::brokers(&[1, 2]);
     cluster.millis += 1 << 30;
