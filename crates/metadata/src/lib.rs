@@ -30,6 +30,7 @@ mod heartbeats;
 mod image;
 mod loader;
 mod log_report;
+mod metadata_end;
 pub mod names;
 mod periodic;
 pub mod placement;
@@ -70,6 +71,7 @@ pub use image::{
 pub use image::{Revision, TopicNames};
 pub use loader::Loader;
 pub use log_report::LogReport;
+pub use metadata_end::MetadataEnd;
 pub use random::{Random, SplitMix64};
 pub use record::{VersionedRecord, record_name};
 #[doc(hidden)]

@@ -43,4 +43,6 @@ private_tags! {
     DAMAGED_REPLICAS = 20_307 in BrokerRegistration;
     /// In a topic's entry: the topic id, leader epoch and producer id of a restore from remote storage.
     RESTORED_TOPIC = 20_308 in CreateTopics;
+    /// Carries the 64-bit end offset of the committed metadata that the broker had when it sent the request.
+    METADATA_END = 20_309 in BrokerRegistration;
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_config::keys;
-use ottla_metadata::{Command, Response, StorageReport};
+use ottla_metadata::{Command, MetadataEnd, Response, StorageReport};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest};
@@ -198,7 +198,7 @@ impl State {
             let published_offset = node.cache.image().provenance().offset.0;
             return (published_offset >= node.cache.epoch()).then_some(Stage::Registered);
         }
-        let request = |state: &Self| Command::BrokerRegistration(state.registration.clone());
+        let request = |state: &Self| state.registration_command(node);
         let error = match self.poll_response(node, now, request)? {
             Ok(Response::BrokerRegistration(response)) if response.error_code == 0 => {
                 node.cache.set_epoch(response.broker_epoch);
@@ -228,6 +228,12 @@ impl State {
         None
     }
 
+    fn registration_command(&self, node: &NodeLifecycle) -> Command {
+        let mut request = self.registration.clone();
+        MetadataEnd(node.quorum.committed_end()).attach(&mut request);
+        Command::BrokerRegistration(request)
+    }
+
     /// Registers again in the same epoch if the registration predates metadata.version 3.7-IV2, and so lists
     /// no log directories. Kafka's counterpart is `BrokerRegistrationTracker`.
     fn register_directories(&mut self, node: &NodeLifecycle, now: Now) {
@@ -239,10 +245,7 @@ impl State {
         if is_outdated && now.monotonic >= self.directories_at {
             self.directories_at =
                 now.monotonic.plus(node.cache.duration(keys::BROKER_HEARTBEAT_INTERVAL_MS));
-            drop(
-                node.quorum
-                    .send_command(now, Command::BrokerRegistration(self.registration.clone())),
-            );
+            drop(node.quorum.send_command(now, self.registration_command(node)));
             node.logs.assignments.assign_directories(&image, image.topics());
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::{Command, CommandContext, Image, MutationQuota, Random};
+use ottla_metadata::{Command, CommandContext, Image, MetadataEnd, MutationQuota, Random};
 use ottla_protocol::ids::{BrokerId, Now, Offset};
 use ottla_protocol::messages::BrokerRegistrationRequest;
 use ottla_rpc::{BrokerLiveness, CommandResult, ControllerChannel, ControllerClient, Probe};
@@ -98,7 +98,7 @@ impl MetadataQuorum {
             request.listeners.iter().any(|new| (&*new.name, &*new.host, new.port) == old)
         });
         let shares_log_dir = request.log_dirs.iter().any(|dir| known.log_dirs.contains(dir));
-        if shares_listener && shares_log_dir {
+        if shares_listener && shares_log_dir && !MetadataEnd::precedes(request, known) {
             self.end_session(id, known.epoch);
         }
     }

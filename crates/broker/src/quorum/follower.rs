@@ -245,6 +245,11 @@ impl MetadataQuorum {
         self.state.status().has_caught_up
     }
 
+    /// The end offset of this node's committed metadata, which may not be published yet.
+    pub(crate) fn committed_end(&self) -> Offset {
+        self.state.status().committed_end
+    }
+
     /// The address and epoch of the leader that this node follows.
     #[must_use]
     pub fn leader_address(&self) -> Option<(Address, LeaderEpoch)> {

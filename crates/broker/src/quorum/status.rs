@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_protocol::ids::{LeaderEpoch, Monotonic};
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
 use ottla_raft::Address;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -16,6 +16,7 @@ pub(super) struct Status {
     pub(super) is_alone: bool,
     pub(super) is_leading: bool,
     pub(super) has_caught_up: bool,
+    pub(super) committed_end: Offset,
     pub(super) kraft_version: i16,
     pub(super) lost_elections: u32,
     pub(super) timeout_extension: Duration,
@@ -44,6 +45,7 @@ impl Status {
             is_alone: raft.is_alone(),
             is_leading: raft.active_epoch().is_some(),
             has_caught_up: raft.high_watermark().is_some_and(|end| state.committed_end() >= end),
+            committed_end: state.committed_end(),
             kraft_version: raft.voters().kraft_version(),
             lost_elections: raft.defeats(),
             timeout_extension: raft.timeout_extension(),

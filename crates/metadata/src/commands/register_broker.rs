@@ -13,6 +13,7 @@ use crate::damaged_replicas::DamagedReplicas;
 use crate::election::Departure;
 use crate::features::KRAFT_VERSION;
 use crate::image::{BrokerRegistration, Image, Listener, PartitionImage, VersionRange};
+use crate::metadata_end::MetadataEnd;
 use crate::placement::{MIGRATING_DIRECTORY, RESERVED_DIRECTORIES, UNASSIGNED_DIRECTORY};
 use crate::record::VersionedRecord;
 use crate::recovery_history::PastRecovery;
@@ -117,7 +118,8 @@ fn check(request: &BrokerRegistrationRequest, env: &Env<'_, '_>) -> Result<(), E
         // just be paused. No other process may therefore register with that broker id until the
         // session expires.
         let holds_id = known.is_active() || env.detector.is_fenced_early(known);
-        if live && !dead && holds_id && known.incarnation != request.incarnation_id {
+        let is_taken = (live && !dead && holds_id) || MetadataEnd::precedes(request, known);
+        if is_taken && known.incarnation != request.incarnation_id {
             return Err(ErrorCode::DuplicateBrokerRegistration);
         }
     }

@@ -1,8 +1,8 @@
 //! Tests of registration, heartbeats, fencing and controlled shutdown, with Kafka's error codes.
 
 use ottla_fixtures::controller::{CLUSTER, Cluster, dir, incarnation, registration};
-use ottla_metadata::{Command, LeaderRecovery, record_name};
-use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, PartitionIndex};
+use ottla_metadata::{Command, LeaderRecovery, MetadataEnd, record_name};
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex};
 use ottla_protocol::messages as m;
 use ottla_protocol::{MetadataRecord, Uuid};
 
@@ -331,4 +331,20 @@ fn a_replica_in_a_failed_directory_is_not_elected() {
     assert_eq!(leaders(&cluster, &topics), [-1, 2, 2]);
     cluster.records(m::ElectLeadersRequest { topic_partitions: None, ..Default::default() });
     assert_eq!(leaders(&cluster, &topics), [-1, 2, 2]);
+}
+
+#[test]
+fn a_delayed_registration_does_not_replace_a_newer_one() {
+    let mut cluster = Cluster::brokers(&[1]);
+    let start = cluster.next.0;
+    let mut register = |process, metadata_end| {
+        let mut request = registration(7, incarnation(process));
+        MetadataEnd(Offset(metadata_end)).attach(&mut request);
+        let response: m::BrokerRegistrationResponse = cluster.request(request);
+        (response.error_code, response.broker_epoch)
+    };
+    assert_eq!(register(2, start), (0, start));
+    assert_eq!(register(1, start), (101, -1), "the previous process");
+    assert_eq!(register(2, start), (0, start), "a retry");
+    assert_eq!(register(3, start + 1).0, 0, "the next process");
 }
