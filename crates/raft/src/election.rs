@@ -128,7 +128,8 @@ impl Quorum {
     /// Sends the pre-vote to a leader of a lower epoch that is missing from this node's outdated voter set.
     /// This node cannot fetch the new set until the quorum has moved past its epoch.
     fn announce_epoch(&mut self, from: BrokerId, response: RaftResponse, out: &mut Vec<Action>) {
-        if matches!(self.role, Role::Candidate(_))
+        if self.may_vote()
+            && !self.is_leading()
             && let Some((id, address)) = response.leader.zip(response.address)
             && id != from
             && self.voter_set().get(id).is_none()
@@ -313,9 +314,8 @@ impl Quorum {
         let is_log_up_to_date =
             (request.last_epoch, request.log_end) >= (self.last_epoch, self.log_end);
         // An observer cannot start an election. In an epoch that no voter knows, it would never follow a leader again.
-        let keeps_leader =
-            request.pre_vote && !self.may_vote() && !self.is_leading() && self.has_live_leader(now);
-        if request.epoch > self.state.epoch && !keeps_leader {
+        let keeps_epoch = request.pre_vote && !self.may_vote() && !self.is_leading();
+        if request.epoch > self.state.epoch && !keeps_epoch {
             if self.is_alone() && self.is_leading() {
                 // The sole voter stays the leader by moving to an epoch above the request's epoch.
                 // It still responds as an unattached voter in the request's epoch would.
@@ -352,6 +352,10 @@ impl Quorum {
             // The candidate's log is behind the local log. Start an election soon, so that the
             // candidate's retries cannot keep resetting the election timer.
             self.schedule_election(now);
+        }
+        if granted && request.epoch > self.state.epoch {
+            // This node may be a voter without knowing it yet, and Kafka ignores a response from a lower epoch.
+            return VoteResult { refused, granted, leader: None, epoch: request.epoch };
         }
         VoteResult { refused, granted, ..self.denied_vote() }
     }

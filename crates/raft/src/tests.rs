@@ -805,3 +805,18 @@ fn a_removed_voter_tells_an_unknown_leader_its_higher_epoch_without_counting_its
     }
     assert_eq!((actions, quorum.leader().1), (vec![], LeaderEpoch(103)));
 }
+
+#[test]
+fn an_observer_without_a_leader_grants_a_pre_vote_but_keeps_its_epoch() {
+    let mut quorum = quorum(VoterSource::Log(voters(&[2])), 4, 9);
+    quorum.step(Input::Start, at(0)).unwrap();
+    let request = VoteRequest {
+        pre_vote: true,
+        last_epoch: LeaderEpoch(4),
+        log_end: Offset(9),
+        ..vote(103, 3)
+    };
+    let (result, stored) = request_vote(&mut quorum, request);
+    assert_eq!((result.granted, result.epoch, stored), (true, LeaderEpoch(103), None));
+    assert_eq!(quorum.leader().1, LeaderEpoch(4));
+}
