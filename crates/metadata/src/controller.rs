@@ -153,7 +153,8 @@ impl Controller {
     /// responds.
     ///
     /// If an append fails or leadership is lost, the caller calls [`Controller::discard`] and
-    /// [`Controller::resign`], and fails all pending requests with NOT_CONTROLLER.
+    /// [`Controller::resign`], and fails all pending requests with NOT_CONTROLLER. The only voter stays active
+    /// on a full disk, so no state in memory may rely on the append.
     ///
     /// # Errors
     ///

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ottla_protocol::ids::{BrokerId, Monotonic, Offset};
 
-use crate::image::Image;
+use crate::image::{BrokerRegistration, Image};
 
 /// The controller's record of one broker's heartbeats.
 #[derive(Debug, Clone, Copy)]
@@ -20,13 +20,6 @@ struct Session {
     has_exited: bool,
     /// The metadata offset that all active brokers must reach before this broker may shut down.
     shutdown_offset: Option<Offset>,
-}
-
-impl Session {
-    /// The time at which the session expires.
-    fn expires_at(&self, timeout: Duration) -> Monotonic {
-        if self.has_exited { Monotonic(0) } else { self.at.plus(timeout) }
-    }
 }
 
 /// The session of each registered broker.
@@ -76,8 +69,9 @@ impl Heartbeats {
         self.0.get(&id).is_some_and(|session| session.has_exited)
     }
 
-    pub(crate) fn forget(&mut self, id: BrokerId) {
-        self.0.remove(&id);
+    /// Removes the sessions of unregistered brokers.
+    pub(crate) fn prune(&mut self, image: &Image) {
+        self.0.retain(|id, _| image.broker(*id).is_some());
     }
 
     /// Records the metadata offset at which a broker's controlled shutdown began. Later calls keep
@@ -102,11 +96,18 @@ impl Heartbeats {
     /// is not known to have exited.
     pub(crate) fn has_valid_session(
         &self,
-        id: BrokerId,
+        broker: &BrokerRegistration,
         now: Monotonic,
         timeout: Duration,
     ) -> bool {
-        self.0.get(&id).is_some_and(|session| now < session.expires_at(timeout))
+        now < self.expires_at(broker, timeout)
+    }
+
+    fn expires_at(&self, broker: &BrokerRegistration, timeout: Duration) -> Monotonic {
+        // The session has another epoch if a new process has registered, but the append of its record failed.
+        let session =
+            self.0.get(&broker.id).filter(|it| it.epoch == broker.epoch && !it.has_exited);
+        session.map_or(Monotonic(0), |session| session.at.plus(timeout))
     }
 
     /// Whether the broker has contacted this controller since the controller became active.
@@ -116,15 +117,16 @@ impl Heartbeats {
 
     /// The unfenced brokers whose sessions have expired.
     pub(crate) fn stale(&self, image: &Image, now: Monotonic, timeout: Duration) -> Vec<BrokerId> {
-        let stale = |id: BrokerId| !self.has_valid_session(id, now, timeout);
-        image.brokers().filter(|b| !b.fenced && stale(b.id)).map(|b| b.id).collect()
+        let unfenced = image.brokers().filter(|broker| !broker.fenced);
+        unfenced
+            .filter(|broker| !self.has_valid_session(broker, now, timeout))
+            .map(|broker| broker.id)
+            .collect()
     }
 
     /// The earliest time at which the session of an unfenced broker expires.
     pub(crate) fn next_stale(&self, image: &Image, timeout: Duration) -> Monotonic {
         let unfenced = image.brokers().filter(|broker| !broker.fenced);
-        let due =
-            unfenced.filter_map(|broker| self.0.get(&broker.id)).map(|s| s.expires_at(timeout));
-        due.min().unwrap_or(Monotonic::NEVER)
+        unfenced.map(|broker| self.expires_at(broker, timeout)).min().unwrap_or(Monotonic::NEVER)
     }
 }

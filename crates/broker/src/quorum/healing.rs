@@ -14,12 +14,14 @@ impl MetadataQuorum {
         if !is_writable || state.raft.active_epoch().is_none() {
             return;
         }
-        let Some(step) = state.controller.heal_without_planning(now) else { return };
+        let Some(mut step) = state.controller.heal_without_planning(now) else { return };
         if step.records.is_empty() {
             drop(state);
         } else {
             let outcome = Outcome { records: step.records, atomic: true, response: Response::Done };
-            self.append_outcome(state, outcome, &Promise::new(), now);
+            if !self.append_outcome(state, outcome, &Promise::new(), now) {
+                step.events.clear();
+            }
         }
         if let Some(task) = step.planning {
             self.runtime.submit(QuorumJob::StepQuorum(Step::planning(task)));

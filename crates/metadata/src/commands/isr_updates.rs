@@ -122,7 +122,9 @@ pub(super) fn elect_recovered(
     let Some(image) = env.image_after(earlier) else { return Vec::new() };
     let is_starting = |id| {
         !image.is_alive(id)
-            && env.heartbeats.has_valid_session(id, now, env.config.session_timeout)
+            && image.broker(id).is_some_and(|it| {
+                env.heartbeats.has_valid_session(it, now, env.config.session_timeout)
+            })
             && !env.disks.is_blocked(id, true, now)
     };
     let timeout_ms = env.config.broker.get(keys::OTTLA_UNCLEAN_RECOVERY_TIMEOUT_MS);

@@ -112,8 +112,11 @@ fn check(request: &BrokerRegistrationRequest, env: &Env<'_, '_>) -> Result<(), E
         // incarnation never contacted this controller, it belonged to a process that has exited.
         // The new incarnation then need not wait for the old session to expire.
         let dead = id == env.config.node_id && !env.heartbeats.has_contacted(id);
-        let live =
-            env.heartbeats.has_valid_session(id, env.ctx.now.monotonic, env.config.session_timeout);
+        let live = env.heartbeats.has_valid_session(
+            known,
+            env.ctx.now.monotonic,
+            env.config.session_timeout,
+        );
         // If the controller fenced the broker for being unreachable, the broker's process might
         // just be paused. No other process may therefore register with that broker id until the
         // session expires.

@@ -32,7 +32,8 @@ impl Run for UnregisterBrokerRequest {
             broker_epoch: broker.epoch,
             ..Default::default()
         }));
-        env.heartbeats.forget(id);
+        // This broker keeps its session, because the append may fail.
+        env.heartbeats.prune(env.image);
         env.disks.forget(id);
         env.recovery.forget(id);
         (records, UnregisterBrokerResponse { error_message: None, ..Default::default() })

@@ -348,3 +348,15 @@ fn a_delayed_registration_does_not_replace_a_newer_one() {
     assert_eq!(register(2, start), (0, start), "a retry");
     assert_eq!(register(3, start + 1).0, 0, "the next process");
 }
+
+#[test]
+fn a_failed_append_does_not_delay_the_fencing_of_a_dead_broker() {
+    let unregister = m::UnregisterBrokerRequest { broker_id: 2, ..Default::default() };
+    for command in [Command::from(unregister), registration(2, incarnation(99)).into()] {
+        let mut cluster = Cluster::brokers(&[1, 2]);
+        cluster.millis += 10_000;
+        cluster.send_heartbeat(1, false, false);
+        assert!(!cluster.run_without_append(command).0.is_empty());
+        assert!(cluster.controller.due(cluster.now()).contains(&Command::FenceStale));
+    }
+}
