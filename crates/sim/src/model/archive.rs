@@ -200,6 +200,10 @@ impl Branches {
             return;
         }
         let mut epochs = before.lineage.0.clone();
+        // A power failure can lower the log start offset again. The first epoch's leader knows the earlier epochs.
+        if let Some(leader) = epochs.first().and_then(|(epoch, _)| self.leaders.get(epoch)) {
+            epochs.splice(..1, leader.lineage.0.iter().copied());
+        }
         epochs.retain(|(_, start)| *start < local_start);
         let local = view.lineage.epoch_at(local_start).map(|epoch| (epoch, local_start));
         epochs.extend(local.filter(|local| epochs.last().is_none_or(|last| last.0 < local.0)));
@@ -230,6 +234,10 @@ impl Branches {
                 }
                 first
             });
+            // A leader may restore earlier epochs from the remote segments.
+            let known_start = leader.lineage.0.first().map_or(0, |(_, start)| *start);
+            let earlier = view.lineage.0.iter().filter(|(_, start)| *start < known_start);
+            leader.lineage.0.splice(..0, earlier.copied());
             leader.bounds = view.bounds;
             self.local_starts.insert((epoch, view.bounds.local_start));
         }

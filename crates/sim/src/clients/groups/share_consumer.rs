@@ -14,7 +14,7 @@ use ottla_protocol::{ErrorCode, Records};
 
 use super::member::Protocol;
 use crate::clients::{Client, Connections, Context, check_retriable};
-use crate::model::{ANY, BrokerNumber, Model, PartitionId, TOPIC};
+use crate::model::{ANY, BrokerNumber, Model, PartitionId, SHARE_STATES, TOPIC};
 use crate::records;
 use crate::time::SECOND;
 use crate::violation::ViolationKind;
@@ -166,6 +166,11 @@ impl ShareConsumer {
                 | ErrorCode::NotLeaderOrFollower
                 | ErrorCode::UnknownTopicOrPartition,
             ) => self.reset(),
+            // An isolated former coordinator may have missed the partition's initialization. Kafka returns this
+            // error too, and the Java client retries.
+            Some(ErrorCode::UnknownServerError)
+                if cx.model.leaders.leader_epoch(SHARE_STATES, 0) > 0
+                    && self.delivered.is_empty() => {}
             _ => check_retriable(cx, &self.name(), code),
         }
     }
