@@ -91,6 +91,40 @@ def metadata_older_than_a_topic_deletes_nothing() -> None:
 
 
 @scenario
+def a_partition_that_is_added_again_continues_after_its_segments() -> None:
+    with running("before-partition") as site:
+        site.tiered("earlier")
+        topic = site.topic("events")
+        older = site.back_up("older")
+        add_partition = ("kafka-topics", "--alter", "--topic", topic.name, "--partitions", "2")
+        topic.tool(*add_partition)
+        topic.partitions, topic.committed = range(2), [[], []]
+        grow(topic)
+        copied = topic.offset(EARLIEST_LOCAL, 1)
+        with site.stopped() as node:
+            damage(node.data, CLUSTER_METADATA, "older", older)
+        site.expect_issue("remote-stray")
+        topic.tool(*add_partition)
+        until(f"the log ends at {copied}", lambda: topic.offset(LATEST, 1) == copied)
+        del topic.committed[1][copied:]
+        topic.verify(seconds=30)
+
+
+@scenario
+def a_copy_that_disappears_before_local_retention_is_made_again() -> None:
+    with running("vanished-copy") as site:
+        topic = site.topic("events", {"local.retention.bytes": -2})
+        topic.write(6)
+        until("two copies", lambda: len(topic.objects(site.store, "manifest")) >= 2)
+        time.sleep(QUIET_SECONDS)
+        for key in topic.objects(site.store):
+            (site.store.root / key).unlink()
+        topic.alter("local.retention.bytes=1")
+        until("local retention", lambda: topic.offset(EARLIEST_LOCAL) >= 4, 60)
+        topic.verify(seconds=30)
+
+
+@scenario
 def metadata_older_than_tiering_can_be_corrected() -> None:
     with running("before-tiering") as site:
         site.tiered("earlier")

@@ -58,6 +58,8 @@ pub struct RemoteState {
 #[derive(Debug, Default)]
 pub(crate) struct Tier {
     pub(crate) highest_remote: Option<Offset>,
+    /// See [`Log::limit_local_retention`].
+    pub(crate) retention_limit: Option<Offset>,
     /// The `leader-epoch-checkpoint` on disk is known to have no epoch that starts below this
     /// offset. This offset never exceeds the log start offset.
     pub(crate) synced_start: Offset,

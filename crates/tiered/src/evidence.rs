@@ -11,6 +11,7 @@ use ottla_config::enables_tiering;
 use ottla_metadata::{ConfigResource, Image, PastRecovery, RemoteTombstone, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Timestamp};
+use ottla_replication::PartitionKey;
 
 use crate::{RemoteSegment, SegmentState};
 
@@ -54,6 +55,18 @@ impl Evidence {
 
     pub(crate) fn tombstone(&self, topic: Uuid) -> Option<RemoteTombstone> {
         self.tombstones.get(&topic).copied()
+    }
+
+    /// Like [`Self::standing`], but a partition that its tiered topic lacks is stray.
+    pub(crate) fn partition_standing(&self, key: PartitionKey) -> Standing {
+        let is_missing = self
+            .image
+            .as_ref()
+            .is_some_and(|image| image.partition(key.topic_id, key.index).is_none());
+        match self.standing(key.topic_id) {
+            Standing::InUse if is_missing => Standing::Stray,
+            standing => standing,
+        }
     }
 
     pub(crate) fn standing(&self, id: Uuid) -> Standing {

@@ -115,7 +115,7 @@ impl StoreIdentity {
             _ => error.with_remedy(),
         })?;
         serde_json::from_slice(&bytes).map_err(|error| {
-            format!("{} is corrupt: {error}; restore or delete that object", self.key(id))
+            format!("{} is corrupt: {error}; restore it, or delete it if no other cluster has taken over a topic", self.key(id))
         })
     }
 

@@ -524,6 +524,7 @@ impl Moves {
             log.copy_epochs_from(current);
             if let Some(highest) = current.highest_remote_offset() {
                 log.set_highest_remote_offset(highest);
+                log.limit_local_retention(log.local_log_start_offset());
             }
             let replaced = ReplacedLog::new(current, high_watermark.min(current.log_end_offset()));
             source.replaced.lock().insert(log_name(partition), replaced);

@@ -181,9 +181,11 @@ impl LogManager {
                 if is_emptied {
                     opened.mark_emptied();
                 }
-                // An earlier leader may have copied records that this log has lost.
-                opened
-                    .hold_first_append(config.tiering().is_some() && partition.leader_epoch.0 > 0);
+                // An earlier leader may have copied records that this log has lost. That includes a partition that
+                // is added to an old topic: it may have existed before outdated metadata was restored.
+                let first = topic.partition(PartitionIndex(0)).unwrap_or(partition);
+                let has_history = partition.leader_epoch.max(first.leader_epoch).0 > 0;
+                opened.hold_first_append(config.tiering().is_some() && has_history);
                 opened.apply_metadata(partition, &self.ctx.cache, self.ctx.runtime.now());
                 let opened = Arc::new(opened);
                 if must_sync {

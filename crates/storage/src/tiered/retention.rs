@@ -97,6 +97,28 @@ impl Log {
         Ok(first.map_or(self.log_start, |first| first.base.max(self.log_start)))
     }
 
+    /// Returns the end of the sealed segments that exceed the local retention, whether or not they were uploaded.
+    ///
+    /// # Errors
+    /// A segment cannot be read.
+    #[doc(hidden)]
+    pub fn locally_expired_end(
+        &self,
+        high_watermark: Offset,
+        now: Now,
+    ) -> Result<Offset, StorageError> {
+        let Some(local) = self.config.local_retention else { return Ok(Offset::ZERO) };
+        let expired = self.deletable(self.limits(local), high_watermark, now)?;
+        let first = self.segments.get(expired).or(self.segments.last());
+        Ok(first.map_or(Offset::ZERO, |first| first.base))
+    }
+
+    /// Makes local retention keep the records from `end` on, even if they were uploaded. Returns whether the limit rose.
+    #[doc(hidden)]
+    pub fn limit_local_retention(&mut self, end: Offset) -> bool {
+        self.tier.retention_limit.replace(end).is_some_and(|before| end > before)
+    }
+
     /// Returns how many of the oldest local segments retention can delete now. Also rolls an
     /// expired active segment, so that it can be uploaded to remote storage.
     pub(crate) fn begin_local_retention(
@@ -140,7 +162,7 @@ impl Log {
     /// inactive, and was uploaded to remote storage or lies below the log start offset.
     fn expendable(&self, expired: usize) -> usize {
         let copied = self.tier.highest_remote.map_or(Offset::ZERO, |highest| highest.plus(1));
-        let bound = copied.max(self.log_start);
+        let bound = copied.min(self.tier.retention_limit.unwrap_or(copied)).max(self.log_start);
         self.segments.iter().skip(1).take(expired).take_while(|next| next.base <= bound).count()
     }
 

@@ -47,7 +47,7 @@ impl Reason {
     const fn text(self) -> &'static str {
         match self {
             Self::Retention => {
-                "retention or DeleteRecords has passed them, or their copy was abandoned"
+                "retention or DeleteRecords has passed them, or other segments hold them"
             }
             Self::TopicDeleted => "the topic was deleted",
             Self::Disabled(_) => "tiering was disabled with remote.log.delete.on.disable",
@@ -192,6 +192,8 @@ impl RemoteLogManager {
                         return then(this, Err(error.with_remedy()));
                     }
                     for segment in &segments {
+                        let is_abandoned = segment.state == SegmentState::CopyStarted;
+                        let reason = if is_abandoned { "their copy was abandoned" } else { reason };
                         tracing::info!("deleted the objects of remote {segment}: {reason}");
                     }
                     // A deletion also succeeds in a store that was unmounted since the first check.

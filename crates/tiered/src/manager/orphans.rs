@@ -59,7 +59,7 @@ impl RemoteLogManager {
     /// Starts deleting the orphaned segments that this broker is responsible for.
     pub(super) fn find_orphans(&self) {
         let (metadata, now) = (&self.deps.metadata, self.deps.runtime.monotonic());
-        let standing_of = |key: PartitionKey| self.evidence.lock().standing(key.topic_id);
+        let standing_of = |key: PartitionKey| self.evidence.lock().partition_standing(key);
         let mut adopted = std::mem::take(&mut self.orphans.lock().adopted);
         let copying: BTreeSet<_> = self.copies.lock().partitions().collect();
         adopted.retain(|key| {
@@ -162,10 +162,10 @@ impl RemoteLogManager {
 
 fn describe_stray(RemoteSegment { topic, partition, .. }: &RemoteSegment) -> String {
     format!(
-        "remote storage holds segments of topic {topic} with id {}, which is missing or untiered \
+        "remote storage holds segments of topic {topic} with id {}, which is missing, untiered or without partition {} \
          although no deletion is on record; the cluster metadata may be outdated. The segments stay: \
          run `ottla remote restore` to use them, or `ottla remote strays` to delete them",
-        partition.topic_id
+        partition.topic_id, partition.index
     )
 }
 

@@ -1,6 +1,7 @@
 //! Checks that a segment is in this broker's store before local retention relies on it.
 //!
-//! The metadata alone does not show that: the broker that copied the segment may have had another store.
+//! The metadata alone does not show that: the broker that copied the segment may have had another store. A segment
+//! is checked after its copy, and again when it exceeds the local retention, which may be days later.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -30,11 +31,20 @@ pub(super) struct Presence {
 /// The checks of the remote segments that hold one replica's local records.
 #[derive(Default)]
 struct Checks {
-    found: BTreeSet<Uuid>,
+    found: BTreeMap<Uuid, Found>,
     failed: BTreeMap<Uuid, Failure>,
     queue: VecDeque<Arc<RemoteSegment>>,
     /// Whether a segment was found since the queue was filled.
     has_progressed: bool,
+}
+
+/// When a segment was last found in the store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Found {
+    /// While the local retention still kept its records.
+    Earlier,
+    /// Since then. Only this allows deleting the local records.
+    Recently,
 }
 
 struct Failure {
@@ -44,7 +54,7 @@ struct Failure {
 }
 
 impl Presence {
-    pub(super) fn found(&self, key: PartitionKey) -> BTreeSet<Uuid> {
+    pub(super) fn found(&self, key: PartitionKey) -> BTreeMap<Uuid, Found> {
         self.replicas.get(&key).map(|checks| checks.found.clone()).unwrap_or_default()
     }
 
@@ -61,19 +71,33 @@ impl Presence {
 
 impl Checks {
     /// Drops the results that are no longer needed, and returns the unverified segments from `verified_end` on.
+    /// The records below `expired_end` exceed the local retention.
     fn update(
         &mut self,
         remote: &RemoteLog,
         lineage: &Lineage,
         verified_end: Offset,
+        expired_end: Offset,
     ) -> VecDeque<Arc<RemoteSegment>> {
         let is_local =
             |id: &Uuid| remote.get(*id).is_some_and(|segment| segment.end >= lineage.local_start);
-        self.found.retain(is_local);
+        let is_expired =
+            |segment: &RemoteSegment| segment.start.max(lineage.local_start) < expired_end;
+        self.found.retain(|id, found| {
+            if !remote.get(*id).is_some_and(|segment| is_expired(segment)) {
+                *found = Found::Earlier;
+            }
+            is_local(id)
+        });
         self.failed.retain(|id, _| is_local(id));
+        let is_unverified = |segment: &RemoteSegment| {
+            self.found
+                .get(&segment.id)
+                .is_none_or(|found| *found == Found::Earlier && is_expired(segment))
+        };
         let later = remote.finished_from(verified_end);
         later
-            .filter(|segment| !self.found.contains(&segment.id) && lineage.contains(segment))
+            .filter(|segment| is_unverified(segment) && lineage.contains(segment))
             .cloned()
             .collect()
     }
@@ -81,11 +105,21 @@ impl Checks {
     fn record(&mut self, id: Uuid, error: Option<StoreError>, now: Monotonic) {
         let earlier = self.failed.remove(&id);
         let Some(error) = error else {
-            self.has_progressed |= self.found.insert(id);
+            self.has_progressed |= self.found.insert(id, Found::Recently) != Some(Found::Recently);
             return;
         };
-        if error.kind != StoreErrorKind::NotFound {
-            self.queue.clear();
+        match error.kind {
+            StoreErrorKind::NotFound => _ = self.found.remove(&id),
+            // An outage does not contradict the earlier checks, and keeping copied segments would fill the disk sooner.
+            StoreErrorKind::Unavailable => {
+                for id in self.queue.drain(..).map(|segment| segment.id).chain([id]) {
+                    if let Some(found) = self.found.get_mut(&id) {
+                        self.has_progressed |=
+                            std::mem::replace(found, Found::Recently) == Found::Earlier;
+                    }
+                }
+            }
+            _ => self.queue.clear(),
         }
         let since = earlier.filter(|it| it.error.kind == error.kind).map_or(now, |it| it.since);
         self.failed.insert(
@@ -103,11 +137,12 @@ impl RemoteLogManager {
         remote: &RemoteLog,
         lineage: &Lineage,
         verified_end: Offset,
+        expired_end: Offset,
     ) {
         let mut presence = self.presence.lock();
         let Presence { slots, replicas } = &mut *presence;
         let checks = replicas.entry(key).or_default();
-        let unverified = checks.update(remote, lineage, verified_end);
+        let unverified = checks.update(remote, lineage, verified_end, expired_end);
         let failure =
             |segment: &RemoteSegment| checks.failed.get(&segment.id).filter(|it| it.is_confirmed);
         match unverified.iter().find_map(|segment| Some((segment, failure(segment)?))) {
@@ -200,6 +235,26 @@ fn subject(key: PartitionKey) -> String {
 mod tests {
     use super::*;
     use crate::fixtures::{finished, lineage, segment};
+
+    #[test]
+    fn a_segment_is_checked_again_when_it_exceeds_the_local_retention() {
+        let (segment, lineage) = (segment(0, 9, &[(0, 0)]), lineage(&[(0, 0)], [0, 0, 20]));
+        let remote = finished([segment.clone()]);
+        for (kind, expected) in [
+            (None, Some(Found::Recently)),
+            (Some(StoreErrorKind::Unavailable), Some(Found::Recently)),
+            (Some(StoreErrorKind::NoBucket), Some(Found::Earlier)),
+            (Some(StoreErrorKind::NotFound), None),
+        ] {
+            let mut checks = Checks::default();
+            checks.record(segment.id, None, Monotonic(0));
+            assert_eq!(checks.update(&remote, &lineage, Offset(0), Offset(0)).len(), 0);
+            assert_eq!(checks.update(&remote, &lineage, Offset(0), Offset(10)).len(), 1);
+            let error = kind.map(|kind| StoreError { kind, message: String::new() });
+            checks.record(segment.id, error, Monotonic(0));
+            assert_eq!(checks.found.get(&segment.id).copied(), expected, "{kind:?}");
+        }
+    }
 
     #[test]
     fn only_a_segment_that_stays_missing_is_copied_again() {

@@ -166,7 +166,7 @@ impl RemoteLogManager {
         true
     }
 
-    /// Returns whether it has started a download.
+    /// Returns whether the log is empty and must wait.
     fn resume_empty_leader(
         &self,
         key: PartitionKey,
@@ -177,7 +177,7 @@ impl RemoteLogManager {
         let led = partition
             .with_log(Some(epoch), |log, _| log.is_tiered_and_blank().then(|| log.log_end_offset()))
             .ok();
-        let head = led.flatten().and_then(|log_end| head(remote, log_end, epoch));
+        let head = led.flatten().and_then(|log_end| head(remote, log_end));
         let Some(head) = head else {
             self.resolve_repair(key);
             if led.is_some() {
@@ -193,6 +193,13 @@ impl RemoteLogManager {
             return false;
         };
         partition.hold_first_append(true);
+        if head.last_epoch() > epoch {
+            self.deps.problems.report(ProblemKind::Metadata, &subject(key), || format!(
+"{} accepts no records: its leader epoch is {epoch}, but remote {head} has epoch {}. If this \
+                     lasts, the cluster metadata is outdated; stop all nodes and run `ottla storage recover`",
+partition.name, head.last_epoch()));
+            return true;
+        }
         self.with_repairs(key, |it| it.is_running = true);
         let name = partition.name.clone();
         let then = self.callback(move |this, state: Result<RemoteState, String>| {
@@ -291,16 +298,12 @@ fn repair_lineage(
     is_needed
 }
 
-/// Returns the last segment of the latest branch, if it holds `log_end` or later offsets of an earlier leader.
-fn head(
-    remote: &RemoteLog,
-    log_end: Offset,
-    leader_epoch: LeaderEpoch,
-) -> Option<&Arc<RemoteSegment>> {
+/// Returns the last segment of the latest branch, if it holds `log_end` or later offsets.
+fn head(remote: &RemoteLog, log_end: Offset) -> Option<&Arc<RemoteSegment>> {
     let head = remote
         .finished_from(Offset::ZERO)
         .max_by_key(|segment| (segment.last_epoch(), segment.end, segment.event_time))?;
-    (head.end >= log_end && head.last_epoch() < leader_epoch).then_some(head)
+    (head.end >= log_end).then_some(head)
 }
 
 fn subject(key: PartitionKey) -> String {

@@ -14,6 +14,7 @@ use ottla_storage::Log;
 use super::RemoteLogManager;
 use super::copy::is_copy_requested;
 use super::delete::Reason;
+use super::presence::Found;
 use super::repair::Repairs;
 use crate::retention::{self, LeaderLog, Retention, RetentionPlan};
 use crate::{Lineage, PartitionStatus, ProblemKind, RemoteLog, RemoteSegment, SegmentState};
@@ -180,17 +181,25 @@ impl RemoteLogManager {
     pub(super) fn update_highest_remote(&self, partition: &Arc<Partition>, remote: &RemoteLog) {
         let key = PartitionKey { topic_id: partition.name.topic_id, index: partition.name.index };
         let remote = if self.is_held(key, remote) { &RemoteLog::default() } else { remote };
-        let found = self.presence.lock().found(key);
-        let updated = partition.update_log(|log, _| {
+        let (found, now) = (self.presence.lock().found(key), self.deps.runtime.now());
+        let updated = partition.update_log(|log, offsets| {
             let before = log.highest_remote_offset().unwrap_or(Offset::NONE);
             let lineage = Lineage::of(log);
-            let end = remote.first_uncopied_among(&lineage, |segment| found.contains(&segment.id));
+            let end = remote.first_uncopied_among(&lineage, |it| found.contains_key(&it.id));
             let highest = last_below(end, &lineage);
             log.set_highest_remote_offset(highest);
-            Ok(log.is_tiered().then_some((highest > before, lineage, end)))
+            // Local retention reports a segment that cannot be read.
+            let expired_end =
+                log.locally_expired_end(offsets.high_watermark, now).unwrap_or(Offset::ZERO);
+            let limit = remote
+                .first_uncopied_among(&lineage, |it| found.get(&it.id) == Some(&Found::Recently));
+            let has_advanced =
+                log.limit_local_retention(limit.min(expired_end)) || highest > before;
+            let verified_end = if limit < expired_end { limit } else { end };
+            Ok(log.is_tiered().then_some((has_advanced, lineage, verified_end, expired_end)))
         });
-        let Ok(Some((has_advanced, lineage, end))) = updated else { return };
-        self.check_presence(key, remote, &lineage, end);
+        let Ok(Some((has_advanced, lineage, verified_end, expired_end))) = updated else { return };
+        self.check_presence(key, remote, &lineage, verified_end, expired_end);
         if has_advanced {
             self.deps.logs.request_retention(partition);
         }
