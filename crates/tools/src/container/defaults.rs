@@ -200,6 +200,11 @@ impl Draft {
             let endpoints = advertised.iter().map(|text| Endpoint::parse(text));
             listeners =
                 endpoints.map(|one| format!("{}://0.0.0.0:{}", one.name, one.port)).collect();
+            if let [only] = &listeners[..]
+                && !only.ends_with(&format!(":{CLIENT_PORT}"))
+            {
+                self.notes.push(format!("listening on {only}, the advertised port; if you publish container port {CLIENT_PORT}, name that port in KAFKA_LISTENERS"));
+            }
         }
         if listeners.is_empty() && self.has_role("broker") {
             let port = old.port.clone().unwrap_or_else(|| CLIENT_PORT.to_string());

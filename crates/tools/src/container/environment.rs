@@ -162,12 +162,24 @@ impl Environment {
         let topics =
             ["KAFKA_CREATE_TOPICS", "CREATE_TOPICS"].iter().find_map(find).unwrap_or_default();
         let topics = topics.split(separator).flat_map(str::lines).map(str::trim);
-        read.topics = topics.filter(|topic| !topic.is_empty()).map(str::to_owned).collect();
+        // wurstmeister's image passes the last field on to `kafka-topics`, so it can hold further options.
+        let as_fields = |topic: &str| topic.replace(" --config=", ":").replace(" --config ", ":");
+        read.topics = topics.filter(|topic| !topic.is_empty()).map(as_fields).collect();
         let note = |(why, names): (&str, BTreeSet<&str>)| {
             let names: Vec<_> = names.into_iter().collect();
             format!("{}: ignored; these variables {why}", names.join(", "))
         };
         read.notes.extend(ignored.into_iter().map(note));
+        let has_jaas_file = find(&"KAFKA_OPTS").is_some_and(|it| it.contains("auth.login.config="));
+        if has_jaas_file
+            && let Some(name) = read
+                .security
+                .0
+                .keys()
+                .find(|name| name.contains("_PASSWORD") && !name.contains("CERTIFICATE"))
+        {
+            read.notes.push(format!("{name}: the users in variables replace the PLAIN users of the JAAS file; list those in KAFKA_CLIENT_USERS too"));
+        }
         read
     }
 
@@ -223,7 +235,12 @@ impl Environment {
     }
 
     fn set(&mut self, key: &str, value: &str, variable: &str) {
-        self.settings.insert(key.to_owned(), (join_lines(key, value.trim()), variable.to_owned()));
+        let value = join_lines(key, value.trim());
+        // Decoding the escapes would change the passwords and rules of existing setups.
+        if value.contains('\\') {
+            self.notes.push(format!("{variable}: backslashes are literal here, unlike in Kafka's images; write the value without properties file escapes"));
+        }
+        self.settings.insert(key.to_owned(), (value, variable.to_owned()));
     }
 }
 
@@ -239,6 +256,10 @@ fn join_lines(key: &str, value: &str) -> String {
     }
     if !key.ends_with("sasl.jaas.config") {
         return joined;
+    }
+    // No valid login module has only escaped quotes.
+    if joined.matches('"').count() == joined.matches("\\\"").count() {
+        joined = joined.replace("\\\"", "\"");
     }
     // A folded YAML string has a space in place of the line break. Every second part is a quoted value.
     let parts = joined.split('"').zip([false, true].into_iter().cycle());
@@ -437,6 +458,8 @@ mod tests {
         );
         let own = [("KAFKA_CREATE_TOPICS", "a;b"), ("KAFKA_CREATE_TOPICS_SEPARATOR", ";")];
         assert_eq!(topics(&own), ["a", "b"]);
+        let options = [("KAFKA_CREATE_TOPICS", "a:1:1:compact --config=b=1 --config c=2")];
+        assert_eq!(topics(&options), ["a:1:1:compact:b=1:c=2"]);
     }
 
     #[test]
@@ -448,9 +471,23 @@ mod tests {
                 "M required \\\n a=\"b\" \\ c=\"d\\ e\";",
                 "M required a=\"b\"  c=\"d\\ e\";",
             ),
+            ("sasl.jaas.config", r#"M required a=\"b\";"#, r#"M required a="b";"#),
             ("ssl.key.password", "a\\ b\\\\\n c\\", "a\\ b\\\\\n c\\"),
         ] {
             assert_eq!(join_lines(key, value), want);
+        }
+    }
+
+    #[test]
+    fn surprising_values_get_a_note() {
+        for (words, part) in [
+            (r"KAFKA_SUPER_USERS=User:CN\=a", "backslashes"),
+            (
+                "KAFKA_OPTS=-Djava.security.auth.login.config=f KAFKA_CLIENT_PASSWORDS=a",
+                "JAAS file",
+            ),
+        ] {
+            assert!(Environment::of(words).notes.concat().contains(part), "{words}");
         }
     }
 }

@@ -24,6 +24,9 @@ const UNREAD_PATHS: [&str; 5] = [
     "/opt/kafka/config/kraft/server.properties",
 ];
 
+/// The settings that only the first file may set, so that an existing node keeps its data.
+const DATA_KEYS: [&str; 5] = ["log.dir", "log.dirs", "metadata.log.dir", "broker.id", "node.id"];
+
 /// The lines of the image's example files, written by `docker/build`.
 const STOCK: &str = "/usr/share/ottla/stock.properties";
 
@@ -39,7 +42,7 @@ pub(crate) fn print_server_start_note(file: &str) {
     }
 }
 
-/// The settings of the first file that the user supplied.
+/// The settings of the first file that the user supplied, and the changes to the example file.
 pub(super) fn settings() -> Outcome<Settings> {
     let stock = std::fs::read_to_string(STOCK).unwrap_or_default();
     for path in UNREAD_PATHS {
@@ -47,18 +50,44 @@ pub(super) fn settings() -> Outcome<Settings> {
             println!("ottla: {path}: ignored; to apply it, mount it at {}", PATHS[0]);
         }
     }
-    for path in PATHS {
+    load(&PATHS, &stock)
+}
+
+fn load(paths: &[&str], stock: &str) -> Outcome<Settings> {
+    let (mut all, mut texts) = (Settings::new(), Vec::new());
+    for path in paths {
         let failed = |error: String| Failure::Failed(format!("failed to read {path}: {error}"));
-        let Some(text) = read(path, &stock).map_err(failed)? else { continue };
-        let (settings, warning) =
+        let is_first = texts.is_empty();
+        let file = read(path, stock);
+        // Two of the paths are one file.
+        if file == Ok(None) || texts.contains(&file) {
+            continue;
+        }
+        texts.push(file.clone());
+        // An init script edits the example file, where Bitnami's image has a copy of the mounted one.
+        if !is_first && !std::fs::read_to_string(path).is_ok_and(|text| is_example(&text, stock)) {
+            println!("ottla: {path}: ignored; move its settings to the file that was loaded");
+            continue;
+        }
+        let text = file.map_err(failed)?.unwrap_or_default();
+        let (mut settings, warning) =
             settings_of_file(&text).map_err(|error| failed(error.to_string()))?;
         println!("ottla: loaded {path}");
         if let Some(warning) = warning {
             println!("ottla: {path}: {warning}");
         }
-        return Ok(settings);
+        for key in DATA_KEYS {
+            if !is_first && settings.remove(key).is_some() {
+                println!("ottla: {path}: {key}: ignored; set it in the mounted file");
+            }
+        }
+        all.extend(settings);
     }
-    Ok(Settings::new())
+    Ok(all)
+}
+
+fn is_example(text: &str, stock: &str) -> bool {
+    text.lines().next() == stock.lines().next()
 }
 
 fn read(path: &str, stock: &str) -> Result<Option<String>, String> {
@@ -77,7 +106,7 @@ fn read(path: &str, stock: &str) -> Result<Option<String>, String> {
 /// Blanks the unchanged lines of an example file, which would override the defaults that follow from the
 /// variables. Returns `None` if no line has changed.
 fn without_stock(text: &str, stock: &str) -> Option<String> {
-    if text.lines().next() != stock.lines().next() {
+    if !is_example(text, stock) {
         return Some(text.to_owned());
     }
     let mut unseen: Vec<_> = stock.lines().collect();
@@ -93,6 +122,27 @@ fn without_stock(text: &str, stock: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn changes_to_the_example_file_override_a_mounted_file() {
+        let dir = ottla_testkit::scratch("image-mounted-files");
+        let paths = [
+            ("mounted", "num.partitions=1\nsuper.users=1"),
+            ("other", "broker.rack=1"),
+            ("example", "# Example\nnum.partitions=0\nsuper.users=2\nlog.dirs=/x"),
+        ]
+        .map(|(name, text)| {
+            std::fs::write(dir.join(name), text).unwrap();
+            dir.join(name).display().to_string()
+        });
+        let settings =
+            load(&paths.each_ref().map(String::as_str), "# Example\nnum.partitions=0\n").unwrap();
+        assert_eq!(
+            Vec::from_iter(settings),
+            [("num.partitions".into(), "1".into()), ("super.users".into(), "2".into())]
+        );
+        std::fs::remove_dir_all(dir).unwrap();
+    }
 
     #[test]
     fn only_the_changes_to_an_example_file_apply() {
