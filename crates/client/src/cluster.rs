@@ -112,10 +112,11 @@ impl Cluster {
             }
         }
         let list = target.brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+        let errors = errors.join("; ");
         Err(Failure::Unreachable(format!(
             "failed to connect to {list}: {}; check that the broker is running at this address, \
              or run `ottla doctor -b {}`",
-            errors.join("; "),
+            errors.trim_start_matches(&format!("failed to connect to {list}: ")),
             text::shell_word(&list)
         )))
     }

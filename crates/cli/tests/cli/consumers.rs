@@ -137,3 +137,18 @@ fn a_member_that_is_evicted_behind_a_blocked_pipe_continues_where_it_was() {
         assert_eq!(consumer.line(), line);
     }
 }
+
+#[test]
+fn a_client_configuration_can_disable_commits() {
+    let (topic, group, file) = (topic_with("a\n"), fresh("peek"), scratch("no-commits").join("c"));
+    std::fs::write(&file, "enable.auto.commit=false\n").unwrap();
+    let [native, _] = consumers(&topic);
+    assert_eq!(ok(&format!("{native} --group {group} -C {}", file.display())), "a\n");
+    assert_eq!(uncommitted(&topic, &group), "a\n");
+}
+
+#[test]
+fn a_start_in_unix_milliseconds_skips_no_later_record() {
+    let [native, _] = consumers(&topic_with("a\n"));
+    assert_eq!(ok(&format!("{native} --from 1700000000000")), "a\n");
+}

@@ -37,6 +37,7 @@ fn flags_override_variables_which_override_the_default_profile() {
         ("topic list -b LIVE", 0),
         ("OTTLA_BROKERS=LIVE topic list", 0),
         ("OTTLA_PROFILE=live topic list", 0),
+        ("OTTLA_PROFILE=release OTTLA_BROKERS=LIVE topic list", 0),
         ("OTTLA_PROFILE=secured topic list -b LIVE", 0),
         ("OTTLA_PROFILE=live OTTLA_BROKERS=LIVE topic list", 2),
         (
@@ -55,6 +56,9 @@ fn flags_override_variables_which_override_the_default_profile() {
         assert_eq!(done.code, code, "{line}: {}", done.err);
     }
     assert!(run(&home, "top --profile live").err.contains("has no ottla.admin.listener"));
+    assert!(
+        run(&home, "profile set dead brokers=x:1").err.contains("unknown client property brokers")
+    );
     ok(&home, "profile use live");
     ok(&home, "health");
     let bundle = run(&home, "debug bundle");

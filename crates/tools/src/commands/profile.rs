@@ -10,6 +10,7 @@ use crate::client::{Access, Target};
 use crate::failure::{Failure, Outcome, failed, print_error};
 use crate::io::input::key_value;
 use crate::io::output::{Format, Out};
+use crate::kafka_tools::client_config::is_known_property;
 use crate::profiles::{Profiles, Settings, bootstrap_servers};
 use crate::properties::Properties;
 
@@ -141,6 +142,7 @@ fn create(args: CreateArgs, profiles: &Profiles) -> Outcome {
             "profile {name} already exists; change it with `ottla profile set`"
         )));
     }
+    warn_of_unknown(&args.settings);
     let copied = args.client_config.as_deref().map(Properties::read).transpose()?;
     let brokers = args.brokers.map(|list| ("bootstrap.servers".to_owned(), list));
     save(profiles, name, copied.into_iter().flatten().chain(args.settings).chain(brokers).collect())
@@ -157,8 +159,17 @@ fn update(
         return Err(Failure::NotFound(format!("profile {name} has no setting {key}")));
     }
     settings.retain(|key, _| !unset.contains(key));
+    warn_of_unknown(&changes);
     settings.extend(changes);
     save(profiles, name, settings)
+}
+
+fn warn_of_unknown(settings: &[(String, String)]) {
+    for (key, _) in settings.iter().filter(|(key, _)| !is_known_property(key)) {
+        print_error(format_args!(
+            "ottla: warning: the unknown client property {key} has no effect; use Kafka's names, such as bootstrap.servers"
+        ));
+    }
 }
 
 fn save(profiles: &Profiles, name: &str, mut settings: Settings) -> Outcome {

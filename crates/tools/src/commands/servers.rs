@@ -102,7 +102,10 @@ impl ClientArgs {
         let is_flag = |given: Option<&Given>| given.is_some_and(|given| given.is_flag);
         let is_direct = address.is_some() || file.is_some();
         // An empty flag stays an error: it is usually a script's unset variable.
-        let name = match self.profile.as_ref().filter(|name| name.is_flag || !name.value.is_empty())
+        let name = match self
+            .profile
+            .as_ref()
+            .filter(|name| name.is_flag || names_connection(&name.text()))
         {
             Some(name) if name.is_flag && is_flag(file) => {
                 return Err(Failure::Usage(
@@ -132,8 +135,17 @@ impl ClientArgs {
     }
 }
 
+/// Whether a value of `OTTLA_PROFILE` means a connection profile. The Compose files take it as Cargo's profile.
+fn names_connection(value: &str) -> bool {
+    match value {
+        "" => false,
+        "release" | "optimized" => Profiles::of_user().is_ok_and(|all| all.find(value).is_ok()),
+        _ => true,
+    }
+}
+
 impl Selection {
-    fn settings(&self) -> Outcome<Properties> {
+    pub(super) fn settings(&self) -> Outcome<Properties> {
         self.file.as_deref().map(Properties::read).transpose()?.unwrap_or_default().resolved()
     }
 
@@ -148,11 +160,14 @@ impl Selection {
     }
 
     pub(super) fn target(&self, timeout: Duration) -> Outcome<Target> {
-        let settings = self.settings()?;
-        let brokers = self.address.as_deref().or(bootstrap_servers(&settings));
+        self.target_with(&self.settings()?, timeout)
+    }
+
+    pub(super) fn target_with(&self, settings: &Properties, timeout: Duration) -> Outcome<Target> {
+        let brokers = self.address.as_deref().or(bootstrap_servers(settings));
         let brokers = self.or_local(brokers, "bootstrap.servers", "localhost:9092")?;
         let target = Target::parse(brokers, timeout).map_err(Failure::Usage)?;
-        let access = Access::new(&settings).map_err(|error| {
+        let access = Access::new(settings).map_err(|error| {
             match self.file.as_deref().map(Path::display) {
                 Some(path) => Failure::Failed(format!("{path}: {error}")),
                 None => Failure::Failed(error),

@@ -31,6 +31,8 @@ pub(crate) enum Start {
     Latest,
     /// This offset, or the nearest existing one.
     Offset(i64),
+    /// An offset if a partition has reached it, and otherwise a time.
+    OffsetOrTime(i64),
     /// This many records before the end.
     Last(i64),
     /// The first record at or after this timestamp.
@@ -416,6 +418,12 @@ async fn starts(
     let is_relative = matches!(start, Start::Latest | Start::Last(_));
     let isolation = if is_relative { isolation } else { IsolationLevel::ReadUncommitted };
     let last = ends(cluster, partitions, isolation).await?;
+    let start = match start {
+        Start::OffsetOrTime(number) if last.values().all(|end| *end < number) => {
+            Start::Time(number)
+        }
+        other => other,
+    };
     let found = match start {
         Start::Time(millis) => {
             cluster.list_offsets_at(partitions, OffsetSpec::Time(millis)).await?
@@ -428,7 +436,7 @@ async fn starts(
         let offset = match start {
             Start::Earliest => first,
             Start::Latest => last,
-            Start::Offset(offset) => offset,
+            Start::Offset(offset) | Start::OffsetOrTime(offset) => offset,
             Start::Last(count) => last.saturating_sub(count),
             Start::Time(_) => of(&found).unwrap_or(last),
         };

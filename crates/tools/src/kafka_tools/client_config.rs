@@ -152,15 +152,19 @@ impl Options {
     }
 }
 
+/// Whether any of Kafka's clients or tools knows a property.
+pub(crate) fn is_known_property(name: &str) -> bool {
+    // `kafka-metadata-quorum add-controller` takes a node's own configuration.
+    table::rows(name).next().is_some()
+        || ottla_config::Kind::Broker.find(name).is_some()
+        || ["config.providers.", "listener.name."].iter().any(|start| name.starts_with(start))
+}
+
 /// Rejects invalid and unsupported values. Only warns of unknown names, and of values that have no effect.
 fn check_properties(properties: &Properties, client: Client) -> Outcome {
     let protocol = properties.first(&["security.protocol"]).unwrap_or_default().to_lowercase();
     for (name, value) in BTreeMap::from_iter(properties.clone()) {
-        // `kafka-metadata-quorum add-controller` takes a node's own configuration.
-        let is_known = table::rows(&name).next().is_some()
-            || ottla_config::Kind::Broker.find(&name).is_some()
-            || ["config.providers.", "listener.name."].iter().any(|start| name.starts_with(start));
-        if !is_known {
+        if !is_known_property(&name) {
             // The lines of a secret become names if their continuation is broken.
             let is_name = name.contains('.') && !name.contains(|c: char| c.is_ascii_uppercase());
             let name = if is_name { &name } else { "[hidden]" };

@@ -78,7 +78,8 @@ fn run(options: &Options) -> Outcome {
             return Err(invalid("Options group and partition cannot be specified together."));
         }
         reading.partitions = vec![partition];
-        reading.start = options.value("offset").map_or(Ok(reading.start), start)?;
+        let default = if options.has("from-beginning") { "earliest" } else { "latest" };
+        reading.start = start(options.value("offset").unwrap_or(default))?;
         reading.settings.requires_commit = false;
     }
     let formatter = Formatter::new(options)?;

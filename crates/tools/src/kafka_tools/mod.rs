@@ -7,7 +7,7 @@
 
 mod acls;
 mod api_versions;
-mod client_config;
+pub(crate) mod client_config;
 mod client_metrics;
 mod cluster;
 mod configs;

@@ -14,6 +14,7 @@ use crate::io::progress::Progress;
 use crate::io::record::{to_json, to_text};
 use crate::io::template::Template;
 use crate::pattern::Pattern;
+use crate::properties::Properties;
 use crate::time::parse_time;
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -89,11 +90,19 @@ struct Topics {
     matching: Option<String>,
 }
 
-pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+pub(crate) async fn run(
+    args: Args,
+    properties: &Properties,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
     if args.format.is_some() && out.format != Format::Table {
         return Err(Failure::Usage("--format cannot be combined with -o json or yaml".to_owned()));
     }
     let Topics { topic: names, matching } = args.topics;
+    let is = |key, value| properties.first(&[key]).is_some_and(|it| it.eq_ignore_ascii_case(value));
+    let mut settings = ConsumerSettings::default();
+    settings.commit_interval.take_if(|_| is("enable.auto.commit", "false"));
     let reading = ReadOptions {
         subscription: match matching {
             Some(pattern) => Subscription::Pattern(Pattern::new(&pattern)?),
@@ -102,12 +111,12 @@ pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Out
         partitions: args.partitions,
         start: args.from,
         stop: if args.follow { Stop::Never } else { Stop::AtEnds },
-        isolation: match args.read_committed {
+        isolation: match args.read_committed || is("isolation.level", "read_committed") {
             true => IsolationLevel::ReadCommitted,
             false => IsolationLevel::ReadUncommitted,
         },
         group: args.group,
-        settings: ConsumerSettings::default(),
+        settings,
     };
     if args.count == Some(0) {
         // A sink cannot decline a record, so only check that the topics exist.
@@ -134,7 +143,12 @@ pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Out
     Ok(())
 }
 
-pub(crate) async fn tail(args: TailArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+pub(crate) async fn tail(
+    args: TailArgs,
+    properties: &Properties,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
     let TailArgs { topics, count, partitions, read_committed, format } = args;
     let from = Start::Last(count.into());
     let args = Args {
@@ -147,7 +161,7 @@ pub(crate) async fn tail(args: TailArgs, cluster: &mut Cluster, out: &mut Out) -
         read_committed,
         format,
     };
-    run(args, cluster, out).await
+    run(args, properties, cluster, out).await
 }
 
 fn start(text: &str) -> Result<Start, String> {
@@ -160,7 +174,11 @@ fn start(text: &str) -> Result<Start, String> {
         return Ok(Start::Last(count));
     }
     if let Ok(offset) = text.parse() {
-        return Ok(Start::Offset(offset));
+        return Ok(if parse_time(text) == Ok(offset) {
+            Start::OffsetOrTime(offset)
+        } else {
+            Start::Offset(offset)
+        });
     }
     if text.contains('%') {
         return Err("-f is short for --from; pass a format string with --format".to_owned());
@@ -248,6 +266,7 @@ mod tests {
             ("latest", Some(Start::Latest)),
             ("-10", Some(Start::Last(10))),
             ("10", Some(Start::Offset(10))),
+            ("1700000000000", Some(Start::OffsetOrTime(1_700_000_000_000))),
             ("2020-01-01", Some(Start::Time(1_577_836_800_000))),
             ("last", None),
         ] {

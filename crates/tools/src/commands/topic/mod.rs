@@ -16,9 +16,10 @@ mod trim_prefix;
 use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 
-use super::{Common, with_cluster};
+use super::Common;
 use crate::failure::Outcome;
 use crate::io::output::Out;
+use crate::runtime::with_connection;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TopicArgs {
@@ -71,7 +72,11 @@ pub(crate) fn run(args: TopicArgs) -> Outcome {
     {
         return restore::verify(restore, &mut Out::new(args.common.output));
     }
-    with_cluster(&args.common, async |cluster, out| match args.command {
+    let selection = args.common.servers.select()?;
+    // The file may be a pipe, so it is read only once.
+    let properties = selection.settings()?;
+    let target = selection.target_with(&properties, args.common.timeout())?;
+    with_connection(target, Out::new(args.common.output), async |cluster, out| match args.command {
         Command::List(args) => list::run(&args, cluster, out).await,
         Command::Create(args) => create::run(&args, cluster, out).await,
         Command::Describe(args) => describe::run(&args, cluster, out).await,
@@ -80,8 +85,8 @@ pub(crate) fn run(args: TopicArgs) -> Outcome {
         Command::Delete(args) => delete::run(&args, cluster, out).await,
         Command::TrimPrefix(args) => trim_prefix::run(&args, cluster, out).await,
         Command::Produce(args) => produce::run(&args, cluster, out).await,
-        Command::Consume(args) => consume::run(args, cluster, out).await,
-        Command::Tail(args) => consume::tail(args, cluster, out).await,
+        Command::Consume(args) => consume::run(args, &properties, cluster, out).await,
+        Command::Tail(args) => consume::tail(args, &properties, cluster, out).await,
         Command::Backup(args) => backup::run(&args, cluster, out).await,
         Command::Restore(args) => restore::run(&args, cluster, out).await,
     })
