@@ -181,6 +181,16 @@ def absent_first_segments_and_catalog_objects_are_damage() -> None:
 
 
 @scenario
+def a_takeover_from_a_copy_of_the_store_is_rejected() -> None:
+    with source("copy") as (_, store, _), single("copy-target", located(store)) as node, TemporaryDirectory() as home:
+        copy = shutil.copytree(store.root, Path(home, "copy"))
+        command = [os.environ["OTTLA_BIN"], "remote", "restore", "ledger", OWN, "-b", node.address, "--url", str(copy)]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=SECONDS)
+        expect(done.returncode, 1, done.stderr)
+        expect_in("which is another store", done.stderr)
+
+
+@scenario
 def a_partition_without_segments_continues_at_its_log_start() -> None:
     with source("expired") as (old, store, original), tiering.running("remote-restore-expired-target", located(store)) as cluster:
         ottla(old, "topic", "trim-prefix", original.name, "--offset", 43, "--execute")

@@ -1,6 +1,8 @@
 //! Describes the tiered storage and the topics of the cluster that a command works on.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ottla_config::{
@@ -9,6 +11,7 @@ use ottla_config::{
 use ottla_metadata::RemoteTombstone;
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::MetadataResponse;
+use ottla_tiered::layout::cluster::DIRECTORY;
 use ottla_tiered::restore::{LeaderLog, LivePartition, Replay};
 
 use super::bucket::{Bucket, URL};
@@ -16,7 +19,7 @@ use super::scan::Scan;
 use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, TopicPartition};
-use crate::failure::{Outcome, check, failed};
+use crate::failure::{Outcome, check, failed, print_error};
 
 const TOMBSTONES: &str = "ottla.remote.storage.tombstones";
 const TASK_INTERVAL: &str = "remote.log.manager.task.interval.ms";
@@ -34,6 +37,8 @@ pub(super) struct Brokers {
     /// DescribeConfigs does not show `rsm.config.key.prefix`.
     has_hidden_prefix: bool,
     has_other_prefix: bool,
+    /// A broker's directory store, unless that path leads to the command's directory on this host.
+    other_directory: Option<PathBuf>,
     /// A broker that runs Kafka or an earlier release.
     outdated: Option<i32>,
 }
@@ -83,6 +88,14 @@ impl Brokers {
         let location = format!("{}/", url.trim_end_matches('/'));
         // A directory may be mounted elsewhere on this host.
         let is_directory = url.starts_with('/') || url.starts_with("file:");
+        let path = Path::new(url.trim_start_matches("file:"));
+        let inode = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+        if let Backend::Directory(root) = &config.backend
+            && is_directory
+            && inode(path) != inode(root)
+        {
+            self.other_directory = Some(path.to_owned());
+        }
         let prefix = match location.strip_prefix(&format!("{}/", config.backend)) {
             _ if url.is_empty()
                 || (is_directory && matches!(config.backend, Backend::Directory(_))) =>
@@ -98,6 +111,32 @@ impl Brokers {
             }
         };
         self.has_other_prefix |= prefix != config.key_prefix;
+        Ok(())
+    }
+
+    /// Fails if the brokers' directory is evidently not `bucket`, and warns if it may not be. A takeover that is
+    /// recorded in a copy does not stop the former owner from deleting the segments.
+    pub(super) fn check_takeover(&self, bucket: &Bucket) -> Outcome {
+        let Some(path) = self.other_directory.as_ref().filter(|_| !self.have_identity_in(bucket))
+        else {
+            return Ok(());
+        };
+        let finding = format!(
+            "the brokers use {}, but the takeover is recorded in {}",
+            path.display(),
+            bucket.location()
+        );
+        let lacks_identity =
+            self.store_id.is_some() && !self.has_other_prefix && !self.has_hidden_prefix;
+        if lacks_identity || path.join(format!("{}{DIRECTORY}", bucket.config.key_prefix)).exists()
+        {
+            return Err(failed(format_args!(
+                "{finding}, which is another store; pass their directory to --url"
+            )));
+        }
+        print_error(format_args!(
+            "ottla: warning: {finding}. Unless both paths are mounts of one directory, never start the former cluster again"
+        ));
         Ok(())
     }
 

@@ -105,6 +105,9 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let mut report =
         Report { problems: bucket.damage.clone(), is_dry_run: args.dry_run, ..Report::default() };
     let brokers = Brokers::describe(cluster, bucket).await?;
+    if args.take_ownership {
+        brokers.check_takeover(bucket)?;
+    }
     let existing = cluster.all_topics().await?.iter().map(|topic| topic.topic_id).collect();
     let selected = select::topics(args, bucket, &brokers, &existing, &mut report)?;
     let metadata = MetadataTopic::read(cluster, bucket).await?;
