@@ -9,6 +9,7 @@ use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use super::invariants::describe;
 use crate::driver::Simulation;
 use crate::driver::machine::Machine;
+use crate::driver::storage::DiskFault;
 use crate::model::{GROUPS, PartitionId, TOPIC};
 use crate::time::SECOND;
 use crate::topology::{NodeId, Topology};
@@ -205,6 +206,15 @@ impl Simulation {
             && broker.partitions.all().iter().any(|replica| replica.has_undecided_isr_proposal())
     }
 
+    /// Whether a broker's disk hangs, and the controller must not fence it because that would cause an unclean election.
+    fn hangs_unfenced(&self, id: BrokerId) -> bool {
+        let mut partitions =
+            self.invariants.image.topic(TOPIC).into_iter().flat_map(|topic| topic.partitions());
+        self.topology.allows_unclean
+            && matches!(self.machines[id.0 as NodeId].storage.fault(), Some(DiskFault::Hung(_)))
+            && partitions.any(|(_, state)| state.replicas.len() > 1 && state.isr[..] == [id])
+    }
+
     /// Whether a follower may be unable to rebuild its state from remote storage.
     pub(crate) fn is_tiering_impaired(&self) -> bool {
         if self.profile.tiering().is_none() {
@@ -242,8 +252,9 @@ impl Simulation {
             let needs_follower =
                 partition.isr.iter().filter(is_healthy).count() < self.topology.min_isr;
             let awaits_store = needs_follower && self.is_tiering_impaired();
-            let is_available =
-                !awaits_store && self.availability.is_available(partition, self.topology.min_isr);
+            let is_available = !awaits_store
+                && !partition.leader().is_some_and(|id| self.hangs_unfenced(id))
+                && self.availability.is_available(partition, self.topology.min_isr);
             let fresh = || Progress { acknowledged, since: self.now };
             let progress = self.availability.progress.entry(partition_id).or_insert_with(fresh);
             if !is_available || progress.acknowledged != acknowledged {
