@@ -117,7 +117,7 @@ def a_copy_that_disappears_before_local_retention_is_made_again() -> None:
         topic.write(6)
         until("two copies", lambda: len(topic.objects(site.store, "manifest")) >= 2)
         time.sleep(QUIET_SECONDS)
-        for key in topic.objects(site.store):
+        for key in topic.objects(site.store, ".log"):
             (site.store.root / key).unlink()
         topic.alter("local.retention.bytes=1")
         until("local retention", lambda: topic.offset(EARLIEST_LOCAL) >= 4, 60)

@@ -110,15 +110,6 @@ impl Checks {
         };
         match error.kind {
             StoreErrorKind::NotFound => _ = self.found.remove(&id),
-            // An outage does not contradict the earlier checks, and keeping copied segments would fill the disk sooner.
-            StoreErrorKind::Unavailable => {
-                for id in self.queue.drain(..).map(|segment| segment.id).chain([id]) {
-                    if let Some(found) = self.found.get_mut(&id) {
-                        self.has_progressed |=
-                            std::mem::replace(found, Found::Recently) == Found::Earlier;
-                    }
-                }
-            }
             _ => self.queue.clear(),
         }
         let since = earlier.filter(|it| it.error.kind == error.kind).map_or(now, |it| it.since);
@@ -199,9 +190,16 @@ impl RemoteLogManager {
             return self.start_reads();
         };
         drop(presence);
-        // The manifest is uploaded last.
-        let name = self.layout.key(&segment, Object::Manifest);
+        self.read(key, segment, Object::Manifest);
+    }
+
+    /// Reads a byte of the manifest, which is uploaded last, and then one of the records.
+    fn read(&self, key: PartitionKey, segment: Arc<RemoteSegment>, object: Object) {
+        let name = self.layout.key(&segment, object);
         let then = self.callback(move |this, result: Result<Bytes, StoreError>| {
+            if result.is_ok() && object == Object::Manifest && segment.size_bytes > 0 {
+                return this.read(key, segment, Object::Log);
+            }
             if let Some(checks) = this.presence.lock().replicas.get_mut(&key) {
                 checks.record(segment.id, result.err(), this.deps.runtime.monotonic());
             }
@@ -242,7 +240,7 @@ mod tests {
         let remote = finished([segment.clone()]);
         for (kind, expected) in [
             (None, Some(Found::Recently)),
-            (Some(StoreErrorKind::Unavailable), Some(Found::Recently)),
+            (Some(StoreErrorKind::Unavailable), Some(Found::Earlier)),
             (Some(StoreErrorKind::NoBucket), Some(Found::Earlier)),
             (Some(StoreErrorKind::NotFound), None),
         ] {
