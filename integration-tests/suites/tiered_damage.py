@@ -22,6 +22,7 @@ BROKER_FILES = {
     "offset-checkpoints": "*-offset-checkpoint",
     "metadata-snapshot": "remote-log-metadata-0.snapshot",
     "metadata-log": "__remote_log_metadata-0",
+    "cluster-metadata": CLUSTER_METADATA,
 }
 
 
