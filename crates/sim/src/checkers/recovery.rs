@@ -2,6 +2,7 @@
 //! every acknowledged record unless a fault destroyed all its copies.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_broker::Partition;
@@ -221,7 +222,16 @@ impl Simulation {
     /// The batches of a replica from its log start offset on.
     fn read_both_tiers(&self, replica: &Partition) -> Result<Vec<Vec<u8>>, Violation> {
         let mut log = self.remote_batches(replica)?;
-        log.extend(read_log(replica)?);
+        let (local, gap) = read_log(replica)?;
+        // As in Kafka, the truncation after an unclean election can end a compacted log at offsets without a batch.
+        let id = (replica.name.topic_id, replica.name.index.0);
+        let is_excused = self.model.cleanup(id).compacts() && self.invariants.lossy.contains(&id);
+        if !gap.is_empty() && !is_excused {
+            return Err(
+                ViolationKind::RecordLost.with(format!("a replica has no batch at {gap:?}"))
+            );
+        }
+        log.extend(local);
         Ok(log)
     }
 
@@ -325,18 +335,18 @@ fn entries(log: &[Vec<u8>]) -> Result<Vec<(i64, Entry)>, Violation> {
     records::open_all(&log.concat()).map_err(|message| ViolationKind::RecordCorrupt.with(message))
 }
 
-/// The batches of a replica from its local log start offset on.
-fn read_log(replica: &Partition) -> Result<Vec<Vec<u8>>, Violation> {
+/// The batches of a replica from its local log start offset on, and the offsets between them and the log end.
+fn read_log(replica: &Partition) -> Result<(Vec<Vec<u8>>, Range<Offset>), Violation> {
     fn unreadable(error: impl std::fmt::Display) -> Violation {
         ViolationKind::RecordLost.with(format!("a replica is unreadable: {error}"))
     }
-    let (mut found, mut at) = (Vec::new(), Offset::ZERO);
+    let (mut found, mut at, mut end) = (Vec::new(), Offset::ZERO, Offset::ZERO);
     loop {
         let read = replica.with_replica(|log, offsets| {
-            at = at.max(log.local_log_start_offset());
-            (at < offsets.log_end).then(|| log.read(at, ALL_BYTES, offsets.log_end, true))
+            (at, end) = (at.max(log.local_log_start_offset()), offsets.log_end);
+            (at < end).then(|| log.read(at, ALL_BYTES, end, true))
         });
-        let Some(slice) = read.map_err(unreadable)? else { return Ok(found) };
+        let Some(slice) = read.map_err(unreadable)? else { return Ok((found, at..end)) };
         let (bytes, from) = (slice.map_err(unreadable)?.read().map_err(unreadable)?, at);
         for batch in batches(&bytes).map_while(Result::ok) {
             if batch.header().last_offset() >= at {
@@ -345,7 +355,7 @@ fn read_log(replica: &Partition) -> Result<Vec<Vec<u8>>, Violation> {
             }
         }
         if at == from {
-            return Err(unreadable(format_args!("no batch at offset {at}")));
+            return Ok((found, at..end));
         }
     }
 }
