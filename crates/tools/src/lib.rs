@@ -8,6 +8,7 @@
 #![allow(clippy::disallowed_methods, reason = "a command reads clocks and files")]
 
 mod args;
+mod client_properties;
 mod commands;
 mod container;
 mod failure;

@@ -7,10 +7,10 @@ use serde_json::json;
 
 use super::first_failure;
 use crate::client::{Access, Target};
+use crate::client_properties::is_known_property;
 use crate::failure::{Failure, Outcome, failed, print_error};
 use crate::io::input::key_value;
 use crate::io::output::{Format, Out};
-use crate::kafka_tools::client_config::is_known_property;
 use crate::profiles::{Profiles, Settings, bootstrap_servers};
 use crate::properties::Properties;
 

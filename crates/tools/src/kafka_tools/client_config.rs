@@ -2,17 +2,17 @@
 
 mod consumer;
 mod producer;
-mod table;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
-use self::table::{Kind, Row, Rule};
 use super::invalid;
 use super::options::Options;
 use crate::client::{Access, Cluster, Target};
+pub(super) use crate::client_properties::Client;
+use crate::client_properties::{self, Kind, Row, Rule, is_known_property};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::Out;
 use crate::properties::Properties;
@@ -28,15 +28,6 @@ const FILES: [&str; 5] =
 /// Options that set one `name=value` property.
 const PAIRS: [&str; 4] =
     ["producer-props", "consumer-property", "producer-property", "command-property"];
-
-/// The kind of client that a tool is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Client {
-    Admin,
-    Producer,
-    Consumer,
-    Share,
-}
 
 /// Client properties that have passed the table's checks.
 #[derive(Debug)]
@@ -103,7 +94,10 @@ impl ClientConfig {
     /// The trimmed value of an applied property; `None` if it is unset or blank.
     fn text(&self, name: &str) -> Option<&str> {
         let applies = |row: &Row| row.rule == Rule::Applied && row.clients.contains(&self.client);
-        assert!(table::rows(name).any(applies), "the table does not list {name} as applied");
+        assert!(
+            client_properties::rows(name).any(applies),
+            "the table does not list {name} as applied"
+        );
         self.properties.first(&[name])
     }
 
@@ -152,14 +146,6 @@ impl Options {
     }
 }
 
-/// Whether any of Kafka's clients or tools knows a property.
-pub(crate) fn is_known_property(name: &str) -> bool {
-    // `kafka-metadata-quorum add-controller` takes a node's own configuration.
-    table::rows(name).next().is_some()
-        || ottla_config::Kind::Broker.find(name).is_some()
-        || ["config.providers.", "listener.name."].iter().any(|start| name.starts_with(start))
-}
-
 /// Rejects invalid and unsupported values. Only warns of unknown names, and of values that have no effect.
 fn check_properties(properties: &Properties, client: Client) -> Outcome {
     let protocol = properties.first(&["security.protocol"]).unwrap_or_default().to_lowercase();
@@ -171,7 +157,7 @@ fn check_properties(properties: &Properties, client: Client) -> Outcome {
             print_error(format_args!("WARN Ignoring the unknown client property {name}"));
         }
         let is_unused = |layer: &str| name.starts_with(layer) && !protocol.contains(layer);
-        let row = table::rows(&name).find(|row| row.clients.contains(&client));
+        let row = client_properties::rows(&name).find(|row| row.clients.contains(&client));
         if let Some(row) = row.filter(|_| !is_unused("ssl") && !is_unused("sasl")) {
             match check_value(row, &name, value.trim()) {
                 Err(failure) if row.rule == Rule::Harmless || value.trim().is_empty() => {
@@ -231,7 +217,7 @@ mod tests {
     fn every_applied_property_changes_a_setting() {
         let is_security =
             |name: &str| ["ssl.", "sasl.", "config."].iter().any(|s| name.contains(s));
-        for row in table::TABLE.iter().filter(|row| row.rule == Rule::Applied) {
+        for row in client_properties::TABLE.iter().filter(|row| row.rule == Rule::Applied) {
             let values = match row.kind {
                 Kind::Choice(all) => all,
                 Kind::Number(..) | Kind::Text => &["7", "77777"],

@@ -7,7 +7,7 @@
 
 mod acls;
 mod api_versions;
-pub(crate) mod client_config;
+mod client_config;
 mod client_metrics;
 mod cluster;
 mod configs;
@@ -146,14 +146,14 @@ fn parse(spec: &options::Spec, arguments: &[String]) -> Exit<Options> {
 }
 
 /// The Kafka release whose tools are emulated.
-const KAFKA_VERSION: &str = "4.4.0";
+pub(crate) const KAFKA_VERSION: &str = "4.4.0";
 
 /// Formats items as a comma-separated list without spaces, as Kafka's tools do.
 fn join<T: ToString>(all: impl IntoIterator<Item = T>) -> String {
     join_with(all, ",")
 }
 
-fn join_with<T: ToString>(all: impl IntoIterator<Item = T>, separator: &str) -> String {
+pub(crate) fn join_with<T: ToString>(all: impl IntoIterator<Item = T>, separator: &str) -> String {
     all.into_iter().map(|one| one.to_string()).collect::<Vec<_>>().join(separator)
 }
 

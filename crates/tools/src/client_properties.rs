@@ -1,23 +1,32 @@
 //! What the tools do with each property of Kafka's clients. `docs/reference/client-properties.md` derives from it.
 
+use self::Client::{Admin, Consumer, Producer, Share};
 use self::Kind::{Choice, Number, Text};
 use self::Rule::{Applied, Forbidden, Harmless, Only};
-use super::Client::{self, Admin, Consumer, Producer, Share};
+
+/// The kind of client that a tool is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Client {
+    Admin,
+    Producer,
+    Consumer,
+    Share,
+}
 
 /// Properties that have the same type and treatment.
-pub(super) struct Row {
+pub(crate) struct Row {
     /// The names, separated by spaces.
-    pub(super) names: &'static str,
-    pub(super) clients: &'static [Client],
-    pub(super) kind: Kind,
-    pub(super) rule: Rule,
+    pub(crate) names: &'static str,
+    pub(crate) clients: &'static [Client],
+    pub(crate) kind: Kind,
+    pub(crate) rule: Rule,
     /// For a rejected or harmless property, the reason; for an applied one, any difference from Kafka.
-    pub(super) note: &'static str,
+    pub(crate) note: &'static str,
 }
 
 /// The valid values of a property.
 #[derive(Clone, Copy)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Text,
     /// An integer between these bounds.
     Number(i64, i64),
@@ -26,7 +35,7 @@ pub(super) enum Kind {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Rule {
+pub(crate) enum Rule {
     Applied,
     /// Ignored, because it changes neither the records nor the cluster.
     Harmless,
@@ -56,7 +65,7 @@ const fn row(
 }
 
 #[rustfmt::skip]
-pub(super) const TABLE: &[Row] = &[
+pub(crate) const TABLE: &[Row] = &[
     // Connections
     row("bootstrap.servers", ALL, Text, Applied, "`--bootstrap-server` overrides it"),
     row("bootstrap.controllers", &[Admin], Text, Harmless, "The command line names the servers"),
@@ -200,8 +209,16 @@ pub(super) const TABLE: &[Row] = &[
 ];
 
 /// The rows of a property, for all clients.
-pub(super) fn rows(name: &str) -> impl Iterator<Item = &'static Row> {
+pub(crate) fn rows(name: &str) -> impl Iterator<Item = &'static Row> {
     TABLE.iter().filter(move |row| row.names.split(' ').any(|known| known == name))
+}
+
+/// Whether any of Kafka's clients or tools knows a property.
+pub(crate) fn is_known_property(name: &str) -> bool {
+    // `kafka-metadata-quorum add-controller` takes a node's own configuration.
+    rows(name).next().is_some()
+        || ottla_config::Kind::Broker.find(name).is_some()
+        || ["config.providers.", "listener.name."].iter().any(|start| name.starts_with(start))
 }
 
 #[cfg(test)]
