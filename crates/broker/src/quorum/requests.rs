@@ -164,7 +164,9 @@ impl MetadataQuorum {
             RaftRequest::Add(voter) => {
                 let timeout_ms =
                     self.cache.config().get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
-                self.send_to_voter(sent, &build.add(&voter, timeout_ms), |_| None);
+                let version =
+                    self.cache.image().metadata_version().request_version::<AddRaftVoterRequest>();
+                self.send_to_voter(sent, &build.add(&voter, timeout_ms, version), |_| None);
             }
             RaftRequest::Remove(voter) => self.send_to_voter(sent, &build.remove(voter), |_| None),
         }
@@ -330,7 +332,7 @@ impl RequestBuilder<'_> {
         }
     }
 
-    fn add(&self, voter: &Voter, timeout_ms: i32) -> AddRaftVoterRequest {
+    fn add(&self, voter: &Voter, timeout_ms: i32, version: i16) -> AddRaftVoterRequest {
         let listener = |endpoint: &Endpoint| add::Listener {
             name: endpoint.listener.as_str().into(),
             host: endpoint.host.as_str().into(),
@@ -344,7 +346,8 @@ impl RequestBuilder<'_> {
             voter_directory_id: voter.key.directory_id,
             listeners: voter.endpoints.iter().map(listener).collect(),
             // Ask for a response before the commit, which may need this controller to fetch as a voter.
-            ack_when_committed: false,
+            // Version 0 cannot ask for that.
+            ack_when_committed: version == 0,
             ..Default::default()
         }
     }
@@ -383,4 +386,23 @@ fn supported_kraft_versions(
     let feature = features.iter().find(|feature| *feature.name == *KRAFT_VERSION);
     let range = feature.map(|feature| (feature.min_version, feature.max_version));
     range.filter(|&(min, max)| (min..=max).contains(&finalized)).ok_or(ErrorCode::InvalidRequest)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::Uuid;
+    use ottla_protocol::frame::encode_request;
+
+    use super::*;
+
+    #[test]
+    fn an_auto_join_request_can_be_encoded_in_every_version() {
+        let key = ReplicaKey { id: BrokerId(2), directory_id: Uuid::ZERO };
+        let voter =
+            Voter { key, endpoints: Vec::new(), kraft_versions: ottla_raft::KRAFT_VERSIONS };
+        let build = RequestBuilder { node_id: key.id, cluster_id: "cluster" };
+        for version in AddRaftVoterRequest::VERSIONS {
+            encode_request(version, 0, None, &build.add(&voter, 1000, version)).unwrap();
+        }
+    }
 }
