@@ -181,9 +181,12 @@ class Replay:
         self.cluster.wait_for_rollout(self.release.namespace)
         self.cluster.until(f"node {number} in the ISRs", lambda: all(len(one.isrs) == len(one.replicas) for one in self.partitions()))
 
+    def check_isr_history(self) -> None:
+        checks.isr_never_fell_below_the_minimum(self.release)
+
     def verify_records(self) -> None:
         """Reads the topic three times, with each replica as the leader once, so that every copy is verified."""
-        checks.isr_never_fell_below_the_minimum(self.release)
+        self.check_isr_history()
         for turn, access in zip(range(3), cycle(reversed(self.release.accesses))):
             if turn:
                 self.rotate_leaders()

@@ -34,7 +34,11 @@ class DedicatedRacks(Replay):
         return [*super().steps(), self.lose_quorum]
 
     def lose_quorum(self) -> None:
+        super().check_isr_history()
         quorum_loss.lose_and_recover(self.release, self.voters)
+
+    def check_isr_history(self) -> None:
+        checks.isr_never_fell_below_the_minimum(self.release, is_recovered=True)
 
     def install(self) -> None:
         super().install()
