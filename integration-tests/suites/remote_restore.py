@@ -180,9 +180,14 @@ def absent_first_segments_and_catalog_objects_are_damage() -> None:
             expect_in(error, done.stderr)
 
 
-@scenario
-def a_takeover_from_a_copy_of_the_store_is_rejected() -> None:
+@scenarios("a-takeover-from-a-copy-of-the-store-is-rejected", ["new", "identified"])
+def takeover_from_a_copy(target: str) -> None:
     with source("copy") as (_, store, _), single("copy-target", located(store)) as node, TemporaryDirectory() as home:
+        if target == "identified":
+            own = Topic([node], "own")
+            own.write(25)
+            own.wait_until_tiered()
+            await_catalog(store, own)
         copy = shutil.copytree(store.root, Path(home, "copy"))
         command = [os.environ["OTTLA_BIN"], "remote", "restore", "ledger", OWN, "-b", node.address, "--url", str(copy)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=SECONDS)

@@ -117,8 +117,7 @@ impl Brokers {
     /// Fails if the brokers' directory is evidently not `bucket`, and warns if it may not be. A takeover that is
     /// recorded in a copy does not stop the former owner from deleting the segments.
     pub(super) fn check_takeover(&self, bucket: &Bucket) -> Outcome {
-        let Some(path) = self.other_directory.as_ref().filter(|_| !self.have_identity_in(bucket))
-        else {
+        let Some(path) = &self.other_directory else {
             return Ok(());
         };
         let finding = format!(
@@ -126,8 +125,11 @@ impl Brokers {
             path.display(),
             bucket.location()
         );
-        let lacks_identity =
-            self.store_id.is_some() && !self.has_other_prefix && !self.has_hidden_prefix;
+        // A copy has the same identity, so only its absence proves anything.
+        let lacks_identity = self.store_id.is_some()
+            && !self.have_identity_in(bucket)
+            && !self.has_other_prefix
+            && !self.has_hidden_prefix;
         if lacks_identity || path.join(format!("{}{DIRECTORY}", bucket.config.key_prefix)).exists()
         {
             return Err(failed(format_args!(
