@@ -194,10 +194,15 @@ impl RemoteLogManager {
         };
         partition.hold_first_append(true);
         if head.last_epoch() > epoch {
-            self.deps.problems.report(ProblemKind::Metadata, &subject(key), || format!(
-"{} accepts no records: its leader epoch is {epoch}, but remote {head} has epoch {}. If this \
-                     lasts, the cluster metadata is outdated; stop all nodes and run `ottla storage recover`",
-partition.name, head.last_epoch()));
+            self.deps.problems.report(ProblemKind::Metadata, &subject(key), || {
+                format!(
+                    "{} accepts no records: its leader epoch is {epoch}, but remote {head} has \
+                     epoch {}. If this lasts, the cluster metadata is outdated; stop all nodes \
+                     and run `ottla storage recover`",
+                    partition.name,
+                    head.last_epoch()
+                )
+            });
             return true;
         }
         self.with_repairs(key, |it| it.is_running = true);
