@@ -30,6 +30,7 @@ LINES = [
     ("A=b nohup printenv A && ! printenv UNSET", 0, "b"),
     ("cub kafka-ready --bootstrap_broker_list=localhost:1 1 1", 1, "localhost:1"),
     ("cub kafka-ready -c /opt/bitnami/kafka/config/producer.properties 1 20", 0, ""),
+    ("echo bootstrap.servers=localhost:1 >/tmp/cub; cub kafka-ready -c /tmp/cub 1 2", 1, "fewer than 1"),
     ("list-topics", 127, "original image"),
     ("timeout 20 env A=b sh -c 'nc localhost 9092 -zv -w20'", 0, "open"),
     ("timeout 20 nc localhost 9 -z", 1, ""),
