@@ -68,14 +68,19 @@ struct Download {
 impl MetadataQuorum {
     /// Sends the next fetch if one is due.
     pub(super) fn maybe_fetch(&self, now: Now) {
-        let (outbound, last_batch, is_voter) = {
+        let (outbound, last_batch, is_following, is_voter) = {
             let mut state = self.state.lock();
             let Some(outbound) = state.raft.fetch_due(now) else { return };
+            let is_following = state.was_fetch_accepted;
             let last_batch = state.last_batch_field(outbound.offset);
-            (outbound, last_batch, state.raft.may_vote())
+            (outbound, last_batch, is_following, state.raft.may_vote())
         };
         let (number, to) = (outbound.number, outbound.to.clone());
         let mut request = fetch_request(self, &outbound);
+        if !is_following {
+            // Only a response confirms the leader, and the next pre-vote would cancel a fetch that waits.
+            request.max_wait_ms = 0;
+        }
         if let Some(field) = last_batch {
             request.unknown_tagged_fields.push(field);
         }

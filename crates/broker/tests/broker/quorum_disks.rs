@@ -1,9 +1,9 @@
-//! Three controllers, one of which has a full or hung disk.
+//! Three controllers, one of which has a full or hung disk or loses its connection.
 
 use std::sync::{Arc, OnceLock};
 
 use ottla_broker::jobs::JobQueue;
-use ottla_broker::{Call, TrafficClass};
+use ottla_broker::{Call, CallError, TrafficClass};
 use ottla_protocol::frame::encode_request;
 use ottla_protocol::{ErrorCode, messages as m};
 use ottla_test_node::node::{Client, Node, formatted_for};
@@ -24,6 +24,8 @@ struct Controllers {
     in_flight: Vec<Exchange>,
     /// The node that runs no jobs, as if the first one were stuck in an fsync.
     hung: Option<usize>,
+    /// Whether connections for election requests are refused.
+    refuses_votes: bool,
 }
 
 impl Controllers {
@@ -42,13 +44,18 @@ impl Controllers {
             Node::prepare(disk, &settings, usize::MAX).unwrap().0
         };
         let nodes = disks.iter().enumerate().map(start).collect();
-        let mut controllers = Self { nodes, disks, in_flight: Vec::new(), hung: None };
+        let mut controllers =
+            Self { nodes, disks, in_flight: Vec::new(), hung: None, refuses_votes: false };
         controllers.run(2);
         controllers
     }
 
     fn run(&mut self, seconds: u32) {
-        for _ in 0..seconds * 100 {
+        self.run_millis(seconds * 1000);
+    }
+
+    fn run_millis(&mut self, millis: u32) {
+        for _ in 0..millis / 10 {
             (0..3).for_each(|id| self.step(id));
             for mut exchange in std::mem::take(&mut self.in_flight) {
                 let sender = &self.nodes[exchange.from].broker;
@@ -69,6 +76,10 @@ impl Controllers {
             node.run_jobs();
         }
         for call in node.world.take_calls() {
+            if self.refuses_votes && call.line == TrafficClass::Quorum {
+                call.complete(&node.broker, Err(CallError::Refused("refused".into())));
+                continue;
+            }
             let mut client = self.nodes[usize::from(call.to.port - 9000)].connect_controller();
             client.connection.frame(call.frame.slice(4..), node.broker.env().now());
             self.in_flight.push(Exchange { from, client, call });
@@ -161,4 +172,21 @@ fn a_new_leader_runs_no_command_before_its_activation() {
     }
     controllers.run(7);
     assert_eq!(error.get(), Some(&Some(ErrorCode::NotController.code())));
+}
+
+/// Each pre-vote cancels the fetch in flight, and Kafka 3.9 responds to no pre-vote.
+#[test]
+fn a_disconnected_voter_finds_its_idle_leader_between_two_pre_votes() {
+    let mut controllers = Controllers::start();
+    let leader = controllers.leader_known_to(0);
+    let follower = (leader + 1) % 3;
+    controllers.refuses_votes = true;
+    for _ in 0..20 {
+        let broker = &controllers.nodes[follower].broker;
+        for sent in controllers.in_flight.extract_if(.., |sent| sent.from == follower) {
+            sent.call.complete(broker, Err(CallError::Disconnected("reset".into())));
+        }
+        controllers.run_millis(170);
+        assert_eq!(controllers.leader_known_to(follower), leader);
+    }
 }
