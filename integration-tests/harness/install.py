@@ -116,7 +116,7 @@ NEEDS = {
     "tiered-stores": ["venv", "minio", "azurite"],
     "remote-restore": ["venv", "java", "minio"],
     "tiered-soak": ["venv", "java", "minio"],
-    "tiered-kafka": ["venv", "java", "aiven"],
+    "tiered-kafka": ["venv", "java", "aiven", "minio"],
     "cluster": ["venv", "kafka", "tools", "java", "go"],
     "failover": ["venv", "java", "go", "node"],
     "recovery": ["venv"],

@@ -1,6 +1,8 @@
 """Tiered storage after an operator's mistake or damage to local files: brokers delete only on evidence."""
 
+import os
 import shutil
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import product
@@ -141,6 +143,84 @@ def metadata_older_than_tiering_can_be_corrected() -> None:
             time.sleep(QUIET_SECONDS)
             with site.stopped():
                 damage(node.data, CLUSTER_METADATA, "older", current)
+        expect_intact(topic)
+
+
+def await_catalog(site: Site, retention_bytes: int) -> None:
+    def count() -> int:
+        return sum(f'"retention.bytes":"{retention_bytes}"' in path.read_text() for path in site.store.root.glob("*/*/topics-*.json"))
+
+    until(f"every catalog has retention.bytes={retention_bytes}", lambda: count() == len(site.brokers))
+
+
+@scenarios("older-metadata-keeps-a-longer-retention", ["stopped", "running", "recovered"])
+def older_retention(backup: str) -> None:
+    """After the backup of a running node, its startup already repeats the offset of the lost change."""
+    with running(f"before-retention-{backup}") as site:
+        short, long = 8 * RECORD_BYTES, 1000 * RECORD_BYTES
+        topic, older = site.tiered("events", {"retention.bytes": short}), site.home / "older"
+        if backup == "stopped":
+            site.back_up(older.name)
+        else:
+            shutil.copytree(site.first.data / CLUSTER_METADATA, older / CLUSTER_METADATA)
+        topic.alter(f"retention.bytes={long}")
+        topic.write(12)
+        grow(topic)
+        await_catalog(site, long)
+        with site.keeping_objects(topic), site.stopped() as node:
+            damage(node.data, CLUSTER_METADATA, "older", older)
+            if backup == "recovered":
+                recover = ["storage", "recover", "--config", node.directory / "ottla.properties", "--execute"]
+                subprocess.run([os.environ["OTTLA_BIN"], *recover], check=True, stdout=subprocess.DEVNULL)
+        until("the retention is restored", lambda: f" retention.bytes={long}" in topic.tool("kafka-configs", "--describe", "--topic", topic.name))
+        with site.keeping_objects(topic), site.stopped():
+            pass
+        topic.verify(seconds=30)
+        topic.alter(f"retention.bytes={short}")
+        until("a later change applies", lambda: topic.offset(EARLIEST) > 0)
+
+
+@scenario
+def a_returning_broker_accepts_a_shorter_retention() -> None:
+    with running("shorter-retention", 3) as site:
+        topic = site.tiered("events", {"retention.bytes": 1000 * RECORD_BYTES})
+        await_catalog(site, 1000 * RECORD_BYTES)
+        site.brokers[-1].stop()
+        topic.alter(f"retention.bytes={RECORD_BYTES}")
+        site.brokers[-1].start()
+        await_catalog(site, RECORD_BYTES)
+
+
+@scenario
+def records_after_a_quick_re_enabling_stay() -> None:
+    """The outage delays the deletion of the disabled topic's objects until it is tiered again."""
+    with running("re-enabled", 3) as site:
+        topic = site.tiered("events", {"local.retention.bytes": 4 * RECORD_BYTES})
+        with site.outage():
+            topic.alter("remote.storage.enable=false,remote.log.delete.on.disable=true")
+            until("the remote records are dropped", lambda: topic.offset(EARLIEST) > 0)
+            start = topic.offset(EARLIEST)
+            topic.alter("remote.storage.enable=true,local.retention.bytes=1")
+            topic.write(6)
+        until("local retention", lambda: topic.offset(EARLIEST_LOCAL) >= 10, 90)
+        expect(topic.offset(EARLIEST), start, "the log start offset")
+        topic.verify(start, seconds=30)
+
+
+@scenarios("damaged-meta-properties", ROLES)
+def meta_properties(role: str) -> None:
+    """The file never changes, so it has no older copy."""
+    with running(f"meta-properties-{role}", 3) as site:
+        topic = site.tiered("events")
+        with site.keeping_objects(topic), site.stopped(role) as node:
+            path = node.data / "meta.properties"
+            content = path.read_bytes()
+            for change in ("emptied", "deleted"):
+                damage(node.data, path.name, change, site.home)
+                done = subprocess.run(node.command(node.directory / "ottla.properties"), capture_output=True, text=True, timeout=30, check=False)
+                expect((done.returncode, path.name in done.stderr), (1, True), f"the start with the file {change}: {done.stderr}")
+            path.write_bytes(content)
+        tiering.wait_for_isr(site.cluster)
         expect_intact(topic)
 
 

@@ -10,8 +10,8 @@ from harness import remote, tiering
 from harness.broker import Broker
 from harness.cluster import Node
 from harness.health import wait_for
-from harness.object_store import Directory
-from harness.report import Skip, expect, run_scenarios, scenarios, until
+from harness.object_store import PREFIX, Directory, Minio
+from harness.report import Skip, expect, run_scenarios, scenario, scenarios, until
 from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, SECONDS, Topic
 
 # With `--kind kafka`, Kafka plays both parts, which checks the scenarios themselves.
@@ -137,6 +137,31 @@ def restored(name: str) -> None:
             shutil.copy(log, tiering.LOGS / f"tiered-kafka-restored-{name}-{log.name}")
         lost.remove()
         node.remove()
+
+
+@scenario
+def three_kafka_nodes_lose_all_disks() -> None:
+    """The plug-in's back ends share one layout, so the scenario uploads Kafka's files to MinIO."""
+    if KIND == "kafka":
+        raise Skip("only Ottla restores a bucket")
+    with tempfile.TemporaryDirectory() as root, Minio() as bucket:
+        store = Directory(Path(root))
+        settings = {**store.aiven_settings(), **SMALL, "broker.session.timeout.ms": 18_000}
+        with tiering.running("tiered-kafka-lost", settings, ["kafka"] * 3) as cluster:
+            topic = Topic(cluster.brokers, "ledger", replicas=[(1, 2, 3), (2, 3, 1)])
+            for replicas in ((2, 3, 1), (3, 1, 2)):
+                topic.write_transactions(2)
+                topic.move_to(*replicas)
+            records, _ = remote.tear_a_transaction(topic)
+        for key in store.objects():
+            bucket.call("PUT", f"{PREFIX}/{key}", (store.root / key).read_bytes())
+        with tiering.running("tiered-kafka-successor", bucket.settings()) as cluster:
+            topic = remote.moved(topic, cluster.brokers)
+            remote.restore(cluster.brokers[0], "--all", "--take-ownership", state="restored")
+            remote.verify(topic, records)
+            topic.committed = [[number for partition, _, number in records if partition == index] for index in topic.partitions]
+            topic.write_transactions(2)
+            topic.verify()
 
 
 @scenarios("leadership-and-replicas-move-in-a-mixed-cluster", FORMATS)

@@ -1,7 +1,10 @@
 //! Decides which remote segments a leader deletes, and how far its log start offset advances.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_config::TopicConfig;
+use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use ottla_storage::SegmentSummary;
 
@@ -24,6 +27,43 @@ pub(crate) struct LeaderLog {
 pub(crate) struct Retention {
     pub(crate) ms: i64,
     pub(crate) bytes: i64,
+}
+
+impl Retention {
+    pub(crate) const UNLIMITED: Self = Self { ms: -1, bytes: -1 };
+
+    pub(crate) fn of(config: &TopicConfig) -> Self {
+        match config.delete {
+            true => Self { ms: config.retention_ms, bytes: config.retention_bytes },
+            false => Self::UNLIMITED,
+        }
+    }
+}
+
+/// The extent to which `retention.*` waits, because the cluster metadata may be older than the catalog.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum RetentionHold {
+    /// The catalog has not been read yet.
+    All,
+    /// The catalog cannot be read. Local segments still expire, so that the disks do not fill.
+    Remote,
+    /// The catalog has a longer retention for these topics, and for no others.
+    Topics(BTreeSet<Uuid>),
+}
+
+impl RetentionHold {
+    pub(crate) const NONE: Self = Self::Topics(BTreeSet::new());
+
+    pub(crate) fn covers_remote(&self, topic: Uuid) -> bool {
+        match self {
+            Self::All | Self::Remote => true,
+            Self::Topics(topics) => topics.contains(&topic),
+        }
+    }
+
+    pub(crate) fn covers_local(&self, topic: Uuid) -> bool {
+        *self != Self::Remote && self.covers_remote(topic)
+    }
 }
 
 /// The outcome of [`plan`].

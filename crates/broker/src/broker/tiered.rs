@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_config::RemoteStorageConfig;
-use ottla_protocol::ids::Now;
+use ottla_protocol::ids::{Now, Offset};
 use ottla_replication::partition::Partition;
 use ottla_replication::{Partitions, RemoteLogs};
 use ottla_rpc::PeerClient;
 use ottla_runtime::MetadataCache;
 use ottla_storage::Disk;
-use ottla_tiered::catalog::{CatalogDeps, CatalogSource, CatalogWriter};
+use ottla_tiered::catalog::{CatalogDeps, CatalogSource, CatalogWriter, MetadataLog};
 use ottla_tiered::metadata::{MetadataDeps, RemoteLogMetadata};
 use ottla_tiered::{LocalCleanup, ProblemKind, Problems, RemoteDeps, RemoteLogManager};
 
@@ -77,7 +77,7 @@ impl TieredStorage {
         let manager = RemoteLogManager::new(RemoteDeps {
             runtime,
             cache: cache.clone(),
-            controller: quorum,
+            controller: quorum.clone(),
             partitions: partitions.clone(),
             logs: logs.retention.clone(),
             metadata: metadata.clone(),
@@ -85,7 +85,14 @@ impl TieredStorage {
             config,
             problems,
         });
-        let source = CatalogSource { cache, partitions, manager: manager.clone(), groups };
+        let source = CatalogSource {
+            cache,
+            partitions,
+            manager: manager.clone(),
+            groups,
+            metadata_log: quorum.clone(),
+            controller: quorum,
+        };
         let catalog = CatalogWriter::new(catalog_deps, source);
         Ok(Self { metadata, manager: Some(manager), catalog: Some(catalog) })
     }
@@ -124,5 +131,11 @@ impl TieredStorage {
 impl LocalCleanup for Retention {
     fn request_retention(&self, partition: &Arc<Partition>) {
         self.request(partition);
+    }
+}
+
+impl MetadataLog for MetadataQuorum {
+    fn checksum_at(&self, offset: Offset) -> Option<u32> {
+        self.batch_checksum(offset)
     }
 }

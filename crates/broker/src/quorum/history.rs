@@ -47,6 +47,11 @@ impl MetadataQuorum {
         })
     }
 
+    /// Returns the checksum of the local log's batch that contains `offset`.
+    pub(crate) fn batch_checksum(&self, offset: Offset) -> Option<u32> {
+        batch_before(&self.state.lock().log, offset.plus(1)).map(|batch| batch.crc)
+    }
+
     /// Checks that the leader's `snapshot` may replace this node's metadata. Otherwise records a divergence.
     pub(super) fn check_snapshot(&self, snapshot: &Image) -> Result<(), QuorumError> {
         let state = self.state.lock();

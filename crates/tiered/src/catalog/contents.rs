@@ -123,6 +123,7 @@ impl Contents {
         next.topics.extend(carried.map(|(id, topic)| (id.clone(), topic.clone())));
         next.next_producer_id = next.next_producer_id.max(self.topics.next_producer_id);
         (self.topics.time_ms, self.topics.metadata_offset) = (next.time_ms, next.metadata_offset);
+        self.topics.metadata_checksum = next.metadata_checksum;
         if next != self.topics {
             self.topics = next;
             self.changed.insert(Object::Topics);

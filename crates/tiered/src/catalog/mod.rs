@@ -2,11 +2,13 @@
 //!
 //! - `source`: describes the broker's current state.
 //! - `contents`: merges that description into what the broker wrote before.
+//! - `rollback`: restores the retention settings that older cluster metadata lacks.
 //!
 //! A round is a chain of store operations that owns all state, so at most one operation is in flight. The
 //! store's identity is read before every upload.
 
 mod contents;
+mod rollback;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -23,9 +25,11 @@ use ottla_runtime::Scheduler;
 use serde::de::DeserializeOwned;
 
 use self::contents::{Contents, Object};
+pub use self::rollback::MetadataLog;
 use self::source::Source;
 pub use self::source::{CatalogSource, CommittedOffsets};
-use crate::layout::cluster::{self, IDENTITY};
+use crate::layout::cluster::{self, IDENTITY, Topics};
+use crate::retention::RetentionHold;
 use crate::{ObjectStore, OnDone, ProblemKind, Problems, RemoteJob, StoreError, StoreErrorKind};
 
 /// The largest object that is written. The stores read no larger one without a range.
@@ -71,14 +75,17 @@ struct State {
     /// Whether `contents` includes the objects of the previous process.
     is_loaded: bool,
     contents: Contents,
+    /// The stored topics, if they come from lost metadata, until their retention is restored.
+    rolled_back: Option<Topics>,
     failing_since: Option<Monotonic>,
     rewrite_at: Option<Monotonic>,
 }
 
 impl CatalogWriter {
-    /// Creates a writer that does nothing until [`CatalogWriter::start`].
+    /// Creates a writer, and suspends the retention of tiered topics until it has read the catalog.
     #[must_use]
     pub fn new(deps: CatalogDeps, source: CatalogSource) -> Arc<Self> {
+        source.hold_retention(&RetentionHold::All);
         Arc::new(Self { deps, source: Arc::new(source), is_closed: AtomicBool::new(false) })
     }
 
@@ -93,9 +100,12 @@ impl CatalogWriter {
     }
 
     fn begin_round(self: &Arc<Self>, state: State) {
-        match self.source.writable_store() {
-            None => self.succeed(state),
-            Some(store_id) if store_id == state.store_id && state.is_loaded => self.update(state),
+        match self.source.store_id() {
+            None => {
+                self.source.hold_retention(&RetentionHold::NONE);
+                self.succeed(state);
+            }
+            Some(store_id) if store_id == state.store_id && state.is_loaded => self.repair(state),
             Some(store_id) => {
                 self.check_identity(State { store_id, is_loaded: false, ..state }, Self::load);
             }
@@ -104,19 +114,45 @@ impl CatalogWriter {
 
     /// Reads this broker's objects. Their absence counts only in a store that has the identity.
     fn load(self: &Arc<Self>, state: State) {
-        self.read_own(state, Object::Topics, 1, |this, state, topics| {
+        self.read_own(state, Object::Topics, 1, |this, state, topics: Option<Topics>| {
             this.read_own(state, Object::Offsets, 1, |this, state, offsets| {
                 this.check_identity(state, |this, state| {
+                    let rolled_back =
+                        topics.as_ref().filter(|it| this.source.is_rolled_back(it)).cloned();
                     let contents = Contents::stored(topics, offsets);
-                    this.update(State { contents, is_loaded: true, ..state });
+                    this.repair(State { contents, rolled_back, is_loaded: true, ..state });
                 });
             });
         });
     }
 
+    /// Restores the retention that the metadata has lost. Until then the catalog stays, as the only record of it.
+    fn repair(self: &Arc<Self>, mut state: State) {
+        let stored = state.rolled_back.as_ref();
+        let lost = stored.map(|it| self.source.lost_retention(it)).unwrap_or_default();
+        self.source.hold_retention(&RetentionHold::Topics(lost.keys().copied().collect()));
+        if let Some(first) = lost.values().next() {
+            self.source.restore_retention(&lost, self.deps.runtime.now());
+            let cause = format!(
+                "it has a longer retention than the older cluster metadata; run \
+                 `ottla config set {first}`"
+            );
+            return self.fail(state, &cause);
+        }
+        if state.rolled_back.take().is_some() {
+            // The next process must not take a later change for a loss.
+            state.contents.mark_changed();
+        }
+        self.update(state);
+    }
+
+    fn may_write(&self, state: &State) -> bool {
+        self.source.store_id() == Some(state.store_id) && self.source.is_current()
+    }
+
     /// Merges the current state, and drops what one of the new leaders has described since.
     fn update(self: &Arc<Self>, mut state: State) {
-        if self.source.writable_store() != Some(state.store_id) {
+        if !self.may_write(&state) {
             return self.succeed(state);
         }
         state.contents.merge(self.source.describe());
@@ -153,7 +189,7 @@ impl CatalogWriter {
     }
 
     fn upload(self: &Arc<Self>, mut state: State, object: Object, json: Bytes) {
-        if self.source.writable_store() != Some(state.store_id) {
+        if !self.may_write(&state) {
             return self.succeed(state);
         }
         let key = self.key(&state, &object.name(self.deps.broker));
@@ -222,12 +258,16 @@ impl CatalogWriter {
 
     fn succeed(self: &Arc<Self>, state: State) {
         self.deps.problems.resolve(ProblemKind::Store, SUBJECT);
-        self.schedule_round(State { failing_since: None, ..state });
+        self.schedule_round(State { failing_since: None, ..state }, self.source.interval_ms());
     }
 
     fn fail(self: &Arc<Self>, mut state: State, cause: &str) {
         let now = self.deps.runtime.monotonic();
-        if now.since(*state.failing_since.get_or_insert(now)) >= GRACE {
+        let is_lasting = now.since(*state.failing_since.get_or_insert(now)) >= GRACE;
+        if is_lasting {
+            if !state.is_loaded {
+                self.source.hold_retention(&RetentionHold::Remote);
+            }
             self.deps.problems.report(ProblemKind::Store, SUBJECT, || {
                 format!(
                     "failed to write the catalog to remote storage {}: {cause}. A restore would \
@@ -236,12 +276,14 @@ impl CatalogWriter {
                 )
             });
         }
-        self.schedule_round(state);
+        let holds_retention = !state.is_loaded || state.rolled_back.is_some();
+        let delay_ms = if holds_retention && !is_lasting { 0 } else { self.source.interval_ms() };
+        self.schedule_round(state, delay_ms);
     }
 
-    fn schedule_round(self: &Arc<Self>, state: State) {
-        let interval_ms = self.source.interval_ms().max(INTERVAL_MS_MIN);
-        self.deps.runtime.submit_after(interval_ms, self.job(|this| this.begin_round(state)));
+    fn schedule_round(self: &Arc<Self>, state: State, delay_ms: i64) {
+        let delay_ms = delay_ms.max(INTERVAL_MS_MIN);
+        self.deps.runtime.submit_after(delay_ms, self.job(|this| this.begin_round(state)));
     }
 
     fn key(&self, state: &State, name: &str) -> String {

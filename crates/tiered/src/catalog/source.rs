@@ -5,16 +5,19 @@ use std::sync::Arc;
 
 use ottla_config::keys::{self, Kind};
 use ottla_config::{
-    BrokerConfig, REMOTE_STORAGE_ID as STORE_ID, RestoreState, Settings, describe_topic,
-    enables_tiering, may_be_tiered,
+    BrokerConfig, REMOTE_STORAGE_ID as STORE_ID, RestoreState, Settings, TopicConfig,
+    describe_topic, enables_tiering, may_be_tiered,
 };
-use ottla_metadata::{ConfigResource, Image, RemoteTombstone, TopicImage};
+use ottla_metadata::{Command, ConfigResource, Image, RemoteTombstone, TopicImage};
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::{BrokerId, PartitionIndex};
+use ottla_protocol::ids::{BrokerId, Now, Offset, PartitionIndex};
 use ottla_replication::Partitions;
+use ottla_rpc::ControllerClient;
 use ottla_runtime::MetadataCache;
 
+use super::rollback::{self, LostRetention, MetadataLog};
 use crate::layout::cluster::{Coordinator, Offsets, PartitionOffsets, Topic, Topics};
+use crate::retention::{Retention, RetentionHold};
 use crate::{PartitionStatus, RemoteLogManager};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -45,6 +48,10 @@ pub struct CatalogSource {
     pub manager: Arc<RemoteLogManager>,
     /// The group coordinator.
     pub groups: Arc<dyn CommittedOffsets>,
+    /// The local metadata log.
+    pub metadata_log: Arc<dyn MetadataLog>,
+    /// The active controller.
+    pub controller: Arc<dyn ControllerClient>,
 }
 
 /// A broker's current topics and offsets.
@@ -57,8 +64,15 @@ pub(super) struct Description {
 /// The writer's view of the broker.
 pub(super) trait Source: Send + Sync {
     fn interval_ms(&self) -> i64;
-    /// Returns the store's id; `None` if there is none, or if the broker's metadata may be outdated.
-    fn writable_store(&self) -> Option<Uuid>;
+    fn store_id(&self) -> Option<Uuid>;
+    /// False if the broker's metadata may be outdated.
+    fn is_current(&self) -> bool;
+    fn is_rolled_back(&self, stored: &Topics) -> bool;
+    /// Returns the topics that retain less than in `stored`.
+    fn lost_retention(&self, stored: &Topics) -> BTreeMap<Uuid, LostRetention>;
+    /// Asks the controller to set the `lost` settings, without waiting for its response.
+    fn restore_retention(&self, lost: &BTreeMap<Uuid, LostRetention>, now: Now);
+    fn hold_retention(&self, hold: &RetentionHold);
     fn describe(&self) -> Description;
     /// Returns the current leaders of the partitions and coordinators in `offsets`.
     fn leaders(&self, offsets: &Offsets) -> BTreeSet<BrokerId>;
@@ -69,16 +83,47 @@ impl Source for CatalogSource {
         self.cache.config().get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS)
     }
 
-    fn writable_store(&self) -> Option<Uuid> {
-        let image = self.cache.image();
-        let id = image.config_value(&ConfigResource::default_broker(), STORE_ID)?.parse().ok()?;
-        let is_current = image.is_alive(self.cache.node_id())
-            && !self.partitions.all().iter().any(|partition| partition.is_ahead_of_metadata());
-        is_current.then_some(id)
+    fn store_id(&self) -> Option<Uuid> {
+        self.cache.image().config_value(&ConfigResource::default_broker(), STORE_ID)?.parse().ok()
+    }
+
+    fn is_current(&self) -> bool {
+        self.cache.image().is_alive(self.cache.node_id())
+            && !self.partitions.all().iter().any(|partition| partition.is_ahead_of_metadata())
+    }
+
+    fn is_rolled_back(&self, stored: &Topics) -> bool {
+        rollback::is_rolled_back(stored, &self.cache.image(), &*self.metadata_log)
+    }
+
+    fn lost_retention(&self, stored: &Topics) -> BTreeMap<Uuid, LostRetention> {
+        let (image, defaults) = (self.cache.image(), TopicConfig::defaults(&self.cache.config()));
+        rollback::lost_retention(stored, &defaults, |id| {
+            let Some(topic) = image.topic_by_id(id) else { return Vec::new() };
+            let overrides = image.config(&ConfigResource::topic(&topic.name)).cloned();
+            let (config, _) = defaults.clone().with(&overrides.unwrap_or_default());
+            // A replica applies a change after the image has it.
+            let replicas =
+                topic.partitions().filter_map(|(index, _)| self.partitions.get(id, index.0));
+            replicas
+                .map(|it| Retention::of(&it.topic_config()))
+                .chain([Retention::of(&config)])
+                .collect()
+        })
+    }
+
+    fn restore_retention(&self, lost: &BTreeMap<Uuid, LostRetention>, now: Now) {
+        let command = Command::IncrementalAlterConfigs(rollback::repair_request(lost));
+        drop(self.controller.send_command(now, command));
+    }
+
+    fn hold_retention(&self, hold: &RetentionHold) {
+        self.manager.hold_retention(hold);
     }
 
     fn describe(&self) -> Description {
-        let topics = topics_of(&self.cache.image(), &self.cache.config());
+        let mut topics = topics_of(&self.cache.image(), &self.cache.config());
+        topics.metadata_checksum = self.metadata_log.checksum_at(Offset(topics.metadata_offset));
         let tiered = topics.topics.iter().filter(|(_, topic)| enables_tiering(&topic.settings));
         let tiered: BTreeMap<Uuid, String> =
             tiered.filter_map(|(id, _)| Some((id.parse().ok()?, id.clone()))).collect();
@@ -146,6 +191,7 @@ pub(super) fn topics_of(image: &Image, config: &BrokerConfig) -> Topics {
     Topics {
         time_ms: 0,
         metadata_offset: image.provenance().offset.0,
+        metadata_checksum: None,
         next_producer_id: image.producer_id_block().map_or(0, |block| block.next),
         topics: topics.collect(),
         deleted_topics: deleted.map(|(id, _)| id.to_string()).collect(),

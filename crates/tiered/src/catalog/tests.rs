@@ -6,6 +6,7 @@ use ottla_protocol::MetadataRecord;
 use ottla_protocol::messages::TopicRecord;
 use parking_lot::Mutex;
 
+use super::rollback::LostRetention;
 use super::source::{Description, topics_of};
 use super::*;
 use crate::layout::cluster::{Coordinator, Offsets, PartitionOffsets, Topic, Topics};
@@ -20,14 +21,29 @@ struct Broker {
     is_fenced: bool,
     current: Description,
     leaders: BTreeSet<BrokerId>,
+    lost: BTreeMap<Uuid, LostRetention>,
+    hold: Option<RetentionHold>,
 }
 
 impl Source for Mutex<Broker> {
     fn interval_ms(&self) -> i64 {
         1
     }
-    fn writable_store(&self) -> Option<Uuid> {
-        (!self.lock().is_fenced).then_some(Uuid::ZERO)
+    fn store_id(&self) -> Option<Uuid> {
+        Some(Uuid::ZERO)
+    }
+    fn is_current(&self) -> bool {
+        !self.lock().is_fenced
+    }
+    fn is_rolled_back(&self, _: &Topics) -> bool {
+        !self.lock().lost.is_empty()
+    }
+    fn lost_retention(&self, _: &Topics) -> BTreeMap<Uuid, LostRetention> {
+        self.lock().lost.clone()
+    }
+    fn restore_retention(&self, _: &BTreeMap<Uuid, LostRetention>, _: ottla_protocol::ids::Now) {}
+    fn hold_retention(&self, hold: &RetentionHold) {
+        self.lock().hold = Some(hold.clone());
     }
     fn describe(&self) -> Description {
         self.lock().current.clone()
@@ -283,4 +299,34 @@ fn only_own_topics_and_portable_settings_are_described() {
     let inherited =
         "cleanup.policy=delete retention.bytes=9 local.retention.ms=-2 local.retention.bytes=-2";
     assert_eq!(topic.inherited, settings(inherited));
+}
+
+#[test]
+fn the_catalog_and_the_hold_stay_until_a_lost_retention_is_restored() {
+    let mut rig = Rig::new();
+    rig.run(3);
+    let lost = LostRetention { topic: "t".into(), settings: [("retention.ms", -1)].into() };
+    rig.broker.lock().lost.insert(Uuid::ONE, lost);
+    rig.broker.lock().current.topics.metadata_offset = 7;
+    rig.restart();
+    rig.run(20);
+    assert_eq!(rig.broker.lock().hold, Some(RetentionHold::Topics([Uuid::ONE].into())));
+    assert_eq!(rig.read::<Topics>(TOPICS).metadata_offset, 0);
+    let problem = &rig.problems.of(ProblemKind::Store)[SUBJECT];
+    assert!(problem.contains("`ottla config set topic t retention.ms=-1`"), "{problem}");
+    rig.broker.lock().lost.clear();
+    rig.run(3);
+    assert_eq!(rig.broker.lock().hold, Some(RetentionHold::NONE));
+    assert_eq!(rig.read::<Topics>(TOPICS).metadata_offset, 7);
+    assert!(rig.problems.of(ProblemKind::Store).is_empty());
+}
+
+#[test]
+fn local_segments_expire_once_the_catalog_stays_unreadable() {
+    let rig = Rig::new();
+    rig.take(IDENTITY);
+    rig.run(10);
+    assert_eq!(rig.broker.lock().hold, None);
+    rig.run(10);
+    assert_eq!(rig.broker.lock().hold, Some(RetentionHold::Remote));
 }

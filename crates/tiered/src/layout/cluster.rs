@@ -44,6 +44,9 @@ pub struct Topics {
     pub time_ms: i64,
     /// The offset of the metadata log that this describes.
     pub metadata_offset: i64,
+    /// The checksum of the batch at that offset, which tells two histories with the same offsets apart.
+    #[serde(default)]
+    pub metadata_checksum: Option<u32>,
     /// The first producer id that the controller has not allocated.
     pub next_producer_id: i64,
     /// The topics by id, tiered or not. Internal topics and those with `ottla.remote.restore` are omitted.

@@ -50,6 +50,7 @@ use crate::layout::Layout;
 use crate::metadata::RemoteLogMetadata;
 use crate::quota::ByteQuota;
 use crate::reader::{ReaderDeps, RemoteReader};
+use crate::retention::RetentionHold;
 use crate::{
     MetadataEvent, ObjectStore, PartitionStatus, ProblemKind, Problems, RemoteJob, RemoteLog,
     RemoteSegment, RemoteStats, SegmentState,
@@ -106,6 +107,7 @@ pub struct RemoteLogManager {
     orphans: Mutex<Orphans>,
     evidence: Mutex<Evidence>,
     presence: Mutex<Presence>,
+    retention_hold: Mutex<RetentionHold>,
     identity: Arc<StoreIdentity>,
     /// The segments that no leader's log includes, as problems of the kind [`ProblemKind::Object`].
     discarded: Problems,
@@ -146,6 +148,7 @@ impl RemoteLogManager {
             orphans: Mutex::default(),
             evidence: Mutex::default(),
             presence: Mutex::default(),
+            retention_hold: Mutex::new(RetentionHold::NONE),
             discarded: Problems::default(),
             store_check_at: Mutex::default(),
             is_refresh_queued: AtomicBool::new(false),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_config::{REMOTE_LOG_METADATA_TOPIC, TopicConfig};
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_metadata::RemoteTombstone;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
@@ -16,7 +16,7 @@ use super::copy::is_copy_requested;
 use super::delete::Reason;
 use super::presence::Found;
 use super::repair::Repairs;
-use crate::retention::{self, LeaderLog, Retention, RetentionPlan};
+use crate::retention::{self, LeaderLog, Retention, RetentionHold, RetentionPlan};
 use crate::{Lineage, PartitionStatus, ProblemKind, RemoteLog, RemoteSegment, SegmentState};
 
 /// How soon a replica is checked again while its metadata is loading.
@@ -112,6 +112,14 @@ impl RemoteLogManager {
         changed.into_iter().for_each(|key| self.queue_check(key, 0));
     }
 
+    /// Suspends `retention.*` to the extent of `hold`, and resumes it elsewhere.
+    pub(crate) fn hold_retention(&self, hold: &RetentionHold) {
+        let previous = std::mem::replace(&mut *self.retention_hold.lock(), hold.clone());
+        if previous != *hold {
+            self.check_replicas();
+        }
+    }
+
     pub(super) fn check_replicas(&self) {
         let keys: Vec<_> = self.replicas.lock().keys().copied().collect();
         keys.into_iter().for_each(|key| self.queue_check(key, 0));
@@ -167,6 +175,9 @@ impl RemoteLogManager {
 
     /// Applies the total retention to a leader's local segments, so that a failing copy does not fill the disks.
     fn expire_local_records(&self, partition: &Arc<Partition>) {
+        if self.retention_hold.lock().covers_local(partition.name.topic_id) {
+            return;
+        }
         let (epoch, now) = (partition.leader_epoch(), self.deps.runtime.now());
         let found = partition.with_log(Some(epoch), |log, offsets| {
             let start = log.retained_start(offsets.high_watermark, now).ok()?;
@@ -229,7 +240,10 @@ impl RemoteLogManager {
         // Read the metadata after the log, so that it has every segment that local retention has relied on.
         let Some(remote) = self.stored_log(key) else { return };
         let now = self.deps.runtime.now();
-        let plan = retention::plan(&remote, leader, limits(&partition.topic_config()), now.wall);
+        let is_held = self.retention_hold.lock().covers_remote(key.topic_id);
+        let limits =
+            if is_held { Retention::UNLIMITED } else { Retention::of(&partition.topic_config()) };
+        let plan = retention::plan(&remote, leader, limits, now.wall);
         let status = self.status_of(&partition.name, &remote, leader, &plan, now.monotonic);
         if status.copy_lag_segments > 0 {
             self.request_copy(key);
@@ -375,11 +389,4 @@ fn leader_log(partition: &Partition) -> Option<LeaderLog> {
 /// Returns the last retained offset below `end`, or -1 if there is none.
 fn last_below(end: Offset, lineage: &Lineage) -> Offset {
     if end > lineage.log_start { end.plus(-1) } else { Offset::NONE }
-}
-
-fn limits(config: &TopicConfig) -> Retention {
-    match config.delete {
-        true => Retention { ms: config.retention_ms, bytes: config.retention_bytes },
-        false => Retention { ms: -1, bytes: -1 },
-    }
 }

@@ -1,0 +1,99 @@
+//! Keeps cluster metadata from a backup from shortening a topic's retention.
+//!
+//! The catalog names the metadata record that it describes. If the metadata lacks that record, a shorter
+//! retention is no decision of an operator, so the broker sets the catalog's value again.
+
+use std::collections::BTreeMap;
+
+use ottla_config::{TopicConfig, enables_tiering};
+use ottla_metadata::{ConfigResource, Image, RecoveryHistory};
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::Offset;
+use ottla_protocol::messages::IncrementalAlterConfigsRequest;
+use ottla_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+
+use crate::layout::cluster::{Topic, Topics};
+use crate::retention::Retention;
+
+/// The most topics in one request, far below the controller's limit of records per operation.
+const TOPICS_PER_REQUEST: usize = 1000;
+
+/// Reads the local metadata log.
+pub trait MetadataLog: Send + Sync {
+    /// Returns the checksum of the batch that contains `offset`; `None` if the log does not have it.
+    fn checksum_at(&self, offset: Offset) -> Option<u32>;
+}
+
+/// The retention settings that a topic has lost.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct LostRetention {
+    pub(super) topic: String,
+    pub(super) settings: BTreeMap<&'static str, i64>,
+}
+
+impl std::fmt::Display for LostRetention {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "topic {}", self.topic)?;
+        self.settings.iter().try_for_each(|(name, value)| write!(f, " {name}={value}"))
+    }
+}
+
+/// Whether the metadata, which has caught up with the controller, lacks the record that `stored` describes.
+pub(super) fn is_rolled_back(stored: &Topics, image: &Image, log: &dyn MetadataLog) -> bool {
+    let offset = Offset(stored.metadata_offset);
+    let recoveries = RecoveryHistory::read(image).recoveries;
+    offset > image.provenance().offset
+        || recoveries.iter().any(|it| (it.source.1..it.start).contains(&offset))
+        || stored
+            .metadata_checksum
+            .zip(log.checksum_at(offset))
+            .is_some_and(|(old, new)| old != new)
+}
+
+/// Returns the tiered topics of `stored` that retain more than one of their `current` configurations.
+pub(super) fn lost_retention(
+    stored: &Topics,
+    defaults: &TopicConfig,
+    current: impl Fn(Uuid) -> Vec<Retention>,
+) -> BTreeMap<Uuid, LostRetention> {
+    let compare = |(id, topic): (&String, &Topic)| {
+        let id = id.parse().ok().filter(|_| enables_tiering(&topic.settings))?;
+        let (config, _) = defaults.clone().with(&topic.inherited).0.with(&topic.settings);
+        let before = Retention::of(&config);
+        let settings: BTreeMap<_, _> = current(id)
+            .into_iter()
+            .flat_map(|now| {
+                [("retention.ms", before.ms, now.ms), ("retention.bytes", before.bytes, now.bytes)]
+            })
+            .filter(|(_, before, now)| *now >= 0 && (*before < 0 || before > now))
+            .map(|(name, before, _)| (name, before))
+            .collect();
+        (!settings.is_empty()).then(|| (id, LostRetention { topic: topic.name.clone(), settings }))
+    };
+    stored.topics.iter().filter_map(compare).collect()
+}
+
+/// Builds the request that sets the first of the `lost` settings again, and logs them.
+pub(super) fn repair_request(
+    lost: &BTreeMap<Uuid, LostRetention>,
+) -> IncrementalAlterConfigsRequest {
+    let config = |(name, value): (&&str, &i64)| AlterableConfig {
+        name: (*name).into(),
+        value: Some(value.to_string().into()),
+        ..Default::default()
+    };
+    let resources = lost.values().take(TOPICS_PER_REQUEST).map(|lost| {
+        tracing::warn!(
+            "restoring {lost} from remote storage, because the cluster metadata is older"
+        );
+        AlterConfigsResource {
+            resource_type: ConfigResource::TOPIC,
+            resource_name: lost.topic.as_str().into(),
+            configs: lost.settings.iter().map(config).collect(),
+            ..Default::default()
+        }
+    });
+    IncrementalAlterConfigsRequest { resources: resources.collect(), ..Default::default() }
+}
