@@ -146,6 +146,11 @@ def metadata_older_than_tiering_can_be_corrected() -> None:
         expect_intact(topic)
 
 
+def await_retention(topic: Topic, retention_bytes: int) -> None:
+    setting = f" retention.bytes={retention_bytes}"
+    until(f"the topic has{setting}", lambda: setting in topic.tool("kafka-configs", "--describe", "--topic", topic.name))
+
+
 def await_catalog(site: Site, retention_bytes: int) -> None:
     def count() -> int:
         return sum(f'"retention.bytes":"{retention_bytes}"' in path.read_text() for path in site.store.root.glob("*/*/topics-*.json"))
@@ -172,12 +177,31 @@ def older_retention(backup: str) -> None:
             if backup == "recovered":
                 recover = ["storage", "recover", "--config", node.directory / "ottla.properties", "--execute"]
                 subprocess.run([os.environ["OTTLA_BIN"], *recover], check=True, stdout=subprocess.DEVNULL)
-        until("the retention is restored", lambda: f" retention.bytes={long}" in topic.tool("kafka-configs", "--describe", "--topic", topic.name))
+        await_retention(topic, long)
         with site.keeping_objects(topic), site.stopped():
             pass
         topic.verify(seconds=30)
         topic.alter(f"retention.bytes={short}")
         until("a later change applies", lambda: topic.offset(EARLIEST) > 0)
+
+
+@scenarios("older-metadata-keeps-local-records", ["untiered", "copy-disabled"])
+def older_local_retention(before: str) -> None:
+    """Without copies, the log manager applies `retention.*`. The outage lets it run before the catalog is read."""
+    with running(f"before-copies-{before}") as site:
+        site.tiered("earlier")
+        mode = {"remote.storage.enable": "false"} if before == "untiered" else {"remote.log.copy.disable": "true"}
+        topic = site.topic("events", {**mode, "retention.bytes": RECORD_BYTES, "local.retention.bytes": RECORD_BYTES})
+        older, long = site.back_up("older"), 1000 * RECORD_BYTES
+        topic.alter(f"remote.storage.enable=true,remote.log.copy.disable=false,retention.bytes={long},local.retention.bytes=-2")
+        await_catalog(site, long)
+        topic.write(8)
+        with site.outage():
+            with site.stopped() as node:
+                damage(node.data, CLUSTER_METADATA, "older", older)
+            time.sleep(QUIET_SECONDS)
+        await_retention(topic, long)
+        expect(topic.offset(EARLIEST), 0, "the log start offset")
 
 
 @scenario
@@ -217,7 +241,7 @@ def meta_properties(role: str) -> None:
             content = path.read_bytes()
             for change in ("emptied", "deleted"):
                 damage(node.data, path.name, change, site.home)
-                done = subprocess.run(node.command(node.directory / "ottla.properties"), capture_output=True, text=True, timeout=30, check=False)
+                done = subprocess.run(node.command(node.directory / "ottla.properties"), capture_output=True, text=True, timeout=30)
                 expect((done.returncode, path.name in done.stderr), (1, True), f"the start with the file {change}: {done.stderr}")
             path.write_bytes(content)
         tiering.wait_for_isr(site.cluster)

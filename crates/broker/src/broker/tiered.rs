@@ -85,6 +85,9 @@ impl TieredStorage {
             config,
             problems,
         });
+        let weak = Arc::downgrade(&manager);
+        logs.retention
+            .hold_while(move |topic| weak.upgrade().is_some_and(|it| it.holds_retention(topic)));
         let source = CatalogSource {
             cache,
             partitions,

@@ -1,7 +1,8 @@
 //! Deletes segments by `retention.*` or `local.retention.*`, and expires idle producers.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use ottla_protocol::Uuid;
 use ottla_replication::partition::{Directory, Partition, PartitionError, PartitionId};
 use ottla_storage::RetentionWait;
 
@@ -14,15 +15,25 @@ use super::{DirectoryWork, id};
 /// The delay before local retention checks whether the flush that it needs has completed.
 const FLUSH_WAIT_MS: i64 = 200;
 
+/// The delay before a pass that tiered storage holds is tried again.
+const HOLD_WAIT_MS: i64 = 1000;
+
 /// Queues and runs retention passes.
 pub(crate) struct Retention {
     ctx: Arc<LogContext>,
     deleter: Arc<Deleter>,
+    /// Tells whether a topic's `retention.*` may be outdated. Only a broker with tiered storage can know.
+    is_held: OnceLock<Box<dyn Fn(Uuid) -> bool + Send + Sync>>,
 }
 
 impl Retention {
     pub(super) fn new(ctx: &Arc<LogContext>, deleter: &Arc<Deleter>) -> Self {
-        Self { ctx: Arc::clone(ctx), deleter: Arc::clone(deleter) }
+        Self { ctx: Arc::clone(ctx), deleter: Arc::clone(deleter), is_held: OnceLock::new() }
+    }
+
+    /// Postpones `retention.*` of a topic while `is_held` says so. Call it once.
+    pub(crate) fn hold_while(&self, is_held: impl Fn(Uuid) -> bool + Send + Sync + 'static) {
+        self.is_held.get_or_init(|| Box::new(is_held));
     }
 
     /// Queues a retention pass, which also deletes the segments below a new log start offset.
@@ -62,6 +73,12 @@ impl Retention {
 
     /// Runs a partition's retention pass. Deleting a segment aborts a compaction that reads it.
     pub(super) fn run(&self, partition: &Arc<Partition>) {
+        // Local retention of a log that is being copied never advances the log start offset.
+        if self.is_held.get().is_some_and(|is_held| is_held(partition.name.topic_id))
+            && partition.topic_config().tiering().is_none_or(|tiering| tiering.copy_disabled)
+        {
+            return self.queue_retention(partition, HOLD_WAIT_MS);
+        }
         let applied = self.apply_retention(partition);
         if let Err(error) = applied.and_then(|()| self.unblock_local_retention(partition)) {
             tracing::warn!(partition = %partition.name, "failed to apply retention: {error}");

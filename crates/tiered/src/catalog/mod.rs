@@ -82,7 +82,7 @@ struct State {
 }
 
 impl CatalogWriter {
-    /// Creates a writer, and suspends the retention of tiered topics until it has read the catalog.
+    /// Creates a writer, and suspends `retention.*` until it has read the catalog.
     #[must_use]
     pub fn new(deps: CatalogDeps, source: CatalogSource) -> Arc<Self> {
         source.hold_retention(&RetentionHold::All);

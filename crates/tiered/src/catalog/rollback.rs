@@ -4,6 +4,7 @@
 //! retention is no decision of an operator, so the broker sets the catalog's value again.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ottla_config::{TopicConfig, enables_tiering};
 use ottla_metadata::{ConfigResource, Image, RecoveryHistory};
@@ -56,23 +57,34 @@ pub(super) fn is_rolled_back(stored: &Topics, image: &Image, log: &dyn MetadataL
 pub(super) fn lost_retention(
     stored: &Topics,
     defaults: &TopicConfig,
-    current: impl Fn(Uuid) -> Vec<Retention>,
+    current: impl Fn(Uuid) -> Vec<Arc<TopicConfig>>,
 ) -> BTreeMap<Uuid, LostRetention> {
     let compare = |(id, topic): (&String, &Topic)| {
         let id = id.parse().ok().filter(|_| enables_tiering(&topic.settings))?;
         let (config, _) = defaults.clone().with(&topic.inherited).0.with(&topic.settings);
-        let before = Retention::of(&config);
-        let settings: BTreeMap<_, _> = current(id)
-            .into_iter()
-            .flat_map(|now| {
-                [("retention.ms", before.ms, now.ms), ("retention.bytes", before.bytes, now.bytes)]
-            })
-            .filter(|(_, before, now)| *now >= 0 && (*before < 0 || before > now))
-            .map(|(name, before, _)| (name, before))
-            .collect();
+        let settings: BTreeMap<_, _> =
+            current(id).iter().flat_map(|now| extension(now, Retention::of(&config))).collect();
         (!settings.is_empty()).then(|| (id, LostRetention { topic: topic.name.clone(), settings }))
     };
     stored.topics.iter().filter_map(compare).collect()
+}
+
+/// Returns the settings that make `config` retain at least `wanted`.
+fn extension(config: &TopicConfig, wanted: Retention) -> Vec<(&'static str, i64)> {
+    let (now, mut settings) = (Retention::of(config), Vec::new());
+    for (total, local, wanted, now) in [
+        ("retention.ms", "local.retention.ms", wanted.ms, now.ms),
+        ("retention.bytes", "local.retention.bytes", wanted.bytes, now.bytes),
+    ] {
+        if now >= 0 && (wanted < 0 || wanted > now) {
+            settings.push((total, wanted));
+            if config.tiering().is_some_and(|tiering| tiering.copy_disabled) {
+                // The controller then requires both limits to be equal, which -2 means.
+                settings.push((local, -2));
+            }
+        }
+    }
+    settings
 }
 
 /// Builds the request that sets the first of the `lost` settings again, and logs them.

@@ -17,7 +17,7 @@ use ottla_runtime::MetadataCache;
 
 use super::rollback::{self, LostRetention, MetadataLog};
 use crate::layout::cluster::{Coordinator, Offsets, PartitionOffsets, Topic, Topics};
-use crate::retention::{Retention, RetentionHold};
+use crate::retention::RetentionHold;
 use crate::{PartitionStatus, RemoteLogManager};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -105,10 +105,7 @@ impl Source for CatalogSource {
             // A replica applies a change after the image has it.
             let replicas =
                 topic.partitions().filter_map(|(index, _)| self.partitions.get(id, index.0));
-            replicas
-                .map(|it| Retention::of(&it.topic_config()))
-                .chain([Retention::of(&config)])
-                .collect()
+            replicas.map(|it| it.topic_config()).chain([Arc::new(config)]).collect()
         })
     }
 

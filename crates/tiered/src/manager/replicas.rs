@@ -112,6 +112,13 @@ impl RemoteLogManager {
         changed.into_iter().for_each(|key| self.queue_check(key, 0));
     }
 
+    /// Whether `retention.*` must not expire the topic's local segments yet. Older metadata may show it as untiered.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn holds_retention(&self, topic: Uuid) -> bool {
+        self.retention_hold.lock().covers_local(topic)
+    }
+
     /// Suspends `retention.*` to the extent of `hold`, and resumes it elsewhere.
     pub(crate) fn hold_retention(&self, hold: &RetentionHold) {
         let previous = std::mem::replace(&mut *self.retention_hold.lock(), hold.clone());
@@ -175,7 +182,7 @@ impl RemoteLogManager {
 
     /// Applies the total retention to a leader's local segments, so that a failing copy does not fill the disks.
     fn expire_local_records(&self, partition: &Arc<Partition>) {
-        if self.retention_hold.lock().covers_local(partition.name.topic_id) {
+        if self.holds_retention(partition.name.topic_id) {
             return;
         }
         let (epoch, now) = (partition.leader_epoch(), self.deps.runtime.now());
