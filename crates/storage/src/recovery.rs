@@ -118,7 +118,7 @@ impl Log {
         }
         log.restore_txn_indexes(&files, options)?;
         log.check_index_files(&files, &mut report)?;
-        let rebuilt_from = if options.clean && log.find_clean_end()? {
+        let rebuilt_from = if options.clean && log.find_clean_end(options.recovery_point)? {
             log.unsynced.flushed = log.next_offset;
             None
         } else {
@@ -257,8 +257,9 @@ impl Log {
     }
 
     /// Finds the log end offset after a clean shutdown. Returns false if the log needs recovery
-    /// anyway, because the active segment has an invalid tail or does not match its index.
-    fn find_clean_end(&mut self) -> Result<bool, StorageError> {
+    /// anyway, because the active segment has an invalid tail, does not match its index, or has
+    /// lost flushed records that its indexes may still list.
+    fn find_clean_end(&mut self, recovery_point: Offset) -> Result<bool, StorageError> {
         let Some(segment) = self.segments.last_mut() else { return Ok(false) };
         let mut end = segment.base;
         if segment.size > 0 {
@@ -288,7 +289,7 @@ impl Log {
             }
         }
         self.next_offset = end;
-        Ok(true)
+        Ok(end >= recovery_point)
     }
 
     /// Validates and reindexes the batches at or above the recovery point. Returns the offset at

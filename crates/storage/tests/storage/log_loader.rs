@@ -1,7 +1,7 @@
 //! Tests which parts of its segments a log reads at startup.
 
 use ottla_protocol::ids::{Offset, Timestamp};
-use ottla_storage::LogConfig;
+use ottla_storage::{LogConfig, OpenLog};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 use crate::common::*;
@@ -79,4 +79,23 @@ fn a_corrupt_record_in_a_flushed_segment_does_not_truncate_the_log() {
     disk.put(segment_path(1), &placed(1, "w"));
     let (log, report) = open(&disk, &small(), unclean(Offset(1))).unwrap();
     assert_eq!((report.cut, log.log_end_offset()), (None, Offset(2)));
+}
+
+#[test]
+fn a_segment_that_was_shortened_after_a_clean_shutdown_is_reindexed() {
+    for kept in 0..2 {
+        let (disk, config) = (MemDisk::with_dirs(&["/data"]), LogConfig::default());
+        let (mut log, _) = open(&disk, &config, clean()).unwrap();
+        for millis in [10, 20, 30] {
+            append(&mut log, &batch(millis, &["v"])).unwrap();
+        }
+        log.close(at(0)).unwrap();
+        let records = disk.get(segment_path(0)).unwrap();
+        disk.put(segment_path(0), &records[..kept * records.len() / 3]);
+        let options = OpenLog { recovery_point: Offset(3), ..clean() };
+        let (mut log, _) = open(&disk, &config, options).unwrap();
+        append(&mut log, &batch(40, &["v"])).unwrap();
+        let found = log.reader().offset_for_timestamp(Timestamp(T0 + 35)).unwrap();
+        assert_eq!(found.map(|found| found.offset), Some(Offset(kept as i64)));
+    }
 }
