@@ -13,8 +13,8 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, Now};
 
 use crate::action::{Action, ResignReason};
 use crate::message::{
-    BeginEpochRequest, EndEpochRequest, OutboundRequest, RaftRequest, RaftResponse, Rejection,
-    RequestOutcome, VoteRequest, VoteResult,
+    Address, BeginEpochRequest, EndEpochRequest, OutboundRequest, RaftRequest, RaftResponse,
+    Rejection, RequestOutcome, VoteRequest, VoteResult,
 };
 use crate::node::{Quorum, Role};
 use crate::quorum_state::QuorumState;
@@ -125,18 +125,23 @@ impl Quorum {
         })
     }
 
-    /// Sends the pre-vote to a leader of a lower epoch that is missing from this node's outdated voter set.
+    /// Sends a Vote request to a leader of a lower epoch that is missing from this node's outdated voter set.
     /// This node cannot fetch the new set until the quorum has moved past its epoch.
-    fn announce_epoch(&mut self, from: BrokerId, response: RaftResponse, out: &mut Vec<Action>) {
+    pub(crate) fn announce_epoch(
+        &mut self,
+        leader: Option<(BrokerId, Address)>,
+        out: &mut Vec<Action>,
+    ) {
         if self.may_vote()
             && !self.is_leading()
-            && let Some((id, address)) = response.leader.zip(response.address)
-            && id != from
+            && let Some((id, address)) = leader
             && self.voter_set().get(id).is_none()
         {
+            // Kafka 3.9 ignores pre-votes, so the epoch's candidate sends its real request.
+            let pre_vote = self.state.voted != Some(self.config.replica);
             let to = ReplicaKey { id, directory_id: Uuid::ZERO };
             self.last_request += 1;
-            let (number, ask) = (self.last_request, self.vote_request(true, to));
+            let (number, ask) = (self.last_request, self.vote_request(pre_vote, to));
             out.push(Action::Ask(OutboundRequest { number, to, address, ask }));
         }
     }
@@ -196,7 +201,8 @@ impl Quorum {
             return self.follow_reported_leader(&response, now);
         }
         if response.epoch < self.state.epoch && !response.granted {
-            self.announce_epoch(from, response, out);
+            let leader = response.leader.filter(|id| *id != from).zip(response.address);
+            self.announce_epoch(leader, out);
             return self.record_vote(number, from, false, now, out);
         }
         let names_other = response.leader.is_some_and(|leader| leader != self.config.replica.id);

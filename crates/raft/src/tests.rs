@@ -505,6 +505,31 @@ fn a_snapshot_is_loaded_from_a_leader_that_is_not_in_the_voter_set() {
 }
 
 #[test]
+fn an_outdated_voter_announces_its_epoch_to_the_leader_that_it_fetches_from() {
+    for (voted, pre_vote) in [(None, true), (Some(ME), false)] {
+        let mut start = start(VoterSource::Log(voters(&[1, 2])), 4, 9);
+        start.quorum_state = QuorumState { epoch: LeaderEpoch(9), leader: None, voted };
+        let mut quorum = Quorum::new(config(), start).unwrap();
+        quorum.step(Input::Start, at(0)).unwrap();
+        let outbound = quorum.fetch_due(at(0)).unwrap();
+        let response = Fetched {
+            error: ErrorCode::UnknownLeaderEpoch,
+            leader: Some(BrokerId(7)),
+            epoch: LeaderEpoch(5),
+            address: Some(outbound.to),
+            high_watermark: Offset::NONE,
+            place: FetchValidation::Here,
+        };
+        let (actions, _) = quorum.fetched(outbound.number, &response, at(1));
+        let [Action::Ask(OutboundRequest { to, ask: RaftRequest::Vote(vote), .. })] = &actions[..]
+        else {
+            panic!("{actions:?}")
+        };
+        assert_eq!((to.id, vote.epoch, vote.pre_vote), (BrokerId(7), LeaderEpoch(9), pre_vote));
+    }
+}
+
+#[test]
 fn an_observer_skips_a_controller_with_a_stale_epoch() {
     let mut quorum = observer();
     let response = Fetched {
