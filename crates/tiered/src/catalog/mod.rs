@@ -13,6 +13,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -37,6 +38,8 @@ const OBJECT_BYTES_MAX: usize = 64 << 20;
 const INTERVAL_MS_MIN: i64 = 1000;
 /// How long the rounds fail before that is a problem.
 const GRACE: Duration = Duration::from_secs(15);
+/// How long local segments outlast `retention.*` while the catalog is unread. A read may hang forever.
+const LOCAL_HOLD_MS: i64 = 15_000;
 /// How long after a failed upload the objects are written once more. That upload may still replace a later one.
 const REWRITE_DELAY: Duration = Duration::from_secs(300);
 /// How often an object is denied, between successful reads of the identity, before it counts as missing. S3
@@ -66,6 +69,8 @@ pub struct CatalogWriter {
     deps: CatalogDeps,
     source: Arc<dyn Source>,
     is_closed: AtomicBool,
+    /// Whether a round has decided which topics' retention waits.
+    has_compared: AtomicBool,
 }
 
 /// The state that each step passes to the next.
@@ -86,12 +91,23 @@ impl CatalogWriter {
     #[must_use]
     pub fn new(deps: CatalogDeps, source: CatalogSource) -> Arc<Self> {
         source.hold_retention(&RetentionHold::All);
-        Arc::new(Self { deps, source: Arc::new(source), is_closed: AtomicBool::new(false) })
+        Arc::new(Self {
+            deps,
+            source: Arc::new(source),
+            is_closed: false.into(),
+            has_compared: false.into(),
+        })
     }
 
     /// Starts the rounds. Call it once, when the local logs are open.
     pub fn start(self: &Arc<Self>) {
         self.deps.runtime.submit(self.job(|this| this.begin_round(State::default())));
+        let release = self.job(|this| {
+            if !this.has_compared.load(Ordering::Acquire) {
+                this.source.hold_retention(&RetentionHold::Remote);
+            }
+        });
+        self.deps.runtime.submit_after(LOCAL_HOLD_MS, release);
     }
 
     /// Stops the rounds.
@@ -102,7 +118,7 @@ impl CatalogWriter {
     fn begin_round(self: &Arc<Self>, state: State) {
         match self.source.store_id() {
             None => {
-                self.source.hold_retention(&RetentionHold::NONE);
+                self.hold_only(BTreeSet::new());
                 self.succeed(state);
             }
             Some(store_id) if store_id == state.store_id && state.is_loaded => self.repair(state),
@@ -130,7 +146,7 @@ impl CatalogWriter {
     fn repair(self: &Arc<Self>, mut state: State) {
         let stored = state.rolled_back.as_ref();
         let lost = stored.map(|it| self.source.lost_retention(it)).unwrap_or_default();
-        self.source.hold_retention(&RetentionHold::Topics(lost.keys().copied().collect()));
+        self.hold_only(lost.keys().copied().collect());
         if let Some(first) = lost.values().next() {
             self.source.restore_retention(&lost, self.deps.runtime.now());
             let cause = format!(
@@ -144,6 +160,11 @@ impl CatalogWriter {
             state.contents.mark_changed();
         }
         self.update(state);
+    }
+
+    fn hold_only(&self, topics: BTreeSet<Uuid>) {
+        self.has_compared.store(true, Ordering::Release);
+        self.source.hold_retention(&RetentionHold::Topics(topics));
     }
 
     fn may_write(&self, state: &State) -> bool {
@@ -265,9 +286,6 @@ impl CatalogWriter {
         let now = self.deps.runtime.monotonic();
         let is_lasting = now.since(*state.failing_since.get_or_insert(now)) >= GRACE;
         if is_lasting {
-            if !state.is_loaded {
-                self.source.hold_retention(&RetentionHold::Remote);
-            }
             self.deps.problems.report(ProblemKind::Store, SUBJECT, || {
                 format!(
                     "failed to write the catalog to remote storage {}: {cause}. A restore would \

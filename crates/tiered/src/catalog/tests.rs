@@ -82,7 +82,12 @@ impl Rig {
             broker: BrokerId(1),
             problems: self.problems.clone(),
         };
-        let writer = CatalogWriter { deps, source: self.broker.clone(), is_closed: false.into() };
+        let writer = CatalogWriter {
+            deps,
+            source: self.broker.clone(),
+            is_closed: false.into(),
+            has_compared: false.into(),
+        };
         self.writer.insert(Arc::new(writer)).start();
     }
 
@@ -322,11 +327,11 @@ fn the_catalog_and_the_hold_stay_until_a_lost_retention_is_restored() {
 }
 
 #[test]
-fn local_segments_expire_once_the_catalog_stays_unreadable() {
+fn local_segments_expire_although_the_store_never_responds() {
     let rig = Rig::new();
-    rig.take(IDENTITY);
-    rig.run(10);
-    assert_eq!(rig.broker.lock().hold, None);
-    rig.run(10);
-    assert_eq!(rig.broker.lock().hold, Some(RetentionHold::Remote));
+    for hold in [None, Some(RetentionHold::Remote)] {
+        rig.host.advance(10_000);
+        rig.host.run_due();
+        assert_eq!(rig.broker.lock().hold, hold);
+    }
 }
