@@ -137,8 +137,10 @@ impl Quorum {
             && let Some((id, address)) = leader
             && self.voter_set().get(id).is_none()
         {
-            // Kafka 3.9 ignores pre-votes, so the epoch's candidate sends its real request.
-            let pre_vote = self.state.voted != Some(self.config.replica);
+            // Kafka 3.9 ignores pre-votes, so the epoch's candidate sends its real request. That
+            // request is invalid once the node has led the epoch.
+            let pre_vote = self.state.voted != Some(self.config.replica)
+                || self.last_epoch >= self.state.epoch;
             let to = ReplicaKey { id, directory_id: Uuid::ZERO };
             self.last_request += 1;
             let (number, ask) = (self.last_request, self.vote_request(pre_vote, to));

@@ -245,12 +245,7 @@ impl Quorum {
         out: &mut Vec<Action>,
     ) -> FetchAction {
         if response.epoch < self.state.epoch {
-            let own_address = self
-                .fetch
-                .last_destination
-                .clone()
-                .filter(|to| response.address.as_ref() == Some(to));
-            self.announce_epoch(response.leader.zip(own_address), out);
+            self.announce_epoch(response.leader.zip(response.address.clone()), out);
             // The responder has a stale epoch, so try another controller.
             self.fetch.back_off(now, self.config.timing.retry_backoff);
             self.fetch.try_next_controller();

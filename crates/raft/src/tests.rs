@@ -505,9 +505,11 @@ fn a_snapshot_is_loaded_from_a_leader_that_is_not_in_the_voter_set() {
 }
 
 #[test]
-fn an_outdated_voter_announces_its_epoch_to_the_leader_that_it_fetches_from() {
-    for (voted, pre_vote) in [(None, true), (Some(ME), false)] {
-        let mut start = start(VoterSource::Log(voters(&[1, 2])), 4, 9);
+fn an_outdated_voter_announces_its_epoch_to_the_leader_that_a_fetch_finds() {
+    for (voted, last_epoch, pre_vote) in
+        [(None, 4, true), (Some(ME), 4, false), (Some(ME), 9, true)]
+    {
+        let mut start = start(VoterSource::Log(voters(&[1, 2])), last_epoch, 9);
         start.quorum_state = QuorumState { epoch: LeaderEpoch(9), leader: None, voted };
         let mut quorum = Quorum::new(config(), start).unwrap();
         quorum.step(Input::Start, at(0)).unwrap();
@@ -516,7 +518,7 @@ fn an_outdated_voter_announces_its_epoch_to_the_leader_that_it_fetches_from() {
             error: ErrorCode::UnknownLeaderEpoch,
             leader: Some(BrokerId(7)),
             epoch: LeaderEpoch(5),
-            address: Some(outbound.to),
+            address: Some(Address { host: "advertised".into(), port: 9007 }),
             high_watermark: Offset::NONE,
             place: FetchValidation::Here,
         };
