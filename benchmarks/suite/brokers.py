@@ -18,18 +18,25 @@ from suite.link import Link
 # The flags of Kafka's kafka-server-start.sh and kafka-run-class.sh.
 JVM_FLAGS = ["-Xms1G", "-Xmx1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
              "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true"]
+# The CPU time of a compiler thread can be read only while that thread exists.
+FIXED_COMPILER_THREADS = "-XX:-UseDynamicNumberOfCompilerThreads"
 # The settings of Kafka's packaged config/server.properties. Ottla runs with its defaults.
 PACKAGED = {
     "num.network.threads": "3",
     "num.io.threads": "8",
-    "socket.send.buffer.bytes": "102400",
-    "socket.receive.buffer.bytes": "102400",
     "socket.request.max.bytes": "104857600",
     "num.partitions": "1",
     "num.recovery.threads.per.data.dir": "2",
     "log.retention.hours": "168",
     "log.segment.bytes": "1073741824",
     "log.retention.check.interval.ms": "300000",
+}
+# An operator's changes: the kernel sizes the socket buffers, as for Ottla, and a transaction does not wait 20 ms for the previous one.
+TUNED = {
+    "socket.send.buffer.bytes": "-1",
+    "socket.receive.buffer.bytes": "-1",
+    "replica.socket.receive.buffer.bytes": "-1",
+    "add.partitions.to.txn.retry.backoff.ms": "1",
 }
 # Kafka's defaults for the settings that the harness lowers to speed up tests.
 DEFAULTS = {
@@ -51,7 +58,8 @@ class ProductionNode(Node):
         if self.kind != "kafka":
             return list(super().command(config))
         log4j = install.CLIENTS / "java" / "log4j2.properties"
-        return [*install.JAVA, *JVM_FLAGS, f"-Dlog4j2.configurationFile={log4j}", "-cp", install.jars("broker"), "kafka.Kafka", str(config)]
+        return [*install.JAVA, *JVM_FLAGS, FIXED_COMPILER_THREADS, f"-Dlog4j2.configurationFile={log4j}",
+                "-cp", install.jars("broker"), "kafka.Kafka", str(config)]
 
 
 class Deployment(Cluster):
@@ -60,7 +68,7 @@ class Deployment(Cluster):
     def __init__(self, kind: str, size: int, overrides: Mapping[str, str]) -> None:
         replicas = str(min(2, size))
         settings = {**DEFAULTS, **PROMPT_DELETION[kind], "min.insync.replicas": replicas, "transaction.state.log.min.isr": replicas}
-        super().__init__([kind] * size, [], {**settings, **(PACKAGED if kind == "kafka" else {}), **overrides})
+        super().__init__([kind] * size, [], {**settings, **(PACKAGED | TUNED if kind == "kafka" else {}), **overrides})
         self.kind, self.tls_address = kind, ""
         self.link: Link | None = None
         self.inter_node_ports: list[int] = []
@@ -169,9 +177,9 @@ class Deployment(Cluster):
         os.sync()
         # Kafka's JIT compiler can stay busy for much longer, so this wait is short.
         for _ in range(10):
-            with machine.Meter(self.pids) as meter:
-                time.sleep(0.1)
-            if meter.cpu / meter.seconds < 0.15 * len(self.nodes):
+            before = machine.cpu_seconds(self.pids)
+            time.sleep(0.1)
+            if machine.cpu_seconds(self.pids) - before < 0.015 * len(self.nodes):
                 return
 
 

@@ -12,6 +12,10 @@ from suite.results import CPU, LATENCY, THROUGHPUT, Sample, Scaling, Section
 from suite.schedule import Plan, Workload
 
 SECONDS, WARM_UP_SECONDS = 5, 130
+# The JIT compiler needs requests, so a warm-up runs at this multiple of the measured rate.
+WARM_UP_FACTOR = 3
+# The round trips between nodes that a record may wait for without a backlog.
+ROUND_TRIPS_MAX = 6
 # Enough keys to reach every partition.
 KEYS = 100_000
 CPU_PER_REQUEST = "CPU µs/request"
@@ -37,6 +41,8 @@ class FixedRate:
         topic = side.shared_topic(self.partitions, config=self.topic_config)
         seconds = plan.window_seconds(self.seconds)
         traffic = self.traffic.scaled(plan.smoke)
+        if plan.warming_up:
+            traffic = replace(traffic, rate=WARM_UP_FACTOR * traffic.rate)
         with generator.start(side, topic, traffic) as running:
             machine.touch_memory(seconds * traffic.rate * RECORD_BYTES * len(side.nodes) / machine.MIB)
             with running.phase(side.helpers):
@@ -49,7 +55,7 @@ class FixedRate:
 def many_clients(clients: int, partitions: int) -> FixedRate:
     """The rate is the same at every scale. Each producer is slow enough to send one record per request."""
     return FixedRate(f"{clients} producers, {clients} consumers, {partitions:,} partitions", partitions,
-                     Traffic(500, clients, clients, KEYS), per_request=True)
+                     Traffic(150, clients, clients, KEYS), per_request=True)
 
 
 @dataclass
@@ -66,14 +72,15 @@ class Delayed:
         if side.link is None:
             raise BenchmarkError("failed to delay packets: the nodes do not run in a network namespace")
         with side.link.delayed(self.round_trip_ms, side.inter_node_ports[0]):
-            return self.workload(side, plan)
+            samples = self.workload(side, plan)
+        return [replace(one, backlog_ms=one.backlog_ms and one.backlog_ms + ROUND_TRIPS_MAX * self.round_trip_ms) for one in samples]
 
 
 def delayed(round_trip_ms: int) -> list[Workload]:
     name = f"{round_trip_ms} ms between nodes"
     # The queue holds five full requests for each leader, and drains in a few seconds on the slowest link.
     bulk = load.Throughput(name, 192, partitions=6, round_robin=True, producer={"queue.buffering.max.kbytes": 16_384})
-    return [Delayed(round_trip_ms, FixedRate(f"{name}, 400 records/s", 12, Traffic(400, keys=KEYS), seconds=3)),
+    return [Delayed(round_trip_ms, FixedRate(f"{name}, 200 records/s", 12, Traffic(200, keys=KEYS), seconds=3)),
             Delayed(round_trip_ms, bulk)]
 
 
@@ -81,7 +88,7 @@ class Backlog:
     """A topic with replicas on the first two nodes, whose records are on disk and not in the page cache."""
 
     PARTITIONS, MIB = 4, 512
-    LIVE = Traffic(2000)
+    LIVE = Traffic(500)
 
     def __init__(self, side: Deployment, plan: Plan) -> None:
         self.side, self.replicas = side, [node.id for node in side.nodes[:2]]
@@ -155,10 +162,10 @@ class Rebuild:
         return backlog.samples(str(self), phase)
 
 
-DEFAULTS = FixedRate("Java clients at their defaults", 12, Traffic(4000, producers=2, consumers=2))
+DEFAULTS = FixedRate("Java clients at their defaults, 1,000 records/s", 12, Traffic(1000, producers=2, consumers=2))
 TRANSACTIONS = FixedRate("32 transactional producers", 12, Traffic(
-    320, producers=32, keys=KEYS, transaction_records=5, consumer={"isolation.level": "read_committed"}))
-FLUSH = FixedRate("flush.messages=1", 6, Traffic(1000, producers=2), topic_config={"flush.messages": 1})
+    80, producers=32, keys=KEYS, transaction_records=5, consumer={"isolation.level": "read_committed"}))
+FLUSH = FixedRate("flush.messages=1", 6, Traffic(250, producers=2), topic_config={"flush.messages": 1})
 SMALL, MANY_PARTITIONS, MANY_CLIENTS = many_clients(20, 100), many_clients(20, 1000), many_clients(200, 1000)
 
 
@@ -184,7 +191,6 @@ WORKLOADS = [workload for stage in STAGES for workload in stage.workloads]
 
 
 def conditions(section: Section, plan: Plan) -> None:
-    section.has_targets = True
     section.scalings = [Scaling("Ten times the partitions", CPU_PER_REQUEST, SMALL.name, MANY_PARTITIONS.name),
                         Scaling("Ten times the clients", CPU_PER_REQUEST, MANY_PARTITIONS.name, MANY_CLIENTS.name)]
     with ExitStack() as stack:

@@ -40,7 +40,7 @@ class Transactions:
             values, *_ = pool.map(lambda _: ottla_bench(side, 10, seconds, "txn", "--record-bytes", "100"), range(producers))
         samples = []
         for workload, (rate, cpu, _p50, p99, _p999) in (("Commit every 100 records", values[:5]), ("Commit every 10 ms", values[5:])):
-            samples += [Sample(workload, "CPU µs/transaction", CPU, cpu, meter.noise),
+            samples += [Sample(workload, "CPU µs/transaction", CPU, cpu * meter.share_without_compiler, meter.noise),
                         Sample(workload, "transactions/s", THROUGHPUT, rate, meter.noise),
                         Sample(workload, "commit p99 ms", LATENCY, p99, meter.noise)]
         return samples
@@ -54,7 +54,7 @@ class Groups:
         with machine.Meter(side.pids) as meter:
             assigned, _cpu, heartbeat_cpu, p99 = ottla_bench(
                 side, 4, 1 if plan.smoke else SECONDS, "groups", "--members", str(MEMBERS), "--partitions", str(MEMBERS))
-        return [Sample(str(self), "CPU µs/heartbeat", CPU, heartbeat_cpu, meter.noise),
+        return [Sample(str(self), "CPU µs/heartbeat", CPU, heartbeat_cpu * meter.share_without_compiler, meter.noise),
                 Sample(str(self), "heartbeat p99 ms", LATENCY, p99, meter.noise),
                 Sample(str(self), "initial rebalance s", LATENCY, assigned, meter.noise)]
 

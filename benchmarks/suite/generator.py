@@ -15,7 +15,7 @@ from harness import install
 
 from suite import OUTPUT, BenchmarkError, machine, setup
 from suite.brokers import Deployment
-from suite.results import CPU, LATENCY, THROUGHPUT, Sample
+from suite.results import BACKLOG_MS, CPU, LATENCY, THROUGHPUT, Sample
 
 RECORD_BYTES = 1024
 # The client shares its cores with the brokers. The first compiler tier is done within seconds, and with this young
@@ -67,7 +67,7 @@ class Phase:
     max_gap_ms: float
 
     def sample(self, workload: str, metric: str, category: str, value: float) -> Sample:
-        return Sample(workload, metric, category, value, self.meter.noise)
+        return Sample(workload, metric, category, value, self.meter.noise, backlog_ms=BACKLOG_MS if metric.endswith("p99 ms") else None)
 
     def cpu(self, workload: str) -> Sample:
         return self.sample(workload, "CPU µs/record", CPU, 1e6 * self.meter.cpu / max(1, self.records))

@@ -138,14 +138,16 @@ static long send_all(long limit, double duration) {
     double start = now_us();
     long sent = 0;
     for (; !limit || sent < limit; sent++) {
-        if (rate) sleep_until(start + sent * 1e6 / rate);
+        /* Latency counts from this time, so that it includes a wait for the producer's queue. */
+        double due = rate ? start + sent * 1e6 / rate : 0;
+        if (rate && now_us() < due) sleep_until(due);
         if (rate || sent % 64 == 0) {
             rd_kafka_poll(producer, 0);
             if (duration && now_us() - start >= duration * 1e6) break;
             if (until_input && has_input()) break;
         }
         char *value = pool + (sent % POOL) * size;
-        if (stamp) memcpy(value, &(double){now_us()}, sizeof(double));
+        if (stamp) memcpy(value, &due, sizeof due);
         send_one(round_robin ? (int32_t)(sent % partitions) : RD_KAFKA_PARTITION_UA, value);
     }
     flush();

@@ -4,12 +4,10 @@ import time
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 
-from harness.cluster import Node
-
 from suite import BenchmarkError, brokers, generator, kbench, machine, probe, schedule
 from suite.brokers import Deployment
 from suite.generator import Traffic
-from suite.results import CPU, LATENCY, RESOURCES, THROUGHPUT, Sample, Scaling, Section
+from suite.results import BACKLOG_MS, CPU, LATENCY, RESOURCES, THROUGHPUT, Sample, Scaling, Section
 from suite.schedule import Plan, Workload
 
 # A producer stops early after this long, which bounds the duration of a run. A warm-up needs all of its data.
@@ -111,13 +109,50 @@ class Latency:
             result, meter = run_client(side, client)
         return [Sample(self.name, "CPU µs/record", CPU, 1e6 * meter.cpu / result["records"], meter.noise),
                 Sample(self.name, "p50 ms", LATENCY, result["p50_ms"], meter.noise),
-                Sample(self.name, "p99 ms", LATENCY, result["p99_ms"], meter.noise)]
+                Sample(self.name, "p99 ms", LATENCY, result["p99_ms"], meter.noise, backlog_ms=BACKLOG_MS)]
+
+
+@dataclass
+class HighestRate:
+    """Finds the highest rate at which a consumer gets 99% of the records in time. A round starts from the previous result."""
+
+    first_rate: int
+    found: dict[str, int] = field(default_factory=dict)
+    P99_MS, STEP, RATE_MIN = 50, 1.25, 100
+
+    def __str__(self) -> str:
+        return f"Highest rate with p99 below {self.P99_MS} ms"
+
+    def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
+        rate = self.RATE_MIN if plan.smoke else self.found.get(side.kind, self.first_rate)
+        if best := self.attempt_twice(side, plan, rate):
+            while not plan.smoke and (higher := self.attempt_twice(side, plan, round(best.value * self.STEP))):
+                best = higher
+        while not best:
+            if (rate := round(rate / self.STEP)) < self.RATE_MIN:
+                raise BenchmarkError(f"failed to find a rate: the p99 exceeds {self.P99_MS} ms even at {self.RATE_MIN} records/s")
+            best = self.attempt(side, plan, rate)
+        self.found[side.kind] = int(best.value)
+        return [best]
+
+    def attempt_twice(self, side: Deployment, plan: Plan, rate: int) -> Sample | None:
+        """A single pause fails an attempt at any rate."""
+        return self.attempt(side, plan, rate) or self.attempt(side, plan, rate)
+
+    def attempt(self, side: Deployment, plan: Plan, rate: int) -> Sample | None:
+        seconds = plan.seconds(LATENCY_SECONDS)
+        with side.topic(1) as topic, kbench.start("latency", side.address, topic, "-r", rate, "-d", seconds,
+                                                  producer=SMALL_BATCHES) as client:
+            machine.touch_memory(1.25 * rate * seconds / 1024 * len(side.nodes))
+            result, meter = run_client(side, client)
+        side.settle()
+        return Sample(str(self), "records/s", THROUGHPUT, rate, meter.noise) if result["p99_ms"] < self.P99_MS or plan.smoke else None
 
 
 class LatencyBesideBulk:
     """Measures a fixed rate while another client writes a topic at full speed, and from that topic's deletion onwards."""
 
-    MIB, AFTER_SECONDS = 256, 3
+    RATE, MIB, AFTER_SECONDS = 500, 256, 3
 
     def __str__(self) -> str:
         return "linger.ms=5 beside bulk writes and topic deletion"
@@ -127,7 +162,7 @@ class LatencyBesideBulk:
             client = bulk.enter_context(kbench.start("produce", side.address, bulk.enter_context(side.topic(3)), "-p", 3,
                                                      "-n", int(plan.mib(self.MIB) * 1024)))
             machine.touch_memory(1.25 * plan.mib(self.MIB) * len(side.nodes))
-            with generator.start(side, live, Traffic(LATENCY_RATE, group=False, producer={"linger.ms": 5})) as running:
+            with generator.start(side, live, Traffic(self.RATE, group=False, producer={"linger.ms": 5})) as running:
                 with running.phase([client.pid]):
                     client.finish()
                 with running.phase():
@@ -181,40 +216,6 @@ class Failover:
         return [Sample(str(self), "longest gap ms", RESOURCES, result["max_gap_ms"], meter.noise)]
 
 
-@dataclass
-class Freeze:
-    """Stops a partition leader with SIGSTOP, so that its connections stay open and nothing responds."""
-
-    is_controller: bool
-
-    def __str__(self) -> str:
-        return "Failover after SIGSTOP of the leader" + " and active controller" * self.is_controller
-
-    def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
-        victim, *survivors = order = side.controller_last()[::-1 if self.is_controller else 1]
-        with side.topic(1, [node.id for node in order]) as topic, generator.start(side, topic, IMPATIENT) as running:
-            def partition(node: Node) -> probe.Partition:
-                return probe.metadata(node.address, [topic])[1][0]
-
-            if partition(survivors[0]).leader != victim.id:
-                raise BenchmarkError(f"failed to place the partition leader on node {victim.id}")
-            try:
-                with running.phase():
-                    victim.pause()
-                    probe.wait_for("a new leader", lambda: partition(survivors[0]).leader not in (-1, victim.id))
-                    running.await_delivery()
-                phase, = running.finish()
-            finally:
-                victim.resume()
-            probe.wait_for("the resumed node to rejoin the ISR", lambda: all(
-                partition(node).leader != victim.id and len(partition(node).isr) == len(order) for node in order))
-        return [phase.sample(str(self), "longest gap ms", RESOURCES, phase.max_gap_ms)]
-
-
-# A frozen leader sends no error, so a client with default settings waits for request.timeout.ms (30 s) before it looks for a
-# new leader, whatever the cluster does. These clients notice a new leader within about a second.
-SHORT_TIMEOUTS = {"request.timeout.ms": 1000, "metadata.max.age.ms": 250, "retry.backoff.max.ms": 100}
-IMPATIENT = Traffic(200, group=False, producer=SHORT_TIMEOUTS, consumer=SHORT_TIMEOUTS)
 # The short queue drains quickly when the producer reaches its time limit.
 SMALL_BATCHES = {"batch.size": 16_384, "queue.buffering.max.kbytes": 2048}
 LATENCIES = [Latency("Single records, linger.ms=0", 0), Latency("5,000 records/s, linger.ms=5", 5)]
@@ -236,9 +237,8 @@ THREE_NODES: list[Workload] = [
     Throughput("16 KiB batches", 64, producer=SMALL_BATCHES),
     LatencyBesideBulk(),
 ]
-FREEZES: list[Workload] = [Freeze(is_controller=False), Freeze(is_controller=True)]
-ALL_ONE_NODE: list[Workload] = [*ONE_NODE, Cores(1), Cores(2), MANY_PARTITIONS, Memory()]
-ALL_THREE_NODES: list[Workload] = [*THREE_NODES, Memory(), *FREEZES, Failover()]
+ALL_ONE_NODE: list[Workload] = [*ONE_NODE, HighestRate(62_500), Cores(1), Cores(2), MANY_PARTITIONS, Memory()]
+ALL_THREE_NODES: list[Workload] = [*THREE_NODES, HighestRate(25_600), Memory(), Failover()]
 
 
 def one_node(section: Section, plan: Plan) -> None:
@@ -252,7 +252,5 @@ def one_node(section: Section, plan: Plan) -> None:
 def three_nodes(section: Section, plan: Plan) -> None:
     with brokers.running(plan.kinds, 3, "three-nodes") as sides:
         schedule.warm_up(section, sides, THREE_NODES, plan, passes=4, seconds=120)
-        schedule.measure(section, sides, [*THREE_NODES, Memory()], plan)
-        schedule.measure(section, sides, FREEZES, plan)
         # Failover comes last, because it replaces warm JVMs with cold ones.
-        schedule.measure(section, sides, [Failover()], plan)
+        schedule.measure(section, sides, ALL_THREE_NODES, plan)

@@ -1,5 +1,6 @@
 """Reads CPU time, memory and hardware facts from Linux."""
 
+import functools
 import os
 import platform
 import subprocess
@@ -18,6 +19,21 @@ def cpu_seconds(pids: Iterable[int]) -> float:
     """User and system time of the processes, with a finer resolution than the 10 ms of /proc/PID/stat."""
     # This is the clock id that clock_getcpuclockid(3) returns on Linux.
     return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
+@functools.cache
+def compiler_threads(pid: int) -> list[Path]:
+    """The JIT compiler threads of a running JVM that keeps their number fixed."""
+    found = []
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):
+            if "CompilerThre" in (thread / "comm").read_text():
+                found.append(thread)
+    return found
+
+
+def compiler_seconds(pids: Iterable[int]) -> float:
+    return sum(int((thread / "schedstat").read_text().split()[0]) for pid in pids for thread in compiler_threads(pid)) / 1e9
 
 
 def busy_seconds() -> float:
@@ -78,16 +94,23 @@ def pinned(pids: Sequence[int], cores: int) -> Iterator[None]:
 class Meter:
     """Measures a `with` block: its duration, the CPU time of the brokers, and the noise.
 
-    Noise is the number of cores that everything except the brokers, the clients and this program used.
+    Noise is the number of cores that everything except the brokers, the clients and this program used. The CPU time omits
+    JIT compilation, which ends in a long-running broker.
     """
 
     def __init__(self, brokers: Iterable[int], clients: Iterable[int] = ()) -> None:
         self.brokers, self.clients = list(brokers), list(clients)
-        self.seconds = self.cpu = self.noise = 0.0
+        self.seconds = self.cpu = self.compiler = self.noise = 0.0
 
-    def read(self) -> tuple[float, float, float]:
-        brokers = cpu_seconds(self.brokers)
-        return time.monotonic(), brokers, busy_seconds() - brokers - cpu_seconds(self.clients) - sum(os.times()[:4])
+    @property
+    def share_without_compiler(self) -> float:
+        """Corrects a CPU time that another program has measured for whole processes."""
+        return self.cpu / (self.cpu + self.compiler)
+
+    def read(self) -> tuple[float, float, float, float]:
+        brokers, compiler = cpu_seconds(self.brokers), compiler_seconds(self.brokers)
+        others = busy_seconds() - brokers - cpu_seconds(self.clients) - sum(os.times()[:4])
+        return time.monotonic(), brokers - compiler, compiler, others
 
     def __enter__(self) -> "Meter":
         self.start = self.read()
@@ -95,7 +118,7 @@ class Meter:
 
     def __exit__(self, error: object, *_: object) -> None:
         if error is None:
-            self.seconds, self.cpu, others = (end - start for start, end in zip(self.start, self.read()))
+            self.seconds, self.cpu, self.compiler, others = (end - start for start, end in zip(self.start, self.read()))
             self.noise = max(0.0, others / self.seconds)
 
 

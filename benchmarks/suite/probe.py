@@ -13,6 +13,7 @@ from suite import BenchmarkError
 LIST_OFFSETS, METADATA, CREATE_TOPICS, DELETE_TOPICS = 2, 3, 19, 20
 OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, ELECT_LEADERS, ALTER_PARTITION_REASSIGNMENTS = 8, 9, 10, 43, 45
 COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, ELECTION_NOT_NEEDED = 14, 15, 16, 84
+INCREMENTAL_ALTER_CONFIGS, TOPIC_RESOURCE, GROUP_RESOURCE = 44, 2, 32
 TIMEOUT_SECONDS = 120
 
 
@@ -73,9 +74,15 @@ def array(elements: Iterable[bytes]) -> bytes:
 
 
 def compact(elements: Iterable[bytes]) -> bytes:
-    """A compact array of at most 126 elements, whose length takes one byte."""
     encoded = list(elements)
-    return struct.pack(">b", len(encoded) + 1) + b"".join(encoded)
+    length, prefix = len(encoded) + 1, b""
+    while length > 0x7F:
+        length, prefix = length >> 7, prefix + bytes([length & 0x7F | 0x80])
+    return prefix + bytes([length]) + b"".join(encoded)
+
+
+def compact_string(text: str) -> bytes:
+    return compact(bytes([byte]) for byte in text.encode())
 
 
 def call(address: str, api_key: int, version: int, body: bytes) -> Reader:
@@ -164,11 +171,19 @@ def delete_topic(address: str, name: str) -> None:
         raise BenchmarkError(f"failed to delete topic {name}: error code {error}")
 
 
+def set_config(address: str, resource_type: int, resource: str, name: str, value: object) -> None:
+    change = bytes([resource_type]) + string(resource) + array([string(name) + b"\0" + string(str(value))])
+    response = call(address, INCREMENTAL_ALTER_CONFIGS, 0, array([change]) + b"\0")
+    _throttle, _count, error, message = response.integer(), response.integer(), response.integer(2), response.string()
+    if error:
+        raise BenchmarkError(f"failed to set {name} of {resource}: error code {error} {message}")
+
+
 def reassign(address: str, topic: str, partitions: Iterable[int], replicas: Sequence[int]) -> None:
     """Starts to reassign each of the partitions to the same replicas."""
     no_tags = b"\0"
     assignments = compact(int32(index) + compact(map(int32, replicas)) + no_tags for index in partitions)
-    name = compact(bytes([byte]) for byte in topic.encode())
+    name = compact_string(topic)
     response = call(address, ALTER_PARTITION_REASSIGNMENTS, 0, no_tags + int32(60_000) + compact([name + assignments + no_tags]) + no_tags)
     _tags, _throttle = response.integer(1), response.integer()
     errors = [(response.integer(2), response.compact_string())]

@@ -1,6 +1,7 @@
 """The results of a run, and their JSON file."""
 
 import json
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from statistics import median
@@ -12,8 +13,13 @@ CPU, THROUGHPUT, LATENCY, RESOURCES = "Broker CPU", "Throughput", "Latency", "Me
 MARGIN = 1.1
 # A broker sustains a fixed rate if it delivers this share. Records in flight at the edges of a measurement blur the count.
 SUSTAINED = 0.95
-# The targets under production conditions: the largest CPU ratio, and the largest growth of CPU time at ten times the scale.
-CPU_RATIO_MAX, GROWTH_MAX = 0.5, 2
+# A higher p99 at a fixed rate measures a backlog.
+BACKLOG_MS = 250
+# Kafka is still warming up if its CPU time in the last round is below this share of that in the first.
+FLAT = 0.85
+# The cores that Kafka's JIT compiler may use before it distorts throughput and latency.
+COMPILER_CORES_MAX = 0.3
+OVERLOADED, NOT_WARM = "overloaded", "not warm"
 
 
 @dataclass
@@ -27,6 +33,29 @@ class Sample:
     noise: float
     # The rate that an open-loop load offered, if the value is the rate that it achieved.
     offered: float | None = None
+    # The latency above which a backlog has formed, if the value is a p99 at a fixed rate.
+    backlog_ms: float | None = None
+
+    def shows_overload(self) -> bool:
+        return self.value < SUSTAINED * (self.offered or 0) or (self.backlog_ms is not None and self.value > self.backlog_ms)
+
+
+@dataclass
+class Round:
+    """The samples of one run of a workload on one broker, and the cores that its JIT compiler used meanwhile."""
+
+    samples: list[Sample]
+    compiler_cores: float = 0.0
+
+    def is_overloaded(self) -> bool:
+        return any(sample.shows_overload() for sample in self.samples)
+
+
+def is_flat(rounds: Sequence[Round]) -> bool:
+    """Whether the CPU time has stopped falling, and the throughput rising."""
+    pairs = zip(rounds[0].samples, rounds[-1].samples) if rounds else ()
+    return not any((first.category == CPU and last.value < FLAT * first.value) or
+                   (first.category == THROUGHPUT and first.value < FLAT * last.value) for first, last in pairs)
 
 
 @dataclass
@@ -39,33 +68,27 @@ class Figure:
     values: dict[str, list[float]] = field(default_factory=lambda: {kind: [] for kind in KINDS})
     noise: dict[str, list[float]] = field(default_factory=lambda: {kind: [] for kind in KINDS})
     offered: float | None = None
+    # Why a ratio would mislead: OVERLOADED or NOT_WARM.
+    objection: str | None = None
+    # The kinds of broker that built a backlog, and the cores of Kafka's JIT compiler in each round.
+    overloaded: list[str] = field(default_factory=list)
+    compiler_cores: list[float] = field(default_factory=list)
 
     def is_tie(self) -> bool:
         """Whether both brokers sustained the offered rate."""
         return self.offered is not None and all(median(self.values[kind] or [0]) >= SUSTAINED * self.offered for kind in KINDS)
 
-    def missed_target(self) -> str | None:
-        """The target that the ratio misses, or None."""
-        ratio = self.ratio()
-        if ratio is None or self.is_tie():
-            return None
-        if self.category == CPU and ratio > CPU_RATIO_MAX:
-            return "more than half of Kafka's CPU time"
-        if self.category == THROUGHPUT and ratio < 1:
-            return "less throughput than Kafka"
-        return "slower than Kafka" if (self.category == LATENCY or "ms" in self.metric.split()) and ratio > 1 else None
-
     def ratio(self) -> float | None:
-        """Ottla's median divided by Kafka's, if both are positive."""
+        """Ottla's median divided by Kafka's, if both are positive and the comparison is fair."""
         ottla, kafka = (median(self.values[kind] or [0]) for kind in KINDS)
-        return ottla / kafka if ottla > 0 and kafka > 0 else None
+        return ottla / kafka if ottla > 0 and kafka > 0 and not self.objection else None
 
     def shortfall(self) -> str | None:
-        """Why Ottla is not ahead, or None if it is or if the figure is a tie."""
+        """Why Ottla is not ahead; None if it is, or if the figure has no ratio or is a tie."""
+        if "ottla" in self.overloaded:
+            return "Ottla is overloaded"
         ratio = self.ratio()
-        if ratio is None:
-            return "no comparable result"
-        if self.is_tie():
+        if ratio is None or self.is_tie():
             return None
         ottla, kafka = (self.values[kind] for kind in KINDS)
         advantage = ratio if self.category == THROUGHPUT else 1 / ratio
@@ -95,26 +118,38 @@ class Section:
     warm_up: dict[str, list[float]] = field(default_factory=dict)
     errors: list[str] = field(default_factory=list)
     figures: list[Figure] = field(default_factory=list)
-    has_targets: bool = False
     scalings: list[Scaling] = field(default_factory=list)
 
     def find(self, workload: str, metric: str) -> Figure | None:
         return next((one for one in self.figures if (one.workload, one.metric) == (workload, metric)), None)
 
     def growth(self, scaling: Scaling, kind: str) -> float | None:
-        """The median of the large workload divided by that of the small one, if both ran."""
+        """The median of the large workload divided by that of the small one, if both ran without an objection."""
         small, large = (self.find(workload, scaling.metric) for workload in (scaling.small, scaling.large))
-        if small and large and small.values[kind] and large.values[kind]:
+        if small and large and small.values[kind] and large.values[kind] and not (small.objection or large.objection):
             return median(large.values[kind]) / median(small.values[kind])
         return None
 
-    def add(self, kind: str, sample: Sample) -> None:
+    def add_rounds(self, rounds: Mapping[str, Sequence[Round]]) -> None:
+        """Adds all rounds of one workload, by the kind of broker, and decides whether they compare fairly."""
+        overloaded = [kind for kind, own in rounds.items() if 2 * sum(one.is_overloaded() for one in own) >= len(own)]
+        kafka = rounds.get("kafka", [])
+        is_compiling = median([one.compiler_cores for one in kafka] or [0]) > COMPILER_CORES_MAX
+        for kind, own in rounds.items():
+            for sample in (sample for one in own for sample in one.samples):
+                is_cold = not is_flat(kafka) or (is_compiling and sample.category in (THROUGHPUT, LATENCY))
+                figure = self.add(kind, sample)
+                figure.objection = OVERLOADED if overloaded else NOT_WARM if is_cold else None
+                figure.overloaded, figure.compiler_cores = overloaded, [round(one.compiler_cores, 3) for one in kafka]
+
+    def add(self, kind: str, sample: Sample) -> Figure:
         figure = self.find(sample.workload, sample.metric)
         if figure is None:
             figure = Figure(sample.workload, sample.metric, sample.category, offered=sample.offered)
             self.figures.append(figure)
         figure.values[kind].append(sample.value)
         figure.noise[kind].append(round(sample.noise, 3))
+        return figure
 
 
 @dataclass

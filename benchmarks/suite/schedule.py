@@ -2,11 +2,16 @@
 
 import time
 import traceback
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
+from suite import machine
 from suite.brokers import Deployment
-from suite.results import KINDS, Sample, Section, number
+from suite.results import KINDS, Round, Sample, Section, is_flat, number
+
+# How many rounds a workload may add while Kafka's CPU time falls.
+EXTRA_ROUNDS_MAX = 4
 
 
 @dataclass(frozen=True)
@@ -38,9 +43,9 @@ class Plan:
         """The duration of a measurement with the Java clients."""
         return self.window or (1 if self.smoke else full)
 
-    def turns(self) -> list[Sequence[str]]:
+    def turns(self, extra: int = 0) -> list[Sequence[str]]:
         """The order of the brokers in each round. They take turns going first."""
-        return [self.kinds[::-1] if index % 2 else self.kinds for index in range(self.rounds)]
+        return [self.kinds[::-1] if index % 2 else self.kinds for index in range(self.rounds + extra)]
 
 
 Workload = Callable[[Deployment, Plan], list[Sample]]
@@ -87,19 +92,32 @@ def warm_up(section: Section, sides: dict[str, Deployment], workloads: Sequence[
     kafka.settle()
 
 
+def run_round(side: Deployment, workload: Workload, plan: Plan) -> Round:
+    start, before = time.monotonic(), {pid: machine.compiler_seconds([pid]) for pid in side.pids}
+    try:
+        samples = workload(side, plan)
+        compiled = sum(machine.compiler_seconds([pid]) - before[pid] for pid in side.pids if pid in before)
+        return Round(samples, compiled / (time.monotonic() - start))
+    finally:
+        side.settle()
+
+
 def measure(section: Section, sides: dict[str, Deployment], workloads: Sequence[Workload], plan: Plan) -> None:
-    """Runs each workload on both brokers in every round. A workload that fails is recorded and dropped."""
-    remaining = plan.select(workloads)
-    for index, kinds in enumerate(plan.turns(), 1):
-        for workload in list(remaining):
-            for kind in kinds:
-                try:
-                    samples = workload(sides[kind], plan)
-                except Exception as error:  # The other workloads still produce results.
-                    traceback.print_exc()
-                    section.errors.append(f"{workload} on {kind}, round {index}: {error}")
-                    remaining.remove(workload)
+    """Runs each workload on the brokers in turn, until Kafka's CPU time is flat over the last `plan.rounds` rounds.
+
+    The earlier rounds count as warm-up. A workload that fails is recorded as an error.
+    """
+    for workload in plan.select(workloads):
+        rounds: dict[str, deque[Round]] = {kind: deque(maxlen=plan.rounds) for kind in plan.kinds}
+        try:
+            for index, kinds in enumerate(plan.turns(EXTRA_ROUNDS_MAX), 1):
+                for kind in kinds:
+                    rounds[kind].append(result := run_round(sides[kind], workload, plan))
+                    log(f"round {index}, {kind}, compiler {result.compiler_cores:.2f}", result.samples)
+                if index >= plan.rounds and is_flat(rounds.get("kafka", [])):
                     break
-                finally:
-                    sides[kind].settle()
-                record(section, f"round {index}, {kind}", kind, samples)
+        except Exception as error:  # The other workloads still produce results.
+            traceback.print_exc()
+            section.errors.append(f"{workload} on {kind}, round {index}: {error}")
+        else:
+            section.add_rounds(rounds)

@@ -10,6 +10,8 @@ from harness import install
 
 from suite import ROOT, BenchmarkError
 
+UNKNOWN_COMMIT = "unknown"
+
 
 def require(*programs: str) -> None:
     missing = [program for program in programs if shutil.which(program) is None]
@@ -33,6 +35,14 @@ def release_binary(variable: str, name: str, *selection: str) -> str:
     if shutil.which(os.environ[variable]) is None:
         raise BenchmarkError(f"failed to run {variable}={os.environ[variable]}: not an executable file")
     return os.environ[variable]
+
+
+def commit() -> str:
+    """The commit of the measured binary, or UNKNOWN_COMMIT. Call it before `ottla`."""
+    if "OTTLA_BIN" in os.environ or shutil.which("git") is None:
+        return os.environ.get("OTTLA_COMMIT", UNKNOWN_COMMIT)
+    described = subprocess.run(["git", "describe", "--always", "--dirty"], cwd=ROOT, capture_output=True, text=True)
+    return described.stdout.strip() or UNKNOWN_COMMIT
 
 
 def ottla() -> str:

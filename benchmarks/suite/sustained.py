@@ -1,4 +1,4 @@
-"""The section that runs minutes of load with segment rolling, retention and compaction, on both clusters at the same time."""
+"""The section that runs minutes of load with segment rolling, retention and compaction, on one cluster after the other."""
 
 import time
 from contextlib import ExitStack, suppress
@@ -8,14 +8,14 @@ from pathlib import Path
 from suite import BenchmarkError, brokers, generator, machine, probe, schedule
 from suite.brokers import Deployment
 from suite.generator import RECORD_BYTES, Phase, Traffic
-from suite.results import CPU, LATENCY, RESOURCES, Sample, Section
+from suite.results import CPU, LATENCY, RESOURCES, Round, Sample, Section
 from suite.schedule import Plan
 
 NAME = "Sustained load"
 PARTITIONS = 3
-EXPIRING, COMPACTED = Traffic(2000), Traffic(200, keys=300)
-# Retention and compaction reach their steady state during the warm-up.
-WARM_UP_SECONDS, CHECK_SECONDS, SMOKE_SECONDS = 60, 5, 5
+EXPIRING, COMPACTED = Traffic(1000), Traffic(100, keys=300)
+# Retention and compaction reach their steady state within a minute. The JIT compiler needs longer.
+WARM_UP_SECONDS, CHECK_SECONDS, SMOKE_SECONDS = {"ottla": 60, "kafka": 180}, 5, 5
 RETENTION = {"segment.bytes": 8 * machine.MIB, "retention.ms": 30_000}
 SMOKE_RETENTION = {"segment.ms": 2000, "retention.ms": 15_000}
 # The lag lets the consumer see every record before compaction removes it.
@@ -78,31 +78,36 @@ def samples(expiring: Phase, compacted: Phase) -> list[Sample]:
     return found
 
 
-def sustained(section: Section, plan: Plan) -> None:
-    section.has_targets = True
-    check_ms = str(1000 * (1 if plan.smoke else CHECK_SECONDS))
-    settings = {"log.retention.check.interval.ms": check_ms, "log.cleaner.backoff.ms": check_ms, "log.initial.task.delay.ms": "1000"}
+def run_cluster(section: Section, side: Deployment, plan: Plan) -> list[Round]:
+    """Returns consecutive parts of one run, and records the resources before and after them."""
     with ExitStack() as stack:
-        sides = stack.enter_context(brokers.running(plan.kinds, 3, "sustained", settings))
-        runs = [Run.start(side, plan, stack) for side in sides.values()]
-        time.sleep(plan.seconds(WARM_UP_SECONDS))
-        section.warm_up_seconds = plan.seconds(WARM_UP_SECONDS) if "kafka" in sides else 0
-        at_start = [run.resources("start") for run in runs]
-        # The rounds are consecutive parts of one run.
-        for index in range(1, plan.rounds + 1):
-            with ExitStack() as phases:
-                for run in runs:
-                    others = [pid for other in runs if other is not run for pid in other.side.pids]
-                    phases.enter_context(run.expiring.phase(others))
-                    phases.enter_context(run.compacted.phase(others))
-                time.sleep(SMOKE_SECONDS if plan.smoke else 60 * plan.minutes / plan.rounds)
-            print(f"{time.strftime('%H:%M:%S')} part {index} of {plan.rounds} is done", flush=True)
-        at_end = [run.resources("end") for run in runs]
+        run = Run.start(side, plan, stack)
+        time.sleep(plan.seconds(WARM_UP_SECONDS[side.kind]))
+        at_start, compiler_cores = run.resources("start"), []
+        seconds = SMOKE_SECONDS if plan.smoke else 60 * plan.minutes / plan.rounds
+        for _ in range(plan.rounds):
+            compiled = machine.compiler_seconds(side.pids)
+            with run.expiring.phase(), run.compacted.phase():
+                time.sleep(seconds)
+            compiler_cores.append((machine.compiler_seconds(side.pids) - compiled) / seconds)
+        schedule.record(section, f"resources, {side.kind}", side.kind, at_start + run.resources("end"))
         if plan.smoke:
             with suppress(BenchmarkError):
-                probe.wait_for("retention and compaction", lambda: not any(run.missing_work() for run in runs))
-        section.errors += [f"{NAME} on {run.side.kind}: {missing}" for run in runs if (missing := run.missing_work())]
-        for run, start, end in zip(runs, at_start, at_end):
-            parts = [samples(*pair) for pair in zip(run.expiring.finish(), run.compacted.finish())]
-            for label, part in [*((f"part {index}", part) for index, part in enumerate(parts, 1)), ("resources", start + end)]:
-                schedule.record(section, f"{label}, {run.side.kind}", run.side.kind, part)
+                probe.wait_for("retention and compaction", lambda: not run.missing_work())
+        if missing := run.missing_work():
+            section.errors.append(f"{NAME} on {side.kind}: {missing}")
+        return list(map(Round, map(samples, run.expiring.finish(), run.compacted.finish()), compiler_cores))
+
+
+def sustained(section: Section, plan: Plan) -> None:
+    check_ms = str(1000 * (1 if plan.smoke else CHECK_SECONDS))
+    settings = {"log.retention.check.interval.ms": check_ms, "log.cleaner.backoff.ms": check_ms, "log.initial.task.delay.ms": "1000"}
+    section.title += f" for {plan.minutes:g} minutes"
+    section.warm_up_seconds = plan.seconds(WARM_UP_SECONDS["kafka"]) if "kafka" in plan.kinds else 0
+    rounds = {}
+    for kind in plan.kinds:
+        with brokers.running([kind], 3, "sustained", settings) as sides:
+            rounds[kind] = run_cluster(section, sides[kind], plan)
+        for index, part in enumerate(rounds[kind], 1):
+            schedule.log(f"part {index}, {kind}, compiler {part.compiler_cores:.2f}", part.samples)
+    section.add_rounds(rounds)
