@@ -41,7 +41,7 @@ pub(crate) struct Archive {
     pub(crate) partitions: BTreeMap<PartitionId, Branches>,
     /// The partitions that the final consumers have yet to read, each with its consumer's progress.
     pub(crate) unread: BTreeMap<PartitionId, String>,
-    /// The last time that copying, a share consumer or a reader of the final checks got further than before.
+    /// The last time that copying, or a reader of the final checks, got further than before.
     pub(crate) progress_at: u64,
     /// The base offset of each partition's highest copied batch.
     pub(crate) furthest_copies: BTreeMap<PartitionId, i64>,

@@ -134,9 +134,6 @@ impl ShareConsumer {
         }
         self.has_recovered = cx.model.stopping;
         self.acquired = data.map(|data| data.acquired_records).unwrap_or_default();
-        if offsets(&self.acquired).any(|offset| !self.delivered.contains(&offset)) {
-            cx.model.archive.progress_at = cx.now;
-        }
         self.delivered.extend(offsets(&self.acquired));
         if let Some(offset) = offsets(&self.acquired).find(|at| self.accepted.contains(at)) {
             let message = format!("{} received accepted offset {offset} again", self.name());
