@@ -13,7 +13,7 @@ from multiprocessing.connection import Connection
 
 from harness.broker import request
 
-from suite import brokers, kbench, machine, members, probe, schedule
+from suite import BenchmarkError, brokers, kbench, machine, members, probe, schedule
 from suite.brokers import Deployment
 from suite.results import CPU, LATENCY, RESOURCES, Sample, Section
 from suite.schedule import Plan, Workload
@@ -59,6 +59,8 @@ def observed(side: Deployment, workload: object, clients: Sequence[int] = ()) ->
             yield samples
             time.sleep(max(0, end - time.monotonic()))
         pipe.send(None)
+        if not pipe.poll(probe.TIMEOUT_SECONDS):
+            raise BenchmarkError(f"the bystander's requests were still unanswered {probe.TIMEOUT_SECONDS} s after the workload")
         waits = pipe.recv()
     finally:
         process.kill()
