@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_config::{TopicConfig, enables_tiering};
-use ottla_metadata::{ConfigResource, Image, RecoveryHistory};
+use ottla_metadata::{ConfigResource, Image, RecoveryHistory, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::IncrementalAlterConfigsRequest;
@@ -53,18 +53,21 @@ pub(super) fn is_rolled_back(stored: &Topics, image: &Image, log: &dyn MetadataL
             .is_some_and(|(old, new)| old != new)
 }
 
-/// Returns the tiered topics of `stored` that retain more than one of their `current` configurations.
+/// Returns the tiered topics of `stored` whose retention is shorter in any of their `current` configurations.
 pub(super) fn lost_retention(
     stored: &Topics,
+    image: &Image,
     defaults: &TopicConfig,
-    current: impl Fn(Uuid) -> Vec<Arc<TopicConfig>>,
+    current: impl Fn(&TopicImage) -> Vec<Arc<TopicConfig>>,
 ) -> BTreeMap<Uuid, LostRetention> {
     let compare = |(id, topic): (&String, &Topic)| {
         let id = id.parse().ok().filter(|_| enables_tiering(&topic.settings))?;
+        let live = image.topic_by_id(id)?;
         let (config, _) = defaults.clone().with(&topic.inherited).0.with(&topic.settings);
         let settings: BTreeMap<_, _> =
-            current(id).iter().flat_map(|now| extension(now, Retention::of(&config))).collect();
-        (!settings.is_empty()).then(|| (id, LostRetention { topic: topic.name.clone(), settings }))
+            current(live).iter().flat_map(|now| extension(now, Retention::of(&config))).collect();
+        (!settings.is_empty())
+            .then(|| (id, LostRetention { topic: live.name.to_string(), settings }))
     };
     stored.topics.iter().filter_map(compare).collect()
 }

@@ -98,13 +98,12 @@ impl Source for CatalogSource {
 
     fn lost_retention(&self, stored: &Topics) -> BTreeMap<Uuid, LostRetention> {
         let (image, defaults) = (self.cache.image(), TopicConfig::defaults(&self.cache.config()));
-        rollback::lost_retention(stored, &defaults, |id| {
-            let Some(topic) = image.topic_by_id(id) else { return Vec::new() };
+        rollback::lost_retention(stored, &image, &defaults, |topic| {
             let overrides = image.config(&ConfigResource::topic(&topic.name)).cloned();
             let (config, _) = defaults.clone().with(&overrides.unwrap_or_default());
             // A replica applies a change after the image has it.
             let replicas =
-                topic.partitions().filter_map(|(index, _)| self.partitions.get(id, index.0));
+                topic.partitions().filter_map(|(index, _)| self.partitions.get(topic.id, index.0));
             replicas.map(|it| it.topic_config()).chain([Arc::new(config)]).collect()
         })
     }

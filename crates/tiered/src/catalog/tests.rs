@@ -335,3 +335,20 @@ fn local_segments_expire_although_the_store_never_responds() {
         assert_eq!(rig.broker.lock().hold, hold);
     }
 }
+
+/// The request names its topic, so the catalog's name could change the retention of another one.
+#[test]
+fn a_lost_retention_goes_to_the_topic_with_the_same_id() {
+    let (id, mut image) = (Uuid([7; 16]), Image::default());
+    image
+        .apply(&TopicRecord { name: "t".into(), topic_id: id, ..Default::default() }.into())
+        .unwrap();
+    let settings = settings("remote.storage.enable=true retention.ms=-1");
+    let topic = Topic { name: "other".into(), settings, ..Topic::default() };
+    let stored = Topics { topics: [(id.to_string(), topic)].into(), ..Topics::default() };
+    let defaults = Arc::new(ottla_config::TopicConfig::defaults(
+        &BrokerConfig::load(None, &[("node.id", "1")]).unwrap().0,
+    ));
+    let lost = rollback::lost_retention(&stored, &image, &defaults, |_| vec![defaults.clone()]);
+    assert_eq!(lost[&id].to_string(), "topic t retention.ms=-1");
+}
