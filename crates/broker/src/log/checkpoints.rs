@@ -69,6 +69,26 @@ impl Checkpoints {
         !is_stale
     }
 
+    /// Writes `log-start-offset-checkpoint` if a log start offset changed.
+    pub(super) fn checkpoint_log_starts(&self, directory: &Arc<Directory>) {
+        // A hung write may hold the lock of an offline directory forever.
+        if directory.offline().is_none() {
+            let _writing = directory.checkpoints.lock();
+            self.write_log_starts(directory);
+        }
+    }
+
+    /// Like [`Self::write_high_watermarks`], for the log start offsets.
+    fn write_log_starts(&self, directory: &Arc<Directory>) -> bool {
+        let start = Partition::log_start_to_checkpoint;
+        let is_stale = directory.changed.take_log_starts()
+            && self.write_checkpoint(directory, checkpoint::LOG_START, start).is_none();
+        if is_stale {
+            directory.changed.log_start();
+        }
+        !is_stale
+    }
+
     /// Writes the recovery point, log start offset and cleaner checkpoints if they changed. After a deletion it
     /// also writes the high watermarks, so that none lists the deleted partition.
     pub(super) fn checkpoint_logs(&self, state: &DirectoryState) {
@@ -98,14 +118,7 @@ impl Checkpoints {
     /// Like [`Self::checkpoint_log_offsets`], for a caller that holds the directory's checkpoint lock.
     fn write_log_offsets(&self, state: &DirectoryState) -> bool {
         let directory = &state.directory;
-        let mut is_written = true;
-        if directory.changed.take_log_starts() {
-            let start = Partition::log_start_to_checkpoint;
-            if self.write_checkpoint(directory, checkpoint::LOG_START, start).is_none() {
-                directory.changed.log_start();
-                is_written = false;
-            }
-        }
+        let mut is_written = self.write_log_starts(directory);
         if directory.changed.take_recovery_points() {
             let point = |partition: &Partition| Some(partition.recovery_point());
             match self.write_checkpoint(directory, checkpoint::RECOVERY_POINT, point) {

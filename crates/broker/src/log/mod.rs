@@ -170,7 +170,7 @@ impl LogManager {
         });
         let checkpoints = Arc::new(Checkpoints::new(&ctx));
         let deleter = Arc::new(Deleter::new(&ctx));
-        let retention = Arc::new(Retention::new(&ctx, &deleter));
+        let retention = Arc::new(Retention::new(&ctx, &checkpoints, &deleter));
         let move_table = Arc::default();
         let assignments = Arc::new(Assignments::new(&ctx, &move_table, &deps.controller));
         let cleaner = Arc::new(Cleaner::new(&ctx, &checkpoints, &deleter, &retention, &move_table));

@@ -6,6 +6,7 @@ use ottla_protocol::Uuid;
 use ottla_replication::partition::{Directory, Partition, PartitionError, PartitionId};
 use ottla_storage::RetentionWait;
 
+use super::checkpoints::Checkpoints;
 use super::claims::{CLAIM_TIMEOUT, log_name};
 use super::context::LogContext;
 use super::deletion::Deleter;
@@ -21,14 +22,24 @@ const HOLD_WAIT_MS: i64 = 1000;
 /// Queues and runs retention passes.
 pub(crate) struct Retention {
     ctx: Arc<LogContext>,
+    checkpoints: Arc<Checkpoints>,
     deleter: Arc<Deleter>,
     /// Tells whether a topic's `retention.*` may be outdated. Only a broker with tiered storage can know.
     is_held: OnceLock<Box<dyn Fn(Uuid) -> bool + Send + Sync>>,
 }
 
 impl Retention {
-    pub(super) fn new(ctx: &Arc<LogContext>, deleter: &Arc<Deleter>) -> Self {
-        Self { ctx: Arc::clone(ctx), deleter: Arc::clone(deleter), is_held: OnceLock::new() }
+    pub(super) fn new(
+        ctx: &Arc<LogContext>,
+        checkpoints: &Arc<Checkpoints>,
+        deleter: &Arc<Deleter>,
+    ) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+            checkpoints: Arc::clone(checkpoints),
+            deleter: Arc::clone(deleter),
+            is_held: OnceLock::new(),
+        }
     }
 
     /// Postpones `retention.*` of a topic while `is_held` says so. Call it once.
@@ -117,7 +128,9 @@ impl Retention {
             return Ok(());
         };
         let (now, is_stalled) = (self.ctx.runtime.now(), partition.directory().is_stalled());
+        let mut needs_checkpoint = false;
         let retired = partition.update_log(|log, offsets| {
+            let first_before = log.segment_bases().next();
             let retired = if is_stalled {
                 log.enforce_retention_on_full_disk(offsets.high_watermark, now)?
             } else {
@@ -126,6 +139,7 @@ impl Retention {
             if let Some(first) =
                 log.segment_bases().next().filter(|_| retired.is_some() && log.is_tiered())
             {
+                needs_checkpoint = first_before < Some(log.log_start_offset());
                 let reason = match first > log.log_start_offset() {
                     true => "they exceed the local retention and are in remote storage",
                     false => "they are below the log start offset",
@@ -138,6 +152,11 @@ impl Retention {
             Ok(retired)
         });
         let Some(retired) = retired? else { return Ok(()) };
+        // These records may never have been copied. Without the checkpoint, only the leader epochs would show
+        // that they are deleted and not remote. A full disk needs the space first.
+        if needs_checkpoint && !is_stalled {
+            self.checkpoints.checkpoint_log_starts(&partition.directory());
+        }
         let renamed = retired.names.run();
         self.deleter.submit_deletion(retired.files.due, retired.files);
         renamed.map_err(|error| partition.storage_failed(&error))

@@ -117,6 +117,28 @@ fn local_retention_gets_its_own_flush_and_keeps_the_log_start_checkpointed() {
 }
 
 #[test]
+fn outdated_leader_epochs_do_not_turn_deleted_records_into_remote_ones() {
+    let (disk, fixture) = start_empty();
+    append_remote(&fixture);
+    fixture.logs.run_all(DirectoryWork::RecoveryPoints);
+    let epochs = "/data/orders-0/leader-epoch-checkpoint";
+    let older = disk.get(epochs).unwrap();
+    fixture.append();
+    let deleted = fixture.partition.update_log(|log, offsets| {
+        log.increase_log_start_offset(offsets.log_end);
+        Ok(())
+    });
+    deleted.unwrap();
+    fixture.deps.runtime.advance(6000);
+    fixture.logs.retention.request(&fixture.partition);
+    run_jobs(&fixture);
+    assert_eq!(offsets(&fixture), [2, 2, 2].map(Offset));
+    let disk = disk.crash_keep_all();
+    disk.put(epochs, &older);
+    assert_eq!(offsets(&start(&disk, DIR_ID)), [2, 2, 2].map(Offset));
+}
+
+#[test]
 fn a_checkpointed_log_start_needs_the_topic_id_or_the_leader_epochs() {
     let (disk, fixture) = start_empty();
     (0..3).for_each(|_| append_remote(&fixture));
