@@ -147,6 +147,14 @@ fn clusters_with_tiered_storage_pass() {
 }
 
 #[test]
+fn an_election_does_not_prolong_the_wait_of_an_empty_tiered_partition() {
+    let options = Options { is_tiered: true, ..Options::default() };
+    for seed in [916_510_582_624, 698_905_215_856] {
+        assert_eq!(run(seed, &options).err().map(|failure| failure.to_string()), None);
+    }
+}
+
+#[test]
 fn a_loss_despite_fsync_is_detected() {
     assert_detected(Mutation::IgnoreSyncs("*/t-*.log"), Kind::RecordLost);
 }

@@ -97,7 +97,7 @@ impl Standing {
     }
 }
 
-fn is_tiered(image: &Image, topic: &TopicImage) -> bool {
+pub(crate) fn is_tiered(image: &Image, topic: &TopicImage) -> bool {
     image.config(&ConfigResource::topic(&topic.name)).is_some_and(enables_tiering)
 }
 

@@ -1,6 +1,7 @@
 //! The remote log manager: runs the periodic work of tiered storage for all local replicas.
 //!
 //! - `replicas`: tracks the tiered replicas, and applies remote retention on leaders.
+//! - `append_hold`: bounds an empty leader's wait for the remote log metadata.
 //! - `copy`: copies sealed segments.
 //! - `delete`: deletes remote segments.
 //! - `leftovers`: deletes the objects of abandoned copies.
@@ -13,6 +14,7 @@
 //! Only the lock of [`Problems`] is taken under a lock here. The remote log metadata is the only record of what is in the store: nothing is
 //! concluded from this broker's own writes until it has read them back.
 
+mod append_hold;
 mod copy;
 mod delete;
 mod leftovers;
@@ -38,6 +40,7 @@ use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::RemoteState;
 use parking_lot::Mutex;
 
+use self::append_hold::Outages;
 use self::copy::Copies;
 use self::delete::Deletions;
 use self::leftovers::Leftovers;
@@ -107,6 +110,7 @@ pub struct RemoteLogManager {
     orphans: Mutex<Orphans>,
     evidence: Mutex<Evidence>,
     presence: Mutex<Presence>,
+    outages: Mutex<Outages>,
     retention_hold: Mutex<RetentionHold>,
     identity: Arc<StoreIdentity>,
     /// The segments that no leader's log includes, as problems of the kind [`ProblemKind::Object`].
@@ -148,6 +152,7 @@ impl RemoteLogManager {
             orphans: Mutex::default(),
             evidence: Mutex::default(),
             presence: Mutex::default(),
+            outages: Mutex::default(),
             retention_hold: Mutex::new(RetentionHold::NONE),
             discarded: Problems::default(),
             store_check_at: Mutex::default(),

@@ -21,8 +21,6 @@ use crate::{
 
 /// The most segments whose metadata one partition writes at once.
 const SEGMENTS_PER_STEP: usize = 1000;
-/// How long an empty leader rejects records because the remote log metadata is not loaded.
-const APPEND_HOLD_MS: i64 = 30_000;
 
 /// The state of one replica's repairs.
 #[derive(Default)]
@@ -31,7 +29,8 @@ pub(super) struct Repairs {
     is_running: bool,
     /// Whether the lineage had no gap when it was last checked. The check takes time linear in the segments.
     pub(super) is_lineage_whole: bool,
-    unloaded_since: Option<Monotonic>,
+    /// Since when the replica has led without its remote log metadata.
+    pub(super) unloaded_since: Option<Monotonic>,
 }
 
 impl RemoteLogManager {
@@ -42,9 +41,10 @@ impl RemoteLogManager {
         partition: &Partition,
         remote: &RemoteLog,
     ) -> bool {
-        let Some((false, is_whole)) =
-            self.with_repairs(key, |it| (it.is_running, it.is_lineage_whole))
-        else {
+        let Some((false, is_whole)) = self.with_repairs(key, |it| {
+            it.unloaded_since = None;
+            (it.is_running, it.is_lineage_whole)
+        }) else {
             return false;
         };
         let Ok((lineage, remembered, is_assumed)) = partition.with_replica(|log, _| {
@@ -74,19 +74,6 @@ impl RemoteLogManager {
             }
         }
         !self.resume_empty_leader(key, partition, remote)
-    }
-
-    /// Lets an empty leader accept records if the remote log metadata stays unavailable.
-    pub(super) fn expire_append_hold(&self, key: PartitionKey, partition: &Partition) {
-        if !partition.is_leader() {
-            return;
-        }
-        let now = self.deps.runtime.monotonic();
-        let since = self.with_repairs(key, |it| *it.unloaded_since.get_or_insert(now));
-        let has_metadata = self.deps.cache.image().topic(REMOTE_LOG_METADATA_TOPIC).is_some();
-        if !has_metadata || since.is_some_and(|since| now >= since.plus_millis(APPEND_HOLD_MS)) {
-            partition.hold_first_append(false);
-        }
     }
 
     pub(super) fn with_repairs<T>(

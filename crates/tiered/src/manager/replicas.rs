@@ -54,6 +54,7 @@ impl RemoteLogManager {
         let tiered = all.iter().filter(|partition| partition.topic_config().tiering().is_some());
         let metadata_topic = image.topic(REMOTE_LOG_METADATA_TOPIC).map(|topic| topic.id);
         self.evidence.lock().observe(&image, self.deps.runtime.monotonic());
+        self.track_outages(&image);
         let tombstones = RemoteTombstone::all(&image);
         let hold_end = self.deps.runtime.monotonic().plus_millis(REENABLED_HOLD_MS);
         let mut disabled = std::mem::take(&mut *self.disabled.lock());

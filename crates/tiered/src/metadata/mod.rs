@@ -216,7 +216,8 @@ impl RemoteLogMetadata {
         self.leader(partition) == Some(self.deps.cache.node_id())
     }
 
-    fn leader(&self, partition: PartitionKey) -> Option<BrokerId> {
+    /// Returns the leader of a partition's metadata partition.
+    pub(crate) fn leader(&self, partition: PartitionKey) -> Option<BrokerId> {
         let image = self.deps.cache.image();
         let topic = image.topic(REMOTE_LOG_METADATA_TOPIC).map(Topic::of)?;
         image.partition(topic.id, PartitionIndex(topic.index_for(partition)))?.leader()
