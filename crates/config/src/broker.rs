@@ -86,6 +86,8 @@ pub struct BrokerConfig {
     provided: Provided,
     /// Stored dynamic settings that [`rejected_dynamic`] rejects. They are in no layer.
     rejected: Settings,
+    /// The replication quotas of leaders and followers. They have no row, and every replica fetch reads them.
+    replication_rates: [Option<f64>; 2],
 }
 
 /// Shows names only: the values may be passwords.
@@ -174,6 +176,7 @@ impl BrokerConfig {
         }
         let network = network(&settings, &values)?;
         let config = Self {
+            replication_rates: replication_rates(&settings),
             file: settings,
             cluster: Settings::new(),
             broker: Settings::new(),
@@ -236,7 +239,17 @@ impl BrokerConfig {
         });
         let (file, provided) = (self.file.clone(), self.provided.clone());
         let (cluster, broker) = (use_cluster, use_broker);
-        (Self { file, cluster, broker, values, network, provided, rejected }, warnings)
+        let replication_rates = replication_rates(&merged);
+        (
+            Self { file, cluster, broker, values, network, provided, rejected, replication_rates },
+            warnings,
+        )
+    }
+
+    /// `leader.replication.throttled.rate` and `follower.replication.throttled.rate`, in bytes per second.
+    #[doc(hidden)]
+    pub const fn replication_rates(&self) -> [Option<f64>; 2] {
+        self.replication_rates
     }
 
     /// A message without the values that config providers supplied.
@@ -575,6 +588,11 @@ fn missing(row: &KeyDef, settings: &Settings) -> ConfigError {
         _ => "set at least one controller listener name, such as CONTROLLER",
     };
     ConfigError::Missing { key: row.name.to_owned(), allowed: allowed.to_owned() }
+}
+
+fn replication_rates(settings: &Settings) -> [Option<f64>; 2] {
+    ["leader.replication.throttled.rate", "follower.replication.throttled.rate"]
+        .map(|name| settings.get(name)?.trim().parse().ok())
 }
 
 /// Feeds the listener rules with effective values.

@@ -41,11 +41,8 @@ impl ReplicaManager {
     /// Returns the replication quota of `side`, if set. As in Kafka, the rates can only be set dynamically.
     fn replication_rate(&self, side: Side) -> Option<TokenRate> {
         let config = self.cache.config();
-        let per_second = config.text(match side {
-            Side::Leader => "leader.replication.throttled.rate",
-            Side::Follower => "follower.replication.throttled.rate",
-        })?;
-        let per_second = per_second.trim().parse::<f64>().ok()?.max(1.0);
+        let [leader, follower] = config.replication_rates();
+        let per_second = if side == Side::Leader { leader } else { follower }?.max(1.0);
         let window = f64::from(config.get(keys::REPLICATION_QUOTA_WINDOW_SIZE_SECONDS));
         Some(TokenRate { per_second, burst: per_second * window })
     }
