@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -227,7 +228,7 @@ impl Client {
                 Stream::Tls(stream) => write_all(stream, &size, frame).await,
             }
         };
-        let sent = timeout(after, send).await;
+        let sent = within(after, send).await;
         self.checked(sent, after)
     }
 
@@ -244,7 +245,7 @@ impl Client {
                 Stream::Tls(stream) => read_frame(stream, max, self.buffer.as_mut()).await,
             }
         };
-        let read = timeout(after, receive).await;
+        let read = within(after, receive).await;
         self.checked(read, after)?.map_err(|size| self.bad_size(size.into(), max))
     }
 
@@ -254,7 +255,7 @@ impl Client {
 
     fn checked<T>(
         &self,
-        result: Result<io::Result<T>, tokio::time::error::Elapsed>,
+        result: Result<io::Result<T>, Elapsed>,
         after: Duration,
     ) -> Result<T, ClientError> {
         let address = || self.address.clone();
@@ -264,6 +265,11 @@ impl Client {
             Err(_) => Err(ClientError::Timeout { address: address(), after }),
         }
     }
+}
+
+/// Like [`timeout`], but sets no timer for [`Duration::MAX`].
+async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, Elapsed> {
+    if limit == Duration::MAX { Ok(work.await) } else { timeout(limit, work).await }
 }
 
 /// The certificate has to be that of `host`, unless the configuration says otherwise.
