@@ -65,6 +65,7 @@ impl Store {
             .worker_threads(workers)
             .max_blocking_threads(directory::THREADS_MAX + UPLOADS_MAX + CALLBACK_THREADS)
             .thread_name("ottla-objects")
+            .on_thread_start(ottla_platform::register_thread_heap)
             .enable_all()
             .build()
             .map_err(|error| format!("failed to start threads: {error}"))?;

@@ -247,6 +247,7 @@ fn free_pages_between_live_allocations_are_released() {
     let blocks: Vec<_> = (0..4096).map(|_| std::hint::black_box(vec![1_u8; 32 << 10])).collect();
     let kept: Vec<_> = blocks.into_iter().step_by(16).collect();
     let before = process_usage().resident_bytes.unwrap();
+    register_thread_heap();
     release_free_memory();
     let after = process_usage().resident_bytes.unwrap();
     assert!(after + (32 << 20) < before, "{before} bytes before, {after} after");

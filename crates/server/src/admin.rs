@@ -142,6 +142,7 @@ fn run(
 ) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .thread_name("ottla-console")
+        .on_thread_start(ottla_platform::register_thread_heap)
         .max_blocking_threads(BLOCKING_THREADS_MAX)
         .thread_stack_size(BLOCKING_STACK_BYTES)
         .enable_all()

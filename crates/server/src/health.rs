@@ -86,6 +86,7 @@ impl HealthMonitor {
         *self.running.lock() = Some(running);
         let monitor = Arc::clone(self);
         let run = move || {
+            ottla_platform::register_thread_heap();
             let (mut poller, mut greeter) = (Poller::default(), Greeter::default());
             while let Some(pause) = monitor.round(&peers, &mut poller, &mut greeter) {
                 if stopped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {

@@ -230,6 +230,7 @@ fn start(thread: IoThread) -> std::io::Result<Runtime> {
             IoThread::Coordinators => "ottla-peers",
         })
         .on_thread_start(move || {
+            ottla_platform::register_thread_heap();
             if matches!(thread, IoThread::Replicas(_)) {
                 enable_inline_replication();
             }
@@ -263,9 +264,9 @@ struct PeerConnection {
 
 impl PeerConnection {
     async fn serve(mut self, mut calls: mpsc::UnboundedReceiver<Queued>, broker: Weak<Broker>) {
-        while let Some(Queued { call, since }) =
-            next(&mut calls, tokio::time::sleep(IDLE_MAX)).await
-        {
+        // The timer is created only if no call is queued.
+        let idle = async || tokio::time::sleep(IDLE_MAX).await;
+        while let Some(Queued { call, since }) = next(&mut calls, idle()).await {
             let mut response = None;
             if let Some(left) = call.timeout.checked_sub(since.elapsed()) {
                 response =

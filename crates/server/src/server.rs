@@ -60,6 +60,7 @@ fn controller_runtime() -> Result<Runtime, StartError> {
 
 fn build_runtime(builder: &mut Builder, name: &str) -> Result<Runtime, StartError> {
     let builder = builder.thread_name(name).thread_stack_size(1 << 20).enable_all();
+    builder.on_thread_start(ottla_platform::register_thread_heap);
     builder.build().map_err(StartError::system("start threads"))
 }
 

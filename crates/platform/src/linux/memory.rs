@@ -12,17 +12,6 @@ pub fn physical_memory_bytes() -> Option<u64> {
     Some(u64::from(machine.totalram).saturating_mul(machine.mem_unit.into()))
 }
 
-/// Returns the allocator's free pages to the system. glibc has an arena for each of several threads, and by
-/// itself shrinks one only from its end. Each arena would therefore stay at its own peak size.
-#[doc(hidden)]
-pub fn release_free_memory() {
-    #[cfg(target_env = "gnu")]
-    // SAFETY: `malloc_trim` has no preconditions, and locks each arena itself.
-    unsafe {
-        libc::malloc_trim(0);
-    }
-}
-
 /// The machine's total and available memory.
 #[must_use]
 pub fn memory() -> Option<Memory> {

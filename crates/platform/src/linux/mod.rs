@@ -5,6 +5,7 @@
 #[allow(clippy::duplicate_mod, reason = "the same tests run against both implementations")]
 mod contract;
 mod file;
+mod heap;
 mod memory;
 mod process;
 mod sibling;
@@ -18,7 +19,7 @@ pub use file::{
 #[doc(hidden)]
 pub use file::{allocate, mount_id};
 #[doc(hidden)]
-pub use memory::release_free_memory;
+pub use heap::{register_thread_heap, release_free_memory};
 pub use memory::{cgroup_memory_limit, dirty_bytes, memory, physical_memory_bytes};
 pub use process::{
     cpu_seconds_of, io_counters, pid_space, process_usage, raise_open_files_limit, random_bytes,

@@ -17,9 +17,9 @@ pub use file::{
 };
 #[doc(hidden)]
 pub use file::{allocate, mount_id};
-#[doc(hidden)]
-pub use memory::release_free_memory;
 pub use memory::{cgroup_memory_limit, dirty_bytes, memory, physical_memory_bytes};
+#[doc(hidden)]
+pub use memory::{register_thread_heap, release_free_memory};
 pub use process::{
     cpu_seconds_of, io_counters, pid_space, process_usage, raise_open_files_limit, random_bytes,
 };

@@ -59,7 +59,10 @@ impl Timer {
     pub(crate) fn start(self: &Arc<Self>, broker: &Arc<Broker>) -> std::io::Result<()> {
         let (timer, broker) = (Arc::clone(self), Arc::downgrade(broker));
         let builder = thread::Builder::new().name(self.name.to_owned()).stack_size(1 << 20);
-        let thread = builder.spawn(move || timer.run(&broker))?;
+        let thread = builder.spawn(move || {
+            ottla_platform::register_thread_heap();
+            timer.run(&broker);
+        })?;
         self.state.lock().thread = Some(thread);
         Ok(())
     }

@@ -115,6 +115,7 @@ where
     }
 
     fn work(self: &Arc<Self>, run: &dyn Fn(J)) {
+        ottla_platform::register_thread_heap();
         let wakeup = Arc::new(Condvar::new());
         let mut state = self.state.lock();
         state.waking -= 1;

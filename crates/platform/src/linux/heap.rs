@@ -1,0 +1,81 @@
+//! Returns the free pages of glibc's allocator to the system.
+//!
+//! glibc gives threads separate arenas. `malloc_trim` releases the holes in all of them, but the free end only of
+//! the main one. Another arena loses its end only when a large block of its own is freed while the end exceeds the
+//! trim threshold. That threshold must be high, or every large request would fault its pages in again, so each
+//! arena would keep megabytes forever. A release therefore lowers the threshold for a moment, and frees a block in
+//! every arena.
+
+/// Includes the calling thread's arena in [`release_free_memory`].
+#[doc(hidden)]
+pub fn register_thread_heap() {
+    #[cfg(target_env = "gnu")]
+    glibc::register();
+}
+
+/// Returns the allocator's free pages to the system. This changes settings of the whole process.
+#[doc(hidden)]
+pub fn release_free_memory() {
+    #[cfg(target_env = "gnu")]
+    glibc::release();
+}
+
+#[cfg(target_env = "gnu")]
+mod glibc {
+    use std::hint::black_box;
+    use std::sync::{Mutex, PoisonError};
+
+    /// Larger blocks get a mapping of their own. Produce requests and the chunks of remote reads are smaller.
+    const MMAP_THRESHOLD: i32 = 5 << 20;
+    /// glibc's default for the free bytes that an arena keeps at its end.
+    const TOP_PAD: i32 = 128 << 10;
+    /// An arena consists of aligned regions of this size.
+    const REGION_BYTES: usize = 64 << 20;
+    /// Too large for a thread's cache, whose blocks may belong to any arena.
+    const ANCHOR_BYTES: usize = 2 << 10;
+    /// Freeing at least 64 KiB makes glibc check the arena's end.
+    const TRIGGER_BYTES: usize = 80 << 10;
+
+    /// A block in each registered arena. `realloc` uses the block's arena, whichever thread calls it.
+    static ANCHORS: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
+
+    pub(super) fn register() {
+        let region = |anchor: &Vec<u8>| anchor.as_ptr().addr() / REGION_BYTES;
+        let mut anchors = ANCHORS.lock().unwrap_or_else(PoisonError::into_inner);
+        anchors.push(Vec::with_capacity(ANCHOR_BYTES));
+        anchors.sort_by_key(region);
+        anchors.dedup_by_key(|anchor| region(anchor));
+    }
+
+    pub(super) fn release() {
+        // SAFETY: `malloc_trim` has no preconditions, and locks each arena itself.
+        unsafe { libc::malloc_trim(0) };
+        if is_tuned_by_operator() {
+            return;
+        }
+        // Setting any of these stops glibc from adapting the two thresholds.
+        set(libc::M_MMAP_THRESHOLD, MMAP_THRESHOLD);
+        set(libc::M_TRIM_THRESHOLD, 0);
+        set(libc::M_TOP_PAD, 0);
+        for anchor in ANCHORS.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
+            anchor.reserve_exact(TRIGGER_BYTES);
+            black_box(anchor).shrink_to(ANCHOR_BYTES);
+        }
+        set(libc::M_TOP_PAD, TOP_PAD);
+        set(libc::M_TRIM_THRESHOLD, 2 * MMAP_THRESHOLD);
+    }
+
+    fn is_tuned_by_operator() -> bool {
+        let tunables = std::env::var("GLIBC_TUNABLES").unwrap_or_default();
+        ["mmap_threshold", "trim_threshold", "top_pad"].into_iter().any(|name| {
+            tunables.contains(name)
+                || std::env::var_os(format!("MALLOC_{}_", name.to_uppercase())).is_some()
+        })
+    }
+
+    fn set(parameter: i32, value: i32) {
+        // SAFETY: these parameters are single words, and a concurrent allocation is correct with either value.
+        // glibc itself adapts the thresholds without a lock.
+        unsafe { libc::mallopt(parameter, value) };
+    }
+}
