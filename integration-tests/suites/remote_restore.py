@@ -196,6 +196,21 @@ def takeover_from_a_copy(target: str) -> None:
 
 
 @scenario
+def a_former_owner_without_an_identity_stops() -> None:
+    with source("no-identity") as (old, store, original), single("no-identity-target", located(store)) as node:
+        old.stop()
+        owner = next(store.root.glob("*/*/topics-*")).parent
+        (owner / "identity.json").unlink()
+        remote.restore(node, "ledger", OWN, state="restored")
+        before = store.objects()
+        old.start()
+        until("the identity", (owner / "identity.json").exists, SECONDS)
+        original.delete()
+        time.sleep(QUIET_SECONDS)
+        expect(store.objects(), before, "the objects after the former owner's deletion")
+
+
+@scenario
 def a_partition_without_segments_continues_at_its_log_start() -> None:
     with source("expired") as (old, store, original), tiering.running("remote-restore-expired-target", located(store)) as cluster:
         ottla(old, "topic", "trim-prefix", original.name, "--offset", 43, "--execute")

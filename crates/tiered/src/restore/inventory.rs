@@ -132,6 +132,14 @@ impl Inventory {
         })
     }
 
+    /// Returns the store ids that have catalog objects, but no identity.
+    pub fn stores_without_identity(&self) -> BTreeSet<Uuid> {
+        let all = || self.cluster_objects.iter();
+        let identified: BTreeSet<_> =
+            all().filter(|it| matches!(it.kind, Kind::Identity)).map(|it| it.store_id).collect();
+        all().map(|it| it.store_id).filter(|id| !identified.contains(id)).collect()
+    }
+
     /// Returns the segments of a partition, by base offset.
     pub fn segments(
         &self,

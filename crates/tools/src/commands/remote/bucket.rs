@@ -120,14 +120,21 @@ impl Bucket {
     /// Forbids every cluster but the one with the store id `owner` to change a topic's objects.
     pub(super) async fn transfer(&self, topic_id: Uuid, owner: Option<Uuid>) -> Outcome {
         let mut store_ids: Vec<_> = self.catalog.identities().map(|(id, _)| id).collect();
+        // A cluster that has lost its identity would write one without the transfer.
+        store_ids.extend(self.inventory.stores_without_identity());
         // The owner is last, so that an interruption never leaves two.
         store_ids.sort_by_key(|id| Some(*id) == owner);
         for store_id in store_ids {
             let key = cluster::key(&self.config.key_prefix, store_id, IDENTITY);
-            let Some(json) = self.get(key.clone(), 0..CATALOG_BYTES_MAX).await? else { continue };
-            let mut identity: Identity = serde_json::from_slice(&json).map_err(|error| {
-                failed(format_args!("{key} is corrupt: {error}; restore that object"))
-            })?;
+            let mut identity = match self.get(key.clone(), 0..CATALOG_BYTES_MAX).await? {
+                Some(json) => serde_json::from_slice(&json).map_err(|error| {
+                    failed(format_args!("{key} is corrupt: {error}; restore that object"))
+                })?,
+                None => Identity {
+                    cluster_id: "unknown".to_owned(),
+                    transferred_topics: <_>::default(),
+                },
+            };
             let is_changed = match Some(store_id) == owner {
                 true => identity.transferred_topics.remove(&topic_id.to_string()),
                 false => identity.transferred_topics.insert(topic_id.to_string()),
