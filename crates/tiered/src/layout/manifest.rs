@@ -54,6 +54,11 @@ pub(crate) enum IndexKind {
     Transactions,
 }
 
+impl IndexKind {
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Offset, Self::Time, Self::ProducerSnapshot, Self::LeaderEpochs, Self::Transactions];
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct IndexRanges {
@@ -125,6 +130,16 @@ impl Manifest {
             remote_log_segment_metadata: Some(SegmentDocument::of(segment)),
         };
         Ok(serde_json::to_vec(&document)?)
+    }
+
+    /// Returns the size of the `.log` object.
+    pub(crate) fn log_bytes(&self) -> u64 {
+        self.chunks.stored_range(&(0..self.chunks.file_bytes())).end
+    }
+
+    /// Returns the size of the `.indexes` object.
+    pub(crate) fn index_bytes(&self) -> u64 {
+        IndexKind::ALL.into_iter().map(|kind| self.index_range(kind).end).max().unwrap_or(0)
     }
 
     /// Returns where an index is in the `.indexes` object. The range of an absent index is empty.

@@ -11,6 +11,7 @@ mod chunks;
 pub mod cluster;
 mod custom;
 mod manifest;
+mod probe;
 #[cfg(test)]
 mod tests;
 mod upload;

@@ -6,14 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_replication::PartitionKey;
 
 use super::RemoteLogManager;
 use super::slots::Slots;
-use crate::layout::Object;
 use crate::{Lineage, ProblemKind, RemoteLog, RemoteSegment, StoreError, StoreErrorKind};
 
 /// The most reads that run at once.
@@ -190,22 +188,14 @@ impl RemoteLogManager {
             return self.start_reads();
         };
         drop(presence);
-        self.read(key, segment, Object::Manifest);
-    }
-
-    /// Reads a byte of the manifest, which is uploaded last, and then one of the records.
-    fn read(&self, key: PartitionKey, segment: Arc<RemoteSegment>, object: Object) {
-        let name = self.layout.key(&segment, object);
-        let then = self.callback(move |this, result: Result<Bytes, StoreError>| {
-            if result.is_ok() && object == Object::Manifest && segment.size_bytes > 0 {
-                return this.read(key, segment, Object::Log);
-            }
+        let id = segment.id;
+        let then = self.callback(move |this, result: Result<(), StoreError>| {
             if let Some(checks) = this.presence.lock().replicas.get_mut(&key) {
-                checks.record(segment.id, result.err(), this.deps.runtime.monotonic());
+                checks.record(id, result.err(), this.deps.runtime.monotonic());
             }
             this.read_next(key);
         });
-        self.deps.store.get(name, Some(0..1), then);
+        self.layout.probe(&self.deps.store, &segment, then);
     }
 
     fn describe_failure(&self, segment: &RemoteSegment, error: &StoreError) -> String {

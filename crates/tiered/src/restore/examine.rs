@@ -11,14 +11,6 @@ use super::inventory::{Part, Path, StoredSegment};
 use crate::layout::{IndexKind, MANIFEST_BYTES_MAX, Manifest};
 use crate::{Lineage, MetadataEvent, RemoteSegment, metadata};
 
-const INDEXES: [IndexKind; 5] = [
-    IndexKind::Offset,
-    IndexKind::Time,
-    IndexKind::ProducerSnapshot,
-    IndexKind::LeaderEpochs,
-    IndexKind::Transactions,
-];
-
 /// The result of checking a segment.
 #[derive(Debug, Clone)]
 pub struct Examined<'a> {
@@ -57,7 +49,7 @@ impl<'a> Examined<'a> {
             None => return (examined, None),
         };
         for (part, expected) in
-            [(Part::Log, contents.log_bytes()), (Part::Indexes, contents.index_bytes())]
+            [(Part::Log, contents.manifest.log_bytes()), (Part::Indexes, contents.index_bytes())]
         {
             if let Some(size) = stored.size(part).filter(|size| *size != expected) {
                 examined.mark_corrupt(
@@ -111,11 +103,7 @@ impl Contents {
 
     /// Returns the size of the `.indexes` object.
     pub fn index_bytes(&self) -> u64 {
-        INDEXES.into_iter().map(|kind| self.manifest.index_range(kind).end).max().unwrap_or(0)
-    }
-
-    fn log_bytes(&self) -> u64 {
-        self.manifest.chunks.stored_range(&(0..self.segment.size_bytes)).end
+        self.manifest.index_bytes()
     }
 
     /// Checks the `.indexes` object as a broker does when it reads it.
@@ -123,7 +111,7 @@ impl Contents {
     /// # Errors
     /// An index is corrupt.
     pub fn check_indexes(&self, object: &Bytes) -> Result<(), String> {
-        INDEXES
+        IndexKind::ALL
             .into_iter()
             .try_for_each(|kind| kind.check(self.index(kind, object)?, &self.segment))
     }
