@@ -127,6 +127,22 @@ def a_copy_that_disappears_before_local_retention_is_made_again() -> None:
         topic.verify(seconds=30)
 
 
+@scenarios("a-truncated-copy-is-made-again", ["log", "indexes", "manifest"])
+def truncated_copy(suffix: str) -> None:
+    with running(f"truncated-{suffix}") as site:
+        topic = site.topic("events", {"local.retention.bytes": -2})
+        topic.write(6)
+        until("two copies", lambda: len(topic.objects(site.store, "manifest")) >= 2)
+        time.sleep(QUIET_SECONDS)
+        damaged = topic.objects(site.store, suffix)
+        for path in (site.store.root / key for key in damaged):
+            path.write_bytes(path.read_bytes()[:-1])
+        topic.alter("local.retention.bytes=1")
+        until("local retention", lambda: topic.offset(EARLIEST_LOCAL) >= 4, 60)
+        expect(len(topic.objects(site.store, suffix).keys() - damaged.keys()) >= 2, True, "whether new copies exist")
+        topic.verify(seconds=30)
+
+
 @scenario
 def metadata_older_than_tiering_can_be_corrected() -> None:
     with running("before-tiering") as site:
@@ -261,6 +277,20 @@ def recreated_topic(files: str) -> None:
         with site.keeping_objects(topic):
             with site.stopped() as node:
                 damage(node.data, f"{files.replace('all', '*')}-offset-checkpoint", "older", older)
+            expect_intact(topic)
+
+
+@scenarios("a-recreated-topic-ignores-older-leader-epochs", ["stop", "kill"])
+def recreated_topic_with_older_epochs(end: str) -> None:
+    with running(f"recreated-epochs-{end}") as site:
+        topic = site.tiered("events")
+        with site.keeping_objects(topic):
+            with site.stopped() as node:
+                if end == "kill":
+                    node.start()
+                    node.kill()
+                # The file of a deleted topic whose log started at offset 3.
+                (node.data / "events-0" / "leader-epoch-checkpoint").write_text("0\n1\n0 3\n")
             expect_intact(topic)
 
 

@@ -277,9 +277,9 @@ impl LogManager {
             .then(|| Inspection::before_open(self.ctx.disk(), path, &options, high_watermark));
         let (mut log, mut report) = Log::open(disk, path.clone(), log_config, options)?;
         report_recovery(&topic.name, index, &report);
-        // A log that starts above its entry may have remote segments, and metadata from before its tiering.
+        // A log that starts above its entry may have remote segments in between: the metadata may be older than its
+        // tiering, or its leader epochs may be those of a deleted topic with the same name.
         if config.has_tiered_storage()
-            && !log.is_tiered()
             && log_start_offset < log.log_start_offset()
             && recovery.entry(checkpoint::LOG_START, &topic.name, index).is_some()
         {

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_protocol::Uuid;
 use ottla_replication::partition::{Directory, Partition, PartitionError, PartitionId};
-use ottla_storage::RetentionWait;
+use ottla_storage::{Log, RetentionWait};
 
 use super::checkpoints::Checkpoints;
 use super::claims::{CLAIM_TIMEOUT, log_name};
@@ -128,9 +128,15 @@ impl Retention {
             return Ok(());
         };
         let (now, is_stalled) = (self.ctx.runtime.now(), partition.directory().is_stalled());
-        let mut needs_checkpoint = false;
+        // Otherwise only the leader epochs would show that the records below the log start offset are deleted and
+        // not remote. A full disk needs the space first.
+        let has_new_start = |log: &Log| {
+            log.has_stale_lineage() || log.segment_bases().next() < Some(log.log_start_offset())
+        };
+        if !is_stalled && partition.with_replica(|log, _| log.is_tiered() && has_new_start(log))? {
+            self.checkpoints.checkpoint_log_starts(&partition.directory());
+        }
         let retired = partition.update_log(|log, offsets| {
-            let first_before = log.segment_bases().next();
             let retired = if is_stalled {
                 log.enforce_retention_on_full_disk(offsets.high_watermark, now)?
             } else {
@@ -139,7 +145,6 @@ impl Retention {
             if let Some(first) =
                 log.segment_bases().next().filter(|_| retired.is_some() && log.is_tiered())
             {
-                needs_checkpoint = first_before < Some(log.log_start_offset());
                 let reason = match first > log.log_start_offset() {
                     true => "they exceed the local retention and are in remote storage",
                     false => "they are below the log start offset",
@@ -152,11 +157,6 @@ impl Retention {
             Ok(retired)
         });
         let Some(retired) = retired? else { return Ok(()) };
-        // These records may never have been copied. Without the checkpoint, only the leader epochs would show
-        // that they are deleted and not remote. A full disk needs the space first.
-        if needs_checkpoint && !is_stalled {
-            self.checkpoints.checkpoint_log_starts(&partition.directory());
-        }
         let renamed = retired.names.run();
         self.deleter.submit_deletion(retired.files.due, retired.files);
         renamed.map_err(|error| partition.storage_failed(&error))
