@@ -9,7 +9,6 @@ use bytes::{Bytes, BytesMut};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -228,7 +227,7 @@ impl Client {
                 Stream::Tls(stream) => write_all(stream, &size, frame).await,
             }
         };
-        let sent = within(after, send).await;
+        let sent = timeout(after, send).await;
         self.checked(sent, after)
     }
 
@@ -245,7 +244,7 @@ impl Client {
                 Stream::Tls(stream) => read_frame(stream, max, self.buffer.as_mut()).await,
             }
         };
-        let read = within(after, receive).await;
+        let read = timeout(after, receive).await;
         self.checked(read, after)?.map_err(|size| self.bad_size(size.into(), max))
     }
 
@@ -255,7 +254,7 @@ impl Client {
 
     fn checked<T>(
         &self,
-        result: Result<io::Result<T>, Elapsed>,
+        result: Result<io::Result<T>, tokio::time::error::Elapsed>,
         after: Duration,
     ) -> Result<T, ClientError> {
         let address = || self.address.clone();
@@ -265,11 +264,6 @@ impl Client {
             Err(_) => Err(ClientError::Timeout { address: address(), after }),
         }
     }
-}
-
-/// Like [`timeout`], but sets no timer for [`Duration::MAX`].
-async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, Elapsed> {
-    if limit == Duration::MAX { Ok(work.await) } else { timeout(limit, work).await }
 }
 
 /// The certificate has to be that of `host`, unless the configuration says otherwise.

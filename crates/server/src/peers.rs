@@ -264,9 +264,9 @@ struct PeerConnection {
 
 impl PeerConnection {
     async fn serve(mut self, mut calls: mpsc::UnboundedReceiver<Queued>, broker: Weak<Broker>) {
-        // The timer is created only if no call is queued.
-        let idle = async || tokio::time::sleep(IDLE_MAX).await;
-        while let Some(Queued { call, since }) = next(&mut calls, idle()).await {
+        while let Some(Queued { call, since }) =
+            next(&mut calls, tokio::time::sleep(IDLE_MAX)).await
+        {
             let mut response = None;
             if let Some(left) = call.timeout.checked_sub(since.elapsed()) {
                 response =
