@@ -18,7 +18,7 @@ fn the_free_end_of_another_threads_arena_stays_until_a_release() {
     release_free_memory();
     let allocate = || {
         register_thread_heap();
-        let block = black_box(vec![1_u8; 4 << 20]);
+        let block = black_box(vec![1_u8; 16 << 20]);
         block.as_ptr().addr() + (3 << 20)
     };
     let address = std::thread::spawn(allocate).join().unwrap();

@@ -25,8 +25,8 @@ mod glibc {
     use std::hint::black_box;
     use std::sync::{Mutex, PoisonError};
 
-    /// Larger blocks get a mapping of their own. Produce requests and the chunks of remote reads are smaller.
-    const MMAP_THRESHOLD: i32 = 5 << 20;
+    /// Larger blocks are mapped anew for each use. glibc's adaptive threshold ends here too.
+    const MMAP_THRESHOLD: i32 = 32 << 20;
     /// glibc's default for the free bytes that an arena keeps at its end.
     const TOP_PAD: i32 = 128 << 10;
     /// An arena consists of aligned regions of this size.
