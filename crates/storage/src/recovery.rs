@@ -30,7 +30,7 @@ use crate::log::{Active, Log, Unsynced};
 use crate::producers::{Producers, TxnEnd};
 use crate::scan::{INCOMPLETE_BATCH, SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
 use crate::segment::{Indexing, Segment};
-use crate::tiered::REMOTE_START_FILE;
+use crate::tiered::{REMOTE_START_FILE, parse_start_marker};
 use crate::txn_index;
 
 /// A summary of the recovery work that [`Log::open`] did.
@@ -107,6 +107,7 @@ impl Log {
         if files.has_remote_start {
             log.load_remote_start()?;
         }
+        log.tier.start_markers.clone_from(&files.start_markers);
         log.load_epochs(&files, options)?;
         let lineage_start = log.epochs.entries().first().map(|entry| entry.start_offset);
         if files.segments.is_empty() {
@@ -768,6 +769,7 @@ struct Files {
     snapshots: Vec<Offset>,
     has_epochs: bool,
     has_remote_start: bool,
+    start_markers: Vec<Offset>,
 }
 
 impl Files {
@@ -792,6 +794,7 @@ impl Files {
         for entry in entries.iter().filter(|entry| !entry.is_dir) {
             files.has_epochs |= entry.name == "leader-epoch-checkpoint";
             files.has_remote_start |= entry.name == REMOTE_START_FILE;
+            files.start_markers.extend(parse_start_marker(&entry.name));
             match parse_name(&entry.name) {
                 Some((base, ext::LOG)) => files.segments.entry(base).or_default().log = entry.len,
                 Some((offset, ext::SNAPSHOT)) => files.snapshots.push(offset),

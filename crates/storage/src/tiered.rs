@@ -11,6 +11,7 @@
 mod copy;
 mod repair;
 mod retention;
+mod start_marker;
 
 use bytes::Bytes;
 use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
@@ -18,6 +19,7 @@ use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
 pub use self::copy::{SegmentAudit, SegmentCopy, SegmentIndexes};
 pub(crate) use self::repair::REMOTE_START_FILE;
 pub use self::retention::RetentionWait;
+pub(crate) use self::start_marker::parse_start_marker;
 use crate::epochs::EpochCache;
 use crate::error::{Context, StorageError};
 use crate::flush::{epoch_path, replace};
@@ -65,6 +67,8 @@ pub(crate) struct Tier {
     pub(crate) synced_start: Offset,
     /// The content of [`REMOTE_START_FILE`].
     pub(crate) remembered_start: Option<Offset>,
+    /// The offsets of the files of `start_marker`.
+    pub(crate) start_markers: Vec<Offset>,
     /// Whether `leader-epoch-checkpoint` was lost or outdated when the log was opened.
     pub(crate) has_assumed_epochs: bool,
     /// The log end offset when the log was opened.
@@ -386,11 +390,12 @@ impl Log {
     }
 
     /// Derives the log start offset from the log's files. This is the first segment's base offset.
-    /// In a tiered log, it is the first leader epoch's start offset if that is lower.
+    /// In a tiered log, it is the first leader epoch's start offset, or a later marker, if that is lower.
     pub(crate) fn stored_log_start(&self) -> Offset {
         let first = self.segments.first().map(|segment| segment.base);
         let lineage = self.epochs.entries().first().filter(|_| self.is_tiered());
-        let starts = first.into_iter().chain(lineage.map(|entry| entry.start_offset));
+        let marked = self.tier.start_markers.iter().copied().max().unwrap_or(Offset::ZERO);
+        let starts = first.into_iter().chain(lineage.map(|entry| entry.start_offset.max(marked)));
         starts.min().unwrap_or(Offset::ZERO)
     }
 }

@@ -312,6 +312,7 @@ impl Log {
         now: Now,
         urgency: Urgency,
     ) -> Result<Option<Retired>, StorageError> {
+        self.remove_start_markers()?;
         let mut count = match self.config.local_retention {
             Some(local) => self.begin_local_retention(local, high_watermark, now, urgency)?,
             None => self.deletable(Limits::total(&self.config), high_watermark, now)?,

@@ -144,7 +144,11 @@ impl Log {
             let first = self.segments.get(*count);
             first.is_some_and(|first| self.missing_for(first, urgency).is_none())
         };
-        Ok((1..=self.expendable(expired)).rfind(is_ready).unwrap_or(0))
+        let count = (1..=self.expendable(expired)).rfind(is_ready).unwrap_or(0);
+        if self.segments.get(count).is_some_and(|first| self.is_start_unsynced(first)) {
+            self.mark_start(self.log_start)?;
+        }
+        Ok(count)
     }
 
     /// Returns the retention limits for local segments. As in Kafka, `local.retention.*` applies
@@ -166,15 +170,17 @@ impl Log {
         self.segments.iter().skip(1).take(expired).take_while(|next| next.base <= bound).count()
     }
 
-    fn missing_for(&self, first: &Segment, urgency: Urgency) -> Option<Missing> {
-        // Records below the log start offset may never have been uploaded, so their leader epochs
-        // must be removed from the checkpoint file before their segments are deleted. Otherwise a
-        // restart would assume that these records are in remote storage.
+    /// Whether the checkpoint file has leader epochs of deleted records before `first`. These may never have been
+    /// uploaded, but without their segments a restart would assume that they are in remote storage.
+    fn is_start_unsynced(&self, first: &Segment) -> bool {
         let start = first.base.min(self.log_start);
-        let is_start_unsynced = self.unsynced.epochs.pending()
+        self.unsynced.epochs.pending()
             && start > self.tier.synced_start
-            && self.segments.first().is_some_and(|oldest| oldest.base < start);
-        if is_start_unsynced && urgency == Urgency::Normal {
+            && self.segments.first().is_some_and(|oldest| oldest.base < start)
+    }
+
+    fn missing_for(&self, first: &Segment, urgency: Urgency) -> Option<Missing> {
+        if self.is_start_unsynced(first) && urgency == Urgency::Normal {
             return Some(Missing::Flush);
         }
         if first.base <= self.log_start {

@@ -194,6 +194,24 @@ fn a_crash_never_makes_deleted_records_look_remote() {
 }
 
 #[test]
+fn records_deleted_on_a_full_disk_do_not_look_remote_after_a_crash() {
+    let (disk, mut log) = filled(&tiered());
+    flush(&mut log);
+    let start = base(&log, 2);
+    disk.set_full_dir(Some("/data".as_ref()));
+    log.increase_log_start_offset(start);
+    log.enforce_retention_on_full_disk(END, at(0)).unwrap().unwrap().files.run().unwrap();
+    let disk = disk.crash_drop_all();
+    let (mut log, _) = open(&disk, &tiered(), unclean(END)).unwrap();
+    assert_eq!(starts(&log), (start, start));
+    flush(&mut log);
+    log.enforce_retention(END, at(0)).unwrap();
+    assert!(!disk.tree().iter().any(|path| path.contains("ottla-deleted-below")));
+    let (log, _) = open(&disk.crash_keep_all(), &tiered(), unclean(END)).unwrap();
+    assert_eq!(starts(&log), (start, start));
+}
+
+#[test]
 fn a_lost_log_start_offset_leaves_no_local_record_without_its_leader_epoch() {
     for start in [Offset(1), Offset(15), END] {
         let (disk, mut log) = filled(&tiered());
