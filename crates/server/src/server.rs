@@ -28,7 +28,7 @@ use crate::testing::Fixture;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The limit on threads that read uncached file ranges, run expensive requests or recompress batches.
-const BLOCKING_THREADS_MAX: usize = 32;
+const BLOCKING_THREADS_MAX: usize = 48;
 
 /// A running node: a broker, a controller or both. Call [`Node::stop`] to shut it down gracefully.
 ///

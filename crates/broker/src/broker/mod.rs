@@ -25,7 +25,7 @@ use crate::broker::env::Env;
 use crate::broker::jobs::Due;
 use crate::broker::replica_publisher::ReplicaPublisher;
 use crate::broker::tiered::TieredStorage;
-use crate::clients::admission::Admission;
+use crate::clients::admission::{Admission, RecompressionQueues};
 use crate::clients::auto_topics::AutoTopics;
 use crate::clients::fetch_sessions::FetchSessions;
 use crate::clients::librdkafka::{DisconnectedProducers, FencedBrokers};
@@ -100,7 +100,7 @@ pub struct Components<'a> {
     pub(crate) lifecycle: &'a NodeLifecycle,
     pub(crate) security: &'a Security,
     pub(crate) admission: &'a Arc<Admission>,
-    pub(crate) recompression: &'a Arc<Admission>,
+    pub(crate) recompression: &'a RecompressionQueues,
     pub(crate) auto_topics: &'a Arc<AutoTopics>,
     pub(crate) fenced: &'a FencedBrokers,
     pub(crate) disconnected: &'a DisconnectedProducers,

@@ -26,7 +26,7 @@ use crate::broker::env::Env;
 use crate::broker::jobs::{Due, Job};
 use crate::broker::replica_publisher::ReplicaPublisher;
 use crate::broker::tiered::{TieredDeps, TieredStorage};
-use crate::clients::admission::Admission;
+use crate::clients::admission::{Admission, RecompressionQueues};
 use crate::clients::fetch_sessions::FetchSessions;
 use crate::clients::librdkafka::{DisconnectedProducers, FencedBrokers};
 use crate::clients::quotas::Quotas;
@@ -191,7 +191,7 @@ impl Broker {
         let client_state = ClientState {
             security: Security::new(&config, &*runtime)?,
             admission: Admission::new(runtime.memory()),
-            recompression: Admission::for_recompression(runtime.memory()),
+            recompression: RecompressionQueues::new(runtime.memory()),
             auto_topics: Arc::default(),
             fenced: FencedBrokers::default(),
             disconnected: DisconnectedProducers::default(),

@@ -31,11 +31,6 @@ impl Admission {
         Self::with_limits(plan.expensive_requests(), plan.response_bytes())
     }
 
-    /// Creates the separate queue of the Produce requests whose batches the broker compresses.
-    pub(crate) fn for_recompression(plan: MemoryPlan) -> Arc<Self> {
-        Self::with_limits(plan.recompressions(), usize::MAX)
-    }
-
     fn with_limits(running_max: usize, response_bytes_max: usize) -> Arc<Self> {
         Arc::new(Self { running_max, response_bytes_max, state: Mutex::default() })
     }
@@ -95,6 +90,27 @@ impl Admission {
     }
 }
 
+/// The queues of the Produce requests whose batches the broker compresses. Short ones never wait behind long ones.
+pub(crate) struct RecompressionQueues {
+    short: Arc<Admission>,
+    long: Arc<Admission>,
+}
+
+impl RecompressionQueues {
+    /// A megabyte of gzip at its default level is still short.
+    const SHORT_NANOS_MAX: u64 = 30_000_000;
+
+    pub(crate) fn new(plan: MemoryPlan) -> Self {
+        let queue = || Admission::with_limits(plan.recompressions(), usize::MAX);
+        Self { short: queue(), long: queue() }
+    }
+
+    /// Returns the queue for a request with this estimated duration.
+    pub(crate) fn select(&self, nanos: u64) -> Arc<Admission> {
+        Arc::clone(if nanos <= Self::SHORT_NANOS_MAX { &self.short } else { &self.long })
+    }
+}
+
 /// Counts an admitted request as running until it is dropped.
 pub(crate) struct Running<'a>(&'a Admission);
 
@@ -137,6 +153,15 @@ mod tests {
 
     fn waiter() -> Arc<Waiter> {
         Waiter::new(Arc::new(NoWake))
+    }
+
+    #[test]
+    fn a_short_recompression_does_not_wait_for_long_ones() {
+        let queues = RecompressionQueues::new(MemoryPlan::new(512 << 20));
+        let long = queues.select(500_000_000);
+        let running: Vec<_> = (0..3).filter_map(|_| long.enter(&mut None, &waiter())).collect();
+        assert_eq!(running.len(), 2);
+        assert!(queues.select(2_000_000).enter(&mut None, &waiter()).is_some());
     }
 
     #[test]

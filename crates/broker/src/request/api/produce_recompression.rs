@@ -30,7 +30,7 @@ impl RecompressionTicket {
         let nanos: u64 =
             request.topic_data.iter().filter_map(|topic| estimate_nanos(ctx, topic)).sum();
         (nanos > INLINE_NANOS_MAX)
-            .then(|| Self { queue: Arc::clone(ctx.recompression), number: None })
+            .then(|| Self { queue: ctx.recompression.select(nanos), number: None })
     }
 
     /// Runs `work` off the network threads if it is this request's turn. Otherwise the request is woken then.
