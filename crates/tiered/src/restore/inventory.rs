@@ -62,7 +62,8 @@ pub struct ClusterObject {
     pub key: String,
     /// The size.
     pub bytes: u64,
-    pub(super) store_id: Uuid,
+    /// The cluster's store id.
+    pub store_id: Uuid,
     pub(super) kind: Kind,
 }
 
@@ -130,14 +131,6 @@ impl Inventory {
             let key = [directory, other, broker].concat();
             (!keys.contains(key.as_str())).then(|| format!("{key} is missing"))
         })
-    }
-
-    /// Returns the store ids that have catalog objects, but no identity.
-    pub fn stores_without_identity(&self) -> BTreeSet<Uuid> {
-        let all = || self.cluster_objects.iter();
-        let identified: BTreeSet<_> =
-            all().filter(|it| matches!(it.kind, Kind::Identity)).map(|it| it.store_id).collect();
-        all().map(|it| it.store_id).filter(|id| !identified.contains(id)).collect()
     }
 
     /// Returns the segments of a partition, by base offset.

@@ -119,16 +119,17 @@ impl Bucket {
 
     /// Forbids every cluster but the one with the store id `owner` to change a topic's objects.
     pub(super) async fn transfer(&self, topic_id: Uuid, owner: Option<Uuid>) -> Outcome {
-        let mut store_ids: Vec<_> = self.catalog.identities().map(|(id, _)| id).collect();
-        // A cluster that has lost its identity would write one without the transfer.
-        store_ids.extend(self.inventory.stores_without_identity());
+        // This includes a cluster that has lost its identity: it would write one without the transfer.
+        let mut store_ids: Vec<_> =
+            self.inventory.cluster_objects.iter().map(|it| it.store_id).collect();
         // The owner is last, so that an interruption never leaves two.
-        store_ids.sort_by_key(|id| Some(*id) == owner);
+        store_ids.sort_by_key(|id| (Some(*id) == owner, *id));
+        store_ids.dedup();
         for store_id in store_ids {
             let key = cluster::key(&self.config.key_prefix, store_id, IDENTITY);
             let mut identity = match self.get(key.clone(), 0..CATALOG_BYTES_MAX).await? {
                 Some(json) => serde_json::from_slice(&json).map_err(|error| {
-                    failed(format_args!("{key} is corrupt: {error}; restore that object"))
+                    failed(format_args!("{key} is corrupt: {error}; restore that object, or delete it if no topic was taken over from that cluster"))
                 })?,
                 None => Identity {
                     cluster_id: "unknown".to_owned(),
