@@ -285,12 +285,31 @@ def recreated_topic_with_older_epochs(end: str) -> None:
     with running(f"recreated-epochs-{end}") as site:
         topic = site.tiered("events")
         with site.keeping_objects(topic):
+            (site.first.kill if end == "kill" else site.first.stop)()
+            # The file of a deleted topic whose log started at offset 3.
+            (site.first.data / "events-0" / "leader-epoch-checkpoint").write_text("0\n1\n0 3\n")
+            site.first.start()
+            expect_intact(topic)
+
+
+@scenario
+def followers_ignore_a_log_start_from_older_leader_epochs() -> None:
+    with running("foreign-epochs", 3) as site:
+        topic = site.tiered("events")
+        site.back_up("next-epoch")
+        grow(topic)
+        with site.keeping_objects(topic):
             with site.stopped() as node:
-                if end == "kill":
-                    node.start()
-                    node.kill()
-                # The file of a deleted topic whose log started at offset 3.
-                (node.data / "events-0" / "leader-epoch-checkpoint").write_text("0\n1\n0 3\n")
+                # No remote segment has this epoch at this offset, so the leader cannot repair the file.
+                (epochs := node.data / "events-0" / "leader-epoch-checkpoint").write_text("0\n1\n1 3\n")
+            tiering.wait_for_isr(site.cluster)
+            with site.stopped("follower"):
+                time.sleep(QUIET_SECONDS)
+                epochs.unlink()
+            tiering.wait_for_isr(site.cluster)
+            with site.stopped():
+                pass
+            tiering.wait_for_isr(site.cluster)
             expect_intact(topic)
 
 

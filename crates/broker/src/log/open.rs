@@ -281,7 +281,8 @@ impl LogManager {
         // tiering, or its leader epochs may be those of a deleted topic with the same name.
         if config.has_tiered_storage()
             && log_start_offset < log.log_start_offset()
-            && recovery.entry(checkpoint::LOG_START, &topic.name, index).is_some()
+            && (log.is_tiered()
+                || recovery.entry(checkpoint::LOG_START, &topic.name, index).is_some())
         {
             log.remember_remote_start(log_start_offset)?;
         }

@@ -98,7 +98,7 @@ impl Partition {
         self.check_online()?;
         let state = self.state.lock();
         state.check_replica(read.leader_epoch, read.leader_only)?;
-        let offsets = state.offsets();
+        let mut offsets = state.offsets();
         if read.offset < offsets.log_start || read.offset > offsets.log_end {
             return Err(PartitionError::OffsetOutOfRange {
                 got: read.offset,
@@ -108,6 +108,13 @@ impl Partition {
         }
         if read.offset < state.log.local_log_start_offset() {
             return Err(PartitionError::MovedToTieredStorage(offsets));
+        }
+        if read.isolation == Isolation::Replica
+            && state.log.is_tiered()
+            && let Some(start) = state.log.remembered_remote_start()
+        {
+            // A follower that adopted an unexplained log start offset would delete the remote segments below it.
+            offsets.log_start = offsets.log_start.min(start);
         }
         let upper_bound = read.isolation.upper_bound(&offsets);
         let is_empty_read = read.bytes_max == 0 && !read.at_least_one_batch;
