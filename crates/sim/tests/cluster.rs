@@ -155,6 +155,12 @@ fn an_election_does_not_prolong_the_wait_of_an_empty_tiered_partition() {
 }
 
 #[test]
+fn the_last_copy_of_a_tiered_log_survives_the_loss_of_its_topic_id() {
+    let options = Options { is_tiered: true, ..Options::default() };
+    assert_eq!(run(753_329_544_726, &options).err().map(|failure| failure.to_string()), None);
+}
+
+#[test]
 fn a_loss_despite_fsync_is_detected() {
     assert_detected(Mutation::IgnoreSyncs("*/t-*.log"), Kind::RecordLost);
 }

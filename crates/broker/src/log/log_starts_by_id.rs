@@ -54,6 +54,11 @@ impl LogStartsById {
         )
     }
 
+    /// Whether the directory held a log of this very topic when the copy was written.
+    pub(super) fn lists(&self, topic: &TopicImage, index: PartitionIndex) -> bool {
+        self.0.contains_key(&(topic.id.to_string(), index))
+    }
+
     /// Lowers the `checkpointed` start offset of the log in `dir` to what this copy or the log's leader epochs
     /// confirm. The epochs count because Kafka and earlier releases leave the copy outdated.
     pub(super) fn confirm(
