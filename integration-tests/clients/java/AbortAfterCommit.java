@@ -1,3 +1,4 @@
+import java.util.Arrays;
 import java.util.Properties;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
@@ -16,6 +17,7 @@ final class AbortAfterCommit {
                 for (var partition : producer.partitionsFor(topic)) {
                     producer.send(new ProducerRecord<>(topic, partition.partition(), null, "committed"));
                 }
+                awaitSender();
                 producer.commitTransaction();
                 abort(producer, topic);
             }
@@ -26,6 +28,18 @@ final class AbortAfterCommit {
     static void abort(KafkaProducer<String, String> producer, String topic) {
         producer.beginTransaction();
         producer.send(new ProducerRecord<>(topic, "aborted", "aborted"));
+        awaitSender();
         producer.abortTransaction();
+    }
+
+    /**
+     * Avoids a race in the Java client. Its sender looks for buffered records before it takes the next request, without a common lock.
+     * If a whole transaction fits between the two steps, EndTxn overtakes the records, and a commit fails on Apache Kafka too.
+     */
+    static void awaitSender() {
+        while (Thread.getAllStackTraces().values().stream().flatMap(Arrays::stream)
+                .anyMatch(frame -> frame.getMethodName().equals("maybeSendAndPollTransactionalRequest"))) {
+            Thread.yield();
+        }
     }
 }

@@ -431,6 +431,7 @@ public final class JavaSuite {
             producer.abortTransaction();
             producer.beginTransaction();
             producer.send(new ProducerRecord<>(topic, "committed"));
+            AbortAfterCommit.awaitSender();
             producer.commitTransaction();
         }
         try (KafkaConsumer<String, String> consumer = consumer(Map.of("isolation.level", "read_committed"))) {
