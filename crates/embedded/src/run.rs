@@ -16,8 +16,9 @@ use crate::error::Error;
 /// The threads that serve a node's client connections.
 const WORKER_THREADS: usize = 2;
 
-/// The limit on threads that read uncached file ranges for connections.
-const BLOCKING_THREADS_MAX: usize = 4;
+/// The limit on threads for uncached reads and long requests. It exceeds the number of long requests that a broker
+/// admits at once, because each needs another thread to serve the other connections.
+const BLOCKING_THREADS_MAX: usize = 48;
 
 /// How long a start retries while one of its ports is in use.
 const BIND_TIMEOUT: Duration = Duration::from_secs(2);

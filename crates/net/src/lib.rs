@@ -40,6 +40,8 @@ mod rates;
 mod server;
 mod sync;
 mod task;
+#[cfg(test)]
+mod task_tests;
 mod tls;
 mod transport;
 mod wake;

@@ -7,6 +7,9 @@
 //! Every connection still has a task of its own, which polls it whenever other threads are worth waking: its last poll was
 //! long, the queue has run for long, or the thread has hardly any pause (`load.rs`). A poll that is long without
 //! warning, as on a stalled disk, holds up the [`QUEUE_MAX`] connections behind it.
+//!
+//! A task that is in [`run_blocking`] accepts no queue. The blocking connection may not be its own, which temporary tasks
+//! then poll.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -26,6 +29,8 @@ const QUEUE_MAX: usize = 8;
 thread_local! {
     /// The task behind which connections queue that this thread wakes.
     static HEAD: RefCell<Weak<Shared>> = RefCell::default();
+    /// The task that this thread is running.
+    static CURRENT: RefCell<Weak<Shared>> = RefCell::default();
 }
 
 type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -54,6 +59,8 @@ struct State {
     /// Its task runs or is about to, and will look at `queue`.
     is_head: bool,
     queue: VecDeque<Arc<Shared>>,
+    /// The runtime for temporary tasks, while its own task is in a poll that has called [`run_blocking`].
+    blocked: Option<runtime::Handle>,
 }
 
 impl Task {
@@ -69,16 +76,27 @@ impl Task {
 
 /// The connection that this thread polls has long work ahead: those behind it are given to the runtime.
 pub(crate) fn release_queue() {
-    let Some(head) = HEAD.with(RefCell::take).upgrade() else { return };
-    let queue = std::mem::take(&mut head.state.lock().queue);
-    queue.iter().for_each(|next| next.wake_own());
+    let current = CURRENT.with(|current| current.borrow().upgrade());
+    for head in [HEAD.with(RefCell::take).upgrade(), current].into_iter().flatten() {
+        let queue = {
+            let mut state = head.state.lock();
+            state.is_head = false;
+            std::mem::take(&mut state.queue)
+        };
+        queue.iter().for_each(Shared::wake_own);
+    }
 }
 
 /// Hands this thread's other connections to another thread while `work` runs.
 pub(crate) fn run_blocking(work: impl FnOnce()) {
-    release_queue();
-    match runtime::Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+    match runtime::Handle::try_current() {
+        Ok(runtime) if runtime.runtime_flavor() == runtime::RuntimeFlavor::MultiThread => {
+            if let Some(current) = CURRENT.with(|current| current.borrow().upgrade()) {
+                current.mark_blocked(runtime);
+            }
+            release_queue();
+            tokio::task::block_in_place(work);
+        }
         _ => work(),
     }
 }
@@ -93,12 +111,15 @@ impl Future for Task {
             state.own.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
             shared.become_head(&mut state);
         }
+        CURRENT.with(|current| current.replace(Arc::downgrade(shared)));
         let mut stopwatch = Stopwatch::start();
         shared.run(&mut stopwatch);
         loop {
             let mut state = shared.state.lock();
+            state.blocked = None;
             let Some(next) = state.queue.pop_front() else {
                 state.is_head = false;
+                CURRENT.with(RefCell::take);
                 return if state.is_done { Poll::Ready(()) } else { Poll::Pending };
             };
             drop(state);
@@ -111,7 +132,7 @@ impl Drop for Task {
     fn drop(&mut self) {
         let ended = State { is_done: true, ..State::default() };
         let before = std::mem::replace(&mut *self.0.state.lock(), ended);
-        before.queue.iter().for_each(|next| next.wake_own());
+        before.queue.iter().for_each(Shared::wake_own);
     }
 }
 
@@ -138,7 +159,7 @@ impl Wake for Shared {
 impl Shared {
     /// Lets others queue behind this connection, whose task the caller polls or wakes next.
     fn become_head(self: &Arc<Self>, state: &mut State) {
-        if state.is_light && !load::is_busy() {
+        if state.is_light && state.blocked.is_none() && !load::is_busy() {
             state.is_head = true;
             // An error is the end of the thread.
             let _ = HEAD.try_with(|head| head.replace(Arc::downgrade(self)));
@@ -156,8 +177,24 @@ impl Shared {
         joins
     }
 
-    fn wake_own(&self) {
-        let own = self.state.lock().own.clone();
+    fn mark_blocked(self: &Arc<Self>, runtime: runtime::Handle) {
+        let mut state = self.state.lock();
+        let is_owed = state.blocked.replace(runtime).is_none() && state.is_woken;
+        drop(state);
+        if is_owed {
+            self.wake_own();
+        }
+    }
+
+    fn wake_own(self: &Arc<Self>) {
+        let (own, blocked) = {
+            let state = self.state.lock();
+            (state.own.clone(), state.blocked.clone())
+        };
+        if let Some(runtime) = blocked {
+            let shared = Arc::clone(self);
+            runtime.spawn(async move { shared.run(&mut Stopwatch::start()) });
+        }
         if let Some(own) = own {
             own.wake();
         }

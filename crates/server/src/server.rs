@@ -53,7 +53,7 @@ pub fn runtime() -> Result<Runtime, StartError> {
 /// Builds the single-threaded runtime for the controller listeners.
 fn controller_runtime() -> Result<Runtime, StartError> {
     build_runtime(
-        Builder::new_multi_thread().worker_threads(1).max_blocking_threads(1),
+        Builder::new_multi_thread().worker_threads(1).max_blocking_threads(BLOCKING_THREADS_MAX),
         "ottla-ctl",
     )
 }
