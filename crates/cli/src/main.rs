@@ -8,5 +8,6 @@ mod nss;
 fn main() -> std::process::ExitCode {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     nss::use_builtin_services();
+    ottla_tools::set_commit(env!("BUILD_COMMIT"));
     ottla_tools::main()
 }

@@ -12,6 +12,8 @@ mod quorum;
 mod report;
 mod state;
 mod stop_impact;
+#[doc(hidden)]
+pub mod version;
 
 pub use assess::{assess, describe_replicas};
 pub use evidence::{Evidence, Throttle};

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_broker::Broker;
+use ottla_health::version::NodeVersions;
 use ottla_health::{ClusterState, Finding, NodeReport, Observed, Quorum, WireReport, assess};
 use ottla_protocol::ids::BrokerId;
 use parking_lot::Mutex;
@@ -213,12 +214,14 @@ impl HealthMonitor {
     pub(crate) fn report(&self) -> Option<Bytes> {
         let broker = self.broker.upgrade()?;
         let mut report = state::own_wire_report(&broker);
+        let mut versions = NodeVersions::default();
         if let Some(poll) = self.recent_poll() {
+            versions.clone_from(&poll.versions);
             report.reachable.clone_from(&poll.reachable);
             report.relayed.clone_from(&poll.reports);
         }
         report.relayed.extend(self.fenced_reports(&broker));
-        Some(report.encode().into())
+        Some(versions.encode_with(&report).into())
     }
 
     /// Stores a broker's report, and returns this voter's with those of the fenced brokers. A broker that
@@ -236,7 +239,8 @@ impl HealthMonitor {
         }
         // Use the report of the latest poll: the control plane must not wait for the locks behind a new one.
         let own = self.recent_poll()?.own.clone();
-        Some(WireReport { relayed: self.fenced_reports(&broker), ..own }.encode().into())
+        let report = WireReport { relayed: self.fenced_reports(&broker), ..own };
+        Some(NodeVersions::default().encode_with(&report).into())
     }
 
     fn fenced_reports(&self, broker: &Broker) -> BTreeMap<i32, NodeReport> {

@@ -80,7 +80,8 @@ Error messages go to standard error.
 
 /// A Kafka broker in one binary.
 #[derive(Debug, Parser)]
-#[command(name = "ottla", version, override_help = HELP, subcommand_required = true)]
+#[command(name = "ottla", version = ottla_health::version::long())]
+#[command(override_help = HELP, subcommand_required = true)]
 pub(crate) struct Args {
     #[command(subcommand)]
     pub(crate) command: Command,

@@ -28,6 +28,8 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::CommandFactory;
+#[doc(hidden)]
+pub use ottla_health::version::set_commit;
 
 use crate::args::{Args, Command};
 use crate::failure::{Failure, Outcome, failed};

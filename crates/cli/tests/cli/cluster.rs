@@ -34,6 +34,10 @@ fn health_tells_what_a_dead_node_leaves_behind_and_waits_for_its_return() {
     assert_eq!((done.code, done.err), (1, want));
     nodes.ok("topic delete alone");
     nodes.ok("cluster health --wait=1m");
+    let version = format!("{}+{}", env!("CARGO_PKG_VERSION"), env!("BUILD_COMMIT"));
+    let line = format!("Version: {} on node(s) 1, 2, 3\n", version.trim_end_matches('+'));
+    let report = nodes.ok("cluster health --wait=1m");
+    assert!(report.contains(&line), "{report}");
     assert_eq!(nodes.ok("cluster health --node 2"), "Node 2 is safe to stop.\n");
     assert_eq!(nodes.ask("cluster health --node 7").code, 4);
 

@@ -77,6 +77,7 @@ fn masked(text: &str) -> String {
     let masks = [
         (r"\d{4}-\d\d-\d\dT[\d:.]+Z", "TIME"),
         (r"\b\d{13}\b", "TIME"),
+        (r"Version: \S+", "VERSION"),
         (r"\b[A-Za-z0-9_-]{22}\b", "ID"),
         (r"\d+(\.\d+)? ms", "MS"),
         (r"\d+(\.\d+)? (B|KiB|MiB|GiB|TiB)", "SIZE"),

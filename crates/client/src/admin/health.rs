@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use ottla_health::version::NodeVersions;
 use ottla_health::{LogDir, REPORT_TAG, Space, VoterProgress, WireReport};
 use ottla_protocol::codec::{UnknownTaggedField, UnknownTaggedFields};
 use ottla_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
@@ -28,6 +29,9 @@ pub struct BrokerHealth {
     pub present: BTreeSet<TopicPartition>,
     /// The node's health report; `None` from Apache Kafka and older releases.
     pub report: Option<WireReport>,
+    /// The versions of the node and of the voters.
+    #[doc(hidden)]
+    pub versions: NodeVersions,
 }
 
 impl Connection {
@@ -60,6 +64,7 @@ impl Connection {
             directories: directories.collect(),
             present: logs.filter(|(_, log)| !log.is_future_key).map(|(name, _)| name).collect(),
             report: report_in(&response.unknown_tagged_fields),
+            versions: versions_in(&response.unknown_tagged_fields),
         })
     }
 }
@@ -80,6 +85,13 @@ pub fn quorum_request(report: &WireReport) -> DescribeQuorumRequest {
 /// Extracts the health report from the tagged fields of a response.
 pub fn report_in(fields: &UnknownTaggedFields) -> Option<WireReport> {
     WireReport::decode(&fields.as_slice().iter().find(|field| field.tag == REPORT_TAG)?.data)
+}
+
+/// Extracts the versions that accompany the health report of a response.
+#[doc(hidden)]
+pub fn versions_in(fields: &UnknownTaggedFields) -> NodeVersions {
+    let field = fields.as_slice().iter().find(|field| field.tag == REPORT_TAG);
+    field.map(|field| NodeVersions::decode(&field.data)).unwrap_or_default()
 }
 
 /// Extracts the voters from the leader's description of the quorum.

@@ -43,7 +43,7 @@ pub(super) async fn get(ctx: Context<'_>) -> Handled<ClusterOverview> {
     Ok(ClusterOverview {
         cluster: cluster.broker.cluster_id().to_owned(),
         node: cluster.broker.node_id().0,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: ottla_health::version::full(),
         may_see_nodes,
         health_issues: assessment.iter().flat_map(|all| &all.findings).map(health::issue).collect(),
         status: assessment.as_ref().map_or("unknown", Assessment::status).to_owned(),

@@ -58,7 +58,7 @@ pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> NodeReport {
         }
     });
     NodeReport {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: ottla_health::version::full(),
         ready: host.is_ready(),
         health_issues: issues.collect(),
         directories: directories.collect(),

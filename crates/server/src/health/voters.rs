@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_broker::Broker;
-use ottla_client::admin::health::{quorum_request, report_in, voter_progress};
+use ottla_client::admin::health::{quorum_request, report_in, versions_in, voter_progress};
+use ottla_health::version::NodeVersions;
 use ottla_health::{NodeReport, Quorum, Voter, VoterProgress, WireReport};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::frame::{decode_response, encode_request};
@@ -33,6 +34,8 @@ pub(super) struct Poll {
     pub(super) addresses: BTreeMap<i32, Address>,
     /// The reports of the other voters and of fenced brokers.
     pub(super) reports: BTreeMap<i32, NodeReport>,
+    /// The versions of the other voters.
+    pub(super) versions: NodeVersions,
     /// The report that this node sent.
     pub(super) own: WireReport,
     /// Why this node's metadata is out of date, if it is.
@@ -78,6 +81,9 @@ impl Poller {
                 poll.reports.entry(id).or_insert(relayed);
             }
             poll.reports.insert(report.node, report.report);
+        }
+        for (id, response) in responses.iter().filter(|(_, one)| one.error_code == 0) {
+            poll.versions.add_response(*id, versions_in(&response.unknown_tagged_fields));
         }
         let claims = responses.values().filter_map(remote_claim).chain(local_claim(&local));
         let denied = ErrorCode::ClusterAuthorizationFailed.code();

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use ottla_broker::{Broker, Partition};
+use ottla_health::version;
 
 use crate::metrics::{Page, SERIES_MAX};
 
 pub(super) fn render(page: &mut Page, broker: &Broker) {
-    let help = "Always 1; the label holds the running version.";
-    page.gauge_by("ottla_build_info", help, "version", [(env!("CARGO_PKG_VERSION"), 1)]);
+    let name = "ottla_build_info";
+    page.head(name, "gauge", "Always 1; the labels hold the running version and its commit.");
+    page.sample(name, &[("version", version::RELEASE), ("commit", version::commit())], 1);
     health_issues(page, broker);
     disks(page, broker);
     logs(page, broker);

@@ -139,7 +139,7 @@ fn parse(spec: &options::Spec, arguments: &[String]) -> Exit<Options> {
         return Err(0);
     }
     if options.has("version") {
-        println!("{} (ottla {})", KAFKA_VERSION, env!("CARGO_PKG_VERSION"));
+        println!("{} (ottla {})", KAFKA_VERSION, ottla_health::version::full());
         return Err(0);
     }
     Ok(options)

@@ -12,7 +12,7 @@ const PROBABLY_DOWN: &str = "without an active controller, the metadata keeps li
 
 /// Assesses the cluster over the Kafka protocol, as `ottla cluster health` does.
 pub(super) async fn check(mut target: Target) -> Outcome<Assessment> {
-    Ok(assess(&take_snapshot(&mut target).await?))
+    Ok(assess(&take_snapshot(&mut target).await?.state))
 }
 
 /// The verdict for a finding with this cause and severity name.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::stream::{self, StreamExt};
+use ottla_health::version::NodeVersions;
 use ottla_health::{
     Broker, ClusterState, Evidence, NodeReport, Observed, PartitionName, Quorum, WireReport,
 };
@@ -18,7 +19,11 @@ use crate::failure::Outcome;
 const CONCURRENCY: usize = 32;
 
 /// Adds the nodes' reports to `state`, and each partition's out-of-sync replicas with their reasons.
-pub(super) async fn explain(cluster: &mut Cluster, state: &mut ClusterState) -> Outcome {
+/// Returns the versions that the nodes reported.
+pub(super) async fn explain(
+    cluster: &mut Cluster,
+    state: &mut ClusterState,
+) -> Outcome<NodeVersions> {
     let mut by_broker: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
     for part in &state.partitions {
         for node in state.out_of_sync(part) {
@@ -27,6 +32,7 @@ pub(super) async fn explain(cluster: &mut Cluster, state: &mut ClusterState) -> 
     }
     let mut evidence = Evidence::default();
     let mut reports = Vec::new();
+    let mut versions = NodeVersions::default();
     for (id, health) in visit_brokers(cluster, &by_broker).await {
         let node = state.nodes.entry(id).or_default();
         match health {
@@ -39,6 +45,7 @@ pub(super) async fn explain(cluster: &mut Cluster, state: &mut ClusterState) -> 
                 let own = health.report.as_ref().map(|sent| sent.report.clone());
                 node.report = Observed::Known(merge(health.directories, own));
                 reports.extend(health.report);
+                versions.add_response(id, health.versions);
             }
         }
     }
@@ -53,7 +60,7 @@ pub(super) async fn explain(cluster: &mut Cluster, state: &mut ClusterState) -> 
         }
     }
     state.explain_replicas(&evidence);
-    Ok(())
+    Ok(versions)
 }
 
 /// Queries the unfenced brokers concurrently, so that the timeouts of frozen ones do not add up.

@@ -3,12 +3,14 @@
 mod diagnose;
 mod report;
 mod snapshot;
+mod versions;
 
 use std::time::{Duration, Instant};
 
 use ottla_health::ClusterState;
 use ottla_protocol::ErrorCode;
 
+use self::snapshot::Snapshot;
 use crate::client::{Cluster, Target, is_retriable};
 use crate::commands::Common;
 use crate::failure::{Failure, Outcome};
@@ -80,7 +82,7 @@ fn add_wait_time(started: Instant, failure: Failure) -> Failure {
 }
 
 /// Takes a snapshot through any responding broker, and updates `target` with the cluster's brokers.
-pub(in crate::commands) async fn take_snapshot(target: &mut Target) -> Outcome<ClusterState> {
+pub(in crate::commands) async fn take_snapshot(target: &mut Target) -> Outcome<Snapshot> {
     let mut cluster = snapshot::connect(target).await?;
     let found = snapshot::take(&mut cluster).await;
     target.brokers = cluster.addresses();
@@ -89,14 +91,14 @@ pub(in crate::commands) async fn take_snapshot(target: &mut Target) -> Outcome<C
 
 /// Polls until the condition holds or `timeout` expires, and returns the last snapshot. Each poll reconnects,
 /// because the broker that served the previous poll may be restarting.
-async fn wait(until: Until, mut target: Target, timeout: Duration) -> Outcome<ClusterState> {
+async fn wait(until: Until, mut target: Target, timeout: Duration) -> Outcome<Snapshot> {
     let (started, one) = (Instant::now(), target.timeout);
     loop {
         target.timeout = one.min(timeout.saturating_sub(started.elapsed()).max(PAUSE));
         let found = take_snapshot(&mut target).await;
         let is_over = started.elapsed() + PAUSE > timeout;
         match found {
-            Ok(found) if is_over || until.is_met(&found) => return Ok(found),
+            Ok(found) if is_over || until.is_met(&found.state) => return Ok(found),
             Err(failure) if is_over || !is_transient(&failure) => return Err(failure),
             _ => tokio::time::sleep(PAUSE).await,
         }
@@ -145,13 +147,13 @@ pub(in crate::commands) async fn wait_for(
     timeout: Duration,
 ) -> Outcome {
     let found = wait(until, target, timeout).await?;
-    if until.is_met(&found) { Ok(()) } else { Err(Failure::Failed(until.timeout_message())) }
+    if until.is_met(&found.state) { Ok(()) } else { Err(Failure::Failed(until.timeout_message())) }
 }
 
 /// Counts the partitions that have no leader, or have a replica that is out of sync or down.
 pub(in crate::commands) async fn problems(cluster: &mut Cluster) -> Outcome<usize> {
     let snapshot = snapshot::take(cluster).await?;
-    let parts = snapshot.partitions.iter();
+    let parts = snapshot.state.partitions.iter();
     Ok(parts.filter(|part| part.leader < 0 || !part.missing.is_empty()).count())
 }
 

@@ -8,6 +8,8 @@ use ottla_health::{
 };
 use serde_json::{Value, json};
 
+use super::snapshot::Snapshot;
+use super::versions;
 use crate::client::text::escape;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Out, show_bytes, table};
@@ -27,8 +29,9 @@ pub(super) fn is_healthy(node: Option<i32>, cluster: &ClusterState) -> bool {
 }
 
 /// Prints the health report of one node or of the cluster. Returns [`Failure::Failed`] if it found a problem.
-pub(super) fn show(node: Option<i32>, cluster: &ClusterState, out: &mut Out) -> Outcome {
-    let Some(node) = node else { return show_all(cluster, out) };
+pub(super) fn show(node: Option<i32>, snapshot: &Snapshot, out: &mut Out) -> Outcome {
+    let Some(node) = node else { return show_all(snapshot, out) };
+    let cluster = &snapshot.state;
     let all = stop_impact(cluster);
     let Some(impact) = all.get(&node) else {
         let known = all.keys().map(ToString::to_string).collect::<Vec<_>>().join(", ");
@@ -45,7 +48,8 @@ pub(super) fn show(node: Option<i32>, cluster: &ClusterState, out: &mut Out) -> 
     Err(Failure::Failed(format!("node {node} is not safe to stop: {}", describe_impact(impact))))
 }
 
-fn show_all(cluster: &ClusterState, out: &mut Out) -> Outcome {
+fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
+    let cluster = &snapshot.state;
     let assessment = assess(cluster);
     let impacts = stop_impact(cluster);
     let brokers = cluster.broker_count();
@@ -66,12 +70,14 @@ fn show_all(cluster: &ClusterState, out: &mut Out) -> Outcome {
         "problems": problems,
         "faults": faults(cluster).map(fault_value).collect::<Vec<_>>(),
         "nodes": nodes.collect::<Vec<_>>(),
+        "versions": versions::value(&snapshot.versions),
     });
     out.report(&value, || {
         let (topics, partitions) = (cluster.topics, cluster.partitions.len());
         let mut text =
             format!("{brokers} broker(s), {topics} topic(s), {partitions} partition(s)\n");
         text.push_str(&findings_text(&assessment));
+        text.push_str(&versions::text(&snapshot.versions));
         if faults(cluster).next().is_some() {
             text.push_str(&faults_text(cluster));
         }

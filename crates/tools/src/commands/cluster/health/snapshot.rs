@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use ottla_health::version::NodeVersions;
 use ottla_health::{
     Broker, ClusterState, Node, Partition, PartitionName, Quorum, Voter, VoterProgress,
 };
@@ -29,6 +30,12 @@ const HELD_FETCH_MS: i64 = 750;
 
 const MIN_ISR: &str = "min.insync.replicas";
 
+/// The cluster at one moment.
+pub(in crate::commands) struct Snapshot {
+    pub(in crate::commands) state: ClusterState,
+    pub(super) versions: NodeVersions,
+}
+
 /// Connects to the first bootstrap server that responds, without waiting for frozen ones to time out.
 pub(super) async fn connect(target: &Target) -> Outcome<Cluster> {
     let connect = async |address: &Address| Cluster::connect(only(target, address)).await;
@@ -38,7 +45,7 @@ pub(super) async fn connect(target: &Target) -> Outcome<Cluster> {
 }
 
 /// Queries the brokers and the controller quorum for their current state.
-pub(super) async fn take(cluster: &mut Cluster) -> Outcome<ClusterState> {
+pub(super) async fn take(cluster: &mut Cluster) -> Outcome<Snapshot> {
     // Read the metadata from a broker that reaches the active controller: an isolated one has old metadata.
     let (mut connected, quorum) = match find_quorum(cluster).await {
         Ok((mut connected, Some(first))) => {
@@ -58,8 +65,8 @@ pub(super) async fn take(cluster: &mut Cluster) -> Outcome<ClusterState> {
     };
     let cluster = connected.as_mut().unwrap_or(cluster);
     let mut state = ClusterState { quorum, ..metadata(cluster).await? };
-    explain(cluster, &mut state).await?;
-    Ok(state)
+    let versions = explain(cluster, &mut state).await?;
+    Ok(Snapshot { state, versions })
 }
 
 /// Runs a request to one node with a short timeout, because the node may be frozen.
