@@ -54,7 +54,7 @@ def invalid(entry: Entry, compatibility: str) -> str | None:
     if entry.cause not in CAUSES:
         return f"has the cause {entry.cause}; use one of {', '.join(CAUSES)}"
     if entry.cause == "difference" and f"| {entry.row} |" not in compatibility:
-        return f"names the row {entry.row!r}, which COMPATIBILITY.md does not have"
+        return f"names the row {entry.row!r}, which kafka-differences.md does not have"
     if entry.cause == "wording" and not entry.hides:
         return "does not say which later assertions it hides"
     return None

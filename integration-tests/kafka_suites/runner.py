@@ -115,7 +115,7 @@ def main(description: str) -> int:
     os.environ["INTEGRATION_KIND"] = options.kind
     try:
         listing = (HERE / "known-failures.toml").read_text() if options.kind == "ottla" else ""
-        known = KnownFailures(listing, (ROOT / "docs" / "COMPATIBILITY.md").read_text())
+        known = KnownFailures(listing, (ROOT / "docs/reference/kafka-differences.md").read_text())
         existing = discover(options.only)
         if options.kind == "kafka":
             install.resolve_jars("broker")

@@ -306,7 +306,7 @@ def stores():
     case("key-store-legacy-p12", store("keystore", "legacy.p12", PASSWORD), None, ACCEPT)
     case("key-store-with-wrong-key-password", {**store("keystore", "entry.p12", PASSWORD), "ssl.key.password": "wrong"}, None,
          NoStart("ssl.key.password differs"))
-    # File formats that only Ottla reads; docs/COMPATIBILITY.md lists them.
+    # File formats that only Ottla reads; docs/reference/kafka-differences.md lists them.
     run(f"openssl pkcs12 -export -nokeys -in root.crt -out unmarked.p12 -passout pass:{PASSWORD}")
     case("extra-format-p12-of-unmarked-certificates", trusting("unmarked.p12", PASSWORD), member, ACCEPT, REJECT)
     case("extra-format-pem-with-the-root-first", store("keystore", join("reversed.pem", "root.crt", "server.pem")), None,

@@ -11,7 +11,7 @@ import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.apache.kafka.common.TopicPartition;
 
-/** The differences that do not fail a history. Each names its row in docs/COMPATIBILITY.md, which gives the reason. */
+/** The differences that do not fail a history. Each names its row in docs/reference/kafka-differences.md, which gives the reason. */
 enum Tolerance {
     WORDING("Text of error messages and of the documentation of settings", false, (d, run) ->
         d.in("errorMessage", "batchIndexErrorMessage", "acknowledgeErrorMessage", "statusDetail", "documentation")),
@@ -275,7 +275,7 @@ enum Tolerance {
     static void checkDocumented(String compatibility) {
         for (Tolerance tolerance : values()) {
             if (!compatibility.contains("\n| " + tolerance.row + " |")) {
-                throw new IllegalStateException("COMPATIBILITY.md has no row \"" + tolerance.row + "\"; add it or remove " + tolerance);
+                throw new IllegalStateException("kafka-differences.md has no row \"" + tolerance.row + "\"; add it or remove " + tolerance);
             }
         }
     }
