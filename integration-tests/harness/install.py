@@ -83,6 +83,7 @@ NEEDS = {
     "testing-examples": ["java", "go", "node"],
     "readme": ["venv", "kcat"],
     "manual": ["venv"],
+    "manual-recovery": [],
     "first-use": ["venv", "java", "node"],
     "reads": ["venv", "java"],
     "cross": ["venv", "kcat", "java", "go", "node"],

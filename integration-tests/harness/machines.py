@@ -9,6 +9,7 @@ import re
 import signal
 import subprocess
 import sys
+import textwrap
 from pathlib import Path
 
 from harness import systemctl
@@ -19,8 +20,9 @@ INSIDE = "inside-the-namespace"
 SHIMS = {
     "ottla": 'exec "$OTTLA_BIN" "$@"',
     "sudo": '[ "$1" = -u ] && shift 2\nexec "$@"',
-    "ssh": 'export MACHINE=${1#node-}\nshift\nexec "$@"',
-    "systemctl": f'exec {sys.executable} -B {systemctl.__file__} "$@"',
+    # The arguments name the caller's directories, which `ssh` replaces with the target's.
+    "ssh": 'caller=$MACHINES/$MACHINE/\nexport MACHINE=${1#node-}\nshift\nexec "${@/#"$caller"/$MACHINES/$MACHINE/}"',
+    "systemctl": f'[ "$1 $2" = "disable --now" ] && set -- stop\nexec {sys.executable} -B {systemctl.__file__} "$@"',
     "apt": "exec systemctl restart ottla",
 }
 
@@ -41,13 +43,23 @@ def run_in_namespace(suite, main):
 
 
 def blocks(page, kinds="sh|console|properties"):
-    """A page's code blocks by (page, heading, number under that heading)."""
+    """A page's code blocks by (page, heading, number under that heading), including the indented ones in lists."""
     found, heading = {}, ""
-    for title, kind, text in re.findall(r"^#+ ([^\n]*)$|^```(\w*)\n(.*?)^```", (DOCS / f"{page}.md").read_text(), re.DOTALL | re.MULTILINE):
+    source = (DOCS / f"{page}.md").read_text()
+    for title, kind, text in re.findall(r"^#+ ([^\n]*)$|^ *```(\w*)\n(.*?)^ *```", source, re.DOTALL | re.MULTILINE):
         heading = title or heading
         if kind:
-            found[page, heading, sum(key[1] == heading for key in found)] = kind, text
+            found[page, heading, sum(key[1] == heading for key in found)] = kind, textwrap.dedent(text)
     return {key: text for key, (kind, text) in found.items() if re.fullmatch(kinds, kind)}
+
+
+def commands(transcript):
+    """The commands of a `console` block."""
+    return re.findall(r"^\$ (.*)", transcript, re.MULTILINE)
+
+
+def unused_blocks(pages, used):
+    return sorted({key for page in pages for key in blocks(page, "sh|console")} - used)
 
 
 class Machines:
@@ -59,7 +71,7 @@ class Machines:
         for name in ("bin", "workstation"):
             (self.directory / name).mkdir()
         for name, text in SHIMS.items():
-            (self.directory / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
+            (self.directory / "bin" / name).write_text(f"#!/bin/bash\n{text}\n")
             (self.directory / "bin" / name).chmod(0o755)
 
     def home(self, machine):
@@ -76,9 +88,17 @@ class Machines:
             assert count, f"{page}, {heading}: no {old!r} in\n{text}"
         return text
 
+    def steps(self, page, heading):
+        """All blocks under a heading. Unpack the result, so that a new block fails the test until it runs."""
+        return [self.block(*key) for key in blocks(page) if key[1] == heading]
+
+    def connect(self):
+        """Sets the manual's connection variables for all later commands."""
+        self.preamble = self.block("OPERATIONS", "Cluster operations", directory=(r"\$PWD", str(self.workstation)))
+
     def localize(self, text, machine):
         home = self.home(machine)
-        return text.replace("/etc/ottla", f"{home}/etc").replace("/var/lib/ottla", f"{home}/data").replace(" -g ottla", "")
+        return re.sub(" -[go] ottla", "", text).replace("/etc/ottla", f"{home}/etc").replace("/var/lib/ottla", f"{home}/data")
 
     def start(self, text, on=0, cwd=None):
         """Starts commands on a machine; 0 is the workstation. A line with the comment `# on node N` runs there."""
@@ -107,6 +127,10 @@ class Machines:
 
     def kill(self, machine):
         systemctl.stop(self.home(machine), signal.SIGKILL)
+
+    def print_logs(self):
+        for log in sorted(self.directory.glob("*/log")):
+            print(f"--- log of node {log.parent.name}\n{log.read_text()[-6000:]}", file=sys.stderr)
 
     def kill_all(self):
         for home in self.directory.glob("[0-9]*"):

@@ -8,20 +8,21 @@ with an exit status other than 0. Afterwards every acknowledged record must be i
 import json
 import re
 import shutil
-import sys
 import tempfile
 import threading
 from types import SimpleNamespace
 
 from harness import accounted
-from harness.machines import Machines, blocks, run_in_namespace
+from harness.machines import Machines, commands, run_in_namespace, unused_blocks
 from harness.report import expect, expect_in, run_scenarios, scenario, scenarios, until
 
 RACKS = {1: "a", 2: "b", 3: "c", 4: "a", 5: "b", 6: "c"}
 BROKERS, CONTROLLERS = [1, 2, 3, 4, 5], [11, 12, 13]
 NEW_BROKER, NEW_CONTROLLER = 6, 14
 TOPICS, PARTITIONS = ["orders", "payments"], 6
-PAGES = ["CLUSTER", "OPERATIONS", "UPGRADING", "MIGRATION", "DISASTER-RECOVERY", "TROUBLESHOOTING", "ACLS", "CONFIGURATION", "FAILOVER"]
+# The suite `manual-recovery` accounts for the pages about recovery.
+PAGES = ["CLUSTER", "OPERATIONS", "UPGRADING", "MIGRATION", "BACKUP", "TROUBLESHOOTING", "ACLS", "CONFIGURATION", "FAILOVER",
+         "reference/operations", "reference/backups"]
 # These start a single node; the suite `first-use` covers that.
 ELSEWHERE = {("CONFIGURATION", "Configuration", 0)}
 # Fewer partitions and shorter intervals, for time only.
@@ -46,7 +47,7 @@ class Site(Machines):
             self.install(node, options="")
         until("the cluster starts", lambda: all(b"ready after" in (self.home(node) / "log").read_bytes() for node in BROKERS), 90)
         self.run(self.block("CLUSTER", "4. Connect and verify"))
-        self.preamble = f"export OTTLA_CLIENT_CONFIG={self.workstation}/admin.properties\n" + self.block("OPERATIONS", "Cluster operations")
+        self.connect()
         expect_in("hello", self.run(self.block("CLUSTER", "5. Create a topic and a user", counted=("orders hello", "orders 99:0:hello"))))
         self.run("ottla topic create payments -p 6\nottla topic create users\nottla acl add alice read,write topic payments\n"
                  "ottla acl add alice read group check")
@@ -98,11 +99,6 @@ class Site(Machines):
         expect(self.pid(guarded) == before, must_refuse, f"node {guarded} kept running:")
 
 
-def commands(transcript):
-    """The commands of a `console` block."""
-    return re.findall(r"^\$ (.*)", transcript, re.MULTILINE)
-
-
 def settings_and_diagnosis(site):
     site.run(site.block("ACLS", "Managing ACLs") + "ottla acl add alice write topic orders\n", status=0)
     site.run(site.block("CONFIGURATION", "Retention and compaction") + site.block("CONFIGURATION", "Quotas"))
@@ -122,7 +118,8 @@ def restarts(site):
     rolling = site.block("OPERATIONS", "Rolling restart", nodes=("in 1 2 3", "in " + " ".join(map(str, nodes))))
     site.run_or_refuse(rolling, is_degraded, guarded)
     site.run(site.block("OPERATIONS", "Rolling restart", 1), status=None if site.dead in BROKERS else 0)
-    site.run_or_refuse(site.block("UPGRADING", "Rolling upgrade", node=(r"node 1\b", f"node {guarded}")), is_degraded, guarded)
+    upgrade = "".join(site.steps("UPGRADING", "Rolling upgrade"))
+    site.run_or_refuse(re.sub(r"node 1\b", f"node {guarded}", upgrade), is_degraded, guarded)
     check, doctor = site.block("MIGRATION", "Prepare", address=("kafka-1", "10.0.0.1"),
                                file=(" server.properties", " /etc/ottla/server.properties")).splitlines()
     site.run(check, status=int(is_degraded))
@@ -130,26 +127,19 @@ def restarts(site):
         site.run(doctor, on=node)
     migrate = site.block("MIGRATION", "Migrate each node", address=("kafka-2", "10.0.0.2"), node=(r"node 1 (.*)", rf"node {guarded} \1"))
     site.run_or_refuse(migrate.strip() + (" --wait=8s" if is_degraded else ""), is_degraded, guarded)
-    site.run(site.block("UPGRADING", "Feature levels and metadata.version", address=("--bootstrap-server HOST:9092", "$KAFKA")))
+    site.run(site.block("UPGRADING", "Feature levels and metadata.version"))
     expect_in("4.4", re.search(r"metadata.version.*FinalizedVersionLevel: (\S+)", site.run("ottla kafka-features $KAFKA describe"))[1])
 
 
 def backups(site):
-    steps = commands(site.block("DISASTER-RECOVERY", "Backup and restore"))
-    storage_backup = next(step for step in steps if "storage backup" in step)
-    split = steps.index(storage_backup)
-    site.run("\n".join(steps[:split]))
+    expect_in("total lag 1", site.run("\n".join(commands(site.block("BACKUP", "Back up and restore a topic")))))
     holder = next(broker for broker in site.partitions()["bills", 0] if broker != site.dead)
-    site.run(storage_backup, on=holder)
-    expect_in("total lag 1", site.run("\n".join(steps[split + 1:])))
-    corrupt, dump = commands(site.block("DISASTER-RECOVERY", "Corrupt log"))
-    site.run(corrupt)
-    expect_in("is corrupt", site.run(dump, status=1))
+    site.run("\n".join(commands(site.block("BACKUP", "Back up and restore a node"))), on=holder)
     site.run("\n".join(commands(site.block("DISASTER-RECOVERY", "Full disk"))))
 
 
 def reassignments(site):
-    place, execute, verify = site.block("OPERATIONS", "Choose the placement yourself").splitlines()
+    place, execute, verify = site.block("reference/operations", "Choose the placement yourself").splitlines()
     site.run(f"{place}\n{execute}")
     until("the reassignment completes", lambda: "is completed" in site.run(verify, status=None), 60)
     expect(site.partitions()["orders", 0], [1, 2, 4])
@@ -169,17 +159,19 @@ def reassignments(site):
 def replace_disk(site, node):
     site.kill(node)
     shutil.rmtree(site.home(node) / "data")
-    site.run(site.block("OPERATIONS", "Replace a disk"), on=node)
+    check, mount, rebuild = site.steps("OPERATIONS", "Replace a disk")
+    until("the quorum has a leader", lambda: "LeaderId" in site.run(check, on=node, status=None), 60)
+    site.run(mount + rebuild, on=node)
 
 
 def decommission(site):
-    drain, *others = site.block("OPERATIONS", "Decommission a broker").splitlines()
+    drain, remove, keep = site.steps("OPERATIONS", "Decommission a broker")
     site.run(drain)
     expect(site.replicas_on(3), 0, "replicas on the drained broker:")
-    site.run(site.block("OPERATIONS", "Decommission a broker", 1))
+    site.run(keep)
     expect(site.replicas_on(3) > 0, True, "the uncordoned broker has replicas:")
     node = site.dead if site.dead in BROKERS else 5
-    site.run(re.sub(r"\b3\b", str(node), "\n".join([drain, *others])))
+    site.run(re.sub(r"\b3\b", str(node), drain + remove))
     expect(site.replicas_on(node), 0, "replicas on the removed broker:")
     site.expect_racks()
 
@@ -196,7 +188,7 @@ def change_controllers(site):
 
 def self_healing(site):
     """Broker 4 dies and returns; broker 1 shares its rack."""
-    site.run(site.block("OPERATIONS", "Self-healing", delay=("delay.ms=\\d+", "delay.ms=3000")))
+    site.run(site.block("reference/operations", "Self-healing", delay=("delay.ms=\\d+", "delay.ms=3000")))
     site.kill(4)
     until("self-healing replaces the dead broker", lambda: site.replicas_on(4) == 0, 120)
     site.expect_racks()
@@ -210,10 +202,8 @@ def quorum_loss(site):
     for node in (12, 13, NEW_CONTROLLER):
         site.kill(node)
     until("quorum loss is reported", lambda: "o active controller" in site.run("ottla cluster health", status=1), 60)
-    site.run("systemctl stop ottla", on=11)
-    site.run(site.block("DISASTER-RECOVERY", "Continue with one controller",
-                        file=(" server.properties", " /etc/ottla/server.properties"),
-                        repeat=("^ottla cluster health", "ottla cluster health --wait")), on=11)
+    show, execute, elect = site.steps("DISASTER-RECOVERY", "Continue with one controller")
+    site.run(f"{show}{execute}ottla cluster health --wait\n{elect}", on=11)
     expect(site.voters(), [11])
     # The partition has a leader, so the election must change nothing.
     election = site.block("FAILOVER", "Offline partitions and unclean recovery", address=("--bootstrap-server HOST:9092", "$KAFKA"),
@@ -228,7 +218,7 @@ def recover(site):
         site.kill(node)
     options = [f"--config {site.home(node)}/etc/server.properties" for node in nodes]
     options += [f"--without {node}" for node in RACKS if node not in nodes]
-    site.run(site.block("DISASTER-RECOVERY", "Recover a cluster", nodes=(r"--config .*\.properties", " ".join(options))))
+    site.run(site.block("reference/recovery", "Recover on one machine", nodes=(r"--config .*\.properties", " ".join(options))))
     for node in nodes:
         site.run("systemctl start ottla", on=node)
 
@@ -255,8 +245,7 @@ def procedures(condition):
                 step(site)
             verify(loads, address, security)
         except BaseException:
-            for log in sorted(site.directory.glob("*/log")):
-                print(f"--- log of node {log.parent.name}\n{log.read_text()[-6000:]}", file=sys.stderr)
+            site.print_logs()
             raise
         finally:
             for load in sum(loads.values(), []):
@@ -280,7 +269,7 @@ def verify(loads, address, security):
 
 @scenario
 def no_command_block_was_left_out():
-    expect(sorted({key for page in PAGES for key in blocks(page, "sh|console")} - used - ELSEWHERE), [], "blocks that did not run:")
+    expect(unused_blocks(PAGES, used | ELSEWHERE), [], "blocks that did not run:")
 
 
 if __name__ == "__main__":

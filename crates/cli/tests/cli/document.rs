@@ -25,6 +25,7 @@ const DATA: &str = "/var/lib/ottla";
 fn the_sessions_in_the_documentation_are_what_the_commands_print() {
     // One after the other: each sees the topics of the node.
     play("CLI.md");
+    play("BACKUP.md");
     play("DISASTER-RECOVERY.md");
 }
 
