@@ -15,6 +15,8 @@ COPY fuzz fuzz
 COPY scripts/static-binary scripts/
 # The Cargo profile. `optimized` compiles faster, because it optimizes less.
 ARG PROFILE=release
+# The commit for `ottla --version`, because the build context has no Git directory.
+ARG SOURCE_COMMIT
 RUN binary=$(scripts/static-binary) && mv "$binary" /ottla && rm -rf target
 COPY docker docker
 RUN OTTLA_BIN=/ottla IMAGE_DIR=/image docker/build --folders

@@ -48,6 +48,7 @@ PROGRAMS = {
     "strace": ["strace"],
     "aarch64-linux-gnu-gcc": ["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross"],
     "qemu-aarch64": ["qemu-user"],
+    "qemu-aarch64-static": ["qemu-user-static"],
 }
 
 # Java knows nothing of $TMPDIR, and leaves native libraries behind when it is killed. This goes with the suite.
@@ -70,6 +71,7 @@ NEEDS = {
     "compose": ["venv", "compose"],
     "compose-build": ["venv", "compose", "rust-image"],
     "packages": [],
+    "release": ["venv", "qemu"],
     "wheel": ["venv"],
     "install": ["venv"],
     "java": ["java"],
@@ -450,6 +452,7 @@ PARTS = {
     "venv": install_venv,
     "pytest": install_pytest,
     "kcat": lambda: need("kcat"),
+    "qemu": lambda: need("qemu-aarch64-static"),
     "strace": lambda: need("strace"),
     "kdc": lambda: need("krb5kdc", "kadmin.local", "kinit"),
     "compose": lambda: need("dockerd", "docker-compose"),

@@ -14,6 +14,8 @@ from pod_replay.cluster import SECONDS, Cluster
 from pod_replay.kubelet import Pod
 
 CHART = HOME.parent / "packaging" / "helm" / "ottla"
+# `make test-release` installs the packaged chart instead.
+INSTALLED = Path(os.environ.get("OTTLA_CHART", CHART))
 
 
 def values_file(value_set: str) -> Path:
@@ -57,7 +59,7 @@ class Release:
 
     def helm(self, command: str, *options: str) -> str:
         overrides = [f"--set={key}={value}" for key, value in self.overrides.items()]
-        return self.cluster.control.run("helm", command, self.name, CHART, f"--namespace={self.namespace}",
+        return self.cluster.control.run("helm", command, self.name, INSTALLED, f"--namespace={self.namespace}",
                                         f"--values={self.values_file}", *overrides, *options)
 
     def deploy(self, command: str, overrides: dict[str, object], *options: str) -> None:
