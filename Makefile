@@ -13,6 +13,10 @@ TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 run:            ## build, then start a broker on localhost:9092
 	$(CARGO) run --profile optimized --bin ottla -- start $(ARGS)
 
+.PHONY: help
+help:           ## lists these targets
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "%-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+
 run-secure:     ## the same with TLS, authentication and ACLs; prints where the client settings are
 	$(CARGO) run --profile optimized --bin ottla -- start --secure target/secure $(ARGS)
 
@@ -27,6 +31,7 @@ install:        ## the release binary, on the PATH (Cargo's bin directory)
 	$(CARGO) install --locked --path crates/cli
 
 test:           ## lints, unit tests, simulation and client conformance, without root; prints the minutes of each part
+	scripts/prerequisites test
 	scripts/test check unit conformance
 
 test-system:    ## the slow tests, and those that need root, a browser or a KDC
@@ -66,7 +71,7 @@ check-arm64:    ## the same for aarch64-unknown-linux-gnu
 	scripts/check-target aarch64-unknown-linux-gnu $(ARGS)
 
 .PHONY: test-arm64
-test-arm64:     ## links the arm64 binary and runs conformance under qemu-user; needs micromamba
+test-arm64:     ## links the arm64 binary and runs conformance under qemu-user; installs that and a cross compiler with apt-get, Rust with micromamba
 	scripts/test-arm64 $(ARGS)
 
 test-portable:  ## storage, network and conformance tests on the portable platform layer, which macOS uses
@@ -160,8 +165,8 @@ tiered-soak:    ## 5 GB (TIERED_MEGABYTES) through 200 MB of local retention whi
 tiered-kafka:   ## tiered topics move between Ottla and Apache Kafka with Aiven's plug-in, also in a mixed cluster
 	integration-tests/run --only tiered-kafka
 
-manual:         ## the manual's command blocks under load on eight nodes, also with a node dead; needs root
-	integration-tests/run --only manual
+manual:         ## the manual's command blocks under load on eight nodes, also with a node dead, and its recovery procedures; needs root
+	integration-tests/run --only manual,manual-recovery
 
 test-helm:      ## the Helm chart's four value sets through a rolling update, a scale-up and lost volumes under load; needs root
 	integration-tests/run --only helm-replay,readiness
@@ -188,6 +193,28 @@ dist:           ## an archive and a Debian package, in .build/dist
 
 wheel:          ## the Python wheel with the binary, in .build/dist; PROFILE=optimized builds faster
 	scripts/wheel
+
+.PHONY: release test-release draft-release site api-docs advisories check-workflows
+release:        ## archives, Debian packages, wheels, images and the chart, with checksums, SBOMs and notices, in .build/release
+	scripts/release
+
+test-release:   ## produce, a group and a transaction on each artifact in .build/release, arm64 under emulation; needs root
+	integration-tests/test-release
+
+draft-release:  ## uploads .build/release to a draft of the GitHub release TAG; needs gh
+	gh release create "$${TAG:?set TAG to the tag of the release}" --draft --verify-tag --notes "See CHANGELOG.md." .build/release/*
+
+site:           ## the documentation as a searchable site, in .build/site
+	scripts/site
+
+api-docs:       ## the Rust API's documentation, in target/doc; fails on a warning
+	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps --lib --keep-going --quiet
+
+advisories:     ## known vulnerabilities and yanked versions among the dependencies; downloads RustSec's database
+	scripts/check-licenses advisories
+
+check-workflows: ## actionlint on the GitHub workflows
+	scripts/tool actionlint
 
 test-install:   ## installs the binary, the Rust crate and the wheel from packages and git URLs; PROFILE=optimized builds faster
 	integration-tests/run --only install
