@@ -1,4 +1,4 @@
-"""Renders results as the generated parts of docs/PERFORMANCE.md and docs/reference/BENCHMARKS.md."""
+"""Renders results as the generated parts of docs/PERFORMANCE.md and docs/reference/benchmarks.md."""
 
 from dataclasses import replace
 from statistics import median

@@ -1,4 +1,4 @@
-# docs/KUBERNETES.md explains these values. "Fixed" marks those that cannot change once the cluster has data.
+# docs/reference/helm-chart.md explains these values. "Fixed" marks those that cannot change once the cluster has data.
 
 # The name of the objects and of the clients' Service. Empty: the release's name. Fixed.
 fullnameOverride: ""

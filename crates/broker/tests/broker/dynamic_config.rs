@@ -285,7 +285,7 @@ const OF_KEYS: &[&str] = &[
     "ssl.truststore.type",
 ];
 
-/// SASL settings, which listeners read only from the configuration file; COMPATIBILITY says so.
+/// SASL settings, which listeners read only from the configuration file (docs/reference/kafka-differences.md).
 const OF_LOG_IN: &[&str] = &[
     "sasl.enabled.mechanisms",
     "sasl.jaas.config",

@@ -1,7 +1,7 @@
 //! Certificate path validation (RFC 5280, 6) with the decisions of Java's PKIX trust manager.
 //!
 //! `webpki` cannot do this: it rejects certificates that Kafka deployments use (version 1, CA:TRUE on
-//! a leaf, critical policies) and ignores key usage. docs/COMPATIBILITY.md lists where this is
+//! a leaf, critical policies) and ignores key usage. docs/reference/kafka-differences.md lists where this is
 //! stricter than Java.
 
 use rustls::pki_types::{CertificateDer, UnixTime};

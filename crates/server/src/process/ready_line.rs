@@ -1,4 +1,4 @@
-//! The readiness line of `ottla start --ready-json`. Its fields are a released interface; see docs/TESTING.md.
+//! The readiness line of `ottla start --ready-json`. Its fields are a released interface; see docs/reference/fixtures.md.
 
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr};

@@ -40,7 +40,7 @@ pub(crate) const EXAMPLES: &str = "Examples:
   KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:19092 ottla container run
   ottla container run KAFKA_NUM_PARTITIONS=3
 
-See docs/CONTAINERS.md for the supported variables.";
+See docs/reference/containers.md for the supported variables.";
 
 const SECRETS: &str = "Example:
   ottla container secrets --hosts node1,node2,node3 -b node1:9092,node2:9092,node3:9092

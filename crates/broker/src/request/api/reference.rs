@@ -13,7 +13,7 @@ Generated from `crates/broker/src/request/api/mod.rs` by `make docs`; do not edi
 - *ACL*: the permission that the request requires when an authorizer is configured.
 - *Quota*: what counts towards a client quota in addition to request handler time, which counts unless the API is exempt.
 - *Max items*: the maximum number of array elements in one request, summed over all nesting levels. See
-  [Resource limits](../SECURITY.md#resource-limits).
+  [Resource limits](limits.md).
 
 | Key | API | Versions | Listeners | ACL | Quota | Max items |
 | ---: | --- | --- | --- | --- | --- | ---: |
@@ -54,7 +54,7 @@ pub fn reference_markdown() -> String {
         let broker = row.is_served_on(ListenerKind::Broker);
         let listeners = match (broker, row.is_served_on(ListenerKind::Controller)) {
             _ if row.key == ottla_protocol::ApiKey::Envelope => {
-                "controller, [inter-broker](../ACLS.md#node-principals)"
+                "controller, [inter-broker](security.md#forwarded-requests)"
             }
             (true, true) => "both",
             (true, false) => "broker",

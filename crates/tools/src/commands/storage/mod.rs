@@ -106,9 +106,9 @@ fn standalone(args: &StandaloneArgs, out: &mut Out) -> Outcome {
     let found = ottla_server::stand_alone(&config, args.execute).map_err(failed)?;
     if config.has_tiered_storage() {
         manifest::warn(&[
-            "brokers delete the remote segments of every topic that this node's metadata log lacks, \
-             and apply the retention settings that it has; if another controller may have had a \
-             longer log, back up the remote storage before you start the node"
+            "brokers may delete remote segments by the retention settings in this node's metadata log; \
+             if another controller may have had a longer log, back up the remote storage before you \
+             start the node"
                 .to_owned(),
         ]);
     }
