@@ -24,7 +24,7 @@ fn main() {
 }
 
 fn abbreviate(hash: &str) -> Option<String> {
-    let is_hash = hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_hash = hash.len() >= 7 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_hash.then(|| hash.chars().take(DIGITS).collect())
 }
 

@@ -77,7 +77,7 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
         let mut text =
             format!("{brokers} broker(s), {topics} topic(s), {partitions} partition(s)\n");
         text.push_str(&findings_text(&assessment));
-        text.push_str(&versions::text(&snapshot.versions));
+        text.push_str(&versions::text(&snapshot.versions, cluster.nodes.keys().copied()));
         if faults(cluster).next().is_some() {
             text.push_str(&faults_text(cluster));
         }
