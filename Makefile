@@ -201,8 +201,8 @@ release:        ## archives, Debian packages, wheels, images and the chart, with
 test-release:   ## produce, a group and a transaction on each artifact in .build/release, arm64 under emulation; needs root
 	integration-tests/test-release
 
-draft-release:  ## uploads .build/release to a draft of the GitHub release TAG; needs gh
-	gh release create "$${TAG:?set TAG to the tag of the release}" --draft --verify-tag --notes "See CHANGELOG.md." .build/release/*
+draft-release:  ## uploads .build/release to a draft of the GitHub release TAG
+	scripts/tool gh release create "$${TAG:?set TAG to the tag of the release}" --draft --verify-tag --notes "See CHANGELOG.md." .build/release/*
 
 site:           ## the documentation as a searchable site, in .build/site
 	scripts/site

@@ -11,6 +11,7 @@ services:
       args:
         RUST_IMAGE: ${OTTLA_RUST_IMAGE:-}
         PROFILE: ${OTTLA_PROFILE:-optimized}
+        SOURCE_COMMIT: ${SOURCE_COMMIT:-}
     ports:
       - "9092:9092"
       # The console. The log has its login link.

@@ -43,6 +43,7 @@ services:
       args:
         RUST_IMAGE: ${OTTLA_RUST_IMAGE:-}
         PROFILE: ${OTTLA_PROFILE:-optimized}
+        SOURCE_COMMIT: ${SOURCE_COMMIT:-}
     ports:
       - "9092:9092"
       - "127.0.0.1:9644:9644"

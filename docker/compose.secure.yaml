@@ -67,6 +67,7 @@ services:
       args:
         RUST_IMAGE: ${OTTLA_RUST_IMAGE:-}
         PROFILE: ${OTTLA_PROFILE:-optimized}
+        SOURCE_COMMIT: ${SOURCE_COMMIT:-}
     command: ["ottla", "container", "secrets", "--hosts", "node1,node2,node3", "-b", "localhost:9092,localhost:9093,localhost:9094"]
     volumes:
       - secrets:/etc/kafka/secrets

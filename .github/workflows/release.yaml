@@ -26,17 +26,25 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     needs: test
+    # make release needs Debian, and make test-release needs namespaces and overlay mounts.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --tmpfs /tmp:exec
     permissions:
       contents: write
     env:
       TAG: ${{ github.ref_name }}
+      # The checkout belongs to the runner's user, not to the container's.
+      GIT_CONFIG_COUNT: "1"
+      GIT_CONFIG_KEY_0: safe.directory
+      GIT_CONFIG_VALUE_0: "*"
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
       - run: make release
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make test-release
+      - run: make test-release
       - run: make draft-release
         env:
           GH_TOKEN: ${{ github.token }}

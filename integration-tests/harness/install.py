@@ -19,7 +19,7 @@ CLIENTS = HOME / "clients"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ottla-integration"
 
 # Debian packages whose programs run from any directory. They are unpacked into the cache, which needs no root and starts no service.
-UNPACKED = {"kcat": "kcat", "prometheus": "prometheus", "promtool": "prometheus"}
+UNPACKED = {"kcat": "kcat", "prometheus": "prometheus", "promtool": "prometheus", "qemu-aarch64-static": "qemu-user-static"}
 if str(CACHE / "bin") not in os.environ["PATH"].split(os.pathsep):
     os.environ["PATH"] += f"{os.pathsep}{CACHE / 'bin'}"
 
@@ -48,7 +48,6 @@ PROGRAMS = {
     "strace": ["strace"],
     "aarch64-linux-gnu-gcc": ["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross"],
     "qemu-aarch64": ["qemu-user"],
-    "qemu-aarch64-static": ["qemu-user-static"],
 }
 
 # Java knows nothing of $TMPDIR, and leaves native libraries behind when it is killed. This goes with the suite.

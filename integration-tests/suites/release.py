@@ -11,7 +11,7 @@ from pathlib import Path
 import yaml
 
 from harness.broker import answers_metadata
-from harness.install import HOME, run
+from harness.install import CACHE, HOME, run
 from harness.machines import run_in_namespace
 from harness.report import expect, expect_in, run_scenarios, scenario, scenarios, until
 
@@ -101,10 +101,11 @@ def images(tag, arch):
         for layer in manifest["Layers"]:
             run("tar", "-xpf", place / layer, cwd=root)
         check_contents(arch, root, root / "usr/bin/ottla")
+        (root / "etc/hosts").write_text(f"127.0.0.1 localhost {os.uname().nodename}\n")
         command = config["Cmd"]
         if EMULATOR[arch]:
             # Without a binfmt handler, which would change the whole machine, an emulated script cannot start programs.
-            shutil.copy(shutil.which(QEMU), root)
+            shutil.copy(CACHE / "debian/qemu-user-static/usr/bin" / QEMU, root)
             command = [f"/{QEMU}", "/usr/bin/ottla", "container", "run"]
             if tag == VERSION:
                 run(QEMU, root / "usr/bin/bash-static", "-n", root / config["Cmd"][0].lstrip("/"))
@@ -130,7 +131,7 @@ def crates(arch):
                f"--target={MACHINES[arch]}-unknown-linux-gnu", cwd=HOME.parent)
     linked = {f"{name} {version[1:]}" for name, version, *_ in map(str.split, tree.splitlines()) if not name.startswith("ottla")}
     expect_in("tokio", " ".join(linked))
-    components = json.loads(only(RELEASE, f"*-{arch}.cdx.json").read_text())["components"]
+    components = json.loads(only(RELEASE, "*.cdx.json").read_text())["components"]
     expect(linked - {f"{one['name']} {one['version']}" for one in components}, set(), "missing from the SBOM:")
     notices = (RELEASE / "THIRD-PARTY-NOTICES.txt").read_text().splitlines()
     expect(linked - {line.partition(":")[0] for line in notices}, set(), "missing from the notices:")
