@@ -13,7 +13,7 @@ use ottla_storage::{ProduceRules, validate};
 const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 1 << 20 };
 const NOW: Now = Now { monotonic: Monotonic(0), wall: Timestamp(1_700_000_000_000) };
 
-/// `repair, bytes`: see [`Repair`].
+/// `repair, bytes`: see `Repair`.
 pub fn batches(data: &[u8]) {
     let Some((&mode, bytes)) = data.split_first() else { return };
     let bytes = Repair::of(mode).run(bytes);

@@ -33,7 +33,7 @@ pub(crate) fn request_seeds() -> Vec<Vec<u8>> {
     vectors().into_iter().filter_map(seed).collect()
 }
 
-/// `0, message, version, body`, or the number of an envelope of [`envelopes`], a key and a value.
+/// `0, message, version, body`, or the number of an envelope of `envelopes`, a key and a value.
 pub fn message(data: &[u8]) {
     let mut input = Input::new(data);
     let (envelope, index) = (input.u8(), usize::from(input.u16()));

@@ -50,7 +50,7 @@ impl KeyDef {
 
     /// The value of a stored setting, which another release or another broker may have let through.
     /// `None` if it cannot be read and the default may stand in; where the default could delete records
-    /// that the setting kept, [`KeyDef::keeps`] stands in. The problem comes with it.
+    /// that the setting kept, `KeyDef::keeps` stands in. The problem comes with it.
     pub fn parse_stored(&self, text: &str) -> (Option<Value>, Option<ConfigError>) {
         match self.parse(text) {
             Ok(value) => (Some(value), None),

@@ -75,7 +75,7 @@ pub trait Connection: Send + 'static {
         u32::MAX
     }
 
-    /// Takes one complete frame, without its size. The frame's share of the [`MemoryBudget`] is
+    /// Takes one complete frame, without its size. The frame's share of the `MemoryBudget` is
     /// given back when the last slice of `frame` is dropped: copy what outlives the request.
     fn frame(&mut self, frame: Bytes, now: Instant);
 

@@ -1,4 +1,4 @@
-//! The checks that can reject a start. [`run`] is their only list: startup builds the node from its result,
+//! The checks that can reject a start. `run` is their only list: startup builds the node from its result,
 //! `ottla doctor` runs it on this machine, and `ottla migrate check` on the settings that a node describes.
 //!
 //! No check changes a file or leaves a thread running, so all of them also run beside a live node.

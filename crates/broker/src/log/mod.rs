@@ -1,7 +1,7 @@
 //! The log manager: opens, flushes, cleans, moves and deletes the logs in this node's log directories.
 //!
 //! Its counterpart is Kafka's `LogManager`. Each kind of background work is a component, which calls only the
-//! components that [`LogManager::open`] passes to it.
+//! components that `LogManager::open` passes to it.
 //!
 //! Background tasks run in parallel (`tasks.rs`). These rules keep them apart:
 //!

@@ -1,7 +1,7 @@
 //! Fast failover: the controller fences a frozen or isolated broker before its session expires, if
 //! other brokers cannot reach it either.
 //!
-//! The [`Detector`] runs on the active controller, and an [`Observer`] runs on every broker. They
+//! The `Detector` runs on the active controller, and an [`Observer`] runs on every broker. They
 //! communicate through a tagged field of BrokerHeartbeat. Fast failover writes the same records as
 //! a session expiry. Fencing a healthy broker by mistake therefore causes leader elections, but
 //! loses no committed records.
