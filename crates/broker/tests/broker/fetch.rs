@@ -145,6 +145,24 @@ fn a_read_from_disk_does_not_block_other_requests() {
 }
 
 #[test]
+fn an_error_of_another_partition_does_not_cut_a_read_from_disk_short() {
+    let disk = formatted();
+    let node = Node::start(&disk).unwrap();
+    let mut client = node.connect();
+    assert_eq!(client.call(&node, 7, &create()).topics[0].error_code, 0);
+    for _ in 0..40 {
+        client.call(&node, 9, &produce());
+    }
+    for (max_wait_ms, min_bytes) in [(0, 0), (400, 1)] {
+        disk.evict("/data/t-0/*");
+        let request = FetchRequest { max_wait_ms, min_bytes, ..fetch(&[0, 1000]) };
+        let response = client.call(&node, 11, &request);
+        assert_eq!(response.responses[0].partitions[1].error_code, 1, "OFFSET_OUT_OF_RANGE");
+        assert_eq!(found(&response), [0], "with max_wait_ms {max_wait_ms}");
+    }
+}
+
+#[test]
 fn a_caught_up_consumers_next_request_is_read_when_records_arrive() {
     let node = Node::start(&formatted()).unwrap();
     let (mut consumer, mut producer) = (node.connect(), node.connect());

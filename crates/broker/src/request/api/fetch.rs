@@ -515,6 +515,10 @@ impl FetchWait {
             }
             pass.results.push(result);
         }
+        if self.follower.is_none() && pass.cold > 0 && pass.bytes == 0 {
+            // A consumer gets at least one batch (KIP-74), so another partition's error waits for the disk.
+            pass.urgent = false;
+        }
         self.is_cold = pass.is_cold();
         self.remote.update(ctx, &pass.remote, pass.is_empty());
         pass
