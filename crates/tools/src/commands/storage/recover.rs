@@ -166,6 +166,9 @@ fn describe(plan: &Plan) -> Vec<String> {
         new.snapshot.epoch, new.snapshot.end, new.leader_epoch, new.partition_epoch, new.next_producer_id
     ));
     for (risk, subjects) in &plan.risks {
+        // The partitions of internal topics alone would fill the list.
+        let mut subjects = subjects.clone();
+        subjects.sort_by_key(|subject| subject.starts_with("__"));
         let (shown, rest) = subjects.split_at(subjects.len().min(SUBJECTS_MAX));
         lines.push(format!("{}:\n  {}", risk.describe().1, shown.join(", ")));
         if !rest.is_empty() {
