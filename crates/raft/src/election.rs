@@ -60,6 +60,17 @@ impl Quorum {
         self.lost_elections
     }
 
+    /// Starts the next election. After a pre-vote that a voter rejected and that then timed out, the node first
+    /// fetches again, as in Kafka: a leader with a hung disk serves fetches, but responds to no Vote request.
+    pub(crate) fn on_election_timeout(&mut self, now: Now, out: &mut Vec<Action>) {
+        if let (Role::Candidate(candidate), Some(leader)) = (&self.role, self.state.leader)
+            && candidate.rejected.iter().any(|voter| *voter != leader)
+        {
+            return self.back_off(now);
+        }
+        self.become_prospective(now, out);
+    }
+
     /// Starts an election with a pre-vote round. A sole voter skips the pre-vote.
     pub(crate) fn become_prospective(&mut self, now: Now, out: &mut Vec<Action>) {
         if !self.may_vote() {

@@ -268,7 +268,7 @@ impl Quorum {
         match self.role {
             Role::Leader(_) => self.check_quorum(now, out),
             Role::Follower | Role::Candidate(_) if now.monotonic >= self.election_deadline => {
-                self.become_prospective(now, out);
+                self.on_election_timeout(now, out);
             }
             _ => {}
         }
