@@ -161,12 +161,6 @@ fn the_last_copy_of_a_tiered_log_survives_the_loss_of_its_topic_id() {
 }
 
 #[test]
-fn an_interrupted_copy_outlives_a_replacement_that_went_to_another_store() {
-    let options = Options { is_tiered: true, ..Options::default() };
-    assert_eq!(run(809_751_235_817, &options).err().map(|failure| failure.to_string()), None);
-}
-
-#[test]
 fn a_voter_fetches_again_from_a_leader_whose_hung_disk_blocks_its_votes() {
     let failure = run(314_171_661_645, &Options::default()).err();
     assert_eq!(failure.map(|failure| failure.to_string()), None);

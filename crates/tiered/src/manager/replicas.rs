@@ -251,17 +251,7 @@ impl RemoteLogManager {
         let is_held = self.retention_hold.lock().covers_remote(key.topic_id);
         let limits =
             if is_held { Retention::UNLIMITED } else { Retention::of(&partition.topic_config()) };
-        let mut plan = retention::plan(&remote, leader, limits, now.wall);
-        // An interrupted copy stays until its replacement is found here: that may have gone to another store.
-        let found = self.presence.lock().found(key);
-        let found_end =
-            remote.first_uncopied_among(&leader.lineage, |it| found.contains_key(&it.id));
-        let needed_from = found_end.max(plan.log_start);
-        plan.obsolete.retain(|it| {
-            it.state != SegmentState::CopyStarted
-                || it.end < needed_from
-                || !leader.lineage.contains(it)
-        });
+        let plan = retention::plan(&remote, leader, limits, now.wall);
         let status = self.status_of(&partition.name, &remote, leader, &plan, now.monotonic);
         if status.copy_lag_segments > 0 {
             self.request_copy(key);
