@@ -61,7 +61,7 @@ impl Quorum {
     }
 
     /// Starts the next election. After a pre-vote that a voter rejected and that then timed out, the node first
-    /// fetches again, as in Kafka: a leader with a hung disk serves fetches, but responds to no Vote request.
+    /// fetches again: a leader with a hung disk serves fetches, but responds to no Vote request.
     pub(crate) fn on_election_timeout(&mut self, now: Now, out: &mut Vec<Action>) {
         if let (Role::Candidate(candidate), Some(leader)) = (&self.role, self.state.leader)
             && candidate.rejected.iter().any(|voter| *voter != leader)

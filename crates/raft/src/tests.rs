@@ -759,6 +759,29 @@ fn one_rejection_that_names_the_lost_leader_does_not_end_a_pre_vote() {
 }
 
 #[test]
+fn a_voter_fetches_between_pre_votes_that_its_leader_does_not_respond_to() {
+    let mut quorum = quorum(VoterSource::Log(voters(&[1, 2, 3])), 4, 9);
+    let (leader, epoch) = (Some(BrokerId(2)), LeaderEpoch(4));
+    quorum.step(Input::Start, at(0)).unwrap();
+    quorum.step(begin_epoch(2, epoch), at(0)).unwrap();
+    for action in quorum.step(Input::Tick, at(2000)).unwrap() {
+        if let Action::Ask(OutboundRequest { number, to, .. }) = action
+            && to.id == BrokerId(3)
+        {
+            let said = Some(RaftResponse { leader, address: None, epoch, granted: false });
+            let outcome = RequestOutcome { number, from: to.id, said };
+            quorum.step(Input::Answered(outcome), at(2001)).unwrap();
+        }
+    }
+    assert!(quorum.fetch_due(at(2001)).is_none(), "the pre-vote is undecided");
+    quorum.step(Input::Tick, at(5000)).unwrap();
+    assert!(quorum.fetch_due(at(5000)).is_some(), "the pre-vote has timed out");
+    // The leader may be dead, so the next pre-vote follows after a short backoff.
+    let actions = quorum.step(Input::Tick, at(5200)).unwrap();
+    assert!(actions.iter().any(|action| matches!(action, Action::Ask(_))), "{actions:?}");
+}
+
+#[test]
 fn a_repeated_begin_quorum_epoch_does_not_postpone_the_election() {
     let mut quorum = quorum(VoterSource::Log(voters(&[1, 2, 3])), 4, 9);
     quorum.step(Input::Start, at(0)).unwrap();
