@@ -146,18 +146,35 @@ fn clusters_with_tiered_storage_pass() {
     assert!(is_covered, "{all:?}, {runs:?}");
 }
 
+fn assert_tiered_seed_passes(seed: u64) {
+    let options = Options { is_tiered: true, ..Options::default() };
+    assert_eq!(run(seed, &options).err().map(|failure| failure.to_string()), None);
+}
+
 #[test]
 fn an_election_does_not_prolong_the_wait_of_an_empty_tiered_partition() {
-    let options = Options { is_tiered: true, ..Options::default() };
-    for seed in [916_510_582_624, 698_905_215_856] {
-        assert_eq!(run(seed, &options).err().map(|failure| failure.to_string()), None);
-    }
+    assert_tiered_seed_passes(916_510_582_624);
+    assert_tiered_seed_passes(698_905_215_856);
 }
 
 #[test]
 fn the_last_copy_of_a_tiered_log_survives_the_loss_of_its_topic_id() {
-    let options = Options { is_tiered: true, ..Options::default() };
-    assert_eq!(run(753_329_544_726, &options).err().map(|failure| failure.to_string()), None);
+    assert_tiered_seed_passes(753_329_544_726);
+}
+
+#[test]
+fn an_interrupted_copy_outlives_a_replacement_that_went_to_another_store() {
+    assert_tiered_seed_passes(809_751_235_817);
+}
+
+#[test]
+fn a_rebuilt_follower_has_leader_epochs_from_its_log_start_offset() {
+    assert_tiered_seed_passes(37_520_268_799);
+}
+
+#[test]
+fn a_repair_does_not_lower_the_log_start_offset_that_consumers_see() {
+    assert_tiered_seed_passes(358_001_933_898);
 }
 
 #[test]

@@ -57,6 +57,14 @@ impl Lineage {
         self.shared_end(segment) == Some(segment.end)
     }
 
+    /// Whether the first remote records have no leader epoch. A follower takes its epochs from a remote segment, whose
+    /// leader may have had a higher log start offset than the current one.
+    pub(crate) fn lacks_first_epochs(&self) -> bool {
+        self.epochs
+            .first()
+            .is_some_and(|first| self.log_start < first.start_offset.min(self.local_start))
+    }
+
     /// Returns the epochs of the offsets `start..=end`, of which the first does not begin below `start`.
     #[must_use]
     pub fn epochs_between(&self, start: Offset, end: Offset) -> Vec<EpochEntry> {

@@ -79,6 +79,21 @@ pub(crate) struct RetentionPlan {
     pub(crate) total_bytes: u64,
 }
 
+impl RetentionPlan {
+    /// Keeps the obsolete copies of retained records while their replacement has not been found in this broker's
+    /// store. The broker that replaced a copy, and perhaps began its deletion, may have had another store.
+    pub(crate) fn keep_unreplaced(
+        &mut self,
+        remote: &RemoteLog,
+        lineage: &Lineage,
+        is_found: impl Fn(&RemoteSegment) -> bool,
+    ) {
+        let found_end = remote.first_uncopied_among(lineage, is_found).max(self.log_start);
+        let unverified = found_end..remote.first_uncopied(lineage);
+        self.obsolete.retain(|it| !(unverified.contains(&it.end) && lineage.contains(it)));
+    }
+}
+
 /// A remote segment that continues the leader's log.
 struct Link {
     /// The first offset that no earlier link holds.
@@ -319,6 +334,23 @@ mod tests {
         }
         let plan = plan(&remote, &leader(&[(0, 0)], [0, 0, 20]), FOREVER, Timestamp(0));
         assert_eq!(outcome(&plan), (0, vec![(2, 7)]));
+    }
+
+    #[test]
+    fn a_replaced_copy_stays_until_its_replacement_is_found_in_the_store() {
+        let leader = leader(&[(0, 0)], [0, 0, 20]);
+        for state in [SegmentState::CopyStarted, SegmentState::DeleteStarted] {
+            let segments =
+                [(0, 9, SegmentState::CopyFinished), (2, 7, state)].map(|(start, end, state)| {
+                    RemoteSegment { state, ..segment(start, end, &[(0, start)]) }
+                });
+            let remote = RemoteLog::restore(segments, Offset::NONE);
+            for (is_found, obsolete) in [(false, vec![]), (true, vec![(2, 7)])] {
+                let mut plan = plan(&remote, &leader, FOREVER, Timestamp(0));
+                plan.keep_unreplaced(&remote, &leader.lineage, |_| is_found);
+                assert_eq!(outcome(&plan), (0, obsolete), "{state:?}");
+            }
+        }
     }
 
     #[test]

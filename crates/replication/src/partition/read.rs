@@ -106,15 +106,15 @@ impl Partition {
                 end: offsets.log_end,
             });
         }
-        if read.offset < state.log.local_log_start_offset() {
-            return Err(PartitionError::MovedToTieredStorage(offsets));
-        }
-        if read.isolation == Isolation::Replica
-            && state.log.is_tiered()
+        if state.log.is_tiered()
             && let Some(start) = state.log.remembered_remote_start()
         {
-            // A follower that adopted an unexplained log start offset would delete the remote segments below it.
+            // A repair may lower an unexplained log start offset again. A follower that adopted it would delete the
+            // remote segments below it, and a consumer would see it decrease.
             offsets.log_start = offsets.log_start.min(start);
+        }
+        if read.offset < state.log.local_log_start_offset() {
+            return Err(PartitionError::MovedToTieredStorage(offsets));
         }
         let upper_bound = read.isolation.upper_bound(&offsets);
         let is_empty_read = read.bytes_max == 0 && !read.at_least_one_batch;

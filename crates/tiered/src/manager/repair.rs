@@ -59,10 +59,11 @@ impl RemoteLogManager {
         ) {
             return false;
         }
-        if remembered.is_some() || !is_whole {
+        let lacks_epochs = remembered.is_some() || lineage.lacks_first_epochs();
+        if lacks_epochs || !is_whole {
             let has_gap = retention::has_gap(remote, &lineage);
             self.with_repairs(key, |it| it.is_lineage_whole = !has_gap);
-            if (remembered.is_some() || has_gap || is_assumed)
+            if (lacks_epochs || has_gap || is_assumed)
                 && repair_lineage(
                     partition,
                     &self.without_released(key, remote, lineage.log_start),

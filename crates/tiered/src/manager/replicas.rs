@@ -251,7 +251,9 @@ impl RemoteLogManager {
         let is_held = self.retention_hold.lock().covers_remote(key.topic_id);
         let limits =
             if is_held { Retention::UNLIMITED } else { Retention::of(&partition.topic_config()) };
-        let plan = retention::plan(&remote, leader, limits, now.wall);
+        let mut plan = retention::plan(&remote, leader, limits, now.wall);
+        let found = self.presence.lock().found(key);
+        plan.keep_unreplaced(&remote, &leader.lineage, |it| found.contains_key(&it.id));
         let status = self.status_of(&partition.name, &remote, leader, &plan, now.monotonic);
         if status.copy_lag_segments > 0 {
             self.request_copy(key);
