@@ -5,10 +5,14 @@ import shutil
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
+from copy import copy
 from itertools import product
 
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient
+
 from harness import node_health, tiering
-from harness.damage import CHANGES, QUIET_SECONDS, Site, damage, flip_bit, grow, running
+from harness.damage import CHANGES, QUIET_SECONDS, SMALL_SEGMENTS, Site, damage, flip_bit, grow, running
 from harness.report import expect, run_scenarios, scenario, scenarios, until
 from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, RECORD_BYTES, Topic
 
@@ -311,6 +315,49 @@ def followers_ignore_a_log_start_from_older_leader_epochs() -> None:
                 pass
             tiering.wait_for_isr(site.cluster)
             expect_intact(topic)
+
+
+def restart_with_epochs(site: Site, topic: Topic, epoch: int, start: int) -> None:
+    with site.stopped("follower") as node:
+        (node.data / f"{topic.name}-0" / "leader-epoch-checkpoint").write_text(f"0\n1\n{epoch} {start}\n")
+
+
+@scenario
+def a_new_replica_ignores_a_log_start_from_older_leader_epochs() -> None:
+    with running("foreign-epochs-moved", 3) as site:
+        topic = Topic(site.brokers, "events", SMALL_SEGMENTS, [[site.first.id]])
+        grow(topic)
+        site.back_up("next-epoch")
+        grow(topic)
+        latest_epoch = (site.first.data / "events-0" / "leader-epoch-checkpoint").read_text().split()[-2]
+        with site.keeping_objects(topic):
+            restart_with_epochs(site, topic, int(latest_epoch), 3)
+            topic.move_to(site.brokers[1].id)
+        expect_intact(topic)
+
+
+@scenarios("requests-before-a-repair", ["fetch", "delete-records"])
+def requests_before_a_repair(request: str) -> None:
+    """The repair needs the remote log metadata, whose only replica is stopped."""
+    with running(f"pending-repair-{request}", 3) as site, ThreadPoolExecutor(1) as pool:
+        topic, other = Topic(site.brokers, "events", SMALL_SEGMENTS, [[site.first.id]]), site.brokers[1]
+        grow(topic)
+        metadata = copy(topic)
+        metadata.name = "__remote_log_metadata"
+        metadata.move_to(other.id)
+        other.stop()
+        restart_with_epochs(site, topic, 0, 3)
+        topic.offset(LATEST)
+        start = 0 if request == "fetch" else 2
+        if start:
+            admin = AdminClient(topic.client_config())
+            [deletion] = admin.delete_records([TopicPartition(topic.name, 0, start)]).values()
+            deletion.result(30)
+        before, reading = topic.offset(EARLIEST), pool.submit(topic.verify, start)
+        time.sleep(3 * QUIET_SECONDS)
+        other.start()
+        reading.result()
+        expect((before, topic.offset(EARLIEST)), (start, start), "the log start offset before and after the repair")
 
 
 def corrupt_first_segment(site: Site) -> Topic:

@@ -67,6 +67,8 @@ pub(crate) struct Tier {
     pub(crate) synced_start: Offset,
     /// The content of [`REMOTE_START_FILE`].
     pub(crate) remembered_start: Option<Offset>,
+    /// See [`Log::mark_start_unrepairable`].
+    pub(crate) is_start_unrepairable: bool,
     /// The offsets of the files of `start_marker`.
     pub(crate) start_markers: Vec<Offset>,
     /// Whether `leader-epoch-checkpoint` was lost or outdated when the log was opened.

@@ -28,6 +28,7 @@ use super::assignment::{Assignment, Assignments};
 use super::position;
 use super::truncation::{
     EARLIEST, Fit, FitReplica, LIST_OFFSETS_VERSION, check_code, list_offsets, listed_offset,
+    listed_released_end,
 };
 use crate::partition::{FollowerLog, Partition, PartitionError};
 use crate::{PartitionKey, ReplicaJob, ReplicaManager};
@@ -104,6 +105,8 @@ struct Rebuild {
     /// Whether to start after the last remote segment instead of the first suitable one (KIP-1023).
     prefers_last: bool,
     leader: LeaderTiers,
+    /// See [`listed_released_end`].
+    released_end: Option<Offset>,
     /// The boundaries that the leader has not ruled out, best first.
     candidates: VecDeque<RemoteBoundary>,
     /// The leader's exclusive end offsets of the epochs requested so far; -1 if it lacks the epoch.
@@ -179,6 +182,7 @@ impl ReplicaManager {
             log_end: log.end,
             prefers_last,
             leader: LeaderTiers { log_start: none, local_start: none, highest_remote: none },
+            released_end: None,
             candidates: VecDeque::new(),
             epoch_ends: Vec::new(),
             requests_left: EPOCH_REQUESTS_MAX,
@@ -192,6 +196,9 @@ impl ReplicaManager {
             list_offsets(self.cache.node_id(), rebuild.assignment, &rebuild.partition, timestamp);
         let fetcher = rebuild.assignment.fetcher;
         self.send_to_leader(fetcher, LIST_OFFSETS_VERSION, &request, move |manager, response| {
+            if timestamp == EARLIEST {
+                rebuild.released_end = listed_released_end(response.as_ref());
+            }
             let offset = match listed_offset(response) {
                 Ok(offset) => offset,
                 Err(cause) => {
@@ -301,7 +308,7 @@ impl ReplicaManager {
     }
 
     fn download_state(&self, rebuild: Rebuild, boundary: RemoteBoundary) {
-        let Rebuild { assignment, partition, remote, leader, .. } = rebuild;
+        let Rebuild { assignment, partition, remote, leader, released_end, .. } = rebuild;
         let runtime = Arc::clone(&self.runtime);
         let then = move |result: Result<RemoteState, String>| {
             let rebuilt = match result.and_then(|state| check_state(state, boundary)) {
@@ -313,7 +320,8 @@ impl ReplicaManager {
                     boundary.id
                 )),
             };
-            let job = FitReplica { assignment, partition, fit: Fit::Rebuild(rebuilt) };
+            let job =
+                FitReplica { assignment, partition, fit: Fit::Rebuild(rebuilt), released_end };
             runtime.submit(ReplicaJob::FitReplica(job));
         };
         remote.download_state(assignment.key, boundary.id, Box::new(then));
@@ -321,7 +329,8 @@ impl ReplicaManager {
 
     fn submit_rebuilt(&self, rebuild: Rebuild, rebuilt: Rebuilt) {
         let Rebuild { assignment, partition, .. } = rebuild;
-        let job = FitReplica { assignment, partition, fit: Fit::Rebuild(rebuilt) };
+        let job =
+            FitReplica { assignment, partition, fit: Fit::Rebuild(rebuilt), released_end: None };
         self.runtime.submit(ReplicaJob::FitReplica(job));
     }
 

@@ -28,6 +28,8 @@ pub struct FitReplica {
     pub(super) assignment: Assignment,
     pub(super) partition: Arc<Partition>,
     pub(super) fit: Fit,
+    /// See [`listed_released_end`].
+    pub(super) released_end: Option<Offset>,
 }
 
 /// How the replica's log changes.
@@ -55,9 +57,10 @@ impl ReplicaManager {
         let rejected = partition.follower_log().end;
         let on_latest = move |manager: &Self, latest| {
             let latest = listed_offset(latest).ok();
-            let on_earliest = move |manager: &Self, earliest| {
+            let on_earliest = move |manager: &Self, earliest: Option<_>| {
+                let released_end = listed_released_end(earliest.as_ref());
                 let fit = Fit::Range { rejected, range: listed_offset(earliest).ok().zip(latest) };
-                let job = FitReplica { assignment, partition, fit };
+                let job = FitReplica { assignment, partition, fit, released_end };
                 manager.runtime.submit(ReplicaJob::FitReplica(job));
             };
             manager.send_to_leader(from, LIST_OFFSETS_VERSION, &earliest, on_earliest);
@@ -68,13 +71,17 @@ impl ReplicaManager {
     /// Truncates a replica into its leader's offset range after OFFSET_OUT_OF_RANGE, or rebuilds it after
     /// OFFSET_MOVED_TO_TIERED_STORAGE. Then resumes fetching.
     pub fn truncate_to_leader(&self, job: FitReplica) {
-        let FitReplica { assignment, partition, fit } = job;
+        let FitReplica { assignment, partition, fit, released_end } = job;
         match fit {
             Fit::Range { range: None, .. } => self.back_off(assignment),
             Fit::Range { rejected, range: Some(range) } => {
                 self.truncate_to_range(assignment, &partition, rejected, range)
             }
             Fit::Rebuild(rebuilt) => self.end_rebuild(assignment, &partition, rebuilt),
+        }
+        if let Some(end) = released_end {
+            // A failure takes the replica offline, so it deletes nothing.
+            let _ = partition.update_log(|log, _| log.remember_remote_start(end));
         }
         let next = self.fetch_from_leaders(self.runtime.now());
         self.runtime.schedule(next);
@@ -189,6 +196,13 @@ pub(super) fn listed_offset(response: Option<ListOffsetsResponse>) -> Result<Off
     let found = topic.and_then(|topic| topic.partitions.first()).ok_or("no response")?;
     check_code(found.error_code)?;
     Ok(Offset(found.offset))
+}
+
+/// Returns the offset from which remote storage may hold retained records, if damage may have raised the leader's log
+/// start offset above it. A follower that adopts that log start offset must not delete them.
+pub(super) fn listed_released_end(earliest: Option<&ListOffsetsResponse>) -> Option<Offset> {
+    let found = earliest?.topics.first()?.partitions.first()?;
+    (0..found.offset).contains(&found.timestamp).then_some(Offset(found.timestamp))
 }
 
 /// Converts a response's error code to a message.

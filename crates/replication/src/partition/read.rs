@@ -99,6 +99,9 @@ impl Partition {
         let state = self.state.lock();
         state.check_replica(read.leader_epoch, read.leader_only)?;
         let mut offsets = state.offsets();
+        if read.isolation != Isolation::Replica {
+            offsets.log_start = state.log.consumer_start();
+        }
         if read.offset < offsets.log_start || read.offset > offsets.log_end {
             return Err(PartitionError::OffsetOutOfRange {
                 got: read.offset,
@@ -106,12 +109,9 @@ impl Partition {
                 end: offsets.log_end,
             });
         }
-        if state.log.is_tiered()
-            && let Some(start) = state.log.remembered_remote_start()
-        {
-            // A repair may lower an unexplained log start offset again. A follower that adopted it would delete the
-            // remote segments below it, and a consumer would see it decrease.
-            offsets.log_start = offsets.log_start.min(start);
+        if read.isolation == Isolation::Replica {
+            // A follower that adopted an unexplained log start offset would delete the remote segments below it.
+            offsets.log_start = state.log.released_end();
         }
         if read.offset < state.log.local_log_start_offset() {
             return Err(PartitionError::MovedToTieredStorage(offsets));

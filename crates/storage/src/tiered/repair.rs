@@ -40,23 +40,63 @@ impl Log {
         self.tier.remembered_start
     }
 
+    /// Returns the offset below which retention or DeleteRecords has certainly released the records. It is the log
+    /// start offset, unless damage may have raised that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn released_end(&self) -> Offset {
+        let remembered = self.tier.remembered_start.filter(|_| self.is_tiered());
+        remembered.map_or(self.log_start, |start| start.min(self.log_start))
+    }
+
+    /// Returns the log start offset for consumers. It includes the records that a pending repair may restore, so that
+    /// consumers wait for them instead of skipping them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn consumer_start(&self) -> Offset {
+        if self.tier.is_start_unrepairable { self.log_start } else { self.released_end() }
+    }
+
+    /// Records that the remote segments do not lead back to the remembered start offset.
+    #[doc(hidden)]
+    pub const fn mark_start_unrepairable(&mut self) {
+        self.tier.is_start_unrepairable = true;
+    }
+
+    /// Applies DeleteRecords, which also releases the records below an unexplained log start offset.
+    ///
+    /// # Errors
+    /// The remembered start offset cannot be stored.
+    #[doc(hidden)]
+    pub fn delete_records_below(&mut self, end: Offset) -> Result<(), StorageError> {
+        if self.increase_log_start_offset(end) || end <= self.released_end() {
+            return Ok(());
+        }
+        if end < self.log_start { self.store_remote_start(end) } else { self.clear_remote_start() }
+    }
+
     /// Durably records that remote storage may hold retained records from `start` on, below the log start offset.
     ///
     /// # Errors
     /// An I/O error other than a full disk, which must not keep the log from opening.
     #[doc(hidden)]
     pub fn remember_remote_start(&mut self, start: Offset) -> Result<(), StorageError> {
-        if self.tier.remembered_start.is_none() {
-            self.tier.remembered_start = Some(start);
-            let path = self.loc.dir.join(REMOTE_START_FILE);
-            let written = replace(self.loc.disk.as_ref(), &path, start.to_string().as_bytes())
-                .context("write", &path);
-            match written.and_then(|()| self.loc.sync_dir()) {
-                Err(error) if error.is_fatal() => return Err(error),
-                _ => {}
-            }
+        if self.tier.remembered_start.is_some() {
+            return Ok(());
         }
-        Ok(())
+        self.tier.is_start_unrepairable = false;
+        self.store_remote_start(start)
+    }
+
+    fn store_remote_start(&mut self, start: Offset) -> Result<(), StorageError> {
+        self.tier.remembered_start = Some(start);
+        let path = self.loc.dir.join(REMOTE_START_FILE);
+        let written = replace(self.loc.disk.as_ref(), &path, start.to_string().as_bytes())
+            .context("write", &path);
+        match written.and_then(|()| self.loc.sync_dir()) {
+            Err(error) if error.is_fatal() => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Removes the offset that [`Log::remember_remote_start`] has stored.

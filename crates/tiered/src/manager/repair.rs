@@ -274,6 +274,7 @@ fn repair_lineage(
         Some(epochs)
             if log.is_tiered()
                 && log.epochs() == lineage.epochs
+                && log.remembered_remote_start() == remembered
                 && log.log_end_offset() >= lineage.log_end =>
         {
             tracing::warn!(
@@ -283,6 +284,10 @@ fn repair_lineage(
             log.replace_lineage(epochs)
         }
         None if remembered.is_some() && !has_earlier => log.clear_remote_start(),
+        None if remembered.is_some() => {
+            log.mark_start_unrepairable();
+            Ok(())
+        }
         _ => Ok(()),
     });
     if let Err(error) = updated {

@@ -246,14 +246,15 @@ impl RemoteLogManager {
     /// Applies remote retention, updates the status and starts copying.
     fn lead(&self, key: PartitionKey, partition: &Arc<Partition>, leader: &LeaderLog) {
         // Read the metadata after the log, so that it has every segment that local retention has relied on.
-        let Some(remote) = self.stored_log(key) else { return };
+        let Some(listed) = self.loaded_log(key) else { return };
+        let remote = self.presence.lock().without_missing(key, listed.clone());
         let now = self.deps.runtime.now();
         let is_held = self.retention_hold.lock().covers_remote(key.topic_id);
         let limits =
             if is_held { Retention::UNLIMITED } else { Retention::of(&partition.topic_config()) };
         let mut plan = retention::plan(&remote, leader, limits, now.wall);
         let found = self.presence.lock().found(key);
-        plan.keep_unreplaced(&remote, &leader.lineage, |it| found.contains_key(&it.id));
+        plan.keep_unreplaced(&listed, &leader.lineage, |it| found.contains_key(&it.id));
         let status = self.status_of(&partition.name, &remote, leader, &plan, now.monotonic);
         if status.copy_lag_segments > 0 {
             self.request_copy(key);
@@ -389,7 +390,7 @@ fn leader_log(partition: &Partition) -> Option<LeaderLog> {
             lineage: Lineage::of(log),
             leader_epoch,
             high_watermark: offsets.high_watermark,
-            released_end: log.remembered_remote_start().unwrap_or(offsets.log_start),
+            released_end: log.released_end(),
             local: log.segment_summaries().collect(),
         })
     };

@@ -263,10 +263,13 @@ impl RemoteReader {
         wanted_end: Offset,
         waiter: &Arc<Waiter>,
     ) -> Result<RemoteRecords, Stop> {
-        let (lineage, offsets) = partition
+        let (lineage, offsets, consumer_start) = partition
             .with_log_of((read.leader_epoch, read.leader_only), |log, offsets| {
-                (Lineage::of(log), offsets)
+                (Lineage::of(log), offsets, log.consumer_start())
             })?;
+        if (consumer_start..offsets.log_start).contains(&read.offset) {
+            return Err(Stop::Failed(RemoteReadError::NoSegment(read.offset)));
+        }
         if read.offset < offsets.log_start {
             let (got, start, end) = (read.offset, offsets.log_start, offsets.log_end);
             return Err(PartitionError::OffsetOutOfRange { got, start, end }.into());

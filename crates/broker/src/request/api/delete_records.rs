@@ -135,7 +135,7 @@ fn delete(ctx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Del
             if restarts && log.is_tiered_and_blank() {
                 log.truncate_fully_and_start_at(to, ctx.now.wall)?;
             }
-            log.increase_log_start_offset(to);
+            log.delete_records_below(to)?;
             Ok(log.log_start_offset())
         })
         .map_err(|error| ErrorCode::from(&error))?;

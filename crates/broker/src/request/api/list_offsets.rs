@@ -312,6 +312,17 @@ fn list(
                         .filter(|_| !leader_only && offsets.log_start < offsets.log_end);
                     Ok((visible_end(offsets), Timestamp::NONE, epoch.unwrap_or(current)))
                 }
+                EARLIEST
+                    if request.replica_id == CONSUMER
+                        && log.consumer_start() < offsets.log_start =>
+                {
+                    Ok((log.consumer_start(), Timestamp::NONE, LeaderEpoch::NONE))
+                }
+                // The timestamp, which Kafka's followers ignore, tells Ottla's that the offset is unexplained.
+                EARLIEST if request.replica_id >= 0 && log.released_end() < offsets.log_start => {
+                    let epoch = log.epoch_at(offsets.log_start).unwrap_or(current);
+                    Ok((offsets.log_start, Timestamp(log.released_end().0), epoch))
+                }
                 EARLIEST | EARLIEST_LOCAL if offsets.log_start == offsets.log_end => {
                     Ok((offsets.log_start, Timestamp::NONE, current))
                 }
