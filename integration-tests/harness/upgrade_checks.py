@@ -8,6 +8,7 @@ import urllib.request
 from harness import health
 from harness.admin import create_replicated
 from harness.broker import free_ports
+from harness.cluster import Node
 from harness.compacted import CompactedTopics
 from harness.report import expect, until
 from harness.workloads import SECONDS, tool
@@ -26,6 +27,7 @@ class Consoles:
 
     def __init__(self, cluster):
         self.nodes, self.written = cluster.brokers, 0
+        self.failures: list[str] = []
         create_replicated(cluster.address, {"console": len(self.nodes)})
         for line in ("kafka-configs --alter --entity-type users --entity-name carol --add-config SCRAM-SHA-256=[password=secret]",
                      "kafka-acls --add --allow-principal User:carol --operation Describe --cluster",
@@ -34,25 +36,34 @@ class Consoles:
 
     def advance(self):
         for node in self.nodes:
-            browser = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
-            origin = f"http://127.0.0.1:{node.admin_port}"
+            try:
+                self.check(node)
+            except AssertionError as error:
+                # The upgrade continues, so that the other checks get their verdicts.
+                self.failures.append(f"{error} ({node.binary})")
 
-            def call(path, body=None):
-                headers = {"Origin": origin, "Content-Type": "application/json"}
-                request = urllib.request.Request(f"{origin}/api/v1/{path}", body and json.dumps(body).encode(), headers)
-                with browser.open(request, timeout=SECONDS) as response:
-                    return json.load(response)
+    def check(self, node: Node) -> None:
+        browser = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
+        origin = f"http://127.0.0.1:{node.admin_port}"
 
-            call("session", {"user": "carol", "password": "secret"})
-            until(f"the console of node {node.id} has every node's report",
-                  lambda: [bool(row["directories"]) for row in call("nodes")["rows"]] == [True] * len(self.nodes), SECONDS)
-            for partition in range(len(self.nodes)):
-                call("topics/console/messages", {"value": "v", "partition": partition})
-                self.written += 1
-            records = call("topics/console/messages?from=start&limit=1000")["records"]
-            expect(len(records), self.written, f"records in the console of node {node.id}")
+        def call(path, body=None):
+            headers = {"Origin": origin, "Content-Type": "application/json"}
+            request = urllib.request.Request(f"{origin}/api/v1/{path}", body and json.dumps(body).encode(), headers)
+            with browser.open(request, timeout=SECONDS) as response:
+                return json.load(response)
 
-    verify = advance
+        call("session", {"user": "carol", "password": "secret"})
+        until(f"the console of node {node.id} has every node's report",
+              lambda: [bool(row["directories"]) for row in call("nodes")["rows"]] == [True] * len(self.nodes), SECONDS)
+        for partition in range(len(self.nodes)):
+            call("topics/console/messages", {"value": "v", "partition": partition})
+            self.written += 1
+        records = call("topics/console/messages?from=start&limit=1000")["records"]
+        expect(len(records), self.written, f"records in the console of node {node.id}")
+
+    def verify(self) -> None:
+        self.advance()
+        expect(self.failures, [], "failures")
 
 
 class CompactedReplicas:
