@@ -318,7 +318,7 @@ impl GroupShard {
         for (id, group) in &self.streams {
             let settings = self.config.streams.of(&image, id);
             group.schedule_timeouts(id, settings.times.session_ms, &mut self.timers, now);
-            if group.epochs.is_assigning() && !group.members.is_empty() {
+            if group.state() == "Assigning" {
                 self.timers.set(Timer::InitialRebalanceDelay(id.clone()), now.monotonic);
             }
         }
