@@ -81,7 +81,7 @@ final class ProducerSteps {
     void abortOnPartition() {
         String client = "t" + draw.below(2);
         List<TopicPartition> partitions = world.partitions(2);
-        if (!isNew(client)) {
+        if (!isNew(client) && !partitions.isEmpty()) {
             var marker = object("producerId", "$" + client + ".producerId",
                 "producerEpoch", writingEpoch(client), "transactionResult", false, "coordinatorEpoch", draw.of(-1, 0, 0),
                 "transactionVersion", draw.below(3));
