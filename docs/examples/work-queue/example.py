@@ -2,6 +2,7 @@
 
 import sys
 import threading
+import time
 
 from confluent_kafka import AcknowledgeType, Consumer, KafkaError, Producer, ShareConsumer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
@@ -66,6 +67,9 @@ while len(letters) < 2 or len(finished) < 4:
     message = given_up.poll(0.2)
     if message is not None and message.error() is None:
         letters[message.value().decode()] = dict(message.headers())["__dlq.errors.message"].decode()
+# librdkafka 2.16 never returns from close() if a worker's first assignment arrives during it. The other workers get
+# theirs at about the time that the first one finishes these few tasks.
+time.sleep(2)
 stop.set()
 for worker in workers:
     worker.join()
