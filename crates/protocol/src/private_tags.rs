@@ -45,4 +45,7 @@ private_tags! {
     RESTORED_TOPIC = 20_308 in CreateTopics;
     /// Carries the 64-bit end offset of the committed metadata that the broker had when it sent the request.
     METADATA_END = 20_309 in BrokerRegistration;
+    /// In a partition's entry of the response to a follower: the 64-bit offset from which remote storage may hold
+    /// retained records, if damage may have raised the listed log start offset above it.
+    RELEASED_END = 20_310 in ListOffsets;
 }

@@ -413,7 +413,7 @@ impl SharePartitionManager {
         now: Now,
     ) -> Result<Option<Sources>, String> {
         let partition = &work.shared.partition;
-        let start = partition.offsets(None).map_err(|error| error.to_string())?.log_start.0;
+        let start = partition.consumer_offsets().map_err(|error| error.to_string())?.log_start.0;
         if start > first {
             return Ok(Some(Sources::empty(last.min(start - 1))));
         }

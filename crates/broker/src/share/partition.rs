@@ -370,7 +370,7 @@ impl SharedPartition {
         now: Now,
         waiter: &Arc<Waiter>,
     ) -> Result<(Option<AcquiredBatches>, Option<ShareChange>), ErrorCode> {
-        let offsets = self.partition.offsets(None).map_err(|error| ErrorCode::from(&error))?;
+        let offsets = self.partition.consumer_offsets().map_err(|error| ErrorCode::from(&error))?;
         records.log_starts_at(offsets.log_start.0);
         let Some(from) = records.next_offset() else { return Ok((None, None)) };
         let outcome = match self.read(shares, Offset(from), request, isolation, waiter) {
@@ -468,7 +468,8 @@ impl SharedPartition {
     ) -> Result<Option<Offset>, ErrorCode> {
         let reset = request.settings.share_offset_reset;
         let OffsetReset::ByDuration(millis) = reset else {
-            let offsets = self.partition.offsets(None).map_err(|error| ErrorCode::from(&error))?;
+            let offsets =
+                self.partition.consumer_offsets().map_err(|error| ErrorCode::from(&error))?;
             let is_earliest = reset == OffsetReset::Earliest;
             return Ok(Some(if is_earliest { offsets.log_start } else { offsets.high_watermark }));
         };

@@ -88,8 +88,8 @@ pub(super) struct RebuildStatus {
 
 /// The result of a rebuild's lookups and download, which its final job applies.
 pub(super) enum Rebuilt {
-    /// The state to install.
-    State(Box<RemoteState>),
+    /// The state to install, and the result of [`listed_released_end`].
+    State(Box<RemoteState>, Option<Offset>),
     /// The follower can continue from its log end offset.
     Unneeded,
     Failed(String),
@@ -312,16 +312,16 @@ impl ReplicaManager {
         let runtime = Arc::clone(&self.runtime);
         let then = move |result: Result<RemoteState, String>| {
             let rebuilt = match result.and_then(|state| check_state(state, boundary)) {
-                Ok(state) => {
-                    Rebuilt::State(Box::new(RemoteState { log_start: leader.log_start, ..state }))
-                }
+                Ok(state) => Rebuilt::State(
+                    Box::new(RemoteState { log_start: leader.log_start, ..state }),
+                    released_end,
+                ),
                 Err(cause) => Rebuilt::Failed(format!(
                     "failed to load the state of remote segment {}: {cause}",
                     boundary.id
                 )),
             };
-            let job =
-                FitReplica { assignment, partition, fit: Fit::Rebuild(rebuilt), released_end };
+            let job = FitReplica { assignment, partition, fit: Fit::Rebuild(rebuilt) };
             runtime.submit(ReplicaJob::FitReplica(job));
         };
         remote.download_state(assignment.key, boundary.id, Box::new(then));
@@ -329,8 +329,7 @@ impl ReplicaManager {
 
     fn submit_rebuilt(&self, rebuild: Rebuild, rebuilt: Rebuilt) {
         let Rebuild { assignment, partition, .. } = rebuild;
-        let job =
-            FitReplica { assignment, partition, fit: Fit::Rebuild(rebuilt), released_end: None };
+        let job = FitReplica { assignment, partition, fit: Fit::Rebuild(rebuilt) };
         self.runtime.submit(ReplicaJob::FitReplica(job));
     }
 
@@ -338,7 +337,9 @@ impl ReplicaManager {
     pub(super) fn end_rebuild(&self, assignment: Assignment, partition: &Partition, end: Rebuilt) {
         let Assignment { key, fetcher, .. } = assignment;
         let failure = match end {
-            Rebuilt::State(state) => self.install(assignment, partition, &state).err(),
+            Rebuilt::State(state, released_end) => {
+                self.install(assignment, partition, &state, released_end).err()
+            }
             Rebuilt::Unneeded => None,
             Rebuilt::Failed(cause) => Some(cause),
         };
@@ -377,11 +378,12 @@ impl ReplicaManager {
         assignment: Assignment,
         partition: &Partition,
         state: &RemoteState,
+        released_end: Option<Offset>,
     ) -> Result<(), String> {
         if !self.fetchers.state.lock().claim(assignment) {
             return Ok(());
         }
-        let result = self.install_claimed(assignment.leader_epoch, partition, state);
+        let result = self.install_claimed(assignment.leader_epoch, partition, state, released_end);
         // Reread the position in any case: a failed installation may have emptied the log.
         let log = partition.follower_log();
         let mut fetchers = self.fetchers.state.lock();
@@ -401,12 +403,13 @@ impl ReplicaManager {
         leader_epoch: LeaderEpoch,
         partition: &Partition,
         state: &RemoteState,
+        released_end: Option<Offset>,
     ) -> Result<bool, PartitionError> {
         let stale = partition.begin_rebuild(state, leader_epoch);
         if stale.is_some_and(|directory| !self.logs.checkpoint_directory(&directory)) {
             return Err(partition.cancel_truncation());
         }
-        if !partition.install_remote_state(state, leader_epoch, self.runtime.now())? {
+        if !partition.install_remote_state(state, released_end, leader_epoch, self.runtime.now())? {
             return Ok(false);
         }
         // The segment files do not show the new log start offset. A failed checkpoint stays marked as dirty.

@@ -9,6 +9,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_protocol::private_tags::RELEASED_END;
 
 use super::assignment::Assignment;
 use super::position;
@@ -28,8 +29,6 @@ pub struct FitReplica {
     pub(super) assignment: Assignment,
     pub(super) partition: Arc<Partition>,
     pub(super) fit: Fit,
-    /// See [`listed_released_end`].
-    pub(super) released_end: Option<Offset>,
 }
 
 /// How the replica's log changes.
@@ -39,6 +38,8 @@ pub(super) enum Fit {
         rejected: Offset,
         /// The leader's log start and end offsets; `None` if a ListOffsets request failed.
         range: Option<(Offset, Offset)>,
+        /// See [`listed_released_end`].
+        released_end: Option<Offset>,
     },
     /// Rebuild the log from remote storage.
     Rebuild(Rebuilt),
@@ -59,8 +60,12 @@ impl ReplicaManager {
             let latest = listed_offset(latest).ok();
             let on_earliest = move |manager: &Self, earliest: Option<_>| {
                 let released_end = listed_released_end(earliest.as_ref());
-                let fit = Fit::Range { rejected, range: listed_offset(earliest).ok().zip(latest) };
-                let job = FitReplica { assignment, partition, fit, released_end };
+                let fit = Fit::Range {
+                    rejected,
+                    range: listed_offset(earliest).ok().zip(latest),
+                    released_end,
+                };
+                let job = FitReplica { assignment, partition, fit };
                 manager.runtime.submit(ReplicaJob::FitReplica(job));
             };
             manager.send_to_leader(from, LIST_OFFSETS_VERSION, &earliest, on_earliest);
@@ -71,18 +76,15 @@ impl ReplicaManager {
     /// Truncates a replica into its leader's offset range after OFFSET_OUT_OF_RANGE, or rebuilds it after
     /// OFFSET_MOVED_TO_TIERED_STORAGE. Then resumes fetching.
     pub fn truncate_to_leader(&self, job: FitReplica) {
-        let FitReplica { assignment, partition, fit, released_end } = job;
+        let FitReplica { assignment, partition, fit } = job;
         match fit {
             Fit::Range { range: None, .. } => self.back_off(assignment),
-            Fit::Range { rejected, range: Some(range) } => {
-                self.truncate_to_range(assignment, &partition, rejected, range)
+            Fit::Range { rejected, range: Some(range), released_end } => {
+                self.truncate_to_range(assignment, &partition, rejected, range, released_end)
             }
             Fit::Rebuild(rebuilt) => self.end_rebuild(assignment, &partition, rebuilt),
         }
-        if let Some(end) = released_end {
-            // A failure takes the replica offline, so it deletes nothing.
-            let _ = partition.update_log(|log, _| log.remember_remote_start(end));
-        }
+
         let next = self.fetch_from_leaders(self.runtime.now());
         self.runtime.schedule(next);
     }
@@ -103,6 +105,7 @@ impl ReplicaManager {
         partition: &Partition,
         rejected: Offset,
         (start, end): (Offset, Offset),
+        released_end: Option<Offset>,
     ) {
         if !self.fetchers.state.lock().claim(assignment) {
             return;
@@ -115,7 +118,7 @@ impl ReplicaManager {
         }
         let stale = partition.begin_truncation(None, end, leader_epoch);
         let result = if stale.is_none_or(|directory| self.logs.checkpoint_directory(&directory)) {
-            partition.truncate_to_range(start, end, leader_epoch)
+            partition.truncate_to_range(start, end, released_end, leader_epoch)
         } else {
             Err(partition.cancel_truncation())
         };
@@ -202,7 +205,9 @@ pub(super) fn listed_offset(response: Option<ListOffsetsResponse>) -> Result<Off
 /// start offset above it. A follower that adopts that log start offset must not delete them.
 pub(super) fn listed_released_end(earliest: Option<&ListOffsetsResponse>) -> Option<Offset> {
     let found = earliest?.topics.first()?.partitions.first()?;
-    (0..found.offset).contains(&found.timestamp).then_some(Offset(found.timestamp))
+    let field =
+        found.unknown_tagged_fields.as_slice().iter().find(|field| field.tag == RELEASED_END)?;
+    Some(Offset(i64::from_be_bytes(*field.data.first_chunk()?)))
 }
 
 /// Converts a response's error code to a message.

@@ -164,11 +164,12 @@ impl Partition {
     }
 
     /// Handles a fetch offset outside the leader's log, `start..end`: truncates to `end`, or empties the log
-    /// and restarts it at `start`.
+    /// and restarts it at `start`. `released_end` is the leader's, if it is below `start`.
     pub(crate) fn truncate_to_range(
         &self,
         start: Offset,
         end: Offset,
+        released_end: Option<Offset>,
         leader_epoch: LeaderEpoch,
     ) -> Result<FollowerLog, PartitionError> {
         self.truncate_with(leader_epoch, |state| {
@@ -176,6 +177,7 @@ impl Partition {
             if end < log_end {
                 state.log.truncate_to(end)?;
             } else if start > log_end {
+                released_end.map_or(Ok(()), |end| state.log.adopt_released_end(end))?;
                 state.log.truncate_fully_and_start_at(start, Timestamp::NONE)?;
             }
             Ok(state.follower_log())
@@ -207,12 +209,14 @@ impl Partition {
     pub(crate) fn install_remote_state(
         &self,
         remote: &RemoteState,
+        released_end: Option<Offset>,
         leader_epoch: LeaderEpoch,
         now: Now,
     ) -> Result<bool, PartitionError> {
         let mut is_installed = false;
         self.truncate_with(leader_epoch, |state| {
             if state.may_install(remote) {
+                released_end.map_or(Ok(()), |end| state.log.adopt_released_end(end))?;
                 state.log.install_remote_state(remote, now.wall)?;
                 // Only committed records are copied to remote storage.
                 state.high_watermark = remote.next_offset;

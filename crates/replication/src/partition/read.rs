@@ -170,6 +170,15 @@ impl Partition {
         self.with_log(leader_epoch, |_, offsets| offsets)
     }
 
+    /// Returns the leader's offsets, with [`Log::consumer_start`] as the log start offset.
+    ///
+    /// # Errors
+    /// Not leader, directory offline.
+    #[doc(hidden)]
+    pub fn consumer_offsets(&self) -> Result<Offsets, PartitionError> {
+        self.with_log(None, |log, offsets| Offsets { log_start: log.consumer_start(), ..offsets })
+    }
+
     /// Returns the leader's offsets, if this broker has led in every epoch since `epoch`. A reassignment raises the
     /// leader epoch under the same leader, which invalidates neither appends nor acquired records.
     ///

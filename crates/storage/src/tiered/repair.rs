@@ -88,15 +88,33 @@ impl Log {
         self.store_remote_start(start)
     }
 
+    /// Durably records the leader's [`Log::released_end`]. A follower calls this before it adopts a higher log start
+    /// offset, and must not adopt it after a failure.
+    ///
+    /// # Errors
+    /// The file cannot be written, also on a full disk.
+    #[doc(hidden)]
+    pub fn adopt_released_end(&mut self, end: Offset) -> Result<(), StorageError> {
+        let start = self.tier.remembered_start.map_or(end, |known| known.min(end));
+        let written = self.write_remote_start(start);
+        self.offline_if_fatal(written)?;
+        (self.tier.remembered_start, self.tier.is_start_unrepairable) = (Some(start), false);
+        Ok(())
+    }
+
     fn store_remote_start(&mut self, start: Offset) -> Result<(), StorageError> {
         self.tier.remembered_start = Some(start);
-        let path = self.loc.dir.join(REMOTE_START_FILE);
-        let written = replace(self.loc.disk.as_ref(), &path, start.to_string().as_bytes())
-            .context("write", &path);
-        match written.and_then(|()| self.loc.sync_dir()) {
+        match self.write_remote_start(start) {
             Err(error) if error.is_fatal() => Err(error),
             _ => Ok(()),
         }
+    }
+
+    fn write_remote_start(&self, start: Offset) -> Result<(), StorageError> {
+        let path = self.loc.dir.join(REMOTE_START_FILE);
+        replace(self.loc.disk.as_ref(), &path, start.to_string().as_bytes())
+            .context("write", &path)?;
+        self.loc.sync_dir()
     }
 
     /// Removes the offset that [`Log::remember_remote_start`] has stored.

@@ -271,10 +271,15 @@ fn repair_lineage(
     let has_earlier =
         remote.finished_from(start).next().is_some_and(|it| it.end < lineage.log_start);
     let updated = partition.update_log(|log, _| match rebuilt {
+        // A truncation or a rebuild has changed the log since `lineage` was taken.
+        _ if (log.log_start_offset(), log.remembered_remote_start())
+            != (lineage.log_start, remembered) =>
+        {
+            Ok(())
+        }
         Some(epochs)
             if log.is_tiered()
                 && log.epochs() == lineage.epochs
-                && log.remembered_remote_start() == remembered
                 && log.log_end_offset() >= lineage.log_end =>
         {
             tracing::warn!(

@@ -607,10 +607,11 @@ impl FetchWait {
             })
         };
         let ((end_epoch, end_offset), offsets) = found.map_err(|error| ErrorCode::from(&error))?;
-        if end_epoch == LeaderEpoch::NONE
-            || end_offset == Offset::NONE
-            || (self.follower.is_none() && want.offset < offsets.log_start.0)
-        {
+        if self.follower.is_none() && want.offset < offsets.log_start.0 {
+            // The log has no epochs there. The read is out of range, unless a repair may restore the offset.
+            return Ok(None);
+        }
+        if end_epoch == LeaderEpoch::NONE || end_offset == Offset::NONE {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         Ok((end_epoch < epoch || end_offset.0 < want.offset).then(|| {

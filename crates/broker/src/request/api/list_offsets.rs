@@ -9,12 +9,14 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use ottla_config::keys;
 use ottla_protocol::ErrorCode;
+use ottla_protocol::codec::{UnknownTaggedField, UnknownTaggedFields};
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, PartitionIndex, Timestamp};
 use ottla_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use ottla_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_protocol::private_tags::RELEASED_END;
 use ottla_replication::partition::{Offsets, Partition};
 use ottla_security::Resource;
 use ottla_storage::{FoundTimestamp, Log};
@@ -38,6 +40,9 @@ const CONSUMER: i32 = -1;
 /// The replica id of debugging tools. Followers serve such requests too, not only the leader.
 const DEBUGGING_REPLICA: i32 = -2;
 
+/// The first version with tagged fields.
+const FLEXIBLE_VERSION: i16 = 6;
+
 const NOT_FOUND: Found = (Offset::NONE, Timestamp::NONE, LeaderEpoch::NONE);
 
 /// After this many rounds of background loads from disk, a request uses blocking reads: the page cache is
@@ -49,9 +54,23 @@ pub(super) struct ListOffsets;
 /// The offset, timestamp and leader epoch that a lookup returns.
 type Found = (Offset, Timestamp, LeaderEpoch);
 
+/// The content of a partition's entry in the response.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Listed {
+    found: Found,
+    /// See [`RELEASED_END`].
+    released_end: Option<Offset>,
+}
+
+impl From<Found> for Listed {
+    fn from(found: Found) -> Self {
+        Self { found, released_end: None }
+    }
+}
+
 /// The result of one partition's lookup.
 enum Outcome {
-    Found(Found),
+    Found(Listed),
     /// The data is being loaded from disk; the partition's waiters wake when the load completes.
     Cold,
     /// Remote storage is awaited, until the request's waiter fires or this time is reached.
@@ -93,7 +112,7 @@ impl Handler for ListOffsets {
 struct Lookup {
     request: ListOffsetsRequest,
     /// The result of each requested partition, in the order of the request; `None` while its lookup waits.
-    results: Vec<Option<Result<Found, ErrorCode>>>,
+    results: Vec<Option<Result<Listed, ErrorCode>>>,
     /// Whether a broker sent the request. It may read every partition as a follower, so it needs no topic ACL.
     is_from_coordinator: bool,
     cold_loads: u32,
@@ -245,10 +264,18 @@ fn triple(found: FoundTimestamp) -> Found {
 fn to_response(
     ctx: &Context<'_>,
     partition_index: i32,
-    result: Result<Found, ErrorCode>,
+    result: Result<Listed, ErrorCode>,
 ) -> ListOffsetsPartitionResponse {
     let error = result.err().unwrap_or(ErrorCode::None);
-    let (offset, timestamp, leader_epoch) = result.unwrap_or(NOT_FOUND);
+    let Listed { found: (offset, timestamp, leader_epoch), released_end } =
+        result.unwrap_or(NOT_FOUND.into());
+    let mut unknown_tagged_fields = UnknownTaggedFields::default();
+    if let Some(end) = released_end.filter(|_| ctx.version() >= FLEXIBLE_VERSION) {
+        unknown_tagged_fields.push(UnknownTaggedField {
+            tag: RELEASED_END,
+            data: end.0.to_be_bytes().to_vec().into(),
+        });
+    }
     ListOffsetsPartitionResponse {
         partition_index,
         error_code: error.code(),
@@ -256,7 +283,7 @@ fn to_response(
         offset: offset.0,
         // Versions before 4 have no leader epoch field.
         leader_epoch: if ctx.version() >= 4 { leader_epoch.0 } else { -1 },
-        ..ListOffsetsPartitionResponse::default()
+        unknown_tagged_fields,
     }
 }
 
@@ -304,7 +331,7 @@ fn list(
         special => {
             // A log without records may not have stored the leader's epoch yet.
             let current = partition.leader_epoch();
-            let found = partition.with_log_of((epoch, leader_only), |log, offsets| match special {
+            let lookup = |log: &Log, offsets: Offsets| match special {
                 LATEST if is_unknown(offsets) => Err(not_available(ctx)),
                 LATEST => {
                     let epoch = log
@@ -318,17 +345,19 @@ fn list(
                 {
                     Ok((log.consumer_start(), Timestamp::NONE, LeaderEpoch::NONE))
                 }
-                // The timestamp, which Kafka's followers ignore, tells Ottla's that the offset is unexplained.
-                EARLIEST if request.replica_id >= 0 && log.released_end() < offsets.log_start => {
-                    let epoch = log.epoch_at(offsets.log_start).unwrap_or(current);
-                    Ok((offsets.log_start, Timestamp(log.released_end().0), epoch))
-                }
+
                 EARLIEST | EARLIEST_LOCAL if offsets.log_start == offsets.log_end => {
                     Ok((offsets.log_start, Timestamp::NONE, current))
                 }
                 _ => Ok(tier_offset(log, special)),
+            };
+            let listed = partition.with_log_of((epoch, leader_only), |log, offsets| {
+                let may_adopt = special == EARLIEST && request.replica_id >= 0;
+                let released_end =
+                    Some(log.released_end()).filter(|end| may_adopt && *end < offsets.log_start);
+                lookup(log, offsets).map(|found| Listed { found, released_end })
             });
-            return found.map_err(|error| ErrorCode::from(&error))?.map(Outcome::Found);
+            return listed.map_err(|error| ErrorCode::from(&error))?.map(Outcome::Found);
         }
     };
     let remote = ctx.remote.map(|remote| remote.reader().as_ref());
@@ -338,7 +367,7 @@ fn list(
         Searched::Done(found, offsets) => {
             match found.filter(|found| found.offset < visible_end(offsets)) {
                 None if is_unknown(offsets) => Err(not_available(ctx)),
-                found => Ok(Outcome::Found(found.map_or(NOT_FOUND, triple))),
+                found => Ok(Outcome::Found(found.map_or(NOT_FOUND, triple).into())),
             }
         }
         Searched::Cold => Ok(Outcome::Cold),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ottla_config::TopicConfig;
+use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_protocol::messages::fetch_response::{EpochEndOffset as Diverging, PartitionData};
 use ottla_protocol::messages::list_offsets_response::{
@@ -16,11 +17,13 @@ use ottla_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
+use ottla_protocol::private_tags::RELEASED_END;
 use ottla_protocol::records::crc32c;
 use ottla_protocol::{ApiKey, ErrorCode, Records, Uuid};
 use ottla_replication::partition::{Isolation, PartitionError, Read};
 use ottla_replication::{PartitionKey, RemoteBoundary, RemoteLogs};
 use ottla_storage::{EpochCache, LocalRetention, RemoteState};
+use ottla_testkit::{Errno, Fault, OpKind};
 use parking_lot::Mutex;
 
 use super::Follower;
@@ -61,6 +64,8 @@ struct Tiered {
     highest_remote: i64,
     /// The epochs in the follower's OffsetForLeaderEpoch requests.
     requested: Vec<i32>,
+    /// Set if damage has raised the leader's log start offset above it.
+    released_end: Option<i64>,
 }
 
 impl Tiered {
@@ -85,7 +90,14 @@ impl Tiered {
             topic.clone_from(&config);
         });
         follower.start();
-        Self { follower, remote, local_start: 20, highest_remote: 49, requested: Vec::new() }
+        Self {
+            follower,
+            remote,
+            local_start: 20,
+            highest_remote: 49,
+            requested: Vec::new(),
+            released_end: None,
+        }
     }
 
     /// Responds to the fetch in flight, and then serves the follower until it waits.
@@ -122,12 +134,20 @@ impl Tiered {
     fn list_offsets(&self, sent: SentRequest) {
         let request: ListOffsetsRequest = sent.decode();
         let offset = match only(only(request.topics).partitions).timestamp {
+            -1 => LOG_END,
             -2 => LOG_START,
             -4 => self.local_start,
             -5 => self.highest_remote,
             other => panic!("unexpected timestamp {other}"),
         };
-        let partitions = vec![ListOffsetsPartitionResponse { offset, ..Default::default() }];
+        let mut found = ListOffsetsPartitionResponse { offset, ..Default::default() };
+        if let Some(end) = self.released_end.filter(|_| offset == LOG_START) {
+            found.unknown_tagged_fields.push(UnknownTaggedField {
+                tag: RELEASED_END,
+                data: end.to_be_bytes().to_vec().into(),
+            });
+        }
+        let partitions = vec![found];
         let topics = vec![ListOffsetsTopicResponse { partitions, ..Default::default() }];
         let response = ListOffsetsResponse { topics, ..Default::default() };
         sent.respond::<ListOffsetsRequest, _>(&self.follower.manager, &response);
@@ -320,4 +340,35 @@ fn a_divergence_below_the_local_log_start_empties_the_log() {
     assert_eq!(checkpointed, Some((Offset(LOG_START), Offset(20))));
     assert_eq!(tiered.follower.partition(0).high_watermark(), Offset(LOG_START));
     assert_eq!(tiered.position(), (LOG_START, -1, LOG_START));
+}
+
+/// Checks that `adopt` raises the log start offset only after the disk has the leader's released end.
+fn assert_stores_the_released_end_first(adopt: impl Fn(&mut Tiered)) {
+    let mut tiered = Tiered { released_end: Some(2), ..Tiered::new(&[], &[(19, 0)]) };
+    let fault = Fault::on(OpKind::Write).path("*ottla-remote-start*").error(Errno::NoSpace);
+    tiered.follower.deps.disks.lock()[0].fail(fault.times(2));
+    let partition = tiered.follower.partition(0);
+    for expected in [(0, 0), (0, 0), (LOG_START, 2)] {
+        adopt(&mut tiered);
+        let starts =
+            partition.with_replica(|log, _| (log.log_start_offset().0, log.released_end().0));
+        assert_eq!(starts.unwrap(), expected);
+        tiered.wait(2000);
+    }
+}
+
+#[test]
+fn a_rebuild_stores_the_released_end_first() {
+    assert_stores_the_released_end_first(|tiered| {
+        tiered.moved();
+        tiered.download();
+    });
+}
+
+#[test]
+fn a_full_truncation_stores_the_released_end_first() {
+    assert_stores_the_released_end_first(|tiered| {
+        let error_code = ErrorCode::OffsetOutOfRange.code();
+        tiered.respond(vec![PartitionData { error_code, ..Default::default() }]);
+    });
 }
