@@ -11,7 +11,7 @@ from harness import node_health, tiering
 from harness.cluster import Cluster, Node
 from harness.object_store import Directory
 from harness.report import expect, until
-from harness.tiered_topic import Topic
+from harness.tiered_topic import EARLIEST, Topic
 
 CHANGES = ("emptied", "deleted", "older")
 # Two records fill a segment.
@@ -106,6 +106,13 @@ def grow(topic: Topic) -> None:
     """Writes three segments, and waits until the sealed ones are only remote."""
     topic.write(6)
     topic.wait_until_tiered(30)
+
+
+def expect_intact(topic: Topic) -> None:
+    """Tiering continues, and every record is readable."""
+    grow(topic)
+    expect(topic.offset(EARLIEST), 0, f"the log start offset of {topic.name}")
+    topic.verify(seconds=30)
 
 
 def damage(data: Path, pattern: str, change: str, older: Path) -> None:

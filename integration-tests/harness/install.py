@@ -115,6 +115,7 @@ NEEDS = {
     "settings": ["venv", "kafka", "tools"],
     "tiered": ["venv", "java", "minio"],
     "tiered-damage": ["venv"],
+    "tiered-log-start": ["venv"],
     "tiered-stores": ["venv", "minio", "azurite"],
     "remote-restore": ["venv", "java", "minio"],
     "tiered-soak": ["venv", "java", "minio"],

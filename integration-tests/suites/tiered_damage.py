@@ -2,20 +2,13 @@
 
 import os
 import shutil
-import socket
-import struct
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
-from copy import copy
 from itertools import product
 
-from confluent_kafka import KafkaError, ShareConsumer, TopicPartition
-from confluent_kafka.admin import AdminClient
-
 from harness import node_health, tiering
-from harness.broker import Broker, request
-from harness.damage import CHANGES, QUIET_SECONDS, SMALL_SEGMENTS, Site, damage, flip_bit, grow, running
+from harness.damage import CHANGES, QUIET_SECONDS, Site, damage, expect_intact, flip_bit, grow, running
 from harness.report import expect, run_scenarios, scenario, scenarios, until
 from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, RECORD_BYTES, Topic
 
@@ -33,13 +26,6 @@ BROKER_FILES = {
     "metadata-log": "__remote_log_metadata-0",
     "cluster-metadata": CLUSTER_METADATA,
 }
-
-
-def expect_intact(topic: Topic) -> None:
-    """Tiering continues, and every record is readable."""
-    grow(topic)
-    expect(topic.offset(EARLIEST), 0, f"the log start offset of {topic.name}")
-    topic.verify(seconds=30)
 
 
 def expect_writes_stay_local(site: Site, topic: Topic) -> None:
@@ -269,139 +255,6 @@ def meta_properties(role: str) -> None:
             path.write_bytes(content)
         tiering.wait_for_isr(site.cluster)
         expect_intact(topic)
-
-
-@scenarios("a-recreated-topic-ignores-older-checkpoints", ["log-start", "all"])
-def recreated_topic(files: str) -> None:
-    with running(f"recreated-{files}") as site:
-        deleted = site.tiered("events")
-        deleted.alter("retention.bytes=1,local.retention.bytes=1")
-        until("the log start offset advances", lambda: deleted.offset(EARLIEST) > 0)
-        older = site.back_up("older")
-        deleted.delete()
-        site.expect_no_objects(deleted)
-        topic = site.tiered("events")
-        with site.keeping_objects(topic):
-            with site.stopped() as node:
-                damage(node.data, f"{files.replace('all', '*')}-offset-checkpoint", "older", older)
-            expect_intact(topic)
-
-
-@scenarios("a-recreated-topic-ignores-older-leader-epochs", ["stop", "kill"])
-def recreated_topic_with_older_epochs(end: str) -> None:
-    with running(f"recreated-epochs-{end}") as site:
-        topic = site.tiered("events")
-        with site.keeping_objects(topic):
-            (site.first.kill if end == "kill" else site.first.stop)()
-            # The file of a deleted topic whose log started at offset 3.
-            (site.first.data / "events-0" / "leader-epoch-checkpoint").write_text("0\n1\n0 3\n")
-            site.first.start()
-            expect_intact(topic)
-
-
-@scenario
-def followers_ignore_a_log_start_from_older_leader_epochs() -> None:
-    with running("foreign-epochs", 3) as site:
-        topic = site.tiered("events")
-        site.back_up("next-epoch")
-        grow(topic)
-        with site.keeping_objects(topic):
-            with site.stopped() as node:
-                # No remote segment has this epoch at this offset, so the leader cannot repair the file.
-                (epochs := node.data / "events-0" / "leader-epoch-checkpoint").write_text("0\n1\n1 3\n")
-            tiering.wait_for_isr(site.cluster)
-            with site.stopped("follower"):
-                time.sleep(QUIET_SECONDS)
-                epochs.unlink()
-            tiering.wait_for_isr(site.cluster)
-            with site.stopped():
-                pass
-            tiering.wait_for_isr(site.cluster)
-            expect_intact(topic)
-
-
-def restart_with_epochs(site: Site, topic: Topic, epoch: int, start: int) -> None:
-    with site.stopped("follower") as node:
-        (node.data / f"{topic.name}-0" / "leader-epoch-checkpoint").write_text(f"0\n1\n{epoch} {start}\n")
-
-
-@scenario
-def a_new_replica_ignores_a_log_start_from_older_leader_epochs() -> None:
-    with running("foreign-epochs-moved", 3) as site:
-        topic = Topic(site.brokers, "events", SMALL_SEGMENTS, [[site.first.id]])
-        grow(topic)
-        site.back_up("next-epoch")
-        grow(topic)
-        topic.alter("compression.type=zstd")
-        topic.write_transactions(1)
-        topic.wait_until_tiered()
-        latest_epoch = (site.first.data / "events-0" / "leader-epoch-checkpoint").read_text().split()[-2]
-        with site.keeping_objects(topic):
-            restart_with_epochs(site, topic, int(latest_epoch), 3)
-            topic.move_to(site.brokers[1].id)
-        expect_intact(topic)
-
-
-def fetch_error(node: Broker, topic: Topic, offset: int) -> int:
-    """The error code for a consumer's Fetch of version 12 with 0 as its last fetched epoch."""
-    name = topic.name.encode()
-    body = struct.pack(">xiiiibii", -1, 0, 0, 1 << 20, 0, 0, -1)
-    body += struct.pack(f">bb{len(name)}sbiiqiqixxbbx", 2, len(name) + 1, name, 2, 0, -1, offset, 0, -1, 1 << 20, 1, 1)
-    with socket.create_connection((node.host, node.port), 10) as connection:
-        return struct.unpack_from(">5xh", request(connection, 1, 12, body).split(name, 1)[1])[0]
-
-
-def first_shared_offset(topic: Topic) -> int:
-    with ShareConsumer({"bootstrap.servers": topic.address, "group.id": "workers", "log_level": 0}) as consumer:
-        consumer.subscribe([topic.name])
-        return until("a record", lambda: [message.offset() for message in consumer.poll(0.2) if not message.error()], 60)[0]
-
-
-def stop_remote_log_metadata(topic: Topic, node: Broker) -> None:
-    """Stops the only replica of the remote log metadata, which a repair needs."""
-    metadata = copy(topic)
-    metadata.name = "__remote_log_metadata"
-    metadata.move_to(node.id)
-    node.stop()
-
-
-@scenario
-def a_share_group_waits_for_a_repair() -> None:
-    with running("pending-repair-share", 3) as site, ThreadPoolExecutor(1) as pool:
-        topic, other = Topic(site.brokers, "events", SMALL_SEGMENTS, [[site.first.id]]), site.brokers[1]
-        for internal in ("__consumer_offsets", "__share_group_state"):
-            topic.tool("kafka-topics", "--create", "--topic", internal, "--replica-assignment", site.first.id)
-        topic.tool("kafka-configs", "--alter", "--group", "workers", "--add-config", "share.auto.offset.reset=earliest")
-        grow(topic)
-        stop_remote_log_metadata(topic, other)
-        restart_with_epochs(site, topic, 0, 3)
-        first = pool.submit(first_shared_offset, topic)
-        # The assignment arrives with the second heartbeat, after 5 seconds.
-        time.sleep(8)
-        other.start()
-        expect(first.result(), 0, "the first offset")
-
-
-@scenarios("requests-before-a-repair", ["fetch", "delete-records"])
-def requests_before_a_repair(api: str) -> None:
-    with running(f"pending-repair-{api}", 3) as site, ThreadPoolExecutor(1) as pool:
-        topic, other = Topic(site.brokers, "events", SMALL_SEGMENTS, [[site.first.id]]), site.brokers[1]
-        grow(topic)
-        stop_remote_log_metadata(topic, other)
-        restart_with_epochs(site, topic, 0, 3)
-        topic.offset(LATEST)
-        start = 0 if api == "fetch" else 2
-        if start:
-            admin = AdminClient(topic.client_config())
-            [deletion] = admin.delete_records([TopicPartition(topic.name, 0, start)]).values()
-            deletion.result(30)
-        is_out_of_range = fetch_error(site.first, topic, 1) == KafkaError.OFFSET_OUT_OF_RANGE
-        expect(is_out_of_range, start > 1, "whether offset 1 is out of range")
-        before, reading = topic.offset(EARLIEST), pool.submit(topic.verify, start)
-        time.sleep(3 * QUIET_SECONDS)
-        other.start()
-        reading.result()
-        expect((before, topic.offset(EARLIEST)), (start, start), "the log start offset before and after the repair")
 
 
 def corrupt_first_segment(site: Site) -> Topic:

@@ -26,7 +26,7 @@ pub(super) struct ReplacedLog {
 
 impl ReplacedLog {
     pub(super) fn new(log: &Log, high_watermark: Offset) -> Self {
-        let (log_start, recovery_point) = (log.log_start_offset(), log.flushed_offset());
+        let (log_start, recovery_point) = (log.released_end(), log.flushed_offset());
         Self { log_start, recovery_point, high_watermark }
     }
 

@@ -540,7 +540,8 @@ impl Moves {
         let entries = local.iter().filter_map(|other| {
             Some((&*other.name.topic, other.name.index, other.log_start_to_checkpoint()?))
         });
-        let own = (&*partition.name.topic, partition.name.index, start);
+        let released_end = partition.with_replica(|log, _| log.released_end())?;
+        let own = (&*partition.name.topic, partition.name.index, start.min(released_end));
         let is_tiered = future.log.as_ref().is_some_and(Log::is_tiered);
         let own = Some(own).filter(|_| start > Offset::ZERO || is_tiered);
         self.checkpoints.write_entries(

@@ -14,6 +14,9 @@ use ottla_tiered::reader::{Poll, RemoteReader};
 
 use super::LogManager;
 
+/// The interval between searches while a repair may still restore earlier records.
+const REPAIR_CHECK_MS: i64 = 100;
+
 /// The record to find.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum TimeQuery {
@@ -58,10 +61,15 @@ impl LogManager {
         partition: &Arc<Partition>,
         search: &TimeSearch<'_>,
     ) -> Result<Searched, ErrorCode> {
+        let role = (search.leader_epoch, search.leader_only);
+        let awaits_repair =
+            partition.with_log_of(role, |log, offsets| log.consumer_start() < offsets.log_start);
+        if awaits_repair.map_err(|error| ErrorCode::from(&error))? {
+            return Ok(Searched::Remote(self.ctx.runtime.monotonic().plus_millis(REPAIR_CHECK_MS)));
+        }
         if let Some(searched) = self.search_remote_first(partition, search)? {
             return Ok(searched);
         }
-        let role = (search.leader_epoch, search.leader_only);
         let searched = partition.with_log_of(role, |log, offsets| {
             let reader = if search.may_block { log.reader() } else { log.cached_reader() };
             let local = match search.query {

@@ -229,11 +229,11 @@ impl Partition {
                 // Do not touch the files: the log's path may belong to another replica by now.
                 return Err(PartitionError::from(reason));
             }
-            let offsets = state.offsets();
+            let (offsets, released_end) = (state.offsets(), state.log.released_end());
             let result = update(&mut state.log, offsets);
             let log_start = state.log.log_start_offset();
             state.high_watermark = state.high_watermark.max(log_start);
-            if log_start != offsets.log_start {
+            if (log_start, state.log.released_end()) != (offsets.log_start, released_end) {
                 self.log_start_changed(state);
             }
             state.take_waiters(wakes);
@@ -371,7 +371,8 @@ impl Partition {
     #[must_use]
     pub fn log_start_to_checkpoint(&self) -> Option<Offset> {
         let state = self.state.lock();
-        let start = state.after_truncation(state.log.log_start_offset());
+        // Recovery trusts the checkpoint, so it must never hold an offset that a repair may lower.
+        let start = state.after_truncation(state.log.released_end());
         let first = state.log.segment_bases().next().unwrap_or(Offset::ZERO);
         (start > first || state.log.is_retiring() || state.log.is_tiered()).then_some(start)
     }

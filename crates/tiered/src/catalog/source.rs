@@ -158,10 +158,12 @@ impl CatalogSource {
     fn leader_offsets(&self, status: &PartitionStatus) -> Option<PartitionOffsets> {
         let partition = self.partitions.get(status.name.topic_id, status.name.index.0)?;
         let leader_epoch = partition.leader_epoch();
-        let offsets = partition.offsets(Some(leader_epoch)).ok().filter(|it| !it.is_young)?;
+        let led =
+            partition.with_log(Some(leader_epoch), |log, offsets| (offsets, log.released_end()));
+        let (offsets, released_end) = led.ok().filter(|(offsets, _)| !offsets.is_young)?;
         Some(PartitionOffsets {
             leader_epoch: leader_epoch.0,
-            log_start: offsets.log_start.0,
+            log_start: released_end.0,
             copied_end: status.highest_remote.plus(1).max(offsets.log_start).0,
             high_watermark: offsets.high_watermark.0,
         })

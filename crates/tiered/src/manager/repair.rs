@@ -258,7 +258,7 @@ impl RemoteLogManager {
 }
 
 /// Returns whether the log needed a change. The next round checks it again, and only then clears the remembered
-/// start offset, so that a checkpoint has the new one.
+/// start offset.
 fn repair_lineage(
     partition: &Partition,
     remote: &RemoteLog,
@@ -268,8 +268,10 @@ fn repair_lineage(
     let start = remembered.map_or(lineage.log_start, |start| start.min(lineage.log_start));
     let rebuilt = lineage_repair::rebuild(lineage, remote, start);
     let is_needed = rebuilt.is_some();
-    let has_earlier =
-        remote.finished_from(start).next().is_some_and(|it| it.end < lineage.log_start);
+    let has_earlier = remote
+        .finished_from(start)
+        .next()
+        .is_some_and(|it| it.start.max(start) < lineage.log_start);
     let updated = partition.update_log(|log, _| match rebuilt {
         // A truncation or a rebuild has changed the log since `lineage` was taken.
         _ if (log.log_start_offset(), log.remembered_remote_start())

@@ -136,7 +136,7 @@ fn delete(ctx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Del
                 log.truncate_fully_and_start_at(to, ctx.now.wall)?;
             }
             log.delete_records_below(to)?;
-            Ok(log.log_start_offset())
+            Ok(log.released_end())
         })
         .map_err(|error| ErrorCode::from(&error))?;
     ctx.audit_context().report(
