@@ -30,9 +30,12 @@ build:          ## the release binary, target/release/ottla
 install:        ## the release binary, on the PATH (Cargo's bin directory)
 	$(CARGO) install --locked --path crates/cli
 
+# Incremental compilation slows a first build down. The lints use the time in which the tests wait.
+test: export CARGO_INCREMENTAL ?= 0
 test:           ## lints, unit tests, simulation and client conformance, without root; prints the minutes of each part
 	scripts/prerequisites test
-	scripts/test check unit conformance
+	scripts/test unit-build
+	scripts/test --background lint unit conformance stability
 
 test-system:    ## the slow tests, and those that need root, a browser or a KDC
 	scripts/test --background unit-slow licenses system differential-short kafka-suites-short
@@ -47,8 +50,15 @@ test-long:      ## upgrades from each release, Streams, Connect, transaction cha
 upgrade-from-%:
 	integration-tests/upgrade-test $*
 
-check:          ## formatting, lints, types, crate graph, links, released interfaces
-	scripts/check
+.PHONY: lint stability unit-build
+check: lint stability ## both of the following
+
+lint:           ## formatting, lints, types, crate graph and links
+	scripts/lint
+
+stability:      ## compares the build with the released interfaces
+	PYTHONPATH=scripts:python python3 -m unittest --quiet stability.tests
+	scripts/toolchain-check scripts/check-stability
 
 record-interfaces: ## adds new public items, flags, settings, metrics, routes and JSON fields to interfaces/
 	scripts/check-stability --record
@@ -59,8 +69,10 @@ stability-mutations: ## plants breaking changes; the check of the released inter
 unit:           ## unit, property, crash and simulation tests
 	$(UNIT)
 
-conformance:    ## kcat, Java and librdkafka against one node and three
+unit-build:
 	$(UNIT) --no-run
+
+conformance: unit-build ## kcat, Java and librdkafka against one node and three
 	OTTLA_BIN=$${OTTLA_BIN:-$(TARGET)/debug/ottla} integration-tests/run --tier conformance
 	OTTLA_BIN=$${OTTLA_BIN:-$(TARGET)/debug/ottla} integration-tests/run --tier conformance --nodes 3
 
