@@ -77,6 +77,6 @@ pub use tiered::{
 pub use truncate::{DeleteWork, Retired};
 pub use txn_index::AbortedTxn;
 pub use validate::{
-    ProduceError, ProduceRules, RejectedRecord, ValidatedBatch, is_single_batch, validate,
-    validate_with_record_limit,
+    ProduceError, ProduceRules, RejectedRecord, ValidatedBatch, framing_error, is_single_batch,
+    validate, validate_with_record_limit,
 };

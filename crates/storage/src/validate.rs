@@ -300,7 +300,14 @@ pub fn validate_with_record_limit<'a>(
 #[doc(hidden)]
 #[must_use]
 pub fn is_single_batch(bytes: &[u8], version: i16) -> bool {
-    only_batch(bytes, &ProduceRules { version, ..ProduceRules::default() }).is_ok()
+    framing_error(bytes, version).is_none()
+}
+
+/// Returns why [`is_single_batch`] does not hold.
+#[doc(hidden)]
+#[must_use]
+pub fn framing_error(bytes: &[u8], version: i16) -> Option<ProduceError> {
+    only_batch(bytes, &ProduceRules { version, ..ProduceRules::default() }).err()
 }
 
 /// Parses all records of the batch, and checks that none exceeds `record_bytes_max`. The first pass

@@ -19,7 +19,7 @@ use ottla_protocol::messages::{ProduceRequest, ProduceResponse};
 use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_security::Resource;
-use ottla_storage::VerificationGuard;
+use ottla_storage::{VerificationGuard, framing_error};
 use parking_lot::Mutex;
 
 use super::produce_recompression::RecompressionTicket;
@@ -343,6 +343,24 @@ struct Entry<'a> {
 }
 
 impl Entry<'_> {
+    /// Kafka checks the records' framing before it looks at the replica, so a client does not retry what no leader
+    /// accepts. Returns that rejection if it precedes the error `code`.
+    fn overriding_error(&self, ctx: &Context<'_>, code: i16) -> Option<PartitionProduceResponse> {
+        let later = [
+            ErrorCode::NotLeaderOrFollower,
+            ErrorCode::NotEnoughReplicas,
+            ErrorCode::KafkaStorageError,
+            ErrorCode::InvalidTopicException,
+        ];
+        ErrorCode::from_code(code).filter(|error| later.contains(error))?;
+        let records = self.data.records.as_ref().and_then(Records::as_bytes);
+        let error = framing_error(records.map_or(&[][..], |bytes| bytes), ctx.version())?;
+        Some(PartitionProduceResponse {
+            error_message: error.message().map(ByteString::from),
+            ..partition_error(self.data.index, error.code())
+        })
+    }
+
     /// Appends the batch, or adds it to `burst`. `guard` is the transaction verification's result, if any.
     fn append(
         &self,
@@ -397,7 +415,7 @@ impl Results {
                 partition.requests.failed_produce.add(1);
             }
         }
-        let response = match part {
+        let mut response = match part {
             Some(Stage::NotFound(error)) => partition_error(data.index, error),
             Some(Stage::Unverified(error)) => produce_txn::unverified(data.index, error),
             Some(Stage::Done(partition, Ok(outcome))) => {
@@ -416,6 +434,7 @@ impl Results {
             }
         };
         if response.error_code != 0 {
+            response = entry.overriding_error(ctx, response.error_code).unwrap_or(response);
             self.failed = true;
             ctx.metrics.failed_produce.add(1);
             ctx.record_partition_error(
