@@ -42,5 +42,6 @@ class ManifestReplay(Replay):
 
     def take_over(self) -> None:
         before = self.release.pods()
-        self.release.deploy("install", {"minReadySeconds": 1}, "--take-ownership", "--force-conflicts")
+        # As the procedure says, name the running image: a packaged chart has another default tag.
+        self.release.deploy("install", {"minReadySeconds": 1, "image.tag": "dev"}, "--take-ownership", "--force-conflicts")
         expect([pod.name for pod in self.release.pods() if pod not in before], [], "pods that the takeover restarted:")
