@@ -27,6 +27,7 @@ pub struct MetadataCache {
     static_config: Arc<BrokerConfig>,
     config: ArcSwap<BrokerConfig>,
     image: ArcSwap<Image>,
+    newest_image: ArcSwap<Image>,
     image_waiters: Mutex<WaitList>,
     epoch: AtomicI64,
 }
@@ -39,6 +40,7 @@ impl MetadataCache {
             config: ArcSwap::new(Arc::clone(&config)),
             static_config: config,
             image: ArcSwap::default(),
+            newest_image: ArcSwap::default(),
             image_waiters: Mutex::default(),
             epoch: AtomicI64::new(-1),
         }
@@ -79,8 +81,21 @@ impl MetadataCache {
         self.image.load_full()
     }
 
+    /// Returns the image that the replicas are applying, or else the last published one.
+    #[doc(hidden)]
+    pub fn newest_image(&self) -> Arc<Image> {
+        self.newest_image.load_full()
+    }
+
+    /// Records the image that the replicas apply before it is published.
+    #[doc(hidden)]
+    pub fn begin_image(&self, image: Arc<Image>) {
+        self.newest_image.store(image);
+    }
+
     /// Publishes an image and wakes the requests that wait for one.
     pub fn set_image(&self, image: Arc<Image>) {
+        self.begin_image(Arc::clone(&image));
         self.image.store(image);
         update_and_wake(&self.image_waiters, WaitList::take_into);
     }

@@ -44,6 +44,7 @@ impl Broker {
             self.limit_connections();
         }
         if is_serving {
+            self.cache.begin_image(Arc::clone(&image));
             self.publisher.apply_delta(&before, &image, &delta);
             *applied = Arc::clone(&image);
         }

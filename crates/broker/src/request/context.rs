@@ -183,7 +183,9 @@ impl<'a> Context<'a> {
     /// Returns a partition's leader id and leader epoch (KIP-951), or -1 for both if the partition is
     /// unknown. Looks the topic up by `id`, or by `name` if `id` is zero.
     pub(super) fn leader_of(&self, id: Uuid, name: &str, index: i32) -> (i32, i32) {
-        let topic = if id.is_zero() { self.image.topic(name) } else { self.image.topic_by_id(id) };
+        // A replica resigns, and fails its waiting requests, before the image with its successor is published.
+        let image = self.cache.newest_image();
+        let topic = if id.is_zero() { image.topic(name) } else { image.topic_by_id(id) };
         let partition = topic.and_then(|topic| topic.partition(PartitionIndex(index)));
         partition.map_or((-1, -1), |partition| (partition.leader.0, partition.leader_epoch.0))
     }
