@@ -18,8 +18,7 @@ enum Tolerance {
     SERVER_ERROR("Invalid request that Kafka has no error code for", false, (d, run) ->
         d.are("UNKNOWN_SERVER_ERROR", "(?!NONE).+")),
     ERROR_ORDER("Request that is invalid in several ways", false, (d, run) ->
-        d.step().is("Produce") && (d.are("(?!NONE).+", "INVALID_REQUIRED_ACKS") || d.are("RECORD_LIST_TOO_LARGE", "(?!NONE).+")
-            || d.are("INVALID_RECORD|CORRUPT_MESSAGE|UNSUPPORTED_COMPRESSION_TYPE", "NOT_LEADER_OR_FOLLOWER"))
+        d.step().is("Produce") && (d.are("(?!NONE).+", "INVALID_REQUIRED_ACKS") || d.are("RECORD_LIST_TOO_LARGE", "(?!NONE).+"))
             || d.are("INVALID_REQUEST|INVALID_GROUP_ID", "NOT_COORDINATOR")
             || d.step().name().endsWith("AlterConfigs") && (d.are("INVALID_.*", "UNKNOWN_TOPIC_OR_PARTITION")
                 || d.are("INVALID_.*", "INVALID_.*") && d.sibling("resourceName").asText().matches("|.* .*")
@@ -91,6 +90,11 @@ enum Tolerance {
     EPOCH_WAKES("Waiting Fetch when a reassignment raises the leader epoch", false, (d, run) ->
         d.step().is("Fetch") && d.in(Execution.PARKED) && run.current().is("AlterPartitionReassignments")
             && d.ottlaResponse().findValuesAsText("errorCode").contains("FENCED_LEADER_EPOCH")),
+    MOVED_EPOCH("Leader epoch without records after a directory move", false, (d, run) -> inTopic(d, run, Cause.DIRECTORY_MOVE)
+        && (d.step().is("Fetch") && d.are("OFFSET_OUT_OF_RANGE", "NONE") && d.step().body().findParents("lastFetchedEpoch").stream()
+                .anyMatch(item -> item.path("lastFetchedEpoch").asInt() > 0
+                    && item.path("partition").asInt() == d.sibling("partitionIndex").asInt())
+            || d.step().is("OffsetForLeaderEpoch") && d.in("leaderEpoch", "endOffset") && d.are("-1", "\\d+"))),
     RECREATED_ELSEWHERE("Topic of a fetch session that is recreated on other brokers", false, (d, run) ->
         d.step().is("Fetch") && (d.are("NOT_LEADER_OR_FOLLOWER", "INCONSISTENT_TOPIC_ID") && d.path().get(1).contains("(deleted)")
             || d.in("nodeEndpoints") && d.ottlaResponse().findValuesAsText("errorCode").contains("INCONSISTENT_TOPIC_ID"))),
