@@ -90,11 +90,6 @@ enum Tolerance {
     EPOCH_WAKES("Waiting Fetch when a reassignment raises the leader epoch", false, (d, run) ->
         d.step().is("Fetch") && d.in(Execution.PARKED) && run.current().is("AlterPartitionReassignments")
             && d.ottlaResponse().findValuesAsText("errorCode").contains("FENCED_LEADER_EPOCH")),
-    MOVED_EPOCH("Leader epoch without records after a directory move", false, (d, run) -> inTopic(d, run, Cause.DIRECTORY_MOVE)
-        && (d.step().is("Fetch") && d.are("OFFSET_OUT_OF_RANGE", "NONE") && d.step().body().findParents("lastFetchedEpoch").stream()
-                .anyMatch(item -> item.path("lastFetchedEpoch").asInt() > 0
-                    && item.path("partition").asInt() == d.sibling("partitionIndex").asInt())
-            || d.step().is("OffsetForLeaderEpoch") && d.in("leaderEpoch", "endOffset") && d.are("-1", "\\d+"))),
     RECREATED_ELSEWHERE("Topic of a fetch session that is recreated on other brokers", false, (d, run) ->
         d.step().is("Fetch") && (d.are("NOT_LEADER_OR_FOLLOWER", "INCONSISTENT_TOPIC_ID") && d.path().get(1).contains("(deleted)")
             || d.in("nodeEndpoints") && d.ottlaResponse().findValuesAsText("errorCode").contains("INCONSISTENT_TOPIC_ID"))),

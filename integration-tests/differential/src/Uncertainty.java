@@ -22,7 +22,6 @@ final class Uncertainty {
         SMALL_SEGMENTS,
         APPEND_TIME,
         DELETE_RECORDS,
-        DIRECTORY_MOVE,
         TRANSACTIONS,
         /** A request had a list with spaces or without items. */
         UNTRIMMED_LIST,
@@ -116,7 +115,6 @@ final class Uncertainty {
             add(topic, Cause.NO_TIMESTAMPS, body.findValuesAsText("time").contains("none"));
             add(topic, Cause.TRANSACTIONS, body.findValuesAsText("transactional").contains("true"));
             add(topic, Cause.DELETE_RECORDS, step.is("DeleteRecords"));
-            add(topic, Cause.DIRECTORY_MOVE, step.is("AlterReplicaLogDirs"));
             add(topic, Cause.UNTRIMMED_LIST, body.findValuesAsText("value").stream().anyMatch(value -> value.matches("|.*, .*")));
         }
         add(step.group(), Cause.ASSIGNMENT_TIME, !step.body().path("subscribedTopicRegex").asText("").isEmpty());
