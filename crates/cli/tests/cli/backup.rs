@@ -608,7 +608,9 @@ fn what_acls_a_dead_broker_or_a_lost_disk_hide_is_named() {
                     org.apache.kafka.common.security.plain.PlainLoginModule required \
                     username=\"node\" password=\"test\" user_node=\"test\";\n";
     let (mut trio, home) = (Trio::start("hidden", settings), scratch("hidden-backups"));
-    until("three brokers", || trio.ask("topic create probe -r 3").code == 0);
+    // A fenced broker counts towards a replication factor, but would get no partition of `spread`.
+    trio.ok("cluster health --wait=2m");
+    trio.ok("topic create probe -r 3");
     trio.ok("topic create spread -p 6 -r 1");
     for partition in 0..6 {
         until("a record", || trio.ask(&format!("topic produce spread -p {partition} x")).code == 0);
