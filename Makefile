@@ -35,7 +35,7 @@ test: export CARGO_INCREMENTAL ?= 0
 test:           ## lints, unit tests, simulation and client conformance, without root; prints the minutes of each part
 	scripts/prerequisites test
 	scripts/test unit-build
-	scripts/test --background lint unit conformance stability
+	BUILT=1 scripts/test --background lint unit conformance stability
 
 test-system:    ## the slow tests, and those that need root, a browser or a KDC
 	scripts/test --background unit-slow licenses system differential-short kafka-suites-short
@@ -72,7 +72,8 @@ unit:           ## unit, property, crash and simulation tests
 unit-build:
 	$(UNIT) --no-run
 
-conformance: unit-build ## kcat, Java and librdkafka against one node and three
+# Even a build with nothing to do would wait for Clippy, which locks the target directory.
+conformance: $(if $(BUILT),,unit-build) ## kcat, Java and librdkafka against one node and three
 	OTTLA_BIN=$${OTTLA_BIN:-$(TARGET)/debug/ottla} integration-tests/run --tier conformance
 	OTTLA_BIN=$${OTTLA_BIN:-$(TARGET)/debug/ottla} integration-tests/run --tier conformance --nodes 3
 
