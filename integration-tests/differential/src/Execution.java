@@ -18,6 +18,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Supplier;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.protocol.Errors;
 
 /** Runs one history on both clusters in lockstep, and compares each pair of responses. */
@@ -93,6 +94,13 @@ final class Execution {
     /** Whether the current step is a successful heartbeat of a member that stays in its group. */
     boolean isAfterHeartbeat() {
         return current().name().endsWith("GroupHeartbeat") && state().get(current().client() + ".joined").asBoolean();
+    }
+
+    /** Whether the difference is in a partition for which the request names a leader epoch that Kafka has lost. */
+    boolean namesLostEpoch(Difference difference, String field) {
+        int index = difference.sibling(difference.step().is("Fetch") ? "partitionIndex" : "partition").asInt();
+        TopicPartition partition = new TopicPartition(difference.path().get(1).replaceAll("[\\[\\]]", ""), index);
+        return new LogObserver(sides.get(0)).namesLostEpoch(state().resolve(difference.step().body()), partition, field);
     }
 
     boolean hasRestarted() {
@@ -256,6 +264,10 @@ final class Execution {
     private void collectParked() {
         if (!parked.isEmpty()) {
             Tasks.sleep(5);
+        }
+        if (current().is("Produce", "EndTxn")) {
+            // A JVM that has just started completes a Fetch slowly. The next write must not overtake it.
+            Tasks.within(PARK_MS, () -> parked.values().stream().allMatch(request -> !request.step.is("Fetch") || request.done() > 0));
         }
         // The current step's response comes first, since it may explain the others.
         for (InFlight request : parked.values().stream().sorted(Comparator.comparing(each -> each.step != current())).toList()) {

@@ -56,6 +56,9 @@ final class Groups {
         uncertainty.add(group, Cause.UPGRADE, wasClassic && !before.path("members").isEmpty() && step.is("ConsumerGroupHeartbeat"));
         uncertainty.add(group, Cause.STATIC_UPGRADE, before.findValues("groupInstanceId").contains(step.body().path("instanceId"))
             || wasClassic && !before.path("members").isEmpty() && step.body().path("subscribedTopicNames").equals(array()));
+        if (step.body().path("shutdownApplication").asBoolean() && errors.contains("0")) {
+            uncertainty.remove(group, Cause.ALL_LEFT);
+        }
         for (String type : TYPES) {
             Step describe = describe(type, group);
             JsonNode kafka = sides.get(0).call(describe).at("/groups/0");
@@ -89,6 +92,8 @@ final class Groups {
     private void remember(String group, JsonNode now) {
         JsonNode before = Objects.requireNonNullElse(descriptions.put(group, now), object());
         uncertainty.add(group, Cause.TIE, now.path("members").size() > 1);
+        uncertainty.add(group, Cause.ALL_LEFT, !now.path("members").isEmpty()
+            && stream(now.get("members")).allMatch(member -> member.path("memberEpoch").asInt() == -2));
         uncertainty.add(group, Cause.DEPARTED_ENDPOINT, stream(before.path("members"))
             .anyMatch(member -> member.hasNonNull("userEndpoint") && !now.findValues("memberId").contains(member.get("memberId"))));
     }

@@ -63,6 +63,18 @@ record LogObserver(Side side) {
             "topics", array(topic)).at("/topics/0/partitions/0/offset").asLong(-1);
     }
 
+    /** Whether the leader has no end offset for the epoch in a request's field, although the partition has reached that epoch. */
+    boolean namesLostEpoch(JsonNode request, TopicPartition partition, String field) {
+        int epoch = byPartition(request.path("topics")).getOrDefault(partition, object()).path(field).asInt(-1);
+        if (epoch < 0 || epoch > side.state.get(ClientState.key(partition) + ".leaderEpoch").asInt()) {
+            return false;
+        }
+        JsonNode topic = object("topic", partition.topic(),
+            "partitions", array(object("partition", partition.partition(), "leaderEpoch", epoch)));
+        JsonNode result = side.call("OffsetForLeaderEpoch", World.leader(partition), "topics", array(topic)).at("/topics/0/partitions/0");
+        return result.path("errorCode").asInt(-1) == 0 && result.path("endOffset").asLong() == -1;
+    }
+
     /** Waits until the partition's whole log is committed, and updates the variable with its end offset. */
     long awaitEnd(TopicPartition partition) {
         long end = offset(partition, -1, 0, -2);

@@ -90,6 +90,9 @@ enum Tolerance {
     EPOCH_WAKES("Waiting Fetch when a reassignment raises the leader epoch", false, (d, run) ->
         d.step().is("Fetch") && d.in(Execution.PARKED) && run.current().is("AlterPartitionReassignments")
             && d.ottlaResponse().findValuesAsText("errorCode").contains("FENCED_LEADER_EPOCH")),
+    MOVED_EPOCH("Leader epoch without records after a directory move", false, (d, run) -> inTopic(d, run, Cause.DIRECTORY_MOVE)
+        && (d.step().is("Fetch") && d.are("OFFSET_OUT_OF_RANGE", "NONE") && run.namesLostEpoch(d, "lastFetchedEpoch")
+            || d.step().is("OffsetForLeaderEpoch") && d.are("-1", "\\d+") && run.namesLostEpoch(d, "leaderEpoch"))),
     RECREATED_ELSEWHERE("Topic of a fetch session that is recreated on other brokers", false, (d, run) ->
         d.step().is("Fetch") && (d.are("NOT_LEADER_OR_FOLLOWER", "INCONSISTENT_TOPIC_ID") && d.path().get(1).contains("(deleted)")
             || d.in("nodeEndpoints") && d.ottlaResponse().findValuesAsText("errorCode").contains("INCONSISTENT_TOPIC_ID"))),
@@ -145,6 +148,9 @@ enum Tolerance {
         d.in("taskOffsets", "taskEndOffsets") && d.kafka().isMissingNode() && inGroup(d, run, Cause.FIRST_TASK_OFFSETS)),
     RETURNED_TASK_OFFSETS("Task offsets of a static streams member that returns with its member id", false, (d, run) ->
         d.in("taskOffsets", "taskEndOffsets") && d.kafka().isMissingNode() && inGroup(d, run, Cause.RETURNED_MEMBER)),
+    COMPLETED_SHUTDOWN("Shutdown request of a streams application whose static members have all left", false, (d, run) ->
+        d.step().is("StreamsGroupHeartbeat") && d.path().equals(List.of("status", "[4]")) && d.ottla().isMissingNode()
+            && inGroup(d, run, Cause.ALL_LEFT)),
     ENDPOINTS_NOT_READY("Endpoints of a streams group whose topics are missing or do not match", true, (d, run) ->
         d.are("UNKNOWN_SERVER_ERROR", "NONE") && (d.step().is(Step.STABILIZE) || !d.ottlaSibling("status").isEmpty())),
     DEPARTED_ENDPOINT("Streams member with an endpoint that leaves", false, (d, run) -> inGroup(d, run, Cause.DEPARTED_ENDPOINT)

@@ -22,6 +22,7 @@ final class Uncertainty {
         SMALL_SEGMENTS,
         APPEND_TIME,
         DELETE_RECORDS,
+        DIRECTORY_MOVE,
         TRANSACTIONS,
         /** A request had a list with spaces or without items. */
         UNTRIMMED_LIST,
@@ -65,6 +66,8 @@ final class Uncertainty {
         NO_TIMESTAMPS,
         /** A static member has left and rejoined with the same member id. */
         RETURNED_MEMBER,
+        /** Since its last shutdown request, a group has had only static members that had left. Another request ends this cause. */
+        ALL_LEFT,
         RECORD_SIZE_LIMIT,
         /** A subtopology reads a repartition topic and another topic, and writes a repartition topic. */
         CHAINED_REPARTITION
@@ -96,6 +99,10 @@ final class Uncertainty {
         }
     }
 
+    void remove(String name, Cause cause) {
+        causes.getOrDefault(name, EnumSet.noneOf(Cause.class)).remove(cause);
+    }
+
     boolean mayExpire(String topic, long timestamp) {
         long ms = retentionMs.getOrDefault(topic, Long.MAX_VALUE);
         return ms < 0 || System.currentTimeMillis() - timestamp >= ms;
@@ -115,6 +122,7 @@ final class Uncertainty {
             add(topic, Cause.NO_TIMESTAMPS, body.findValuesAsText("time").contains("none"));
             add(topic, Cause.TRANSACTIONS, body.findValuesAsText("transactional").contains("true"));
             add(topic, Cause.DELETE_RECORDS, step.is("DeleteRecords"));
+            add(topic, Cause.DIRECTORY_MOVE, step.is("AlterReplicaLogDirs"));
             add(topic, Cause.UNTRIMMED_LIST, body.findValuesAsText("value").stream().anyMatch(value -> value.matches("|.*, .*")));
         }
         add(step.group(), Cause.ASSIGNMENT_TIME, !step.body().path("subscribedTopicRegex").asText("").isEmpty());
