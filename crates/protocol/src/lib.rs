@@ -10,6 +10,8 @@
 
 mod api_key;
 #[doc(hidden)]
+pub mod append_condition;
+#[doc(hidden)]
 pub mod backoff;
 pub mod codec;
 mod compat;

@@ -48,4 +48,6 @@ private_tags! {
     /// In a partition's entry of the response to a follower: the 64-bit offset from which remote storage may hold
     /// retained records, if damage may have raised the listed log start offset above it.
     RELEASED_END = 20_310 in ListOffsets;
+    /// In a partition's entry: the 32-bit leader epoch and the 64-bit log end offset that the append requires.
+    APPEND_CONDITION = 20_311 in Produce;
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::append_condition::AppendCondition;
 use ottla_protocol::ids::Now;
 use ottla_protocol::records::{BatchView, Compression, RecordError};
 use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
@@ -114,6 +115,23 @@ impl LogManager {
         let outcome = partition.append(&batch, guard, now).map_err(Failure::Rejected)?;
         self.after_append(partition, bytes.len(), &outcome);
         Ok(outcome)
+    }
+
+    /// Like [`Self::append_batch`], but returns `None` instead of appending unless the condition holds.
+    pub(crate) fn append_batch_if(
+        &self,
+        validator: &mut BatchValidator,
+        partition: &Arc<Partition>,
+        bytes: &[u8],
+        version: i16,
+        condition: AppendCondition,
+        now: Now,
+    ) -> Result<Option<AppendOutcome>, Failure> {
+        let batch = self
+            .validate(validator, bytes, &partition.produce_rules(version), now)
+            .map_err(Failure::Invalid)?;
+        let outcome = partition.append_if(condition, &batch, now).map_err(Failure::Rejected)?;
+        Ok(outcome.inspect(|outcome| self.after_append(partition, bytes.len(), outcome)))
     }
 
     /// Counts an appended batch of size `bytes` in the traffic metrics, and submits a flush if one is due.

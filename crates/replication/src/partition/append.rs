@@ -2,6 +2,7 @@
 //!
 //! Kafka's counterpart is `Partition.appendRecordsToLeader`.
 
+use ottla_protocol::append_condition::AppendCondition;
 use ottla_protocol::ids::{LeaderEpoch, Now};
 use ottla_runtime::wait::Wakes;
 use ottla_storage::{
@@ -37,6 +38,34 @@ impl Partition {
         now: Now,
     ) -> Result<AppendOutcome, PartitionError> {
         self.append_with(now, |log, epoch| log.append_as_leader(batch, guard, epoch, now))
+    }
+
+    /// Like [`Partition::append`], but returns `None` instead of appending unless the condition holds.
+    ///
+    /// # Errors
+    /// As [`Partition::append`].
+    #[doc(hidden)]
+    pub fn append_if(
+        &self,
+        condition: AppendCondition,
+        batch: &ValidatedBatch<'_>,
+        now: Now,
+    ) -> Result<Option<AppendOutcome>, PartitionError> {
+        self.as_leader(|state, wakes| {
+            let actual = AppendCondition {
+                leader_epoch: state.leader_epoch,
+                log_end: state.log.log_end_offset(),
+            };
+            if actual != condition {
+                return Ok(None);
+            }
+            let appended = state.log.append_as_leader(batch, None, state.leader_epoch, now)?;
+            let outcome = self.complete_append(state, appended, wakes);
+            Ok(Some(AppendOutcome {
+                flush: self.after_append(state, appended.rolled, now),
+                ..outcome
+            }))
+        })
     }
 
     /// Appends a batch of a local coordinator's records. Records in a client's transaction need a guard.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use ottla_config::RestoreState;
 use ottla_metadata::names::is_internal_topic;
+use ottla_protocol::append_condition::{AppendCondition, CONDITION_FAILED, is_conditional};
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::produce_response::{
@@ -48,7 +49,11 @@ impl Handler for Produce {
     // A transactional request also needs Write on its transactional id.
     const RULE: Rule = Rule::EachTopic(Operation::Write);
 
-    fn handle(ctx: &Context<'_>, request: ProduceRequest) -> Reply<ProduceResponse> {
+    fn handle(ctx: &Context<'_>, mut request: ProduceRequest) -> Reply<ProduceResponse> {
+        let is_conditional = is_conditional(&request);
+        if is_conditional {
+            request.acks = -1;
+        }
         if !(-1..=1).contains(&request.acks) {
             return reject_all(request, ErrorCode::InvalidRequiredAcks);
         }
@@ -71,6 +76,7 @@ impl Handler for Produce {
         let runs_alone = || {
             ticket.is_some()
                 || transactional.is_some()
+                || is_conditional
                 || acks == 0
                 || ctx.quotas.is_set(Quota::Request)
         };
@@ -327,6 +333,8 @@ enum Stage {
     NotFound(ErrorCode),
     /// The transaction verification failed.
     Unverified(ErrorCode),
+    /// The log is not in the state that the batch's condition names.
+    ConditionFailed,
     /// The batch is queued in a burst.
     InBurst(Arc<Partition>, Ticket),
     Done(Arc<Partition>, Outcome),
@@ -385,6 +393,20 @@ impl Entry<'_> {
             return Stage::InBurst(partition, ticket);
         }
         let batch = records.map_or(&[][..], |bytes| bytes);
+        if let Some(condition) = AppendCondition::of(self.data) {
+            let outcome = ctx.logs.append_batch_if(
+                validator,
+                &partition,
+                batch,
+                ctx.version(),
+                condition,
+                ctx.now,
+            );
+            return outcome
+                .map_err(Arc::new)
+                .transpose()
+                .map_or(Stage::ConditionFailed, |outcome| Stage::Done(partition, outcome));
+        }
         let outcome =
             ctx.logs.append_batch(validator, &partition, batch, ctx.version(), guard, ctx.now);
         Stage::Done(partition, outcome.map_err(Arc::new))
@@ -416,6 +438,8 @@ impl Results {
             }
         }
         let mut response = match part {
+            // Losing a race is routine, so it does not count as a failed request.
+            Some(Stage::ConditionFailed) => return partition_error(data.index, CONDITION_FAILED),
             Some(Stage::NotFound(error)) => partition_error(data.index, error),
             Some(Stage::Unverified(error)) => produce_txn::unverified(data.index, error),
             Some(Stage::Done(partition, Ok(outcome))) => {
