@@ -17,6 +17,7 @@ mod node;
 mod records;
 mod remote_layout;
 mod remote_metadata;
+mod schemas;
 mod trust;
 
 pub use batches::batches;
@@ -31,6 +32,7 @@ pub use node::node;
 pub use records::records;
 pub use remote_layout::remote_layout;
 pub use remote_metadata::remote_metadata;
+pub use schemas::schemas;
 pub use trust::trust;
 
 /// One fuzz target.
@@ -58,6 +60,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "trust", run: trust, seeds: trust::seeds, rounds: 10_000 },
     Target { name: "kerberos", run: kerberos, seeds: kerberos::seeds, rounds: 20_000 },
     Target { name: "records", run: records, seeds: records::seeds, rounds: 100_000 },
+    Target { name: "schemas", run: schemas, seeds: schemas::seeds, rounds: 20_000 },
     Target { name: "heartbeat", run: heartbeat, seeds: heartbeat::seeds, rounds: 3_000 },
     Target {
         name: "remote_layout",

@@ -41,7 +41,7 @@ pub use ottla_replication::partition::Partition;
 pub use ottla_rpc::{CallError, Channel, ForwardedClient, TrafficClass};
 pub use ottla_runtime::{Identity, MemoryPlan, wait};
 pub use ottla_security::principal::ANONYMOUS;
-pub use request::connection::{Connection, IN_FLIGHT_MAX, INSIDE, Part, Response};
+pub use request::connection::{Connection, IN_FLIGHT_MAX, INSIDE, NODE_PRINCIPAL, Part, Response};
 pub use request::context::{Context, RequestInfo};
 
 /// The hasher for maps with client-supplied keys. Its seed is fixed so that simulations are reproducible;

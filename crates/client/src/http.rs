@@ -23,6 +23,21 @@ pub fn agent(timeout: Duration) -> Agent {
     with_system_trust(builder(timeout))
 }
 
+/// Creates an agent for the servers in `urls`, with the `ssl.*` properties in `tls` or else the system's trust store.
+///
+/// # Errors
+/// The key store or trust store cannot be loaded.
+#[doc(hidden)]
+pub fn agent_for(urls: &str, tls: Option<&Properties>, timeout: Duration) -> Result<Agent, String> {
+    // A redirect would turn a change into a successful GET.
+    let builder = builder(timeout).max_redirects(0);
+    let builder = if urls.split(',').all(is_loopback) { builder.proxy(None) } else { builder };
+    match tls {
+        Some(settings) => Ok(https::agent(builder.build(), tls::config(settings)?)),
+        None => Ok(with_system_trust(builder)),
+    }
+}
+
 /// Sends a GET request and returns up to `bytes_max` of body. `login` is `user:password` for basic
 /// authentication.
 ///

@@ -67,3 +67,7 @@ pub use tiering::{
 };
 pub use topic::{CompressionType, ThrottledReplicas, TimestampType, TopicConfig, validate_topic};
 pub use value::{Value, duration_ms};
+
+/// The dynamic setting that names the topics in which the schema registry has stored schemas.
+#[doc(hidden)]
+pub const SCHEMA_TOPICS_IN_USE: &str = "ottla.schema.registry.topics.in.use";

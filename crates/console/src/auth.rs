@@ -13,8 +13,8 @@ use std::sync::Arc;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, Version, header};
 use ottla_broker::{ANONYMOUS, Broker, ForwardedClient, Listener};
-use ottla_config::{BrokerConfig, SecurityProtocol, keys};
-use ottla_security::login::{LoginRequests, Next};
+use ottla_config::{BrokerConfig, keys};
+use ottla_local::{Password, log_in, requires_authentication, requires_certificate, secret};
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Credentials;
 use ottla_security::{Operation, Resource};
@@ -24,8 +24,7 @@ use tokio::sync::Semaphore;
 use crate::audit::{self, SessionEvent};
 use crate::error::ApiError;
 use crate::reports::Host;
-use crate::sessions::{EndedSession, Password, Session, Sessions, key};
-use crate::transport::LocalConnection;
+use crate::sessions::{EndedSession, Session, Sessions, key};
 
 /// Headers that show that a request came through a proxy.
 const FORWARDED: [&str; 6] =
@@ -186,16 +185,20 @@ impl Authenticator {
         let _permit = self.password_checks.acquire().await;
         // Read the user's credentials before the SASL exchange, so that a change during it ends the session.
         let checked = Password::of(&self.broker.image(), user);
+        let credentials = Credentials::Password {
+            user: user.to_owned(),
+            password: password.into(),
+            is_token: false,
+        };
         let is_complete = !user.is_empty() && !password.is_empty();
         for LoginListener { listener, mechanisms } in self.listeners.iter().filter(|_| is_complete)
         {
             for &mechanism in mechanisms {
-                if let Some(login) =
-                    self.sasl_exchange(listener, mechanism, address, user, password).await
+                if let Some((identity, lifetime_ms)) =
+                    log_in(&self.broker, listener, mechanism, address, &credentials).await
                 {
-                    let identity = identity(&ottla_security::principal::user(user), address);
                     let now = self.broker.env().monotonic();
-                    let session = Session::new(identity, Some(checked), now, login.lifetime_ms());
+                    let session = Session::new(identity, Some(checked), now, lifetime_ms);
                     return Ok(self.open(session));
                 }
             }
@@ -209,34 +212,6 @@ impl Authenticator {
             }
         };
         Err(self.reject(&identity(&ottla_security::principal::user(&claimed), address), reason))
-    }
-
-    /// Authenticates at `listener` as a Kafka client would. Returns the completed exchange, or `None` on
-    /// failure.
-    async fn sasl_exchange(
-        &self,
-        listener: &Listener,
-        mechanism: Mechanism,
-        address: IpAddr,
-        user: &str,
-        password: &str,
-    ) -> Option<LoginRequests> {
-        let credentials = Credentials::Password {
-            user: user.to_owned(),
-            password: password.into(),
-            is_token: false,
-        };
-        let mut connection =
-            LocalConnection::new(&self.broker, &identity(ANONYMOUS, address), listener.clone());
-        let nonce_and_time = (secret(&self.broker), self.broker.env().now().wall.0);
-        let (mut login, mut frame) =
-            LoginRequests::new(mechanism, &credentials, nonce_and_time).ok()?;
-        loop {
-            match login.step(connection.round_trip(frame).await.ok()?).ok()? {
-                Next::Send(next) => frame = next,
-                Next::Done => return Some(login),
-            }
-        }
     }
 
     fn reject(&self, identity: &ForwardedClient, reason: &'static str) -> ApiError {
@@ -361,25 +336,6 @@ fn login_listeners(config: &BrokerConfig, listeners: Vec<Arc<Listener>>) -> Vec<
     selected
 }
 
-fn requires_authentication(config: &BrokerConfig, listener: &str) -> bool {
-    use SecurityProtocol::{SaslPlaintext, SaslSsl};
-    matches!(config.protocol(listener), Some(SaslPlaintext | SaslSsl))
-        || requires_certificate(config, listener)
-}
-
-/// Whether the listener requires a client certificate. As in Kafka, a SASL_SSL listener uses
-/// `ssl.client.auth` only if it is set with the listener's prefix.
-fn requires_certificate(config: &BrokerConfig, listener: &str) -> bool {
-    let value = match config.protocol(listener) {
-        Some(SecurityProtocol::Ssl) => config.listener_text(listener, "ssl.client.auth"),
-        Some(SecurityProtocol::SaslSsl) => {
-            config.text(&format!("listener.name.{}.ssl.client.auth", listener.to_ascii_lowercase()))
-        }
-        _ => None,
-    };
-    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("required"))
-}
-
 /// The host name or address in a Host header.
 fn strip_port(host: &str) -> &str {
     match host.rsplit_once(':') {
@@ -401,11 +357,6 @@ fn is_same_origin(headers: &HeaderMap, host: &str, proxies: &[String]) -> bool {
 
 fn header_text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     headers.get(name)?.to_str().ok()
-}
-
-/// 256 random bits, in hexadecimal.
-fn secret(broker: &Broker) -> String {
-    (0..4).map(|_| format!("{:016x}", broker.env().random())).collect()
 }
 
 #[cfg(test)]

@@ -6,20 +6,20 @@ use std::sync::Arc;
 use axum::http::request::Parts;
 use ottla_broker::{Broker, Listener};
 use ottla_config::keys;
+use ottla_schema::records::{Client, Registry};
 use ottla_security::{Operation, Resource};
 
 use crate::auth::{Authenticator, Caller};
 use crate::budget::Budget;
 use crate::cluster::Cluster;
 use crate::reports::Host;
-use crate::schemas::Registry;
 use crate::workers::Workers;
 
 /// The console of one node.
 pub struct Console {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) authenticator: Authenticator,
-    /// The schema registry, if `ottla.schema.registry.url` is set.
+    /// The registry at `ottla.schema.registry.url`, or else this node's own.
     pub(crate) registry: Option<Registry>,
     pub(crate) budget: Budget,
     pub(crate) workers: Workers,
@@ -39,7 +39,12 @@ impl Console {
         let config = broker.config();
         let url = config.get(keys::OTTLA_SCHEMA_REGISTRY_URL).trim();
         let login = config.get(keys::OTTLA_SCHEMA_REGISTRY_LOGIN);
-        let registry = (!url.is_empty()).then(|| Registry::new(url, login));
+        let source = if url.is_empty() {
+            host.schema_registry()
+        } else {
+            Some(Box::new(Client::new(url, login)) as _)
+        };
+        let registry = source.map(Registry::new);
         Arc::new(Self {
             cluster: Cluster::new(broker, host),
             authenticator,

@@ -9,7 +9,6 @@
 //! - `reports` collects the data that only one node has; `cluster` gathers and caches it from all brokers.
 //! - `sampler` records throughput and lag, and `history` keeps the last hour.
 //! - [`lag`] measures consumer lag, for those reports and for the metrics.
-//! - `schemas` decodes records with a schema registry.
 //!
 //! The console has no permissions of its own. Every read and change is either a Kafka request in the user's
 //! name or checked against the brokers' ACLs.
@@ -25,13 +24,11 @@ mod console;
 mod error;
 mod handlers;
 mod history;
-mod json_size;
 pub mod lag;
 mod page;
 mod process;
 mod reports;
 mod sampler;
-mod schemas;
 mod serve;
 mod sessions;
 mod transport;
@@ -42,9 +39,9 @@ mod workers;
 pub use compat::answer;
 pub use console::Console;
 pub use history::History;
+#[allow(deprecated, reason = "a released path")]
+#[doc(hidden)]
+pub use ottla_schema::records::samples as schema_samples;
 pub use process::Process;
 pub use reports::{Host, handle_query};
 pub use sampler::Sampler;
-#[allow(deprecated, reason = "a released path")]
-#[doc(hidden)]
-pub use schemas::samples as schema_samples;

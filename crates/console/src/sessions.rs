@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use ottla_broker::ForwardedClient;
-use ottla_metadata::{Image, ScramCredential};
+use ottla_local::Password;
+use ottla_metadata::Image;
 use ottla_protocol::ids::Monotonic;
-use ottla_security::sasl::Hash;
 use ring::digest::{SHA256, digest};
 
 /// The limit on a node's sessions. Beyond the limit, the least recently used session is evicted.
@@ -20,14 +20,6 @@ pub(crate) type Key = [u8; 32];
 /// The user of a session that has ended, and the reason.
 pub(crate) type EndedSession = (ForwardedClient, &'static str);
 
-/// The SCRAM credentials of a user at login; the session ends when they change. PLAIN credentials need no
-/// such check, because they change only with a restart.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Password {
-    user: String,
-    scram: [Option<ScramCredential>; 2],
-}
-
 #[derive(Clone)]
 pub(crate) struct Session {
     pub(crate) identity: ForwardedClient,
@@ -39,13 +31,6 @@ pub(crate) struct Session {
 
 #[derive(Default)]
 pub(crate) struct Sessions(BTreeMap<Key, Session>);
-
-impl Password {
-    pub(crate) fn of(image: &Image, user: &str) -> Self {
-        let credential = |hash: Hash| image.scram_credential(hash.code(), user).cloned();
-        Self { user: user.to_owned(), scram: [Hash::Sha256, Hash::Sha512].map(credential) }
-    }
-}
 
 impl Session {
     /// Creates a session that expires after `LIFETIME_MS`, or after `reauth_ms` (the listener's
@@ -61,7 +46,7 @@ impl Session {
     }
 
     fn end_reason(&self, image: &Image, now: Monotonic) -> Option<&'static str> {
-        let is_changed = |password: &Password| *password != Password::of(image, &password.user);
+        let is_changed = |password: &Password| !password.is_current(image);
         if self.password.as_ref().is_some_and(is_changed) {
             return Some("the user's credential was changed or deleted");
         }

@@ -5,24 +5,20 @@
 //! handlers therefore apply the ACLs, and the console cannot forget a check.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ottla_broker::wait::Wake;
-use ottla_broker::{
-    Broker, CallError, Connection, ConnectionInfo, Endpoint, ForwardedClient, INSIDE, Listener,
-    ListenerKind, Part, Response,
-};
+use ottla_broker::{Broker, CallError, Endpoint, ForwardedClient, Listener, ListenerKind};
 use ottla_client::Address;
 use ottla_client::failure::{Failure, Outcome};
 use ottla_client::transport::{Connector, ResponseFuture, Transport};
+use ottla_local::LocalConnection;
 use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::EnvelopeRequest;
 use ottla_protocol::{ApiKey, ErrorCode};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 use crate::unsupported_peers::UnsupportedPeers;
 
@@ -90,107 +86,6 @@ impl Connector for Dialer {
             _ => Box::new(self.local(ListenerKind::Broker)),
         }
     }
-}
-
-/// An in-process connection to this node's broker.
-pub(crate) struct LocalConnection {
-    broker: Arc<Broker>,
-    connection: Connection,
-    notifier: Arc<Notifier>,
-}
-
-#[derive(Default)]
-struct Notifier(Notify);
-
-impl Wake for Notifier {
-    fn wake(&self) {
-        self.0.notify_one();
-    }
-}
-
-impl LocalConnection {
-    pub(crate) fn new(
-        broker: &Arc<Broker>,
-        identity: &ForwardedClient,
-        listener: Listener,
-    ) -> Self {
-        let info = ConnectionInfo {
-            id: INSIDE,
-            peer: SocketAddr::new(identity.address, 0),
-            local: SocketAddr::new(identity.address, 0),
-            listener: Arc::new(listener),
-            principal: identity.principal.clone(),
-            is_by_token: identity.is_by_token,
-            software: Default::default(),
-            broker: Default::default(),
-            trail: Default::default(),
-        };
-        let notifier = Arc::new(Notifier::default());
-        let connection = Connection::new(Arc::clone(broker), info, Arc::clone(&notifier) as _);
-        Self { broker: Arc::clone(broker), connection, notifier }
-    }
-
-    /// Sends a request and returns its response. Neither frame has a size prefix.
-    pub(crate) async fn round_trip(&mut self, frame: Bytes) -> Outcome<Bytes> {
-        while !self.connection.ready_for_frame() {
-            self.wait().await?;
-        }
-        self.connection.frame(frame, self.broker.env().now());
-        loop {
-            if let Some(response) = self.connection.take_response() {
-                return flatten(response);
-            }
-            self.wait().await?;
-        }
-    }
-
-    async fn wait(&mut self) -> Outcome {
-        if let Some(reason) = self.connection.should_close() {
-            return Err(Failure::Failed(reason.to_owned()));
-        }
-        let left = self.connection.deadline().since(self.broker.env().monotonic());
-        // Cap the wait: the connection's deadline may be infinite, which a timer cannot represent.
-        let _ = tokio::time::timeout(left.min(PEER_TIMEOUT), self.notifier.0.notified()).await;
-        self.connection.poll(self.broker.env().now());
-        Ok(())
-    }
-}
-
-impl Drop for LocalConnection {
-    fn drop(&mut self) {
-        self.connection.closed(self.broker.env().now());
-    }
-}
-
-impl fmt::Debug for LocalConnection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("LocalConnection")
-    }
-}
-
-impl Transport for LocalConnection {
-    fn request(&mut self, frame: Bytes) -> ResponseFuture<'_> {
-        Box::pin(self.round_trip(frame))
-    }
-}
-
-/// Copies a response into one buffer without the size prefix, reading its records from the log.
-fn flatten(response: Response) -> Outcome<Bytes> {
-    let mut bytes = BytesMut::new();
-    for part in response.parts {
-        match part {
-            Part::Bytes(part) => bytes.extend_from_slice(&part),
-            Part::Slice(slice) => {
-                let read = slice.read().map_err(|error| Failure::Failed(error.to_string()))?;
-                if !slice.is_intact() {
-                    let reason = "the log was truncated during the read; try again";
-                    return Err(Failure::Failed(reason.to_owned()));
-                }
-                bytes.extend_from_slice(&read);
-            }
-        }
-    }
-    Ok(bytes.freeze().split_off(4))
 }
 
 /// A connection to another broker, over this node's inter-broker channel.

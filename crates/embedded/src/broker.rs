@@ -87,6 +87,12 @@ impl Broker {
         self.nodes.admin_address(self.node_id)
     }
 
+    /// The value for a client's `schema.registry.url`; `None` unless the registry is enabled.
+    #[must_use]
+    pub fn schema_registry_url(&self) -> Option<String> {
+        self.nodes.schema_registry_url(self.node_id)
+    }
+
     /// The console's URL; `None` without the `console` feature or the admin listener, and while the broker is
     /// stopped.
     #[must_use]
@@ -160,6 +166,11 @@ impl BrokerBuilder {
     pub fn set(mut self, key: impl Into<String>, value: impl ToString) -> Self {
         self.settings.set(key, value);
         self
+    }
+
+    /// Serves the schema registry on a free port. The start fails without the feature `schema-registry`.
+    pub fn schema_registry(self) -> Self {
+        self.set("ottla.schema.registry.listener", "127.0.0.1:0")
     }
 
     /// Keeps the data in `path` instead of a temporary directory. The broker creates and formats it if

@@ -130,6 +130,12 @@ impl Cluster {
         self.nodes.admin_address(id)
     }
 
+    /// The value for a client's `schema.registry.url`; `None` unless the registry is enabled.
+    #[must_use]
+    pub fn schema_registry_url(&self, id: i32) -> Option<String> {
+        self.nodes.schema_registry_url(id)
+    }
+
     /// Shuts a node down gracefully, as SIGTERM does, unless it is stopped. If a majority of the voters runs,
     /// the node first hands over its leaderships.
     ///
@@ -198,6 +204,11 @@ impl ClusterBuilder {
     pub fn set(mut self, key: impl Into<String>, value: impl ToString) -> Self {
         self.settings.set(key, value);
         self
+    }
+
+    /// Serves the schema registry on a free port. The start fails without the feature `schema-registry`.
+    pub fn schema_registry(self) -> Self {
+        self.set("ottla.schema.registry.listener", "127.0.0.1:0")
     }
 
     /// Sets a key on one node. The value wins over that of [`set`](Self::set).

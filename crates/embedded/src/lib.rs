@@ -31,6 +31,7 @@
 //! | Feature | Adds |
 //! | --- | --- |
 //! | `console` | The web console on the admin listener |
+//! | `schema-registry` | The built-in schema registry |
 //! | `kerberos` | The SASL mechanism `GSSAPI` |
 //! | `object-storage` | The object stores of tiered storage |
 //! | `portable` | The portable POSIX implementation of the platform calls, also on Linux |

@@ -36,6 +36,7 @@ struct Slot {
     /// The failure of the last run that ended; `None` once the node starts again.
     failure: Option<String>,
     admin_address: Option<SocketAddr>,
+    schema_registry_url: Option<String>,
 }
 
 impl Nodes {
@@ -53,6 +54,7 @@ impl Nodes {
             run: None,
             failure: None,
             admin_address: None,
+            schema_registry_url: None,
         };
         let slots = Mutex::new(configs.into_iter().map(slot).collect());
         let nodes = Self { slots, start_timeout, _ports: ports, temp_dir };
@@ -62,6 +64,8 @@ impl Nodes {
             wait_until_ready(&slots, start_timeout)?;
             for slot in slots.iter_mut() {
                 slot.admin_address = slot.run.as_ref().and_then(|run| run.ready()?.admin_address);
+                slot.schema_registry_url =
+                    slot.run.as_ref().and_then(|run| run.ready()?.schema_registry_url.clone());
             }
         }
         Ok(nodes)
@@ -104,6 +108,10 @@ impl Nodes {
 
     pub(crate) fn failure(&self, id: i32) -> Option<String> {
         self.lock().iter().find(|slot| slot.id() == id)?.failure()
+    }
+
+    pub(crate) fn schema_registry_url(&self, id: i32) -> Option<String> {
+        self.lock().iter().find(|slot| slot.id() == id)?.schema_registry_url.clone()
     }
 
     pub(crate) fn admin_address(&self, id: i32) -> Option<SocketAddr> {

@@ -38,6 +38,7 @@ pub(crate) struct Run {
 pub(crate) struct Ready {
     pub(crate) broker: Weak<ottla_broker::Broker>,
     pub(crate) admin_address: Option<SocketAddr>,
+    pub(crate) schema_registry_url: Option<String>,
     pub(crate) console_url: Option<String>,
 }
 
@@ -132,6 +133,7 @@ fn serve(
     let ready = Ready {
         broker: Arc::downgrade(node.broker()),
         admin_address: node.admin_address(),
+        schema_registry_url: node.schema_registry_url(),
         console_url: node.console(),
     };
     started.get_or_init(|| Ok(ready));

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ottla_config::{BrokerConfig, keys};
+use ottla_config::BrokerConfig;
 use ottla_server::{Loaded, Options, check_for_tests, with_test_defaults};
 
 use crate::error::Error;
@@ -38,9 +38,13 @@ impl Settings {
     pub(crate) fn load(mut self, dir: &Path, ports: &mut Ports) -> Result<Loaded, Error> {
         let config = self.validate(dir)?.config;
         self.set("listeners", listeners_with_ports(&config, ports)?);
-        if let Some(host) = config.get(keys::OTTLA_ADMIN_LISTENER).trim().strip_suffix(":0") {
-            let port = ports.reserve(host.trim_matches(['[', ']']))?;
-            self.set("ottla.admin.listener", format!("{host}:{port}"));
+        for key in ["ottla.admin.listener", "ottla.schema.registry.listener"] {
+            if let Some(host) =
+                config.text(key).and_then(|address| address.trim().strip_suffix(":0"))
+            {
+                let port = ports.reserve(host.trim_matches(['[', ']']))?;
+                self.set(key, format!("{host}:{port}"));
+            }
         }
         let loaded = self.validate(dir)?;
         for warning in &loaded.warnings {

@@ -52,6 +52,13 @@ impl MemoryPlan {
         usize::try_from((self.limit >> 29).clamp(2, 16)).unwrap_or(2)
     }
 
+    /// Returns the limit on the state of the schema registry.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn schema_bytes(self) -> usize {
+        self.fraction(2, 4096 * MIB)
+    }
+
     fn fraction(self, divisor: u64, max: u64) -> usize {
         usize::try_from((self.limit / divisor).clamp(4 * MIB, max)).unwrap_or(usize::MAX)
     }

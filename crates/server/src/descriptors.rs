@@ -38,7 +38,7 @@ impl Descriptors {
         u32::try_from(self.connections).unwrap_or(u32::MAX)
     }
 
-    /// The admin listener's connection limit: a quarter of the descriptors not allotted to logs and Kafka
+    /// The connection limit of each HTTP listener: a quarter of the descriptors not allotted to logs and Kafka
     /// listeners, but at least 4 and at most 256.
     pub(crate) fn admin_connections(self) -> usize {
         usize::try_from(self.limit / 32).unwrap_or(usize::MAX).clamp(4, 256)

@@ -7,6 +7,8 @@ mod latency;
 mod partitions;
 mod raft;
 mod rates;
+#[cfg(feature = "schema-registry")]
+mod registry;
 mod remote;
 mod replicas;
 
@@ -152,6 +154,8 @@ fn render(status: &NodeStatus, scrapes: &ScrapeState) -> String {
     raft::render(&mut page, &status.broker, &scrapes.raft_traffic);
     scrapes.rates.lock().render(&mut page, &status.broker);
     remote::render(&mut page, &status.broker, &mut scrapes.remote.lock());
+    #[cfg(feature = "schema-registry")]
+    registry::render(&mut page, status);
     transactions(&mut page, &status.broker);
     quotas(&mut page, &status.broker);
     clients(&mut page, &status.broker);

@@ -30,7 +30,7 @@ use crate::network::listeners::{self, Authentication, Bindings};
 use crate::peers::security::{CredentialCache, PeerSecurity};
 use crate::security::sasl;
 use crate::security::tls::{self, TlsKeys};
-use crate::{admin, console, logging};
+use crate::{admin, console, logging, registry};
 
 /// The information that is available to the checks.
 #[derive(Clone, Copy)]
@@ -48,6 +48,7 @@ pub(crate) struct Prepared {
     pub(crate) keys: Arc<TlsKeys>,
     pub(crate) bound: Bindings,
     pub(crate) admin: Option<TcpListener>,
+    pub(crate) registry: Option<TcpListener>,
     /// How to format the unformatted directories; `None` if automatic formatting is off.
     pub(crate) format: Option<Format>,
 }
@@ -108,6 +109,8 @@ fn run(loaded: &Loaded, report: &mut Report<'_>) -> Option<Result<Prepared, Star
         report.check_machine("storage", Some("log directories"), || directories::check(loaded));
     let admin =
         report.check_machine("listeners", None, || unless_held(admin::bind(config), is_running));
+    let registry =
+        report.check_machine("listeners", None, || unless_held(registry::bind(config), is_running));
     let audit_log = config.get(keys::OTTLA_AUDIT_LOG_FILE);
     report.check_machine("audit log", Some(audit_log).filter(|path| !path.is_empty()), || {
         logging::audit::check_path(audit_log).map_err(StartError::system("open the audit log"))
@@ -133,7 +136,13 @@ fn run(loaded: &Loaded, report: &mut Report<'_>) -> Option<Result<Prepared, Star
     let prepare = || {
         let format = format.transpose()?;
         let bound = listeners::assemble(loaded, &keys, sockets, authentication)?;
-        Ok(Prepared { keys: Arc::new(keys), bound, admin: admin.flatten(), format })
+        Ok(Prepared {
+            keys: Arc::new(keys),
+            bound,
+            admin: admin.flatten(),
+            registry: registry.flatten().flatten(),
+            format,
+        })
     };
     (!report.has_failed()).then(prepare)
 }
@@ -141,6 +150,7 @@ fn run(loaded: &Loaded, report: &mut Report<'_>) -> Option<Result<Prepared, Star
 fn check_settings(config: &BrokerConfig) -> Result<(), StartError> {
     refuse_unsafe(config).map_err(|error| StartError::config(None, error))?;
     configured_authorizer(config).map_err(ottla_broker::StartError::from)?;
+    registry::check_settings(config)?;
     console::check_settings(config)
 }
 

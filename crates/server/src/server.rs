@@ -21,6 +21,7 @@ use crate::admin::AdminListener;
 use crate::config::Loaded;
 use crate::error::StartError;
 use crate::fail_stop::FailStop;
+use crate::registry::RegistryListener;
 use crate::status::NodeStatus;
 use crate::testing::Fixture;
 
@@ -147,6 +148,12 @@ impl Node {
         self.supervisor.services.admin.lock().as_ref().and_then(AdminListener::console_url)
     }
 
+    /// The URL of the built-in schema registry, if it runs.
+    #[must_use]
+    pub fn schema_registry_url(&self) -> Option<String> {
+        self.supervisor.services.registry.lock().as_ref().map(RegistryListener::url)
+    }
+
     /// Shuts down gracefully: hands over leaderships, stops accepting connections, writes the completed
     /// responses, closes the logs and records the clean shutdown. If the node has halted, or halts meanwhile,
     /// this acts as [`Node::kill`].
@@ -156,6 +163,7 @@ impl Node {
         let (broker, env) = (self.broker(), &self.supervisor.services.env);
         services::stop(&self.supervisor.services.watcher);
         self.unless_halted(|| hand_over(broker, &env.fail_stop));
+        services::stop(&self.supervisor.services.registry);
         let aborted = self.supervisor.close_connections(runtime, DRAIN_TIMEOUT);
         if aborted > 0 {
             tracing::warn!("aborted {aborted} connections that did not close in time");

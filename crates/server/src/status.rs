@@ -32,6 +32,8 @@ pub(crate) struct NodeStatus {
     #[cfg(feature = "console")]
     pub(crate) started_ms: i64,
     pub(crate) health: Arc<HealthMonitor>,
+    #[cfg(feature = "schema-registry")]
+    pub(crate) registry: std::sync::OnceLock<Arc<ottla_registry::Registry>>,
 }
 
 impl NodeStatus {
@@ -57,6 +59,8 @@ impl NodeStatus {
             #[cfg(feature = "console")]
             started_ms: broker.env().now().wall.0,
             waiting: Waiting::default(),
+            #[cfg(feature = "schema-registry")]
+            registry: Default::default(),
         })
     }
 }

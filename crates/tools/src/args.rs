@@ -127,6 +127,8 @@ pub(crate) enum Command {
     Acl(acl::AclArgs),
     /// Inspect transactions and abort hanging ones
     Txn(txn::TxnArgs),
+    /// Manage the schemas in a schema registry
+    Schema(crate::commands::schema::SchemaArgs),
     /// Check cluster health, balance replicas and decommission brokers
     Cluster(cluster::ClusterArgs),
     /// Migrate from Apache Kafka to Ottla, or back, one node at a time

@@ -78,6 +78,7 @@ fn run(command: Command, started: Instant) -> Outcome {
         Command::User(args) => commands::user::run(&args),
         Command::Acl(args) => commands::acl::run(&args),
         Command::Txn(args) => commands::txn::run(args),
+        Command::Schema(args) => commands::schema::run(&args),
         Command::Cluster(args) => commands::cluster::run(args),
         Command::Migrate(args) => commands::migrate::run(&args),
         Command::Remote(args) => commands::remote::run(&args),

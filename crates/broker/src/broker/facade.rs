@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::BrokerConfig;
-use ottla_metadata::{Command, Image};
+use ottla_metadata::{Command, ConfigResource, Image};
 use ottla_protocol::ids::BrokerId;
-use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
+use ottla_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use ottla_protocol::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest};
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::Directory;
 use ottla_rpc::{
@@ -28,7 +31,7 @@ use crate::coordinator::internal_topics::automatic_topic;
 use crate::coordinator::lag::LagLookups;
 use crate::lifecycle::{Stage, StartupWait};
 use crate::log::{CleanerStatus, DiskUsage, ScrubStatus};
-use crate::observability::health::{Cause, HealthIssue};
+use crate::observability::health::{Cause, HealthIssue, Kind};
 
 impl Broker {
     /// Returns the environment that hosts this node.
@@ -165,6 +168,23 @@ impl Broker {
         self.quorum.send_command(self.env().now(), Command::CreateTopics(request))
     }
 
+    /// Sets a dynamic default for all brokers, as this node.
+    #[doc(hidden)]
+    pub fn set_cluster_config(&self, name: &str, value: &str) -> Arc<Promise<CommandResult>> {
+        let configs = vec![AlterableConfig {
+            name: name.into(),
+            value: Some(value.into()),
+            ..Default::default()
+        }];
+        let resources = vec![AlterConfigsResource {
+            resource_type: ConfigResource::BROKER,
+            configs,
+            ..Default::default()
+        }];
+        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+        self.quorum.send_command(self.env().now(), Command::IncrementalAlterConfigs(request))
+    }
+
     /// Returns the largest lag of a local follower behind its leader's high watermark, in records.
     #[must_use]
     pub fn replica_lag(&self) -> i64 {
@@ -194,6 +214,12 @@ impl Broker {
     /// Raises a health issue for a certificate, or resolves it if `message` is `None`.
     pub fn report_certificate(&self, subject: &str, message: Option<String>) {
         self.observability.health.update_certificate(subject, message, self.env().now());
+    }
+
+    /// Replaces the health issues of the schema registry with these messages, by subject.
+    #[doc(hidden)]
+    pub fn report_schema_registry(&self, messages: BTreeMap<String, String>) {
+        self.observability.health.replace_all(Kind::SchemaRegistry, messages, self.env().now());
     }
 
     /// Records that a listener has no file descriptor left to accept a connection.
@@ -265,11 +291,30 @@ impl Broker {
         timeout: Duration,
         then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
     ) {
+        self.send_to_node_on(Route::from(TrafficClass::Console).channel, to, frame, timeout, then);
+    }
+
+    /// Like [`Self::send_to_node`], on the channel's own connection.
+    #[doc(hidden)]
+    pub fn send_to_node_on(
+        &self,
+        channel: Channel,
+        to: BrokerId,
+        frame: Bytes,
+        timeout: Duration,
+        then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
+    ) {
         let is_unfenced = self.image().broker(to).is_some_and(|broker| !broker.fenced);
         let Some(address) = broker_address(&self.cache, to).filter(|_| is_unfenced) else {
             return then(Err(CallError::Refused(format!("broker {to} is unavailable"))));
         };
         let then = Box::new(|(): &(), response| then(response));
-        self.runtime.send(TrafficClass::Console.into(), address, frame, timeout, then);
+        self.runtime.send(
+            Route { class: TrafficClass::Console, channel },
+            address,
+            frame,
+            timeout,
+            then,
+        );
     }
 }

@@ -43,6 +43,10 @@ const DEFER_AFTER_FETCHES: u32 = 8;
 /// The connection id for in-process requests, such as the console's. Client connection ids start at 1.
 pub const INSIDE: u64 = 0;
 
+/// The principal of the node itself on an [`INSIDE`] connection. No ACL restricts it, and no client can authenticate as it.
+#[doc(hidden)]
+pub const NODE_PRINCIPAL: &str = "Node:self";
+
 /// A response ready to be written: parts in order, the 4-byte frame size included.
 #[derive(Debug, Default)]
 pub struct Response {
@@ -167,6 +171,13 @@ impl Connection {
             client_id: ByteString::new(),
             transaction: TransactionWatch::default(),
         }
+    }
+
+    /// Returns the client's addresses and its current principal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn info(&self) -> &ConnectionInfo {
+        &self.info
     }
 
     /// Whether [`Connection::frame`] may be called. False is back-pressure: stop reading.

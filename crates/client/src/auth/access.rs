@@ -90,6 +90,33 @@ impl Access {
         self.tls.is_some()
     }
 
+    /// Whether the login uses SCRAM, which never sends the password.
+    #[doc(hidden)]
+    pub fn uses_scram(&self) -> bool {
+        self.login.as_ref().is_some_and(|login| matches!(login.mechanism, Mechanism::Scram(_)))
+    }
+
+    /// Returns the SASL credentials as `USER:PASSWORD` or `Bearer TOKEN`; `None` if HTTP cannot carry them.
+    ///
+    /// # Errors
+    /// The token cannot be fetched.
+    #[doc(hidden)]
+    pub async fn http_login(&self) -> Outcome<Option<String>> {
+        let Some(login) = self.login.as_ref().filter(|login| login.mechanism != Mechanism::Gssapi)
+        else {
+            return Ok(None);
+        };
+        Ok(match login.credentials("").await? {
+            Credentials::Password { user, password, .. } => {
+                Some(format!("{user}:{}", String::from_utf8_lossy(password.reveal())))
+            }
+            Credentials::Bearer(token) => {
+                Some(format!("Bearer {}", String::from_utf8_lossy(token.reveal())))
+            }
+            _ => None,
+        })
+    }
+
     /// Describes the SASL login as "PRINCIPAL with MECHANISM"; `None` without SASL.
     pub fn describe_login(&self) -> Option<String> {
         self.login.as_ref().map(|login| format!("{} with {}", login.principal(), login.mechanism))

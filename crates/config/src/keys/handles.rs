@@ -303,6 +303,10 @@ handles! {
     OTTLA_ADMIN_LISTENER: String = "ottla.admin.listener";
     OTTLA_ADMIN_HOST_NAMES: Vec<String> = "ottla.admin.host.names";
     OTTLA_ADMIN_TOKEN_PRINCIPAL: String = "ottla.admin.token.principal";
+    OTTLA_SCHEMA_REGISTRY_LISTENER: String = "ottla.schema.registry.listener";
+    OTTLA_SCHEMA_REGISTRY_SECURITY_LISTENER_NAME: String = "ottla.schema.registry.security.listener.name";
+    OTTLA_SCHEMA_REGISTRY_TOPIC: String = "ottla.schema.registry.topic";
+    OTTLA_SCHEMA_REGISTRY_TOPICS_IN_USE: Option<String> = "ottla.schema.registry.topics.in.use";
     OTTLA_SCHEMA_REGISTRY_URL: String = "ottla.schema.registry.url";
     OTTLA_SCHEMA_REGISTRY_LOGIN: Option<String> = "ottla.schema.registry.login";
     OTTLA_LOG_BACKGROUND_FLUSH_MS: i64 = "ottla.log.background.flush.ms";

@@ -86,10 +86,38 @@ pub(super) const KEYS: &[KeyDef] = &[
     )
     .read(),
     KeyDef::string(
+        "ottla.schema.registry.listener",
+        Is(""),
+        "`HOST:PORT` on which this broker serves the built-in schema registry, such as `0.0.0.0:8081`; \
+         empty for none.",
+    )
+    .read(),
+    KeyDef::string(
+        "ottla.schema.registry.security.listener.name",
+        Is(""),
+        "The Kafka listener whose TLS settings and users the built-in schema registry uses. By default, \
+         one that authenticates its clients, if there is any.",
+    )
+    .read(),
+    KeyDef::string(
+        "ottla.schema.registry.topic",
+        Is("_schemas"),
+        "The compacted topic in which the built-in schema registry stores its state.",
+    )
+    .read(),
+    KeyDef::string(
+        "ottla.schema.registry.topics.in.use",
+        Null,
+        "The topics that the built-in schema registry has used. It sets this itself, and does not create \
+         such a topic again after a deletion.",
+    )
+    .cluster_wide()
+    .read(),
+    KeyDef::string(
         "ottla.schema.registry.url",
         Is(""),
         "Comma-separated URLs of a schema registry, such as Confluent's, that the console uses to \
-         decode Avro, Protobuf and JSON Schema records; empty for none.",
+         decode Avro, Protobuf and JSON Schema records; empty for the built-in one, if it runs.",
     )
     .read(),
     KeyDef::password(

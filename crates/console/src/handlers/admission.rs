@@ -2,6 +2,7 @@
 //! make it at all.
 
 use axum::http::StatusCode;
+use ottla_schema::json_size;
 use ottla_security::{Operation, Resource};
 
 use super::{Context, Handled, Request, authenticate, messages};
@@ -9,7 +10,6 @@ use crate::audit::{self, Action, Outcome};
 use crate::budget::{Queue, SMALL_BYTES};
 use crate::console::Console;
 use crate::error::ApiError;
-use crate::json_size;
 
 /// The size limit of a body with a record to produce or the cursor of a search.
 pub(crate) const BODY_BYTES_MAX: usize = 2 << 20;
@@ -69,6 +69,7 @@ impl Request {
         match self.kind() {
             Kind::Session if self.head.method == "POST" => Queue::Login,
             Kind::Scan { .. } => Queue::Heavy,
+            _ if self.path.first().is_some_and(|first| first == "schemas") => Queue::Heavy,
             _ if self.body.len() > SMALL_BYTES => Queue::Heavy,
             _ => Queue::Light,
         }

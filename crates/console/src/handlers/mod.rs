@@ -14,6 +14,7 @@ mod nodes;
 mod overview;
 mod produce;
 mod record_count;
+mod schemas;
 mod session;
 mod topic;
 mod topics;
@@ -214,6 +215,8 @@ pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Respo
         ("GET", ["groups"]) => groups::mark(ctx, groups::list(ctx).await).await.map(respond),
         ("GET", ["groups", group]) => group::get(ctx, group).await.map(respond),
         ("POST", ["groups", group, "offsets"]) => group::reset(ctx, group).await.map(respond),
+        ("GET", ["schemas"]) => schemas::list(ctx).map(respond),
+        ("GET", ["schemas", subject, version]) => schemas::get(ctx, subject, version).map(respond),
         ("GET", ["nodes"]) => nodes::list(ctx).await.map(respond),
         ("GET", ["clients"]) => clients::list(ctx).await.map(respond),
         ("GET", ["access"]) => access::get(ctx).await.map(respond),

@@ -10,6 +10,7 @@ import { messages } from "./messages.js";
 import { clients, nodes } from "./nodes.js";
 import { overview } from "./overview.js";
 import { quorum, reassignments } from "./quorum.js";
+import { oneSubject, schemas } from "./schemas.js";
 import { notice } from "./show.js";
 import { oneTopic, topics } from "./topics.js";
 import { viewPath } from "./url.js";
@@ -19,7 +20,7 @@ const REFRESH_MS = 4000;
 
 /** The views in the navigation bar. Their positions are their keyboard shortcuts. */
 const VIEWS = [["", "Overview"], ["topics", "Topics"], ["groups", "Consumer groups"], ["nodes", "Nodes"],
-  ["clients", "Clients"], ["access", "Access control"]];
+  ["clients", "Clients"], ["access", "Access control"], ["schemas", "Schemas"]];
 
 /** The views under "Nodes". */
 const TABS = [["nodes", "Nodes"], ["quorum", "Quorum"], ["reassignments", "Reassignments"], ["config", "Configuration"]];
@@ -40,9 +41,10 @@ function find([first, name, more]) {
   if (first === "manual" && name) return [manual, [name, more ?? ""]];
   if (first === "config") return [brokerConfig, [name || "default"]];
   if (first === "topics" && name) return [oneTopic, [name]];
+  if (first === "schemas" && name) return [oneSubject, [name, more || "latest"]];
   if (first === "groups" && name) return [oneGroup, [name]];
   /** @type {Record<string, View>} */
-  const views = { topics, groups, nodes, clients, access, quorum, reassignments };
+  const views = { topics, groups, nodes, clients, access, quorum, reassignments, schemas };
   return [Object.hasOwn(views, first) ? views[first] : overview, []];
 }
 

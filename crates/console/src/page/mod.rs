@@ -35,6 +35,8 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/console/record.js", "text/javascript; charset=utf-8", include_str!("record.js")),
     ("/console/groups.js", "text/javascript; charset=utf-8", include_str!("groups.js")),
     ("/console/nodes.js", "text/javascript; charset=utf-8", include_str!("nodes.js")),
+    ("/console/schemas.js", "text/javascript; charset=utf-8", include_str!("schemas.js")),
+    ("/console/diff.js", "text/javascript; charset=utf-8", include_str!("diff.js")),
     ("/console/url.js", "text/javascript; charset=utf-8", include_str!("url.js")),
     ("/console/manual.js", "text/javascript; charset=utf-8", include_str!("manual.js")),
     manual!("DISASTER-RECOVERY.md"),

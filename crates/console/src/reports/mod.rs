@@ -46,6 +46,12 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
+    /// The node's built-in schema registry, if it runs.
+    #[doc(hidden)]
+    fn schema_registry(&self) -> Option<Box<dyn ottla_schema::records::Source>> {
+        None
+    }
+
     /// The cache through which consumer lag is measured. Without one, every report measures anew.
     fn lag_cache(&self) -> Option<&LagCache> {
         None

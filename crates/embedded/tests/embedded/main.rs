@@ -12,4 +12,5 @@ mod cluster;
 mod first_use;
 #[cfg(target_os = "linux")]
 mod process;
+mod schema_registry;
 mod support;

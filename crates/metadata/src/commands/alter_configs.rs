@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use ottla_config::{
-    BrokerLayer, Change, Kind, Operation, REMOTE_STORAGE_ID, Settings, TopicConfig, enables_tiering,
+    BrokerLayer, Change, Kind, Operation, REMOTE_STORAGE_ID, SCHEMA_TOPICS_IN_USE, Settings,
+    TopicConfig, enables_tiering,
 };
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
@@ -25,8 +26,13 @@ use crate::{recovery_history, remote_tombstones};
 
 const MIN_ISR: &str = "min.insync.replicas";
 /// The cluster-wide configs in which Ottla keeps its own state. AlterConfigs keeps them if a request omits them.
-const STATE_KEYS: [&str; 4] =
-    [LEDGER_KEY, recovery_history::KEY, remote_tombstones::KEY, REMOTE_STORAGE_ID];
+const STATE_KEYS: [&str; 5] = [
+    LEDGER_KEY,
+    recovery_history::KEY,
+    remote_tombstones::KEY,
+    REMOTE_STORAGE_ID,
+    SCHEMA_TOPICS_IN_USE,
+];
 
 /// Config changes: each key with its new value, or `None` to delete it.
 type Delta = Vec<(String, Option<String>)>;

@@ -33,7 +33,10 @@ impl ListenerTls {
         self.0.store(config);
     }
 
-    pub(crate) fn current(&self) -> Arc<ServerConfig> {
+    /// The configuration for the next handshake.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn current(&self) -> Arc<ServerConfig> {
         self.0.load_full()
     }
 }

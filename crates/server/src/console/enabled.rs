@@ -143,6 +143,11 @@ impl Host for NodeStatus {
         socket_owner::is_own_user(peer, port)
     }
 
+    #[cfg(feature = "schema-registry")]
+    fn schema_registry(&self) -> Option<Box<dyn ottla_schema::records::Source>> {
+        self.registry.get().map(ottla_registry::Registry::source)
+    }
+
     fn history(&self) -> Option<&ottla_console::History> {
         Some(&self.samples)
     }

@@ -40,6 +40,7 @@ fn describe(node: &Node, config: &BrokerConfig) -> Value {
         "bootstrap_servers": bootstrap_servers,
         "listeners": listeners,
         "admin": node.admin_address().map(connectable),
+        "schema_registry": node.schema_registry_url(),
         "node_id": config.node_id(),
         "cluster_id": node.broker().cluster_id(),
         "pid": std::process::id(),

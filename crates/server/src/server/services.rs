@@ -16,6 +16,7 @@ use crate::env::RealEnv;
 use crate::env::fenced_disk::FencedDisk;
 use crate::error::StartError;
 use crate::fail_stop::FailStop;
+use crate::registry::RegistryListener;
 
 /// How long a process waits for its threads after a failed start. A hung disk must not prevent its exit.
 const FAILED_START_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,6 +32,7 @@ pub(super) struct Services {
     /// `None` unless the node is embedded.
     pub(super) fenced_disk: Option<Arc<FencedDisk>>,
     pub(super) admin: Mutex<Option<AdminListener>>,
+    pub(super) registry: Mutex<Option<RegistryListener>>,
     pub(super) history: Mutex<Option<History>>,
     pub(super) watcher: Mutex<Option<Watcher>>,
 }
@@ -65,6 +67,7 @@ impl Services {
         self.controller.abort();
         // The admin listener goes first, so that probes fail even while a job waits for a hung disk.
         stop(&self.admin);
+        stop(&self.registry);
         self.env.abort();
         self.stop_observers();
         if let Some(disk) = &self.fenced_disk {

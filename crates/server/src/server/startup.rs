@@ -31,6 +31,7 @@ use crate::metrics::ScrapeState;
 use crate::network::acceptor::BrokerAcceptor;
 use crate::network::listeners::{self, Binding, Bindings};
 use crate::preflight::{self, Prepared};
+use crate::registry::RegistryListener;
 use crate::security::tls::{self, TlsKeys};
 use crate::status::NodeStatus;
 use crate::testing::Fixture;
@@ -41,6 +42,7 @@ struct Resources {
     keys: Arc<TlsKeys>,
     bound: Bindings,
     admin: Option<TcpListener>,
+    registry: Option<TcpListener>,
     descriptors: Descriptors,
     disk: Arc<dyn Disk>,
     dirs: LogDirs,
@@ -83,7 +85,7 @@ fn prepare(
 ) -> Result<(Supervisor, Resources), StartError> {
     let config = Arc::new(loaded.config.clone());
     let clock = Clock::start();
-    let Prepared { keys, bound, admin, format } = preflight::prepare(loaded)?;
+    let Prepared { keys, bound, admin, registry, format } = preflight::prepare(loaded)?;
     lifecycle::check_running(fail_stop)?;
     let descriptors = Descriptors::allocate(&config);
     let is_temporary = fixture.is_some_and(|fixture| fixture.is_temporary(&config));
@@ -119,11 +121,12 @@ fn prepare(
         controller,
         fenced_disk,
         admin: Mutex::default(),
+        registry: Mutex::default(),
         history: Mutex::default(),
         watcher: Mutex::default(),
     };
     let supervisor = Supervisor::new(services, controller_runtime)?;
-    Ok((supervisor, Resources { config, keys, bound, admin, descriptors, disk, dirs }))
+    Ok((supervisor, Resources { config, keys, bound, admin, registry, descriptors, disk, dirs }))
 }
 
 /// Opens the broker and starts the services. Returns once the node accepts clients.
@@ -134,7 +137,7 @@ fn launch(
     is_ready: &Arc<AtomicBool>,
     is_fixture: bool,
 ) -> Result<Arc<NodeStatus>, StartError> {
-    let Resources { config, keys, bound, admin, descriptors, disk, dirs } = resources;
+    let Resources { config, keys, bound, admin, registry, descriptors, disk, dirs } = resources;
     let services = &*supervisor.services;
     let env = &services.env;
     let audit = env.audit.start(config.get(keys::OTTLA_AUDIT_LOG_FILE), config.node_id());
@@ -152,6 +155,9 @@ fn launch(
     let status = NodeStatus::new(&broker, &services.net, &keys, is_ready, &env.audit);
     env.set_health_monitor(&status.health);
     env.console.set(&status);
+    let registry =
+        registry.map(|socket| RegistryListener::start(socket, &status, &bound.broker, descriptors));
+    *services.registry.lock() = registry.transpose()?;
     // Start the admin listener early: liveness checks arrive during registration and log recovery.
     if let Some(socket) = admin {
         let listeners = bound.broker.iter().map(|bound| Arc::clone(&bound.listener)).collect();

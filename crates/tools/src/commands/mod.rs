@@ -15,6 +15,7 @@ mod min_isr;
 pub(crate) mod profile;
 pub(crate) mod quota;
 pub(crate) mod remote;
+pub(crate) mod schema;
 pub(crate) mod secure;
 mod servers;
 pub(crate) mod storage;

@@ -165,7 +165,10 @@ fn update(
 }
 
 fn warn_of_unknown(settings: &[(String, String)]) {
-    for (key, _) in settings.iter().filter(|(key, _)| !is_known_property(key)) {
+    for (key, _) in settings
+        .iter()
+        .filter(|(key, _)| !is_known_property(key) && !super::schema::is_registry_property(key))
+    {
         print_error(format_args!(
             "ottla: warning: the unknown client property {key} has no effect; use Kafka's names, such as bootstrap.servers"
         ));

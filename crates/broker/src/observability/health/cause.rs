@@ -67,6 +67,8 @@ pub(crate) enum Kind {
     RemoteStray,
     /// The log of a replica cannot be opened or created.
     UnopenedLog,
+    /// The schema registry cannot read or write its topic, or skips records.
+    SchemaRegistry,
 }
 
 impl From<Cause> for Kind {
@@ -83,6 +85,7 @@ impl Kind {
             Self::StaleMetadata => "stale-metadata",
             Self::RemoteStray => "remote-stray",
             Self::UnopenedLog => "unopened-log",
+            Self::SchemaRegistry => "schema-registry",
         }
     }
 
@@ -90,7 +93,7 @@ impl Kind {
     pub(super) const fn category(self) -> Cause {
         match self {
             Self::Released(cause) => cause,
-            Self::UncleanableLog | Self::RemoteStray => Cause::DiskLow,
+            Self::UncleanableLog | Self::RemoteStray | Self::SchemaRegistry => Cause::DiskLow,
             Self::StaleMetadata | Self::UnopenedLog => Cause::CorruptBatch,
         }
     }

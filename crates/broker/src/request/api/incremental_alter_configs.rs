@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_config::{Operation as Change, REMOTE_STORAGE_ID, keys};
+use ottla_config::{Operation as Change, REMOTE_STORAGE_ID, SCHEMA_TOPICS_IN_USE, keys};
 use ottla_metadata::ConfigResource;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::Decoder;
@@ -29,8 +29,8 @@ impl Handler for IncrementalAlterConfigs {
         ctx: &Context<'_>,
         mut request: IncrementalAlterConfigsRequest,
     ) -> Reply<IncrementalAlterConfigsResponse> {
-        // A broker records the identity of the object store, and may have no other permission.
-        if sets_only_store_id(&request)
+        // A broker records the identity of the object store and the schema registry's topic, and may have no other permission.
+        if sets_only_broker_state(&request)
             && ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster)
         {
             return forward::forward_then(ctx, request, forward::TIMEOUT_MS, |result| {
@@ -69,12 +69,12 @@ pub(super) fn stays_local(ctx: &Context<'_>, body: Decoder) -> bool {
     })
 }
 
-fn sets_only_store_id(request: &IncrementalAlterConfigsRequest) -> bool {
+fn sets_only_broker_state(request: &IncrementalAlterConfigsRequest) -> bool {
     let [resource] = request.resources.as_slice() else { return false };
     let [config] = resource.configs.as_slice() else { return false };
     resource.resource_type == ConfigResource::BROKER
         && resource.resource_name.is_empty()
-        && config.name == REMOTE_STORAGE_ID
+        && [REMOTE_STORAGE_ID, SCHEMA_TOPICS_IN_USE].contains(&&*config.name)
         && Change::from_wire(config.config_operation) == Some(Change::Set)
         && config.value.is_some()
 }

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use ottla_schema::records::{Clock, Described, Reader, Registry, SchemaId, uuid};
 use serde::de::IgnoredAny;
 
 use crate::api::Payload;
-use crate::schemas::{self, Clock, Described, Reader, Registry, SchemaId};
 
 /// The format in which a user wants keys or values read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -94,7 +94,7 @@ impl Decoder {
             }
             // Kafka's UUIDSerializer writes the text form; other serializers write 16 bytes.
             Self::Uuid if is_uuid_text(data) => Shown::Text("uuid", utf8()?.into()),
-            Self::Uuid => text("uuid", schemas::uuid(&sized::<16>("a binary UUID", data)?)),
+            Self::Uuid => text("uuid", uuid(&sized::<16>("a binary UUID", data)?)),
             Self::Registry => {
                 return Err("no schema id precedes the data, and no header has one".to_owned());
             }
@@ -116,10 +116,9 @@ impl<'a> FieldDecoder<'a> {
             Some(Described { schema, value }) => {
                 (schema, value.map(|(encoding, text)| Shown::Text(encoding, text.into())))
             }
-            None if self.decoder == Decoder::Registry && self.schemas.is_none() => (
-                None,
-                Err("no schema registry is configured; set ottla.schema.registry.url".to_owned()),
-            ),
+            None if self.decoder == Decoder::Registry && self.schemas.is_none() => {
+                (None, Err(crate::handlers::schemas::NO_REGISTRY.to_owned()))
+            }
             None => (None, self.decoder.decode(data)),
         };
         match shown {

@@ -6,10 +6,10 @@ use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use ottla_client::time::show_millis;
 use ottla_protocol::records::{Record, RecordHeader};
+use ottla_schema::json_size::Limited;
 use serde::{Serialize, Serializer};
 
 use super::decoders::{Decoded, Shown};
-use crate::json_size::Limited;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {

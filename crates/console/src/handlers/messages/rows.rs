@@ -1,14 +1,14 @@
 //! Filters records, and formats those that match for a response.
 
 use ottla_protocol::records::{BatchHeader, Record, TimestampType};
+use ottla_schema::json_size::encoded_len;
+use ottla_schema::records::{Clock, Registry};
 
 use super::decoders::{Decoded, FieldDecoder};
 use super::export::{self, Format};
 use super::filter::Filter;
 use super::query::Query;
 use crate::api::{self, Header};
-use crate::json_size::encoded_len;
-use crate::schemas::{Clock, Registry};
 
 /// The bytes shown of each key, value and header, unless the request has `whole=true`.
 const PREVIEW_BYTES: usize = 4 << 10;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::admin::offsets::IsolationLevel;
 use ottla_protocol::ids::Monotonic;
+use ottla_schema::records::Clock;
 
 use super::batches;
 use super::rows::{Row, RowBuilder};
@@ -11,7 +12,6 @@ use super::source::{Fetched, Source};
 use crate::budget::PAGE_BYTES_MAX;
 use crate::error::ApiError;
 use crate::handlers::Handled;
-use crate::schemas::Clock;
 
 /// The maximum number of partitions in one Fetch.
 pub(super) const FETCH_PARTITIONS_MAX: usize = 128;

@@ -7,6 +7,7 @@ use ottla_protocol::records::{Record, TimestampType};
 use crate::client::admin::offsets::IsolationLevel;
 use crate::client::consume::{Next, Sink};
 use crate::client::{Cluster, TopicPartition};
+use crate::commands::schema::records::{DecodeArgs, Decoder};
 use crate::failure::{Failure, Outcome};
 use crate::io::consume::{ConsumerSettings, ReadOptions, Start, Stop, Subscription, read_topics};
 use crate::io::output::{Format, Out};
@@ -59,6 +60,8 @@ pub(crate) struct Args {
     /// %K and %V sizes, \n, \t
     #[arg(long, value_name = "TEMPLATE")]
     format: Option<Template>,
+    #[command(flatten)]
+    decoding: DecodeArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -78,6 +81,8 @@ pub(crate) struct TailArgs {
     /// %K and %V sizes, \n, \t
     #[arg(long, value_name = "TEMPLATE")]
     format: Option<Template>,
+    #[command(flatten)]
+    decoding: DecodeArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -125,7 +130,9 @@ pub(crate) async fn run(
             Subscription::Pattern(pattern) => cluster.matching_topics(pattern).await.map(drop),
         };
     }
+    let registry = args.decoding.connect(properties, &cluster.target).await?;
     let mut printer = Printer {
+        decoder: registry.as_ref().map(Decoder::new),
         out,
         template: args.format,
         names_topics: names.len() != 1,
@@ -140,7 +147,7 @@ pub(crate) async fn run(
             "records were deleted or truncated before they were read; the output is incomplete";
         return Err(crate::failed(why));
     }
-    Ok(())
+    printer.decoder.map_or(Ok(()), Decoder::finish)
 }
 
 pub(crate) async fn tail(
@@ -149,7 +156,7 @@ pub(crate) async fn tail(
     cluster: &mut Cluster,
     out: &mut Out,
 ) -> Outcome {
-    let TailArgs { topics, count, partitions, read_committed, format } = args;
+    let TailArgs { topics, count, partitions, read_committed, format, decoding } = args;
     let from = Start::Last(count.into());
     let args = Args {
         topics,
@@ -160,6 +167,7 @@ pub(crate) async fn tail(
         group: None,
         read_committed,
         format,
+        decoding,
     };
     run(args, properties, cluster, out).await
 }
@@ -193,6 +201,7 @@ fn start(text: &str) -> Result<Start, String> {
 
 struct Printer<'a> {
     out: &'a mut Out,
+    decoder: Option<Decoder<'a>>,
     template: Option<Template>,
     names_topics: bool,
     left: Option<u64>,
@@ -208,6 +217,9 @@ impl Sink for Printer<'_> {
         record: &Record<'_>,
         kind: TimestampType,
     ) -> Outcome<Next> {
+        let decoded =
+            self.decoder.as_mut().map(|decoder| decoder.decode(partition, record.clone()));
+        let record = decoded.as_ref().unwrap_or(record);
         match (&self.template, self.out.format) {
             (Some(template), _) => {
                 self.out.raw(&template.render(partition, record, self.out.is_terminal()))?;

@@ -84,7 +84,7 @@ pub(crate) fn run(args: TopicArgs) -> Outcome {
         Command::Replicas(args) => replicas::run(&args, cluster, out).await,
         Command::Delete(args) => delete::run(&args, cluster, out).await,
         Command::TrimPrefix(args) => trim_prefix::run(&args, cluster, out).await,
-        Command::Produce(args) => produce::run(&args, cluster, out).await,
+        Command::Produce(args) => produce::run(&args, &properties, cluster, out).await,
         Command::Consume(args) => consume::run(args, &properties, cluster, out).await,
         Command::Tail(args) => consume::tail(args, &properties, cluster, out).await,
         Command::Backup(args) => backup::run(&args, cluster, out).await,

@@ -10,11 +10,13 @@ use serde_json::json;
 
 use crate::client::Cluster;
 use crate::client::produce::{Producer, ProducerConfig};
+use crate::commands::schema::records::{EncodeArgs, Encoders};
 use crate::failure::{Failure, Outcome};
 use crate::io::input::{Lines, find_bytes, key_value};
 use crate::io::output::Out;
 use crate::io::progress::Progress;
 use crate::io::record::{Line, from_json};
+use crate::properties::Properties;
 use crate::time::now_millis;
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -22,6 +24,7 @@ pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic produce orders -k 42 -H kind=new '{\"id\":42}'
   ottla topic produce orders < lines.txt          # one record per line
   ottla topic produce orders -s : < pairs.txt     # one KEY:VALUE per line
+  ottla topic produce orders --value-schema orders-value '{\"id\":42}'
   ottla topic consume a -o json | ottla topic produce b -i json
 
 Each JSON line is an object with the optional fields key, value, headers, timestamp and partition.
@@ -58,6 +61,8 @@ pub(crate) struct Args {
     /// Required acknowledgements: all in-sync replicas, the leader only, or none
     #[arg(long, value_enum, default_value_t, value_name = "ACKS")]
     acks: Acks,
+    #[command(flatten)]
+    encoding: EncodeArgs,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
@@ -102,7 +107,12 @@ impl From<Codec> for Compression {
     }
 }
 
-pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+pub(crate) async fn run(
+    args: &Args,
+    properties: &Properties,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
     cluster.topic(&args.topic).await.map_err(|failure| match failure {
         Failure::NotFound(_) => Failure::NotFound(format!(
             "topic {0} does not exist; create it with `ottla topic create {1}`, or run `ottla \
@@ -112,9 +122,10 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         )),
         other => other,
     })?;
+    let encoders = args.encoding.load(properties, &cluster.target).await?;
     let config = ProducerConfig { compression: args.compression.into(), acks: args.acks as i16 };
     let mut producer = Producer::new(cluster, config).await?;
-    let added = read(args, cluster, &mut producer).await;
+    let added = read(args, &encoders, cluster, &mut producer).await;
     // Flush even after an invalid line, so that the records before it are sent.
     producer.flush(cluster).await.and(added)?;
     let sent = producer.sent;
@@ -122,19 +133,30 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     out.report(&value, || format!("{sent} record(s) written to {}.", args.topic))
 }
 
-async fn read(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> Outcome {
+async fn read(
+    args: &Args,
+    encoders: &Encoders,
+    cluster: &mut Cluster,
+    producer: &mut Producer,
+) -> Outcome {
     if args.values.is_empty() {
-        return lines(args, cluster, producer).await;
+        return lines(args, encoders, cluster, producer).await;
     }
     for value in &args.values {
         let line = args.text(value.as_bytes()).map_err(Failure::Failed)?;
-        producer.append(cluster, &args.topic, line.partition, line.record).await?;
+        let record = encoders.encode(line.record).map_err(Failure::Failed)?;
+        producer.append(cluster, &args.topic, line.partition, record).await?;
     }
     Ok(())
 }
 
 /// Sends each line of standard input as a record. Flushes the producer before waiting for more input.
-async fn lines(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> Outcome {
+async fn lines(
+    args: &Args,
+    encoders: &Encoders,
+    cluster: &mut Cluster,
+    producer: &mut Producer,
+) -> Outcome {
     let stdin = std::io::stdin();
     if stdin.is_terminal() {
         eprintln!("ottla: enter one record per line; press Ctrl-D to finish");
@@ -154,7 +176,8 @@ async fn lines(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> O
             }
         };
         if let Some(parsed) = parsed {
-            producer.append(cluster, &args.topic, parsed.partition, parsed.record).await?;
+            let record = encoders.encode(parsed.record).map_err(wrong)?;
+            producer.append(cluster, &args.topic, parsed.partition, record).await?;
         }
         if input.has_to_wait() {
             producer.flush(cluster).await?;

@@ -1,0 +1,12 @@
+//! In-process connections to a node's broker. Through them, the console and the schema registry send Kafka requests and
+//! check credentials with the broker's own handlers.
+//!
+//! This crate is internal to Ottla, and its interface may change in any release.
+
+mod connection;
+mod login;
+
+#[doc(hidden)]
+pub use connection::{LocalConnection, completion};
+#[doc(hidden)]
+pub use login::{Password, log_in, requires_authentication, requires_certificate, secret};

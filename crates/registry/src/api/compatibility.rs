@@ -1,0 +1,113 @@
+//! Checks a schema against the earlier versions of its subject.
+
+use std::collections::BTreeSet;
+
+use ottla_schema::{Incompatibility, Policy, Schema};
+use ottla_security::Operation;
+use serde_json::json;
+
+use super::lookup::Draft;
+use super::request::Selector;
+use super::{Call, Reply, resolve, settings};
+use crate::error::{Code, Result, fail};
+use crate::model::{Contract, Version};
+
+pub(super) fn handle(call: &Call<'_>, name: &str, number: Option<&str>) -> Result<Reply> {
+    let subject = call.subject(name, Operation::Describe)?;
+    let earlier = match number.map(Selector::parse).transpose()? {
+        None => call.state.live_versions(&subject).collect(),
+        Some(selector) => match (call.select(&subject, selector, false), selector) {
+            (Err(_), Selector::Number(number)) => {
+                fail!(VersionNotFound, "Version {number} not found.")
+            }
+            (found, _) => Vec::from_iter(found),
+        },
+    };
+    let problems = Draft::new(call, subject, false).and_then(|draft| {
+        check(
+            call,
+            &draft,
+            &resolve::parse(call, &draft.subject, &draft.content, draft.origin())?,
+            earlier,
+        )
+    });
+    Ok(Reply::json(&match (problems, call.request.flag("verbose")) {
+        (Err(error), true) if error.code == Code::InvalidSchema => {
+            json!({"is_compatible": false, "messages": [error.message]})
+        }
+        (Err(error), _) => return Err(error),
+        (Ok(problems), true) => json!({"is_compatible": problems.is_empty(), "messages": problems}),
+        (Ok(problems), false) => json!({"is_compatible": problems.is_empty()}),
+    }))
+}
+
+/// Describes the conflicts with the newest incompatible version, in the notation of Confluent's messages.
+pub(super) fn check(
+    call: &Call<'_>,
+    draft: &Draft,
+    schema: &Schema,
+    mut earlier: Vec<&Version>,
+) -> Result<Vec<String>> {
+    let text = |name| draft.config.get(name).and_then(|value| value.as_str());
+    let level = text(settings::LEVEL).unwrap_or_default();
+    let policy = if text("compatibilityPolicy") == Some("LENIENT") {
+        Policy::Lenient
+    } else {
+        Policy::Strict
+    };
+    if let Some(group) = text("compatibilityGroup")
+        && let own @ Some(_) = draft.completed.property(group)
+    {
+        earlier.retain(|version| version.content.contract.property(group) == own);
+    }
+    let mut problems = Vec::new();
+    if settings::flag(&draft.config, "validateFields") == Some(true) {
+        problems.extend(check_reserved(draft, schema, earlier.last().copied()));
+    }
+    let count =
+        if level.ends_with("_TRANSITIVE") { usize::MAX } else { usize::from(level != "NONE") };
+    for version in earlier.into_iter().rev().take(count) {
+        let old = &resolve::parse_stored(call, version)?;
+        for (skipped_by, reader, writer, role) in
+            [("FORWARD", schema, old, "reader"), ("BACKWARD", old, schema, "writer")]
+        {
+            if !level.starts_with(skipped_by)
+                && let Some(found) = reader.check_reads(writer, policy, call.is_late)?
+            {
+                let Incompatibility { rule, path, description } = *found;
+                problems.push(format!("{{errorType:'{rule}', description:'At #{path}, with the new schema as the {role}: {description}'}}"));
+            }
+        }
+        if !problems.is_empty() {
+            problems.extend([
+                format!("{{oldSchemaVersion: {}}}", version.slot.version),
+                format!("{{compatibility: '{level}'}}"),
+            ]);
+            break;
+        }
+    }
+    Ok(problems)
+}
+
+/// A field that the property `confluent:reserved` lists must stay unused and reserved.
+fn check_reserved(draft: &Draft, schema: &Schema, previous: Option<&Version>) -> Option<String> {
+    fn reserved(contract: &Contract) -> BTreeSet<&str> {
+        contract
+            .property("confluent:reserved")
+            .unwrap_or_default()
+            .split(',')
+            .map(str::trim)
+            .filter(|name| !name.is_empty())
+            .collect()
+    }
+    let names = reserved(&draft.completed);
+    if let Some(name) = names.intersection(&schema.field_names()).next() {
+        return Some(format!(
+            "The new schema has a field that conflicts with the reserved field {name:.200}"
+        ));
+    }
+    let before = reserved(&previous?.content.contract);
+    before.difference(&names).next().map(|name| {
+        format!("The new schema has reserved field {name:.200} removed from its metadata")
+    })
+}

@@ -1,0 +1,158 @@
+//! The REST API as a function from a state and a request to a response and the records to append.
+
+mod access;
+mod compatibility;
+mod contract;
+mod delete;
+mod lookup;
+mod read;
+mod register;
+mod request;
+mod resolve;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use ottla_schema::{Format, IsLate};
+use ottla_security::{Operation, Resource};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+pub(crate) use self::request::Request;
+use crate::error::{Result, fail};
+use crate::record::{Record, to_json};
+use crate::state::State;
+
+/// Other registries produce with Kafka's default `max.request.size`, and must be able to rewrite each record.
+const RECORD_BYTES_MAX: usize = 1_040_000;
+
+/// A request with everything that its handler may use.
+pub(crate) struct Call<'a> {
+    pub(crate) state: &'a State,
+    pub(crate) request: &'a Request,
+    /// Whether the ACLs allow the caller an operation.
+    pub(crate) is_allowed: &'a dyn Fn(Operation, Resource<'_>) -> bool,
+    pub(crate) is_late: IsLate<'a>,
+    pub(crate) cluster_id: &'a str,
+    /// Nothing is added to a state of this size.
+    pub(crate) state_bytes_max: usize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Reply {
+    /// Empty for the status 204.
+    pub(crate) body: Vec<u8>,
+    /// Whether only a deletion can outdate the response, so that a lagging node may give it. A producer's lookup is
+    /// never lasting: records with a deleted id would be unreadable.
+    pub(crate) is_lasting: bool,
+    /// The response holds only once this is committed.
+    pub(crate) change: Option<Change>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Change {
+    /// They must be appended together, directly after the state that they were computed from.
+    pub(crate) records: Vec<Record>,
+    /// For the audit log.
+    pub(crate) action: &'static str,
+    pub(crate) subject: String,
+    pub(crate) detail: String,
+}
+
+impl Reply {
+    fn json(value: &impl Serialize) -> Self {
+        Self { body: to_json(value), ..Self::default() }
+    }
+
+    fn lasting(self, is_lasting: bool) -> Self {
+        Self { is_lasting, ..self }
+    }
+
+    fn after(self, change: Change) -> Self {
+        Self { change: Some(change), is_lasting: false, ..self }
+    }
+}
+
+impl Call<'_> {
+    pub(crate) fn handle(&self) -> Result<Reply> {
+        let method = &*self.request.method;
+        if let Some(handler) = self.route(method) {
+            return handler();
+        }
+        if ["GET", "POST", "PUT", "DELETE"].into_iter().any(|other| self.route(other).is_some()) {
+            fail!(MethodNotAllowed, "this path does not support {method}");
+        }
+        fail!(UnknownPath, "the schema registry has no path /{:.200}", self.request.path.join("/"))
+    }
+
+    fn route(&self, method: &str) -> Option<Box<dyn FnOnce() -> Result<Reply> + '_>> {
+        macro_rules! routes {
+            ($($method:pat, $path:pat => $handler:expr,)+) => {
+                match (method, &*self.request.path.iter().map(String::as_str).collect::<Vec<_>>()) {
+                    $(($method, &$path) => Some(Box::new(move || $handler)),)+
+                    _ => None,
+                }
+            };
+        }
+        let constant = |value: Value| Ok(Reply::json(&value).lasting(true));
+        routes! {
+            "GET" | "POST", [] => constant(json!({})),
+            "GET", ["v1", "metadata", "id"] => constant(self.cluster_ids()),
+            "GET", ["v1", "metadata", "version"] => constant(json!({"version": env!("CARGO_PKG_VERSION"), "commitId": "ottla"})),
+            "GET", ["associations", "resources" | "subjects", ..] => constant(json!([])),
+            "GET", ["schemas", "types"] => constant(json!(Format::ALL.map(Format::name))),
+            "GET", ["schemas"] => read::schemas(self),
+            "GET", ["schemas", "ids", id] => read::by_id(self, id, read::View::Entry),
+            "GET", ["schemas", "ids", id, "schema"] => read::by_id(self, id, read::View::Text),
+            "GET", ["schemas", "ids", id, "subjects"] => read::subjects_of_id(self, id),
+            "GET", ["schemas", "ids", id, "versions"] => read::versions_of_id(self, id),
+            "GET", ["schemas", "guids", guid] => read::by_guid(self, guid),
+            "GET", ["schemas", "guids", guid, "ids"] => read::ids_of_guid(self, guid),
+            "GET", ["subjects"] => read::subjects(self),
+            "POST", ["subjects", name] => lookup::handle(self, name),
+            "DELETE", ["subjects", name] => delete::subject(self, name),
+            "GET", ["subjects", name, "metadata"] => read::by_metadata(self, name),
+            "GET", ["subjects", name, "versions"] => read::versions(self, name),
+            "POST", ["subjects", name, "versions"] => register::handle(self, name),
+            "GET", ["subjects", name, "versions", number] => read::version(self, name, number, read::View::Entry),
+            "GET", ["subjects", name, "versions", number, "schema"] => read::version(self, name, number, read::View::Text),
+            "GET", ["subjects", name, "versions", number, "referencedby"] => read::referrers(self, name, number),
+            "DELETE", ["subjects", name, "versions", number] => delete::version(self, name, number),
+            "POST", ["compatibility", "subjects", name, "versions"] => compatibility::handle(self, name, None),
+            "POST", ["compatibility", "subjects", name, "versions", number] => compatibility::handle(self, name, Some(number)),
+            "GET", ["config"] | ["config", _] => settings::get_config(self),
+            "PUT", ["config"] | ["config", _] => settings::put_config(self),
+            "DELETE", ["config"] | ["config", _] => settings::delete_config(self),
+            "GET", ["mode"] | ["mode", _] => settings::get_mode(self),
+            "PUT", ["mode"] | ["mode", _] => settings::put_mode(self),
+            "DELETE", ["mode"] | ["mode", _] => settings::delete_mode(self),
+            "GET", ["contexts"] => read::contexts(self),
+            "DELETE", ["contexts", name] => delete::context(self, name),
+        }
+    }
+
+    fn cluster_ids(&self) -> Value {
+        let clusters =
+            json!({"kafka-cluster": self.cluster_id, "schema-registry-cluster": "schema-registry"});
+        json!({"scope": {"path": [], "clusters": clusters}, "id": ""})
+    }
+
+    /// Rejects a record that is too large, or that would add to a full state.
+    fn admit(&self, record: Record) -> Result<Record> {
+        let bytes = record.bytes();
+        if bytes > RECORD_BYTES_MAX {
+            fail!(
+                TooLarge,
+                "the record would have {bytes} bytes, and the limit is {RECORD_BYTES_MAX}; split the schema with references"
+            );
+        }
+        if self.state.bytes() + bytes > self.state_bytes_max {
+            fail!(
+                TooLarge,
+                "the registry has reached its {} MiB of memory; delete schemas permanently, or give the node more memory",
+                self.state_bytes_max >> 20
+            );
+        }
+        Ok(record)
+    }
+}

@@ -1,0 +1,52 @@
+//! Stores what a restart, compaction or the topic's deletion would otherwise lose.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::time::{Instant, sleep};
+
+use super::REQUEST_TIMEOUT;
+use super::reader::Reader;
+use super::replica::Replica;
+use super::topic::Topic;
+use super::writer::{Plan, Writer};
+use crate::api::{Change, Reply};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+const MARK_BACKOFF: Duration = Duration::from_secs(60);
+
+pub(super) async fn run(topic: &Topic, reader: &Reader, writer: &Writer) -> ! {
+    let (planner, mut mark_at) = (|replica| ready(Ok(plan(replica))).boxed(), Instant::now());
+    loop {
+        sleep(INTERVAL).await;
+        let Some(replica) = reader.cached().filter(|_| matches!(topic.leader(), Ok(Some(_))))
+        else {
+            continue;
+        };
+        if Instant::now() >= mark_at
+            && let Err(reason) = topic.mark_in_use().await
+        {
+            tracing::warn!("{reason}");
+            mark_at = Instant::now() + MARK_BACKOFF;
+        }
+        // A failure is retried, and its cause is a health issue or another registry.
+        if plan(replica).reply.change.is_some()
+            && let Ok(Reply { change: Some(change), .. }) =
+                writer.commit(reader, &planner, None, Instant::now() + REQUEST_TIMEOUT).await
+        {
+            tracing::info!(
+                "appended {} record(s) to topic {}, so that compaction changes no schema id",
+                change.records.len(),
+                topic.name
+            );
+        }
+    }
+}
+
+fn plan(replica: Arc<Replica>) -> Plan {
+    let records = Some(replica.state.repairs()).filter(|records| !records.is_empty());
+    let change = records.map(|records| Change { records, ..Change::default() });
+    Plan { replica, reply: Reply { change, ..Reply::default() } }
+}

@@ -1,0 +1,222 @@
+//! Runs the registry beside a broker: `reader` follows the topic, `writer` appends to it, and `http` serves clients.
+
+mod audit;
+mod auth;
+mod brokers;
+mod freshness;
+mod http;
+mod maintenance;
+mod reader;
+mod replica;
+mod rivals;
+mod status;
+mod topic;
+mod writer;
+
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock, mpsc};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use ottla_broker::{Broker, ForwardedClient};
+use ottla_schema::IsLate;
+use ottla_schema::records::{LookupError, Source};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
+
+use self::auth::Authenticator;
+pub use self::auth::Security;
+use self::reader::Reader;
+use self::replica::Replica;
+pub use self::status::Statistics;
+use self::topic::Topic;
+use self::writer::{Plan, Writer};
+use crate::api::{Call, Reply, Request};
+use crate::error::{Error, Result, error, fail};
+
+/// The time limit of parsing and comparing the schemas of one request.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a request waits for the topic's leader before the cached state may serve it, and before it fails.
+const CACHE_DELAY: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
+/// The limit on requests in progress. They outlive their connections.
+const JOBS_MAX: usize = 1024;
+
+/// The schema registry of one node.
+pub struct Registry {
+    topic: Topic,
+    reader: Reader,
+    writer: Writer,
+    authenticator: Authenticator,
+    state_bytes_max: usize,
+    /// The budgets of the requests in progress, of their bodies, of the handlers that parse schemas, and of the others.
+    jobs: Arc<Semaphore>,
+    bodies: Arc<Semaphore>,
+    parsers: Arc<Semaphore>,
+    listers: Arc<Semaphore>,
+    responses: [AtomicU64; 3],
+    runtime: OnceLock<Handle>,
+}
+
+struct Job {
+    request: Request,
+    /// `None` for the console, which checks the ACLs itself.
+    client: Option<ForwardedClient>,
+    _body_space: Option<OwnedSemaphorePermit>,
+}
+
+/// Reads the registry from another thread of its node.
+struct LocalSource(Arc<Registry>);
+
+impl Registry {
+    /// Creates a registry. It serves requests while [`Self::run`] is polled.
+    pub fn new(broker: &Arc<Broker>, security: Security) -> Arc<Self> {
+        let (topic, memory) = (Topic::new(broker), broker.env().memory());
+        let budget = |permits| Arc::new(Semaphore::new(permits));
+        Arc::new(Self {
+            // A node keeps reading after it has stopped registering, so that it can still delete.
+            reader: Reader::new(topic.clone(), memory.schema_bytes()),
+            state_bytes_max: memory.schema_bytes() / 8 * 7,
+            writer: Writer::new(topic.clone()),
+            authenticator: Authenticator::new(broker, security),
+            topic,
+            jobs: budget(JOBS_MAX),
+            bodies: budget(http::BODIES_BYTES_MAX),
+            parsers: budget(memory.expensive_requests()),
+            listers: budget(memory.expensive_requests()),
+            responses: Default::default(),
+            runtime: OnceLock::new(),
+        })
+    }
+
+    /// Follows and maintains the topic, and reports health issues, until the future is dropped.
+    pub async fn run(&self) {
+        let _ = self.runtime.set(Handle::current());
+        futures_util::future::join3(
+            self.reader.run(),
+            maintenance::run(&self.topic, &self.reader, &self.writer),
+            self.report_health(),
+        )
+        .await;
+    }
+
+    /// Unrestricted read access, which blocks the calling thread.
+    pub fn source(self: &Arc<Self>) -> Box<dyn Source> {
+        Box::new(LocalSource(Arc::clone(self)))
+    }
+
+    async fn execute(self: &Arc<Self>, job: Job) -> Result<Vec<u8>> {
+        if job.request.is_quick()
+            && let Some(replica) = self.reader.cached()
+            && let Ok(Reply { body, is_lasting: true, .. }) = self.handle(&job, &replica)
+        {
+            return Ok(body);
+        }
+        let Ok(permit) = Arc::clone(&self.jobs).try_acquire_owned() else {
+            fail!(Busy, "{JOBS_MAX} requests are in progress; try again")
+        };
+        let (this, job) = (Arc::clone(self), Arc::new(job));
+        // A change must reach the audit log even if its client disconnects.
+        let task = tokio::spawn(async move {
+            let (result, _permit) = (this.complete(&job).await, permit);
+            if let Some(client) = &job.client {
+                audit::result(&this.topic.broker, client, &job.request, &result);
+            }
+            result.map(|reply| reply.body)
+        });
+        task.await.map_err(internal)?
+    }
+
+    async fn complete(self: &Arc<Self>, job: &Arc<Job>) -> Result<Reply> {
+        let begun = Instant::now();
+        let deadline = begun + REQUEST_TIMEOUT;
+        let planner = |replica| self.plan(job, replica, deadline).boxed();
+        let delay =
+            if self.reader.failure(CACHE_DELAY).is_some() { Duration::ZERO } else { CACHE_DELAY };
+        let mut current = self.reader.current(begun + delay).await;
+        if current.is_err() {
+            if job.request.method == "GET"
+                && let Some(replica) = self.reader.cached()
+                && let Ok(Plan { reply, .. }) = planner(replica).await
+                && reply.is_lasting
+            {
+                return Ok(reply);
+            }
+            current = self
+                .reader
+                .current(if job.request.is_change() { deadline } else { begun + READ_TIMEOUT })
+                .await;
+        }
+        let plan = planner(current?).await?;
+        if plan.reply.change.is_none() {
+            return Ok(plan.reply);
+        }
+        // The change ahead will outdate this plan, which would only hold memory in the queue.
+        let plan = Some(plan).filter(|_| !self.writer.is_busy());
+        self.writer.commit(&self.reader, &planner, plan, deadline).await
+    }
+
+    /// Runs the handler on a blocking thread.
+    async fn plan(
+        self: &Arc<Self>,
+        job: &Arc<Job>,
+        replica: Arc<Replica>,
+        deadline: Instant,
+    ) -> Result<Plan> {
+        let budget = if job.request.parses_schemas() { &self.parsers } else { &self.listers };
+        let Ok(permit) = timeout_at(deadline, Arc::clone(budget).acquire_owned()).await else {
+            fail!(Busy, "the registry is busy with other requests; try again")
+        };
+        let (this, job) = (Arc::clone(self), Arc::clone(job));
+        let task = tokio::task::spawn_blocking(move || {
+            (this.handle(&job, &replica).map(|reply| Plan { replica, reply }), permit)
+        });
+        task.await.map_err(internal)?.0
+    }
+
+    fn handle(&self, job: &Job, replica: &Replica) -> Result<Reply> {
+        let (broker, begun) = (&self.topic.broker, Instant::now());
+        let call = Call {
+            state: &replica.state,
+            request: &job.request,
+            is_allowed: &|operation, resource| {
+                job.client.as_ref().is_none_or(|client| broker.may(client, operation, resource))
+            },
+            is_late: &|| begun.elapsed() > CHECK_TIMEOUT,
+            cluster_id: broker.cluster_id(),
+            state_bytes_max: self.state_bytes_max,
+        };
+        call.handle()
+    }
+}
+
+impl Source for LocalSource {
+    fn get(&self, path: &str, _: IsLate<'_>) -> Result<Vec<u8>, LookupError> {
+        let (registry, request) = (Arc::clone(&self.0), Request::new("GET", path, Bytes::new()));
+        let execute = async move {
+            registry.execute(Job { request: request?, client: None, _body_space: None }).await
+        };
+        let (sender, response) = mpsc::channel();
+        self.0
+            .runtime
+            .get()
+            .map(|runtime| runtime.spawn(async move { sender.send(execute.await) }));
+        match response
+            .recv_timeout(2 * CACHE_DELAY)
+            .unwrap_or_else(|_| fail!(Timeout, "the schema registry did not respond in time"))
+        {
+            Ok(body) => Ok(body),
+            Err(Error { code, message }) if code.status() < 500 => {
+                Err(LookupError::Unknown(message))
+            }
+            Err(Error { message, .. }) => Err(LookupError::Unavailable(message)),
+        }
+    }
+}
+
+fn internal(_: tokio::task::JoinError) -> Error {
+    error!(Internal, "internal error; see the node's log")
+}

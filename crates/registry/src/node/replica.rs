@@ -1,0 +1,165 @@
+//! This node's copy of the topic: the state, and what the records show about their writers.
+
+use std::collections::VecDeque;
+
+use ottla_client::aborted::Aborted;
+use ottla_protocol::Records;
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset};
+use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::records::{Record, RecordHeader, WalkLimits, batches, records};
+
+use super::topic::Leader;
+use crate::record::Key;
+use crate::state::{Logged, State};
+
+const WRITER_HEADER: &[u8] = b"ottla.writer";
+const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 64 << 20 };
+/// How long the other nodes yield to one that has asked for a turn.
+pub(super) const TURN_MS: i64 = 2000;
+
+#[derive(Clone)]
+pub(super) struct Replica {
+    pub(super) state: State,
+    /// The last leader whose log was found to begin with this copy; `None` before the topic exists.
+    pub(super) leader: Option<Leader>,
+    pub(super) end: Offset,
+    pub(super) last_epoch: LeaderEpoch,
+    /// Whether the copy has reached the log's end once, so that further records are new.
+    pub(super) is_loaded: bool,
+    /// The token of this node's last change.
+    pub(super) last_token: Option<u64>,
+    /// The nodes that wait to append, and until when.
+    turns: VecDeque<(BrokerId, Monotonic)>,
+    pub(super) has_foreign_records: bool,
+    /// When another registry's record last arrived.
+    pub(super) foreign_write: Option<Monotonic>,
+    pub(super) skipped: u64,
+    pub(super) first_skipped: Option<String>,
+}
+
+/// Identifies the node and the request that wrote a record.
+#[derive(Clone, Copy)]
+pub(super) struct Stamp {
+    pub(super) node: BrokerId,
+    pub(super) token: u64,
+}
+
+/// Whether a copy can continue with the leader's log.
+#[derive(PartialEq, Eq)]
+pub(super) enum Continuity {
+    Intact,
+    Broken,
+}
+
+impl Stamp {
+    pub(super) fn header(self) -> RecordHeader<'static> {
+        RecordHeader {
+            key: WRITER_HEADER.into(),
+            value: Some(format!("{}:{}", self.node, self.token).into_bytes().into()),
+        }
+    }
+
+    fn of(record: &Record<'_>) -> Option<Self> {
+        let value =
+            record.headers.iter().find(|header| *header.key == *WRITER_HEADER)?.value.as_deref()?;
+        let (node, token) = str::from_utf8(value).ok()?.split_once(':')?;
+        Some(Self { node: BrokerId(node.parse().ok()?), token: token.parse().ok()? })
+    }
+}
+
+impl Replica {
+    pub(super) fn new(state: State, leader: Option<Leader>, start: Offset) -> Self {
+        Self {
+            state,
+            leader,
+            end: start,
+            last_epoch: LeaderEpoch::NONE,
+            is_loaded: false,
+            last_token: None,
+            turns: VecDeque::new(),
+            has_foreign_records: false,
+            foreign_write: None,
+            skipped: 0,
+            first_skipped: None,
+        }
+    }
+
+    /// Drops the copy, in order to read the leader's log from its start.
+    pub(super) fn restart(&mut self, leader: Leader, start: Offset) {
+        // The records of a topic that appears while the node runs are new.
+        let is_loaded = self.is_loaded && self.leader.is_none();
+        *self = Self {
+            is_loaded,
+            foreign_write: self.foreign_write,
+            ..Self::new(self.state.emptied(), Some(leader), start)
+        };
+    }
+
+    /// The node that should append next, if any has asked to.
+    pub(super) fn turn(&self, now: Monotonic) -> Option<BrokerId> {
+        self.turns.iter().find(|(_, until)| now < *until).map(|(node, _)| *node)
+    }
+
+    /// Replays a Fetch response from [`Self::end`] on.
+    pub(super) fn replay(
+        &mut self,
+        data: &PartitionData,
+        own: BrokerId,
+        now: Monotonic,
+    ) -> Result<Continuity, String> {
+        let mut aborted = Aborted::new(data.aborted_transactions.as_deref());
+        for batch in batches(
+            data.records.as_ref().and_then(Records::as_bytes).map_or(&[][..], |bytes| bytes),
+        ) {
+            let end = self.end;
+            let corrupt = |error: &dyn std::fmt::Display| {
+                format!("the batch at offset {end} is corrupt: {error}")
+            };
+            let batch = batch.map_err(|error| corrupt(&error))?;
+            batch.verify_crc().map_err(|error| corrupt(&error))?;
+            let header = batch.header();
+            // Compaction has overtaken this copy, and may have removed tombstones that it needs.
+            if self.is_loaded && end.plus(header.records_count.into()) <= header.last_offset() {
+                return Ok(Continuity::Broken);
+            }
+            if !aborted.skips(&batch, &LIMITS) {
+                for record in records(&batch, &LIMITS).map_err(|error| corrupt(&error))? {
+                    let record = record.map_err(|error| corrupt(&error))?;
+                    if record.offset >= self.end {
+                        self.apply(&record, own, now);
+                    }
+                }
+            }
+            (self.end, self.last_epoch) =
+                (header.last_offset().plus(1), header.partition_leader_epoch);
+        }
+        Ok(Continuity::Intact)
+    }
+
+    fn apply(&mut self, record: &Record<'_>, own: BrokerId, now: Monotonic) {
+        let (stamp, timestamp_ms) = (Stamp::of(record), record.timestamp.0);
+        let (key, value) = (
+            record.key.as_deref().unwrap_or_default(),
+            record.value.as_deref().unwrap_or_default(),
+        );
+        let applied =
+            self.state.apply(Logged { key, value, timestamp_ms, is_foreign: stamp.is_none() });
+        self.end = record.offset.plus(1);
+        if let Err(reason) = &applied {
+            self.skipped += 1;
+            self.first_skipped
+                .get_or_insert_with(|| format!("offset {}: {reason:.1000}", record.offset));
+        }
+        let Some(Stamp { node, token }) = stamp else {
+            self.has_foreign_records = true;
+            self.foreign_write = self.is_loaded.then_some(now).or(self.foreign_write);
+            return;
+        };
+        self.turns.retain(|(waiting, until)| *waiting != node && now < *until);
+        if applied == Ok(Key::Turn) {
+            self.turns.extend(self.is_loaded.then(|| (node, now.plus_millis(TURN_MS))));
+        } else if node == own {
+            self.last_token = Some(token);
+        }
+    }
+}

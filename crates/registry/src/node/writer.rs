@@ -1,0 +1,204 @@
+//! Commits this node's changes, one at a time.
+//!
+//! A change is computed from a copy of the log, and appended only if the log still ends where the copy does. After a
+//! conflict or a lost response, the writer reads on: it either finds its own stamp, or computes the change again. Of
+//! all attempts at one offset, at most one succeeds, so a delayed request cannot apply a change twice.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::append_condition::CONDITION_FAILED;
+use ottla_protocol::ids::Timestamp;
+use ottla_protocol::records::{self, BatchBuilder, BatchOptions, Compression};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::brokers::check;
+use super::reader::Reader;
+use super::replica::{Replica, Stamp, TURN_MS};
+use super::rivals::Rivals;
+use super::topic::Topic;
+use crate::api::Reply;
+use crate::error::{Result, error, fail};
+use crate::record::{Key, Record};
+
+/// After this long, a writer that keeps losing to nodes closer to the leader asks for a turn.
+const TURN_DELAY: Duration = Duration::from_millis(100);
+const CONFLICT_BACKOFF: Duration = Duration::from_millis(2);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+/// A larger batch is compressed, so that the deletion of a large subject fits into one.
+const UNCOMPRESSED_BYTES_MAX: usize = 16 << 10;
+const CHANGE_BYTES_MAX: usize = 16 << 20;
+
+pub(super) struct Writer {
+    topic: Topic,
+    /// Held during a change.
+    rivals: Mutex<Rivals>,
+}
+
+/// A response, and the copy that it was computed from.
+pub(super) struct Plan {
+    pub(super) replica: Arc<Replica>,
+    pub(super) reply: Reply,
+}
+
+pub(super) type Planner<'a> = &'a (dyn Fn(Arc<Replica>) -> BoxFuture<'a, Result<Plan>> + Sync);
+
+/// One change on its way into the log.
+struct Commit<'a> {
+    topic: &'a Topic,
+    stamp: Stamp,
+    ask_for_turn_at: Instant,
+    /// Why the last attempt failed.
+    obstacle: String,
+}
+
+impl Writer {
+    pub(super) fn new(topic: Topic) -> Self {
+        Self { topic, rivals: Mutex::default() }
+    }
+
+    /// Returns once the change is replicated, or no longer needed.
+    pub(super) async fn commit(
+        &self,
+        reader: &Reader,
+        planner: Planner<'_>,
+        plan: Option<Plan>,
+        deadline: Instant,
+    ) -> Result<Reply> {
+        let Topic { broker, name } = &self.topic;
+        let Ok(mut rivals) = timeout_at(deadline, self.rivals.lock()).await else {
+            fail!(Timeout, "earlier changes are still being written to topic {name}; try again")
+        };
+        let stamp = Stamp { node: broker.node_id(), token: broker.env().random() };
+        let obstacle = "its leader did not respond".to_owned();
+        let mut commit = Commit {
+            topic: &self.topic,
+            stamp,
+            ask_for_turn_at: Instant::now() + TURN_DELAY,
+            obstacle,
+        };
+        let attempts = async {
+            let mut last = plan;
+            loop {
+                let replica = reader.current(deadline + RETRY_BACKOFF).await?;
+                let plan = match last {
+                    Some(plan) if replica.last_token == Some(stamp.token) => return Ok(plan.reply),
+                    Some(plan)
+                        if (plan.replica.leader, plan.replica.end)
+                            == (replica.leader, replica.end) =>
+                    {
+                        plan
+                    }
+                    _ => planner(replica).await?,
+                };
+                let Some(change) = &plan.reply.change else { return Ok(plan.reply) };
+                let checked =
+                    self.topic.check_policy().and(rivals.check(&self.topic, &plan.replica).await);
+                checked.map_err(|reason| {
+                    error!(NotPermitted, "Ottla does not write to topic {name}, because {reason}")
+                })?;
+                commit.attempt(&plan.replica, &change.records).await?;
+                last = Some(plan);
+            }
+        };
+        timeout_at(deadline, attempts).await.unwrap_or_else(|_| {
+            let obstacle = reader.failure(Duration::ZERO).unwrap_or(commit.obstacle);
+            fail!(Timeout, "failed to write to topic {name} in time: {obstacle}. The change may still take effect")
+        })
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.rivals.try_lock().is_err()
+    }
+}
+
+impl Commit<'_> {
+    /// Tries to append once. Only the log shows whether that succeeded; an error means that retrying is futile.
+    async fn attempt(&mut self, replica: &Replica, records: &[Record]) -> Result<()> {
+        let (topic, now) = (self.topic, self.topic.broker.env().now());
+        let Some(leader) = replica.leader else {
+            let created = topic.create().await;
+            return self.back_off(created).await;
+        };
+        let turn = replica.turn(now.monotonic);
+        let code = match turn.is_none_or(|node| node == self.stamp.node) {
+            true => topic.append(leader, Some(replica.end), self.batch(records, now.wall)?).await,
+            false => Ok(CONDITION_FAILED.code()),
+        };
+        if code != Ok(CONDITION_FAILED.code()) {
+            return match (
+                code.clone().map_or(true, is_retriable),
+                code.and_then(|code| check(leader.node, code)),
+            ) {
+                (_, Ok(())) => Ok(()),
+                (true, failed) => self.back_off(failed).await,
+                (false, Err(reason)) => {
+                    fail!(Store, "failed to write to topic {}: {reason}", topic.name)
+                }
+            };
+        }
+        "other records are ahead of it, and may be waiting for replication"
+            .clone_into(&mut self.obstacle);
+        if Instant::now() >= self.ask_for_turn_at {
+            self.ask_for_turn_at = Instant::now() + Duration::from_millis(TURN_MS.unsigned_abs());
+            // A lost request only delays this change.
+            let _ = topic
+                .append(leader, None, self.batch(&[Record::tombstone(&Key::Turn)], now.wall)?)
+                .await;
+        }
+        sleep(CONFLICT_BACKOFF).await;
+        Ok(())
+    }
+
+    async fn back_off(&mut self, result: Result<(), String>) -> Result<()> {
+        if let Err(reason) = result {
+            self.obstacle = reason;
+        }
+        sleep(RETRY_BACKOFF).await;
+        Ok(())
+    }
+
+    fn batch(&self, records: &[Record], timestamp: Timestamp) -> Result<Vec<u8>> {
+        let compression =
+            if records.iter().map(Record::bytes).sum::<usize>() > UNCOMPRESSED_BYTES_MAX {
+                Compression::Gzip
+            } else {
+                Compression::None
+            };
+        let mut batch = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
+        let failed = |cause| error!(Internal, "failed to encode the records: {cause}");
+        for Record { key, value } in records {
+            let (key, value, headers) =
+                (Some(key.into()), value.as_ref().map(Into::into), vec![self.stamp.header()]);
+            batch
+                .append_record(&records::Record {
+                    offset: batch.next_offset(),
+                    timestamp,
+                    key,
+                    value,
+                    headers,
+                })
+                .map_err(failed)?;
+            if batch.uncompressed_size() > CHANGE_BYTES_MAX {
+                fail!(
+                    TooLarge,
+                    "the change exceeds {} MiB; delete fewer versions at once",
+                    CHANGE_BYTES_MAX >> 20
+                );
+            }
+        }
+        batch.build().map_err(failed)
+    }
+}
+
+fn is_retriable(code: i16) -> bool {
+    use ErrorCode::{RequestTimedOut, UnknownTopicId, UnknownTopicOrPartition};
+    ottla_client::is_retriable_code(code)
+        || matches!(
+            ErrorCode::from_code(code),
+            Some(RequestTimedOut | UnknownTopicId | UnknownTopicOrPartition)
+        )
+}

@@ -1,0 +1,207 @@
+//! Writes JSON in Avro's binary encoding. Bytes are in Base64. A union takes the branch that an object's only member
+//! names, as in Avro's JSON encoding, or else the first that fits. An object must fit only one.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use indexmap::IndexMap;
+use prost_reflect::prost::encoding::encode_varint;
+
+use super::{Body, Field, Properties, Schema, Type, logical};
+use crate::budget::{Budget, Result, reject};
+use crate::json::{Dialect, Json, Members};
+use crate::verdict::{Stop, Verdict, violate, violation};
+
+const RULE: &str = "INVALID_VALUE";
+
+struct Writer<'a> {
+    schema: &'a Schema,
+    out: &'a mut Vec<u8>,
+    /// A default has one character for each byte.
+    is_in_default: bool,
+    budget: &'a Budget<'a>,
+}
+
+pub(crate) fn encode(
+    schema: &Schema,
+    json: &str,
+    out: &mut Vec<u8>,
+    budget: &Budget<'_>,
+) -> Result<()> {
+    let value = Json::parse(json, Dialect::Exact, budget)?;
+    match violation(
+        Writer { schema, out, is_in_default: false, budget }.value(&schema.root, &value),
+    )? {
+        Some(found) => reject!("#{} {}", found.path, found.description),
+        None => Ok(()),
+    }
+}
+
+impl Writer<'_> {
+    fn value(&mut self, kind: &Type, value: &Json) -> Verdict {
+        let _level = self.budget.nest()?;
+        let count = match (kind, self.schema.body(kind), value) {
+            (Type::Union(branches), ..) => return self.union(branches, value),
+            (_, Some(Body::Record { fields, .. }), Json::Object(members)) => {
+                return self.record(fields, members);
+            }
+            (Type::Array(inner, _), _, Json::Array(items)) => {
+                long(items.len() as i64, self.out);
+                for (index, item) in items.iter().enumerate() {
+                    self.value(inner, item).map_err(|stop| stop.within(&index.to_string()))?;
+                }
+                items.len()
+            }
+            (Type::Map(inner, _), _, Json::Object(members)) => {
+                long(members.len() as i64, self.out);
+                for (key, item) in members.iter() {
+                    sized(key.as_bytes(), self.out);
+                    self.value(inner, item).map_err(|stop| stop.within(key))?;
+                }
+                members.len()
+            }
+            _ if self.scalar(kind, value).is_some() => return Ok(()),
+            _ => violate!(RULE, "is not a valid {}", self.schema.label(kind)),
+        };
+        self.out.extend((count > 0).then_some(0));
+        Ok(())
+    }
+
+    fn record(&mut self, fields: &IndexMap<String, Field>, members: &Members) -> Verdict {
+        if let Some(name) =
+            members.keys().find(|name| !self.is_in_default && !fields.contains_key(*name))
+        {
+            return Err(Stop::new(RULE, "is not a field of the schema".to_owned()).within(name));
+        }
+        let was_in_default = self.is_in_default;
+        for (name, field) in fields {
+            self.is_in_default |= !members.contains_key(name);
+            let value = members.get(name).or(field.default.as_ref());
+            let written = value.map_or_else(
+                || violate!(RULE, "is missing"),
+                |value| self.value(&field.kind, value),
+            );
+            self.is_in_default = was_in_default;
+            written.map_err(|stop| stop.within(name))?;
+        }
+        Ok(())
+    }
+
+    fn union(&mut self, branches: &[Type], value: &Json) -> Verdict {
+        let (schema, start, mut closest) = (self.schema, self.out.len(), None);
+        let wrapper = value.members().filter(|members| members.len() == 1);
+        let named = (0..).zip(branches).filter_map(|(index, branch)| {
+            Some((index, branch, wrapper?.get(schema.label(branch))?))
+        });
+        for (index, branch, inner) in
+            named.chain((0..).zip(branches).map(|(index, branch)| (index, branch, value)))
+        {
+            long(index, self.out);
+            let Some(found) = violation(self.value(branch, inner))? else {
+                let is_guess =
+                    std::ptr::eq(inner, value) && value.members().is_some() && !self.is_in_default;
+                return branches
+                    .iter()
+                    .skip(index as usize + 1)
+                    .filter(|_| is_guess)
+                    .try_for_each(|other| self.exclude(other, value));
+            };
+            self.out.truncate(start);
+            closest = closest.or(Some(found).filter(|found| !found.path.is_empty()));
+        }
+        closest.map_or_else(
+            || violate!(RULE, "fits no branch of its union"),
+            |found| Err(Stop::Incompatible(found)),
+        )
+    }
+
+    /// Fails if an object that fits one branch of a union also fits another.
+    fn exclude(&mut self, other: &Type, value: &Json) -> Verdict {
+        let (end, label) = (self.out.len(), self.schema.label(other));
+        if violation(self.value(other, value))?.is_none() {
+            reject!(
+                "an object fits several branches of its union; name one, as in {{\"{label}\": ...}}"
+            );
+        }
+        self.out.truncate(end);
+        Ok(())
+    }
+
+    fn scalar(&mut self, kind: &Type, value: &Json) -> Option<()> {
+        let Type::Primitive(name, properties) = kind else {
+            let definition = self.schema.named(kind)?.definition;
+            return match &definition.body {
+                Body::Enum { symbols, .. } => {
+                    symbols.get_index_of(value.text()?).map(|index| long(index as i64, self.out))
+                }
+                Body::Fixed { size } => {
+                    let bytes = self.bytes(&definition.properties, value, *size as usize)?;
+                    (bytes.len() == *size as usize).then(|| self.out.extend(bytes))
+                }
+                Body::Record { .. } => None,
+            };
+        };
+        let integer = || value.number().or_else(|| logical::time(properties, value.text()?));
+        let special = || {
+            value
+                .text()
+                .filter(|text| ["NaN", "Infinity", "-Infinity"].contains(text))?
+                .parse::<f32>()
+                .ok()
+        };
+        match *name {
+            "null" if *value == Json::Null => {}
+            "boolean" => self.out.push(value.boolean()?.into()),
+            "int" => long(i32::try_from(integer()?).ok()?.into(), self.out),
+            "long" => long(integer()?, self.out),
+            "float" => self.out.extend(
+                value.number().filter(|it: &f32| it.is_finite()).or_else(special)?.to_le_bytes(),
+            ),
+            "double" => self.out.extend(
+                value
+                    .number()
+                    .filter(|it: &f64| it.is_finite())
+                    .or(special().map(f64::from))?
+                    .to_le_bytes(),
+            ),
+            "string" => sized(value.text()?.as_bytes(), self.out),
+            // Confluent's serializers write a top-level value without its length.
+            "bytes" if std::ptr::eq(kind, &self.schema.root) => {
+                self.out.extend(self.bytes(properties, value, 0)?)
+            }
+            "bytes" => sized(&self.bytes(properties, value, 0)?, self.out),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn bytes(&self, properties: &Properties, value: &Json, size: usize) -> Option<Vec<u8>> {
+        match (logical::name(properties), value) {
+            (_, Json::String(text)) if self.is_in_default => {
+                text.chars().map(|c| c.try_into().ok()).collect()
+            }
+            (Some("decimal"), Json::String(text) | Json::Number(text)) => {
+                Some(logical::decimal(properties, text, size)?.0)
+            }
+            (Some("big-decimal"), Json::String(text) | Json::Number(text)) => {
+                let ((unscaled, scale), mut bytes) =
+                    (logical::decimal(properties, text, 0)?, Vec::new());
+                sized(&unscaled, &mut bytes);
+                long(scale, &mut bytes);
+                Some(bytes)
+            }
+            (Some("uuid"), Json::String(text)) if text.len() == 36 => {
+                Some(u128::from_str_radix(&text.replace('-', ""), 16).ok()?.to_be_bytes().into())
+            }
+            _ => STANDARD.decode(value.text()?).ok(),
+        }
+    }
+}
+
+fn long(number: i64, out: &mut Vec<u8>) {
+    encode_varint(((number << 1) ^ (number >> 63)) as u64, out);
+}
+
+fn sized(bytes: &[u8], out: &mut Vec<u8>) {
+    long(bytes.len() as i64, out);
+    out.extend(bytes);
+}

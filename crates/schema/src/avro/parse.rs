@@ -1,0 +1,183 @@
+//! Builds an Avro schema from JSON.
+
+use indexmap::{IndexMap, IndexSet};
+
+use super::{
+    Body, Definition, Field, PRIMITIVES, Properties, Schema, Type, print, split, validate,
+};
+use crate::budget::{Budget, Error, Result, reject};
+use crate::json::{Dialect, Json};
+use crate::schema::Sources;
+
+const NAME_BYTES_MAX: usize = 4096;
+const TYPE_KEYS: &[&str] = &[
+    "type",
+    "name",
+    "namespace",
+    "doc",
+    "aliases",
+    "fields",
+    "items",
+    "values",
+    "symbols",
+    "size",
+];
+const FIELD_KEYS: &[&str] = &["name", "type", "doc", "default", "order", "aliases"];
+
+struct Parser<'a> {
+    definitions: IndexMap<String, Definition>,
+    /// Two references may both define a type, if they agree.
+    repeated: Vec<(String, Definition)>,
+    budget: &'a Budget<'a>,
+}
+
+pub(crate) fn parse(sources: Sources<'_>, budget: &Budget<'_>) -> Result<Schema> {
+    let mut parser = Parser { definitions: IndexMap::new(), repeated: Vec::new(), budget };
+    for (_, text) in sources.references {
+        parser.kind(&Json::parse(text, Dialect::Avro, budget)?, "")?;
+    }
+    let referenced = parser.definitions.len();
+    let root = parser.kind(&Json::parse(sources.text, Dialect::Avro, budget)?, "")?;
+    let schema = Schema { root, definitions: parser.definitions, referenced };
+    for (name, second) in &parser.repeated {
+        let print = |definition| print::shallow(&schema, name, definition, budget);
+        if schema.definitions.get(name).map(print).transpose()? != Some(print(second)?) {
+            reject!("the type {name} has two different definitions");
+        }
+    }
+    validate::check(&schema, sources.origin, budget)?;
+    Ok(schema)
+}
+
+impl Parser<'_> {
+    fn kind(&mut self, json: &Json, namespace: &str) -> Result<Type> {
+        if let Some(branches) = json.items() {
+            let branches = branches.iter().map(|branch| self.kind(branch, namespace));
+            return branches.collect::<Result<_>>().map(Type::Union);
+        }
+        let name = json.text().map_or_else(|| required(json, "type", Json::text), Ok)?;
+        if let Some(primitive) = PRIMITIVES.into_iter().find(|primitive| *primitive == name) {
+            return Ok(Type::Primitive(primitive, properties(json, TYPE_KEYS)));
+        }
+        let mut inner = |key| self.kind(required(json, key, Some)?, namespace).map(Box::new);
+        Ok(match json.members().map(|_| name) {
+            Some("array") => Type::Array(inner("items")?, properties(json, TYPE_KEYS)),
+            Some("map") => Type::Map(inner("values")?, properties(json, TYPE_KEYS)),
+            Some("record" | "error" | "enum" | "fixed") => self.define(json, name, namespace)?,
+            _ => {
+                let full = self.full_name(name, namespace)?;
+                let is_forward =
+                    !self.definitions.contains_key(&full) && !self.definitions.contains_key(name);
+                Type::Named { name: full, is_relative: !name.contains('.'), is_forward }
+            }
+        })
+    }
+
+    fn define(&mut self, json: &Json, keyword: &str, enclosing: &str) -> Result<Type> {
+        let namespace = json.get("namespace").and_then(Json::text).unwrap_or(enclosing);
+        let name = self.full_name(required(json, "name", Json::text)?, namespace)?;
+        if PRIMITIVES.contains(&&*name) {
+            reject!("a {keyword} cannot have the name of the primitive type {name}");
+        }
+        let namespace = split(&name).0;
+        let mut properties = properties(json, TYPE_KEYS);
+        let body = match keyword {
+            "fixed" => Body::Fixed {
+                size: required(json, "size", |size| size.number().filter(|size| *size >= 0))?,
+            },
+            "enum" => {
+                properties.retain(|(key, _)| key != "default");
+                enumeration(json, &name)?
+            }
+            _ => Body::Record { fields: self.fields(json, &name)?, is_error: keyword == "error" },
+        };
+        let aliases = aliases(json)?
+            .iter()
+            .map(|alias| self.full_name(alias, namespace))
+            .collect::<Result<_>>()?;
+        let definition = Definition { doc: text(json, "doc"), aliases, properties, body };
+        if self.definitions.contains_key(&name) {
+            self.repeated.push((name.clone(), definition));
+        } else {
+            self.definitions.insert(name.clone(), definition);
+        }
+        Ok(Type::Named { name, is_relative: false, is_forward: false })
+    }
+
+    fn fields(&mut self, json: &Json, record: &str) -> Result<IndexMap<String, Field>> {
+        let all = required(json, "fields", Json::items)?;
+        self.budget.allocate(all.len() * size_of::<Field>())?;
+        let mut fields = IndexMap::with_capacity(all.len());
+        for json in all {
+            let name = required(json, "name", Json::text)?;
+            let kind = self.kind(required(json, "type", Some)?, split(record).0)?;
+            let default = match (&kind, json.get("default")) {
+                (Type::Primitive("float" | "double", _), Some(Json::String(text)))
+                    if let Ok(number) = text.parse() =>
+                {
+                    Some(Json::double(number))
+                }
+                (_, default) => default.cloned(),
+            };
+            let order = match text(json, "order").map(|order| order.to_lowercase()).as_deref() {
+                None | Some("ascending") => None,
+                Some("descending") => Some("descending"),
+                Some("ignore") => Some("ignore"),
+                Some(order) => reject!("the field {name:.200} has the unknown order {order:.200}"),
+            };
+            let (doc, properties) = (text(json, "doc"), properties(json, FIELD_KEYS));
+            let field = Field { kind, doc, default, order, aliases: aliases(json)?, properties };
+            if fields.insert(name.to_owned(), field).is_some() {
+                reject!("the record {record} has two fields named {name:.200}");
+            }
+        }
+        Ok(fields)
+    }
+
+    fn full_name(&self, name: &str, namespace: &str) -> Result<String> {
+        let (namespace, name) = name.rsplit_once('.').unwrap_or((namespace, name));
+        if namespace.len() + name.len() > NAME_BYTES_MAX {
+            reject!("the full name of {name:.200} is longer than {NAME_BYTES_MAX} bytes");
+        }
+        self.budget.allocate(2 * namespace.len())?;
+        Ok(if namespace.is_empty() { name.to_owned() } else { format!("{namespace}.{name}") })
+    }
+}
+
+fn enumeration(json: &Json, name: &str) -> Result<Body> {
+    let mut symbols = IndexSet::new();
+    for symbol in required(json, "symbols", Json::texts)? {
+        if let Some(symbol) = symbols.replace(symbol) {
+            reject!("the enum {name} repeats the symbol {symbol:.200}");
+        }
+    }
+    match text(json, "default") {
+        Some(default) if !symbols.contains(&default) => {
+            reject!("the default {default:.200} is not a symbol of the enum {name}")
+        }
+        default => Ok(Body::Enum { symbols, default }),
+    }
+}
+
+fn required<'a, T>(json: &'a Json, key: &str, read: fn(&'a Json) -> Option<T>) -> Result<T> {
+    let missing =
+        || Error::Invalid(format!("\"{key}\" is missing or invalid in {:.200}", json.to_string()));
+    json.get(key).and_then(read).ok_or_else(missing)
+}
+
+fn text(json: &Json, key: &str) -> Option<String> {
+    json.get(key)?.text().map(str::to_owned)
+}
+
+fn aliases(json: &Json) -> Result<Vec<String>> {
+    if json.get("aliases").is_none() {
+        return Ok(Vec::new());
+    }
+    Ok(IndexSet::<_>::from_iter(required(json, "aliases", Json::texts)?).into_iter().collect())
+}
+
+fn properties(json: &Json, reserved: &[&str]) -> Properties {
+    let others =
+        json.members().into_iter().flatten().filter(|(key, _)| !reserved.contains(&key.as_str()));
+    others.map(|(key, value)| (key.clone(), value.clone())).collect()
+}

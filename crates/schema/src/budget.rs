@@ -1,0 +1,84 @@
+//! Bounds the time, memory and stack that one parse or check may use.
+
+use std::cell::Cell;
+
+/// The estimated memory of one schema with its references, and of one check.
+const MEMORY_BYTES_MAX: usize = 32 << 20;
+/// The recursion depth of any traversal, which may follow named types and references.
+const DEPTH_MAX: usize = 500;
+/// The number of steps between two readings of the clock.
+const CLOCK_INTERVAL: u32 = 256;
+
+/// Why a schema was rejected, or a check has no result.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The schema is invalid, or exceeds a limit.
+    #[error("{0}")]
+    Invalid(String),
+    /// The caller's time limit has passed.
+    #[error("parsing and checking the schemas takes too long; simplify the schema")]
+    Late,
+}
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Returns [`Error::Invalid`] from the function.
+macro_rules! reject {
+    ($($message:tt)+) => { return Err($crate::Error::Invalid(format!($($message)+)).into()) };
+}
+pub(crate) use reject;
+
+/// Returns whether the caller's time limit has passed.
+pub type IsLate<'a> = &'a dyn Fn() -> bool;
+
+pub(crate) struct Budget<'a> {
+    is_late: IsLate<'a>,
+    steps: Cell<u32>,
+    bytes: Cell<usize>,
+    depth: Cell<usize>,
+}
+
+/// One level of recursion, until it is dropped.
+pub(crate) struct Level<'a>(&'a Cell<usize>);
+
+impl<'a> Budget<'a> {
+    pub(crate) fn new(is_late: IsLate<'a>) -> Self {
+        Self { is_late, steps: Cell::new(0), bytes: Cell::new(0), depth: Cell::new(0) }
+    }
+
+    /// Counts a small amount of work.
+    pub(crate) fn step(&self) -> Result<()> {
+        let steps = self.steps.replace(self.steps.get().wrapping_add(1));
+        if steps.is_multiple_of(CLOCK_INTERVAL) { self.check_time() } else { Ok(()) }
+    }
+
+    pub(crate) fn check_time(&self) -> Result<()> {
+        if (self.is_late)() { Err(Error::Late) } else { Ok(()) }
+    }
+
+    pub(crate) fn allocate(&self, bytes: usize) -> Result<()> {
+        self.bytes.set(self.bytes.get().saturating_add(bytes));
+        if self.bytes.get() > MEMORY_BYTES_MAX {
+            reject!(
+                "the schema needs more than {} MiB of memory; simplify it",
+                MEMORY_BYTES_MAX >> 20
+            );
+        }
+        self.step()
+    }
+
+    pub(crate) fn nest(&self) -> Result<Level<'_>> {
+        self.step()?;
+        if self.depth.get() >= DEPTH_MAX {
+            reject!("the schema's types are cyclic, or nest more than {DEPTH_MAX} levels");
+        }
+        self.depth.set(self.depth.get() + 1);
+        Ok(Level(&self.depth))
+    }
+}
+
+impl Drop for Level<'_> {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - 1);
+    }
+}

@@ -1,0 +1,33 @@
+//! Avro, Protobuf and JSON Schema, for the schema registry, the console and the CLI.
+//!
+//! - [`Schema`] parses, prints and compares schemas as Confluent's registry does. It does no I/O.
+//! - [`records`] decodes and encodes keys and values with the schemas of a registry.
+//! - [`subject`] interprets the names of subjects.
+//!
+//! This crate is internal to Ottla, and its interface may change in any release.
+
+mod avro;
+mod budget;
+mod footprint;
+mod json;
+mod json_schema;
+#[doc(hidden)]
+pub mod json_size;
+mod protobuf;
+#[doc(hidden)]
+pub mod records;
+#[doc(hidden)]
+pub mod samples;
+mod schema;
+#[doc(hidden)]
+pub mod subject;
+#[cfg(test)]
+mod tests;
+mod verdict;
+
+#[doc(hidden)]
+pub use budget::{Error, IsLate};
+#[doc(hidden)]
+pub use schema::{Form, Format, Origin, Policy, Schema, Sources};
+#[doc(hidden)]
+pub use verdict::Incompatibility;

@@ -1,0 +1,109 @@
+//! The files that Confluent's serializers import without registering them: `google/type` and `confluent`.
+//! The compiler provides `google/protobuf`.
+
+/// The `google/type` files by base name: the `google/protobuf` file that each imports, and its types.
+const GOOGLE_TYPES: [(&str, Option<&str>, &str); 17] = [
+    (
+        "calendar_period",
+        None,
+        "enum CalendarPeriod { CALENDAR_PERIOD_UNSPECIFIED=0; DAY=1; WEEK=2; FORTNIGHT=3; MONTH=4;
+            QUARTER=5; HALF=6; YEAR=7; }",
+    ),
+    (
+        "color",
+        Some("wrappers"),
+        "message Color { float red=1; float green=2; float blue=3; google.protobuf.FloatValue alpha=4; }",
+    ),
+    ("date", None, "message Date { int32 year=1; int32 month=2; int32 day=3; }"),
+    (
+        "datetime",
+        Some("duration"),
+        "message TimeZone { string id=1; string version=2; }
+        message DateTime { int32 year=1; int32 month=2; int32 day=3; int32 hours=4; int32 minutes=5;
+            int32 seconds=6; int32 nanos=7;
+            oneof time_offset { google.protobuf.Duration utc_offset=8; TimeZone time_zone=9; } }",
+    ),
+    (
+        "dayofweek",
+        None,
+        "enum DayOfWeek { DAY_OF_WEEK_UNSPECIFIED=0; MONDAY=1; TUESDAY=2; WEDNESDAY=3; THURSDAY=4;
+            FRIDAY=5; SATURDAY=6; SUNDAY=7; }",
+    ),
+    ("decimal", None, "message Decimal { string value=1; }"),
+    (
+        "expr",
+        None,
+        "message Expr { string expression=1; string title=2; string description=3; string location=4; }",
+    ),
+    ("fraction", None, "message Fraction { int64 numerator=1; int64 denominator=2; }"),
+    (
+        "interval",
+        Some("timestamp"),
+        "message Interval { google.protobuf.Timestamp start_time=1; google.protobuf.Timestamp end_time=2; }",
+    ),
+    ("latlng", None, "message LatLng { double latitude=1; double longitude=2; }"),
+    ("localized_text", None, "message LocalizedText { string text=1; string language_code=2; }"),
+    ("money", None, "message Money { string currency_code=1; int64 units=2; int32 nanos=3; }"),
+    (
+        "month",
+        None,
+        "enum Month { MONTH_UNSPECIFIED=0; JANUARY=1; FEBRUARY=2; MARCH=3; APRIL=4; MAY=5; JUNE=6; JULY=7;
+            AUGUST=8; SEPTEMBER=9; OCTOBER=10; NOVEMBER=11; DECEMBER=12; }",
+    ),
+    (
+        "phone_number",
+        None,
+        "message PhoneNumber { oneof kind { string e164_number=1; ShortCode short_code=2; }
+            string extension=3; message ShortCode { string region_code=1; string number=2; } }",
+    ),
+    (
+        "postal_address",
+        None,
+        "message PostalAddress { int32 revision=1; string region_code=2; string language_code=3;
+            string postal_code=4; string sorting_code=5; string administrative_area=6; string locality=7;
+            string sublocality=8; repeated string address_lines=9; repeated string recipients=10;
+            string organization=11; }",
+    ),
+    ("quaternion", None, "message Quaternion { double x=1; double y=2; double z=3; double w=4; }"),
+    (
+        "timeofday",
+        None,
+        "message TimeOfDay { int32 hours=1; int32 minutes=2; int32 seconds=3; int32 nanos=4; }",
+    ),
+];
+
+const CONFLUENT: [(&str, &str); 4] = [
+    (
+        "confluent/meta.proto",
+        r#"package confluent; import "google/protobuf/descriptor.proto";
+        message Rule { string name=1; string doc=2; string expr=3; string sql=4; }
+        message Meta { string doc=1; map<string, string> params=2; repeated string tags=3;
+            repeated Rule rules=4; }
+        extend google.protobuf.FileOptions { Meta file_meta=1088; }
+        extend google.protobuf.MessageOptions { Meta message_meta=1088; }
+        extend google.protobuf.FieldOptions { Meta field_meta=1088; }
+        extend google.protobuf.EnumOptions { Meta enum_meta=1088; }
+        extend google.protobuf.EnumValueOptions { Meta enum_value_meta=1088; }"#,
+    ),
+    (
+        "confluent/type/decimal.proto",
+        "package confluent.type; message Decimal { bytes value=1; uint32 precision=2; int32 scale=3; }",
+    ),
+    // The path that older releases of Confluent's Python client import.
+    ("confluent/types/decimal.proto", r#"import public "confluent/type/decimal.proto";"#),
+    (
+        "confluent/type/variant.proto",
+        "package confluent.type; message Variant { bytes metadata=1; bytes value=2; }",
+    ),
+];
+
+/// The name and source of every file.
+pub(crate) fn files() -> impl Iterator<Item = (String, String)> {
+    let google = GOOGLE_TYPES.into_iter().map(|(name, import, types)| {
+        let import = import.map(|name| format!(r#"import "google/protobuf/{name}.proto";"#));
+        let body = format!("package google.type; {} {types}", import.unwrap_or_default());
+        (format!("google/type/{name}.proto"), body)
+    });
+    let confluent = CONFLUENT.into_iter().map(|(name, body)| (name.to_owned(), body.to_owned()));
+    google.chain(confluent).map(|(name, body)| (name, format!(r#"syntax = "proto3"; {body}"#)))
+}

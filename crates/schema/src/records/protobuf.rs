@@ -1,0 +1,255 @@
+//! Converts between Protobuf records and JSON.
+
+use std::collections::BTreeSet;
+
+use prost_reflect::prost::Message as _;
+use prost_reflect::prost::encoding::encode_varint;
+use prost_reflect::{
+    Cardinality, DescriptorPool, DynamicMessage, MessageDescriptor, ReflectMessage, Value,
+};
+
+use super::protobuf_json;
+use crate::budget::Budget;
+use crate::protobuf::compile::{ROOT_FILE, pool};
+use crate::{Origin, Sources};
+
+/// A compiled schema file, which may define several message types.
+pub(super) struct Schema {
+    pool: DescriptorPool,
+    /// The names of the messages that the file's text declares. Each map field adds another.
+    declared: BTreeSet<String>,
+}
+
+impl Schema {
+    pub(super) fn new(schema: &str, parts: &[(String, String)]) -> Result<Self, String> {
+        let words = schema.split(|c: char| !c.is_alphanumeric() && c != '_');
+        let words = words.filter(|word| !word.is_empty());
+        let declared = words.clone().zip(words.skip(1)).filter(|(word, _)| *word == "message");
+        let declared = declared.map(|(_, name)| name.to_owned()).collect();
+        let references: Vec<_> = parts.iter().map(|(name, text)| (&**name, &**text)).collect();
+        let sources = Sources { text: schema, references: &references, origin: Origin::Stored };
+        let parsed = crate::protobuf::Schema::parse(sources, &Budget::new(&|| false));
+        Ok(Self {
+            pool: parsed.and_then(|schema| pool(&schema)).map_err(|error| error.to_string())?,
+            declared,
+        })
+    }
+
+    /// Decodes a record to JSON text.
+    pub(super) fn read(&self, mut record: &[u8]) -> Result<String, String> {
+        let message = self.message(&mut record);
+        let message = message
+            .ok_or("the record refers to a message type that is not in its Protobuf schema")?;
+        protobuf_json::read(message, record)
+    }
+
+    /// Reads the message indexes that precede the data: the index of a message in the file, then those of
+    /// nested messages. As in Confluent's Java serializer, they count only the messages in the text.
+    fn message(&self, record: &mut &[u8]) -> Option<MessageDescriptor> {
+        let count = varint(record).filter(|count| *count <= super::json::DEPTH_MAX)?;
+        let indexes = (0..count).map(|_| varint(record)).collect::<Option<Vec<_>>>()?;
+        // An empty list is the short form of `[0]`, the first message.
+        let (first, inner) = indexes.split_first().unwrap_or((&0, &[]));
+        let file = self.pool.get_file_by_name(ROOT_FILE)?;
+        let outer = file.messages().nth(*first)?;
+        inner.iter().try_fold(outer, |message, index| self.children(&message).nth(*index))
+    }
+
+    fn children(&self, parent: &MessageDescriptor) -> impl Iterator<Item = MessageDescriptor> {
+        parent
+            .child_messages()
+            .filter(|message| !message.is_map_entry() || self.declared.contains(message.name()))
+    }
+
+    /// Finds a message by its name, by default the first one, and appends its indexes to `prefix`.
+    pub(super) fn select(
+        &self,
+        name: Option<&str>,
+        prefix: &mut Vec<u8>,
+    ) -> Option<MessageDescriptor> {
+        let file = self.pool.get_file_by_name(ROOT_FILE)?;
+        let in_package =
+            |name| self.pool.get_message_by_name(&format!("{}.{name}", file.package_name()));
+        let message = name.map_or_else(
+            || file.messages().next(),
+            |name| in_package(name).or(self.pool.get_message_by_name(name)),
+        )?;
+        let path = std::iter::successors(Some(message.clone()), MessageDescriptor::parent_message);
+        let indexes = path.map(|step| match step.parent_message() {
+            Some(parent) => self.children(&parent).position(|other| other == step),
+            None => file.messages().position(|other| other == step),
+        });
+        let mut indexes = indexes.collect::<Option<Vec<_>>>()?;
+        if indexes != [0] {
+            indexes.push(indexes.len());
+        }
+        indexes.into_iter().rev().for_each(|number| encode_varint(2 * number as u64, prefix));
+        Some(message)
+    }
+}
+
+/// Appends a message that is given in the standard JSON mapping.
+pub(super) fn write(
+    message: &MessageDescriptor,
+    json: &str,
+    out: &mut Vec<u8>,
+) -> Result<(), serde_json::Error> {
+    let mut input = serde_json::Deserializer::from_str(json);
+    let message = DynamicMessage::deserialize(message.clone(), &mut input)?;
+    out.extend(message.encode_to_vec());
+    match missing_field(&Value::Message(message)) {
+        Some(name) => {
+            Err(serde::de::Error::custom(format!("the required field {name} is missing")))
+        }
+        None => input.end(),
+    }
+}
+
+fn missing_field(value: &Value) -> Option<String> {
+    match value {
+        Value::List(items) => items.iter().find_map(missing_field),
+        Value::Map(entries) => entries.values().filter_map(missing_field).min(),
+        Value::Message(message) => {
+            let missing = message.descriptor().fields().find(|field| {
+                field.cardinality() == Cardinality::Required && !message.has_field(field)
+            });
+            missing
+                .map(|field| field.full_name().to_owned())
+                .or_else(|| message.fields().find_map(|(_, value)| missing_field(value)))
+        }
+        _ => None,
+    }
+}
+
+/// Reads a zigzag varint of up to three bytes; `None` if it is negative.
+fn varint(rest: &mut &[u8]) -> Option<usize> {
+    let mut number = 0;
+    for shift in [0, 7, 14] {
+        let byte = rest.split_off_first()?;
+        number |= usize::from(byte & 0x7f) << shift;
+        if byte & 0x80 == 0 {
+            return (number & 1 == 0).then_some(number >> 1);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = r#"syntax = "proto3"; package exam;
+        import "google/protobuf/timestamp.proto"; import "person.proto";
+        message Order { int64 id = 1; Person by = 2; google.protobuf.Timestamp at = 3; message Line { string item = 1; } }
+        message Other { bool yes = 1; }"#;
+    const PERSON: &str = r#"syntax = "proto3"; package exam; message Person { string name = 1; }"#;
+
+    #[test]
+    fn a_record_is_read_by_the_message_that_it_names() {
+        let parts = vec![("person.proto".to_owned(), PERSON.to_owned())];
+        let schema = Schema::new(FILE, &parts).unwrap();
+        for (record, want) in [
+            (
+                &[0, 8, 7, 18, 5, 10, 3, b'B', b'o', b'b'][..],
+                serde_json::json!({"id": "7", "by": {"name": "Bob"}}),
+            ),
+            (&[2, 2, 8, 1], serde_json::json!({"yes": true})),
+            (&[4, 0, 0, 10, 1, b'x'], serde_json::json!({"item": "x"})),
+        ] {
+            assert_eq!(
+                serde_json::from_str::<serde_json::Value>(&schema.read(record).unwrap()).unwrap(),
+                want
+            );
+        }
+        for record in [&[][..], &[4, 0], &[2, 8], &[0, 8], &[0, 18, 255, 255]] {
+            assert!(schema.read(record).is_err(), "{record:?}");
+        }
+        assert!(Schema::new("message", &[]).is_err());
+    }
+
+    fn read(body: &str, record: &[u8]) -> String {
+        let schema = Schema::new(&format!("syntax = 'proto3'; {body}"), &[]);
+        schema.and_then(|schema| schema.read(record)).unwrap_or_else(|error| error)
+    }
+
+    #[test]
+    fn a_deeply_nested_option_is_rejected_before_it_overflows_the_stack() {
+        let types = "import 'google/protobuf/descriptor.proto'; message R { R a = 1; }
+            extend google.protobuf.MessageOptions { R x = 5000; }";
+        let too_deep = "nests more than 40 levels";
+        for (option, want) in [
+            (format!("= {}{{}}{}", "{a:".repeat(20_000), "}".repeat(20_000)), too_deep),
+            (format!("{} = {{}}", ".(a)".repeat(20_000)), too_deep),
+            (format!("{} = {{}}", ".a".repeat(20_000)), "expected a name"),
+        ] {
+            let error = read(&format!("{types} message A {{ option (x){option}; }}"), b"\0");
+            assert!(error.contains(want), "{error}");
+        }
+    }
+
+    #[test]
+    fn message_indexes_count_only_the_messages_in_the_text() {
+        let rest = "message B { string b = 1; } message C { string c = 1; } }";
+        let implicit = format!("message A {{ map<string, string> m = 1; {rest}");
+        assert_eq!(read(&implicit, b"\x04\0\0\n\x01x"), r#"{"b":"x"}"#);
+        assert_eq!(read(&implicit, b"\x04\0\x02\n\x01x"), r#"{"c":"x"}"#);
+        assert!(read(&implicit, b"\x04\0\x04").contains("not in its Protobuf schema"));
+        let explicit = format!(
+            "message A {{ repeated MEntry m = 1; message MEntry {{ option map_entry = true;
+                string key = 1; string value = 2; }} {rest}"
+        );
+        assert_eq!(read(&explicit, b"\x04\0\x02\n\x01x"), r#"{"b":"x"}"#);
+    }
+
+    #[test]
+    fn an_import_named_like_a_common_file_does_not_replace_the_schema() {
+        let root = "syntax = 'proto3'; import 'schema.proto'; message A { string a = 1; }";
+        let parts = vec![("schema.proto".to_owned(), PERSON.to_owned())];
+        let schema = Schema::new(root, &parts).unwrap();
+        assert_eq!(schema.read(b"\0\n\x01x").unwrap(), r#"{"a":"x"}"#);
+    }
+
+    #[test]
+    fn the_built_in_files_need_no_references() {
+        let imports: String = crate::protobuf::imports::files()
+            .map(|(name, _)| format!("import '{name}';"))
+            .collect();
+        let body = format!(
+            r#"{imports} message A {{
+                option (confluent.message_meta).doc = "a";
+                google.type.Date day = 1 [(confluent.field_meta) = {{ tags: ["PII"],
+                    params: [{{ key: "k", value: "v" }}] }}];
+                confluent.type.Decimal price = 2; }}"#
+        );
+        assert_eq!(
+            read(&body, b"\0\n\x02\x10\x07\x12\x06\n\x02\x04\xd2\x18\x02"),
+            r#"{"day":{"year":0,"month":7,"day":0},"price":"12.34"}"#
+        );
+    }
+
+    #[test]
+    fn values_without_a_standard_form_are_shown_and_labelled() {
+        let body = "import 'google/protobuf/any.proto'; import 'google/protobuf/timestamp.proto';
+            import 'google/protobuf/wrappers.proto';
+            message A { google.protobuf.Any any = 1; google.protobuf.Timestamp at = 2;
+                google.protobuf.Int64Value count = 3; }
+            message B { map<int32, E> m = 1; enum E { NO = 0; YES = 1; } }";
+        for (record, want) in [
+            (
+                &b"\0\n\x08\n\x03x/Y\x12\x01\xff"[..],
+                r#"{"any":{"@type":"x/Y","@value_base64":"/w=="}}"#,
+            ),
+            (b"\0\n\x05\n\x03x/B", r#"{"any":{"@type":"x/B","m":{}}}"#),
+            (b"\0\x12\x02\x08\x01", r#"{"at":"1970-01-01T00:00:01Z"}"#),
+            (
+                b"\0\x12\x0a\x08\xff\xff\xff\xff\xff\xff\xff\xff\x7f",
+                r#"{"at":{"seconds":"9223372036854775807","nanos":0}}"#,
+            ),
+            (b"\0\x1a\0", r#"{"count":"0"}"#),
+            (b"\0\x20\x01", r#"{"@unknown_fields_base64":"IAE="}"#),
+            (b"\x02\x02\n\x04\x08\x02\x10\x01\n\x04\x08\x01\x10\x09", r#"{"m":{"1":9,"2":"YES"}}"#),
+        ] {
+            assert_eq!(read(body, record), want);
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! A schema file on the command line, as the body of a request.
+
+use std::path::{Path, PathBuf};
+
+use clap::ValueEnum;
+use serde_json::{Value, json};
+
+use crate::client::text_file;
+use crate::failure::{Failure, Outcome, file_error};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct SchemaFile {
+    /// Subject name, such as orders-value
+    pub(super) subject: String,
+    /// Schema file, or - for standard input
+    file: PathBuf,
+    /// Schema format [default: from the extension .avsc, .proto or .json]
+    #[arg(short = 't', long = "type", value_enum, ignore_case = true, value_name = "FORMAT")]
+    format: Option<Format>,
+    /// Referenced schema, by default its latest version; may be repeated
+    #[arg(short, long = "reference", value_name = "NAME=SUBJECT[@VERSION]", value_parser = reference)]
+    references: Vec<Value>,
+    /// Normalize the schema first
+    #[arg(long)]
+    pub(super) normalize: bool,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Format {
+    Avro,
+    Protobuf,
+    Json,
+}
+
+impl SchemaFile {
+    pub(super) fn body(&self) -> Outcome<Value> {
+        let extension = self.file.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+        let format = match (self.format, &*extension) {
+            (Some(Format::Avro), _) | (None, "avsc" | "avro") => "AVRO",
+            (Some(Format::Protobuf), _) | (None, "proto") => "PROTOBUF",
+            (Some(Format::Json), _) | (None, "json") => "JSON",
+            _ => {
+                return Err(Failure::Usage(format!(
+                    "the format of {} is unknown; pass --type",
+                    self.file.display()
+                )));
+            }
+        };
+        let path = if self.file == Path::new("-") { Path::new("/dev/stdin") } else { &self.file };
+        let text = text_file::read(path).map_err(|error| file_error(path, &error))?;
+        let is_avro_record = || {
+            serde_json::from_str::<Value>(&text)
+                .is_ok_and(|json| json.get("type") == Some(&json!("record")))
+        };
+        let format = if self.format.is_none() && is_avro_record() { "AVRO" } else { format };
+        Ok(json!({"schemaType": format, "schema": text, "references": self.references}))
+    }
+}
+
+/// Splits `SUBJECT[@VERSION]`.
+pub(super) fn split_version(text: &str) -> (&str, Option<i32>) {
+    match text.rsplit_once('@') {
+        Some((subject, "latest")) => (subject, None),
+        Some((subject, version)) if let Ok(version) = version.parse() => (subject, Some(version)),
+        _ => (text, None),
+    }
+}
+
+fn reference(text: &str) -> Result<Value, &'static str> {
+    let (name, target) =
+        text.split_once('=').ok_or("expected NAME=SUBJECT or NAME=SUBJECT@VERSION")?;
+    let (subject, version) = split_version(target);
+    Ok(json!({"name": name, "subject": subject, "version": version.unwrap_or(-1)}))
+}

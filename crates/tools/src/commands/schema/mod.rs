@@ -1,0 +1,266 @@
+//! `ottla schema`: manages the built-in schema registry, or any other with Confluent's API.
+
+mod connection;
+mod file;
+pub(super) mod records;
+
+use ottla_schema::records::{Client, encode_subject};
+use serde_json::{Map, Value, json};
+
+pub(super) use self::connection::is_registry_property;
+use self::connection::{RegistryArgs, call};
+use self::file::SchemaFile;
+use super::Common;
+use crate::failure::{Outcome, failed};
+use crate::io::output::{Out, array, cell};
+use crate::runtime::block_on;
+
+const EXAMPLES: &str = "Examples:
+  ottla schema register orders-value order.avsc
+  ottla schema register orders-value order.proto -r money.proto=money@2";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct SchemaArgs {
+    #[command(flatten)]
+    common: Common,
+    #[command(flatten)]
+    registry: RegistryArgs,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// List the subjects, or the versions of one
+    List {
+        /// Subject name
+        subject: Option<String>,
+        /// Include soft-deleted ones
+        #[arg(long)]
+        deleted: bool,
+    },
+    /// Print a schema
+    Get {
+        /// Subject name
+        #[arg(required_unless_present = "id")]
+        subject: Option<String>,
+        /// Version number [default: the latest]
+        #[arg(value_name = "VERSION")]
+        number: Option<u32>,
+        /// Schema id, in place of a subject
+        #[arg(long, conflicts_with = "subject")]
+        id: Option<u32>,
+    },
+    /// Register a schema as a new version, unless the subject has it
+    #[command(after_help = EXAMPLES)]
+    Register(SchemaFile),
+    /// Check whether a schema is compatible; exit with 1 if not
+    Check(SchemaFile),
+    /// Find the version of a subject that has a schema
+    Lookup(SchemaFile),
+    /// Soft-delete a subject or one version; its id still resolves
+    Delete {
+        /// Subject name
+        subject: String,
+        /// Version number [default: all]
+        #[arg(value_name = "VERSION")]
+        number: Option<u32>,
+        /// Remove what is already soft-deleted; records with its id become undecodable
+        #[arg(long)]
+        permanent: bool,
+    },
+    /// Show or change the compatibility settings
+    Config(ConfigArgs),
+    /// Show or change the mode
+    Mode(ModeArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct Scope {
+    /// Subject name, or a context as :.NAME: [default: the default context]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    subject: Option<String>,
+    /// Remove the setting, so that it is inherited
+    #[arg(long)]
+    reset: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct ConfigArgs {
+    #[command(flatten)]
+    scope: Scope,
+    /// NONE, or BACKWARD, FORWARD or FULL, each optionally with _TRANSITIVE
+    #[arg(long, value_name = "LEVEL", conflicts_with = "reset")]
+    compatibility: Option<String>,
+    /// STRICT, or LENIENT to let optional JSON properties come and go
+    #[arg(long, conflicts_with = "reset")]
+    policy: Option<String>,
+    /// Whether to normalize all schemas
+    #[arg(long, value_name = "BOOLEAN", conflicts_with = "reset")]
+    normalize: Option<bool>,
+}
+
+#[derive(Debug, clap::Args)]
+struct ModeArgs {
+    #[command(flatten)]
+    scope: Scope,
+    /// READWRITE, READONLY or IMPORT
+    #[arg(long, value_name = "MODE", conflicts_with = "reset")]
+    set: Option<String>,
+    /// Enter IMPORT even if versions exist, and keep the soft-deleted ones
+    #[arg(long, requires = "set")]
+    force: bool,
+}
+
+pub(crate) fn run(args: &SchemaArgs) -> Outcome {
+    let selection = args.common.servers.select()?;
+    let settings = selection.settings()?;
+    let target = selection.target_with(&settings, args.common.timeout())?;
+    let client = block_on(args.registry.connect(&settings, &target))??;
+    let mut out = Out::new(args.common.output);
+    execute(&args.command, &client, &mut out).and(out.flush())
+}
+
+fn execute(command: &Command, client: &Client, out: &mut Out) -> Outcome {
+    let upper = |text: &Option<String>| text.as_deref().map(str::to_uppercase);
+    match command {
+        Command::List { subject, deleted } => list(client, subject.as_deref(), *deleted, out),
+        Command::Get { subject, number, id } => {
+            let version = number.map_or_else(|| "latest".to_owned(), |number| number.to_string());
+            let by_subject =
+                format!("{}/versions/{version}", path(subject.as_deref().unwrap_or_default()));
+            let found = get(client, &id.map_or(by_subject, |id| format!("schemas/ids/{id}")))?;
+            out.report(&found, || {
+                found.get("schema").and_then(Value::as_str).unwrap_or_default().to_owned()
+            })
+        }
+        Command::Register(file) | Command::Lookup(file) => {
+            let suffix = if matches!(command, Command::Register(_)) { "/versions" } else { "" };
+            let found = call(
+                client,
+                "POST",
+                &format!("{}{suffix}?normalize={}", path(&file.subject), file.normalize),
+                &file.body()?,
+            )?;
+            // Older registries return only the id.
+            let version = found
+                .get("version")
+                .map_or_else(|| "a version".to_owned(), |number| format!("version {number}"));
+            out.report(&found, || {
+                format!(
+                    "The schema is {version} of {}, with id {}.",
+                    file.subject,
+                    cell(found.get("id"))
+                )
+            })
+        }
+        Command::Check(file) => check(client, file, out),
+        Command::Delete { subject, number, permanent } => {
+            let version = number.map(|number| format!("/versions/{number}")).unwrap_or_default();
+            let deleted = call(
+                client,
+                "DELETE",
+                &format!("{}{version}?permanent={permanent}", path(subject)),
+                &Value::Null,
+            )?;
+            let versions = if deleted.is_array() { deleted } else { json!([deleted]) };
+            let verb = if *permanent { "Permanently deleted" } else { "Soft-deleted" };
+            let report = json!({"subject": subject, "versions": versions, "permanent": permanent});
+            out.report(&report, || {
+                format!("{verb} version(s) {} of {subject}.", cell(Some(&versions)))
+            })
+        }
+        Command::Config(ConfigArgs { scope, compatibility, policy, normalize }) => {
+            let fields = json!({"compatibility": upper(compatibility), "compatibilityPolicy": upper(policy), "normalize": normalize});
+            scope.update(client, "config", "", &fields, out)
+        }
+        Command::Mode(ModeArgs { scope, set, force }) => scope.update(
+            client,
+            "mode",
+            &format!("?force={force}"),
+            &json!({"mode": upper(set)}),
+            out,
+        ),
+    }
+}
+
+fn path(subject: &str) -> String {
+    format!("subjects/{}", encode_subject(subject))
+}
+
+fn get(client: &Client, path: &str) -> Outcome<Value> {
+    call(client, "GET", path, &Value::Null)
+}
+
+fn list(client: &Client, subject: Option<&str>, deleted: bool, out: &mut Out) -> Outcome {
+    let all = subject
+        .map_or_else(|| "subjects".to_owned(), |subject| format!("{}/versions", path(subject)));
+    let Value::Array(items) = get(client, &format!("{all}?deleted={deleted}"))? else {
+        return Err(failed(
+            "the server did not respond with a list; check that it is a schema registry",
+        ));
+    };
+    if subject.is_none() {
+        return out.rows(&["subject"], items.iter().map(|name| json!({"subject": name})).collect());
+    }
+    let row = |number: &Value| {
+        let found = get(client, &format!("{all}/{number}?deleted={deleted}"))?;
+        let kind = found.get("schemaType").and_then(Value::as_str).unwrap_or("AVRO");
+        Ok(
+            json!({"version": number, "id": found.get("id"), "type": kind, "deleted": found.get("deleted")}),
+        )
+    };
+    out.rows(&["version", "id", "type", "deleted"], items.iter().map(row).collect::<Outcome<_>>()?)
+}
+
+fn check(client: &Client, file: &SchemaFile, out: &mut Out) -> Outcome {
+    let path = format!(
+        "compatibility/{}/versions?verbose=true&normalize={}",
+        path(&file.subject),
+        file.normalize
+    );
+    let verdict = call(client, "POST", &path, &file.body()?)?;
+    if verdict.get("is_compatible") == Some(&Value::Bool(true)) {
+        return out.report(&verdict, || format!("The schema is compatible with {}.", file.subject));
+    }
+    let printed = out.report(&verdict, || {
+        array(&verdict, "messages").iter().map(|message| cell(Some(message)) + "\n").collect()
+    });
+    Err::<(), _>(failed(format!("the schema is incompatible with {}", file.subject))).and(printed)
+}
+
+impl Scope {
+    /// Sets the fields that are not null, and prints the settings that then apply.
+    fn update(
+        &self,
+        client: &Client,
+        kind: &str,
+        query: &str,
+        fields: &Value,
+        out: &mut Out,
+    ) -> Outcome {
+        let path = self.subject.as_deref().map_or_else(
+            || kind.to_owned(),
+            |subject| format!("{kind}/{}", encode_subject(subject)),
+        );
+        let fields: Map<_, _> = fields
+            .as_object()
+            .cloned()
+            .into_iter()
+            .flatten()
+            .filter(|(_, value)| !value.is_null())
+            .collect();
+        if self.reset {
+            call(client, "DELETE", &path, &Value::Null)?;
+        } else if !fields.is_empty() {
+            call(client, "PUT", &format!("{path}{query}"), &fields.into())?;
+        }
+        let current = get(client, &format!("{path}?defaultToGlobal=true"))?;
+        let lines = current
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(|(name, value)| format!("{name}={}\n", cell(Some(value))));
+        out.report(&current, || lines.collect())
+    }
+}

@@ -1,0 +1,171 @@
+//! Encodes the records of `topic produce`, and decodes those of `topic consume`, with a schema registry.
+
+use std::time::{Duration, Instant};
+
+use ottla_protocol::ids::Monotonic;
+use ottla_protocol::records::Record;
+use ottla_schema::records::{Encoder, LookupError, Reader, Registry};
+
+use super::connection::RegistryArgs;
+use super::file::split_version;
+use crate::client::{Target, TopicPartition};
+use crate::failure::{Failure, Outcome, failed, print_error};
+use crate::properties::Properties;
+use crate::time::now_millis;
+
+const PARTS: [&str; 2] = ["key", "value"];
+const ID_HEADERS: [&[u8]; 2] = [b"__key_schema_id", b"__value_schema_id"];
+const ENCODING_TIMEOUT: Duration = Duration::from_secs(10);
+const WARNINGS_MAX: u64 = 10;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct EncodeArgs {
+    /// Encode each value, given as JSON, with this registered schema; MESSAGE selects a Protobuf message
+    #[arg(long, value_name = "SUBJECT[@VERSION][#MESSAGE]")]
+    value_schema: Option<String>,
+    /// The same for each key
+    #[arg(long, value_name = "SUBJECT[@VERSION][#MESSAGE]")]
+    key_schema: Option<String>,
+    #[command(flatten)]
+    registry: RegistryArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct DecodeArgs {
+    /// Print the keys and values that name a schema as JSON
+    #[arg(long)]
+    decode: bool,
+    #[command(flatten)]
+    registry: RegistryArgs,
+}
+
+/// The encoders of the keys and the values.
+#[derive(Default)]
+pub(crate) struct Encoders([Option<Encoder>; 2]);
+
+pub(crate) struct Decoder<'a> {
+    readers: [Reader<'a>; 2],
+    failures: u64,
+}
+
+impl EncodeArgs {
+    pub(crate) async fn load(&self, settings: &Properties, target: &Target) -> Outcome<Encoders> {
+        if self.key_schema.is_none() && self.value_schema.is_none() {
+            return Ok(Encoders::default());
+        }
+        let client = self.registry.connect(settings, target).await?;
+        let load = |text: &str| {
+            let (rest, message) = text.rsplit_once('#').unwrap_or((text, ""));
+            let (subject, version) = split_version(rest);
+            Encoder::new(&client, subject, version, Some(message).filter(|name| !name.is_empty()))
+                .map_err(|error| {
+                    let failure = if matches!(error, LookupError::Unknown(_)) {
+                        Failure::NotFound
+                    } else {
+                        Failure::Failed
+                    };
+                    failure(format!("failed to load the schema {text}: {}", error.into_message()))
+                })
+        };
+        Ok(Encoders([
+            self.key_schema.as_deref().map(load).transpose()?,
+            self.value_schema.as_deref().map(load).transpose()?,
+        ]))
+    }
+}
+
+impl Encoders {
+    /// Null keys and values stay null.
+    pub(crate) fn encode<'a>(&self, mut record: Record<'a>) -> Result<Record<'a>, String> {
+        for ((encoder, data), (part, header)) in self
+            .0
+            .iter()
+            .zip([&mut record.key, &mut record.value])
+            .zip(PARTS.iter().zip(ID_HEADERS))
+        {
+            let (Some(encoder), Some(data)) = (encoder, data) else { continue };
+            let (json, begun) = (
+                str::from_utf8(data).map_err(|_| format!("the {part} is not in UTF-8"))?,
+                Instant::now(),
+            );
+            let encoded = encoder.encode(json, &|| begun.elapsed() > ENCODING_TIMEOUT);
+            *data =
+                encoded.map_err(|error| format!("failed to encode the {part}: {error}"))?.into();
+            // Deserializers would prefer a copied header to the new prefix.
+            record.headers.retain(|other| *other.key != *header);
+        }
+        Ok(record)
+    }
+}
+
+impl DecodeArgs {
+    pub(crate) async fn connect(
+        &self,
+        settings: &Properties,
+        target: &Target,
+    ) -> Outcome<Option<Registry>> {
+        Ok(if self.decode {
+            Some(Registry::new(Box::new(self.registry.connect(settings, target).await?)))
+        } else {
+            None
+        })
+    }
+}
+
+impl<'a> Decoder<'a> {
+    pub(crate) fn new(registry: &'a Registry) -> Self {
+        // Keys are often numbers, which may look like the prefix with an id.
+        let reader = |is_guessing| {
+            Reader::new(registry, &|| Monotonic(0).plus_millis(now_millis()), is_guessing)
+                .naming_branches()
+        };
+        Self { readers: [reader(true), reader(false)], failures: 0 }
+    }
+
+    /// Data that fails to decode stays as it is.
+    pub(crate) fn decode<'r>(
+        &mut self,
+        partition: &TopicPartition,
+        mut record: Record<'r>,
+    ) -> Record<'r> {
+        for ((reader, data), (part, name)) in self
+            .readers
+            .iter_mut()
+            .zip([&mut record.key, &mut record.value])
+            .zip(PARTS.iter().zip(ID_HEADERS))
+        {
+            let header = record
+                .headers
+                .iter()
+                .rfind(|header| *header.key == *name)
+                .and_then(|header| header.value.as_deref());
+            match data
+                .as_deref()
+                .and_then(|data| reader.describe(data, header))
+                .map(|described| described.value)
+            {
+                Some(Ok((_, json))) => *data = Some(json.into_bytes().into()),
+                Some(Err(reason)) => {
+                    self.failures += 1;
+                    if self.failures <= WARNINGS_MAX {
+                        print_error(format_args!(
+                            "ottla: {partition}: failed to decode the {part} at offset {}: {reason}",
+                            record.offset
+                        ));
+                    }
+                }
+                None => {}
+            }
+        }
+        record
+    }
+
+    pub(crate) fn finish(self) -> Outcome {
+        match self.failures {
+            0 => Ok(()),
+            count => Err(failed(format!(
+                "failed to decode {count} key(s) or value(s), which were printed as they are"
+            ))),
+        }
+    }
+}
