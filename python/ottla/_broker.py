@@ -6,7 +6,7 @@ from pathlib import Path
 from ._errors import StartError
 from ._fixture import Fixture
 from ._node import TIMEOUT_SECONDS, Node, wait_until_ready
-from ._settings import Config, as_text
+from ._settings import REGISTRY_LISTENER, Config, as_text, registry_settings
 from ._topics import Topics, topic_flags
 
 _REJECTED = {
@@ -24,17 +24,19 @@ class Broker(Fixture):
     `config` has broker settings. The data is in a temporary directory, or in `data_dir`, which is never deleted.
     `timeout` limits each start and each graceful shutdown, in seconds. The ports stay the same across restarts.
     `topics`, such as `["orders:3", "audit"]` or `{"orders": 3}`, have leaders when the constructor returns.
+    `schema_registry` serves the built-in schema registry at `schema_registry_url`.
     """
 
     def __init__(self, config: Config | None = None, data_dir: str | os.PathLike[str] | None = None, timeout: float = TIMEOUT_SECONDS,
-                 *, topics: Topics | None = None):
-        settings = {"listeners": _LISTENERS, "ottla.admin.listener": "127.0.0.1:0", **as_text(config, _REJECTED)}
+                 *, topics: Topics | None = None, schema_registry: bool = False):
+        settings = {"listeners": _LISTENERS, "ottla.admin.listener": "127.0.0.1:0", **registry_settings(schema_registry),
+                    **as_text(config, _REJECTED)}
         # The broker would add this listener too, but on another port after each restart.
         if "controller.listener.names" not in settings and "CONTROLLER://" not in settings["listeners"].upper():
             settings["listeners"] += ",CONTROLLER://127.0.0.1:0"
         super().__init__(timeout)
         with self._first_start():
-            for key in ("listeners", "ottla.admin.listener"):
+            for key in settings.keys() & {"listeners", "ottla.admin.listener", REGISTRY_LISTENER}:
                 settings[key] = self._with_ports(settings[key])
             directory = self._workspace.directory / "data" if data_dir is None else _checked_data_dir(data_dir)
             self._node = Node(self._workspace, "the broker", directory, _with_inter_broker_listener(settings))
@@ -56,6 +58,11 @@ class Broker(Fixture):
     def admin_address(self) -> str | None:
         """The `host:port` of the health routes, the metrics and the console, unless that listener is disabled."""
         return self._node.ready["admin"]
+
+    @property
+    def schema_registry_url(self) -> str | None:
+        """The value for a client's `schema.registry.url`, if the registry is enabled."""
+        return self._node.ready["schema_registry"]
 
     @property
     def data_dir(self) -> Path:

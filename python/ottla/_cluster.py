@@ -10,7 +10,7 @@ from ._errors import Error, StartError
 from ._fixture import Fixture
 from ._metadata import broker_ids
 from ._node import TIMEOUT_SECONDS, Node, wait_until_ready
-from ._settings import Config, as_text
+from ._settings import REGISTRY_LISTENER, Config, as_text, registry_settings
 from ._topics import Topics, topic_flags
 
 _ANY_PORT = "127.0.0.1:0"
@@ -36,17 +36,19 @@ class Cluster(Fixture):
     settings for all nodes; `node_config` overrides them by node id. `timeout` limits each start and each graceful
     shutdown, in seconds. The ports stay the same across restarts.
     `topics`, such as `["orders:3", "audit"]` or `{"orders": 3}`, have leaders when the constructor returns.
+    `schema_registry` serves the built-in schema registry at `schema_registry_url`.
     """
 
     def __init__(self, nodes: int = 3, config: Config | None = None, node_config: Mapping[int, Config] | None = None,
-                 timeout: float = TIMEOUT_SECONDS, *, topics: Topics | None = None):
+                 timeout: float = TIMEOUT_SECONDS, *, topics: Topics | None = None, schema_registry: bool = False):
         if nodes < 1:
             raise StartError(f"rejected nodes={nodes}: a cluster needs at least one node")
         self._ids = range(1, nodes + 1)
         self._voter_ids = self._ids[:_VOTERS_MAX]
         if unknown := [node_id for node_id in node_config or {} if node_id not in self._ids]:
             raise StartError(f"rejected the settings for node {unknown[0]!r}: the node ids are 1 to {nodes}")
-        settings = [{**as_text(config, _REJECTED), **as_text((node_config or {}).get(node_id), _REJECTED)} for node_id in self._ids]
+        shared = {**registry_settings(schema_registry), **as_text(config, _REJECTED)}
+        settings = [{**shared, **as_text((node_config or {}).get(node_id), _REJECTED)} for node_id in self._ids]
         self._is_secured = any(_SECURED.search(own.get("listener.security.protocol.map", "")) for own in settings)
         if flags := topic_flags(topics):
             flags.append(f"--wait-for-brokers={nodes}")
@@ -66,6 +68,11 @@ class Cluster(Fixture):
     def bootstrap_servers(self) -> str:
         """The value for a client's `bootstrap.servers`: the addresses of all nodes, running or not."""
         return ",".join(map(self.address, self._ids))
+
+    @property
+    def schema_registry_url(self) -> str | None:
+        """The value for a client's `schema.registry.url`: the URLs of all nodes that have the registry, running or not."""
+        return ",".join(filter(None, (self._node(node_id).ready["schema_registry"] for node_id in self._ids))) or None
 
     def address(self, node_id: int) -> str:
         """The `host:port` on which a node serves clients."""
@@ -152,6 +159,8 @@ class Cluster(Fixture):
             }
             merged = {**defaults, **overrides, **managed}
             merged["ottla.admin.listener"] = self._with_ports(merged.get("ottla.admin.listener", _ANY_PORT))
+            if REGISTRY_LISTENER in merged:
+                merged[REGISTRY_LISTENER] = self._with_ports(merged[REGISTRY_LISTENER])
             directory = self._workspace.directory / f"data-{node_id}"
             self._nodes.append(Node(self._workspace, f"node {node_id}", directory, merged, [f"--cluster-id={cluster_id}"]))
 

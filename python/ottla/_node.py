@@ -27,6 +27,7 @@ class Ready(TypedDict):
     bootstrap_servers: str
     listeners: dict[str, str]
     admin: str | None
+    schema_registry: str | None
 
 
 class Node:
@@ -128,7 +129,8 @@ class Node:
             ready = None
         if not isinstance(ready, dict) or ready.get("event") != "ready":
             raise self.start_error(f"{self._command[0]} printed {self._output[:200]!r} instead of the readiness line")
-        self._ready = Ready(bootstrap_servers=ready["bootstrap_servers"], listeners=ready["listeners"], admin=ready["admin"])
+        self._ready = Ready(bootstrap_servers=ready["bootstrap_servers"], listeners=ready["listeners"], admin=ready["admin"],
+                            schema_registry=ready.get("schema_registry"))
         self.is_ready = True
 
     def start_error(self, cause: str) -> StartError:

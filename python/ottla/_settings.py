@@ -8,6 +8,7 @@ from ._errors import StartError
 
 # Type checkers infer `object` for the values of a dictionary that mixes strings and numbers.
 Config = Mapping[str, object]
+REGISTRY_LISTENER = "ottla.schema.registry.listener"
 """Broker settings by their names in server.properties. A value is a string, a number, a bool or a path."""
 
 _SECRET_KEY = re.compile(r"(password|passphrase|secret|\.(jaas\.config|key|login|token|connection\.string|credentials\.json))$")
@@ -46,3 +47,8 @@ def hide_secrets(settings: Mapping[str, str]) -> tuple[dict[str, str], dict[str,
         visible["config.providers"] = ",".join([*providers, _PROVIDER])
         visible[f"config.providers.{_PROVIDER}.class"] = "org.apache.kafka.common.config.provider.EnvVarConfigProvider"
     return visible, variables
+
+
+def registry_settings(is_enabled: bool) -> dict[str, str]:
+    """The default for the schema registry's listener."""
+    return {REGISTRY_LISTENER: "127.0.0.1:0"} if is_enabled else {}

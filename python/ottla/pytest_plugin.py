@@ -11,7 +11,8 @@ import pytest
 from . import Broker, Cluster
 
 _LOG_LINES_MAX = 100
-_MARKER = "ottla(config=None, topics=None, nodes=3, node_config=None, timeout=60): arguments for ottla_broker and ottla_cluster"
+_MARKER = ("ottla(config=None, topics=None, nodes=3, node_config=None, timeout=60, schema_registry=False): "
+           "arguments for ottla_broker and ottla_cluster")
 _CLUSTER_ONLY = {"nodes", "node_config"}
 
 # The fixtures that currently hold a broker or a cluster.

@@ -103,7 +103,7 @@ def shape(value: Any) -> list[str]:
 
 def observed(binary: Path) -> dict[str, Surface]:
     """The metrics, the API versions and the shapes of the most common JSON responses."""
-    with patch.dict(os.environ, OTTLA_BIN=str(binary)), ottla.Broker(SETTINGS, timeout=TIMEOUT_SECONDS) as broker:
+    with patch.dict(os.environ, OTTLA_BIN=str(binary)), ottla.Broker(SETTINGS, timeout=TIMEOUT_SECONDS, schema_registry=True) as broker:
         for command in WORKLOAD:
             run(binary, *command.split(), "-b", broker.bootstrap_servers)
         deadline = time.monotonic() + TIMEOUT_SECONDS
