@@ -105,6 +105,10 @@ NEEDS = {
     "console": ["venv", "tools", "browser"],
     "console-messages": ["venv", "tools", "browser"],
     "console-admin": ["venv", "browser"],
+    "registry": ["venv", "browser"],
+    "registry-clients": ["schema-clients"],
+    "registry-faults": [],
+    "registry-security": [],
     "groups": ["venv", "java", "go", "node"],
     "transactions": ["venv", "java", "go"],
     "streams": ["venv", "streams", "kafka"],
@@ -386,6 +390,24 @@ def install_go():
     stamped(target, *inputs, build=build)
 
 
+def install_schema_clients():
+    need("java", "javac", "mvn", "node", "npm", "go")
+    source, target = CLIENTS / "schemas", CACHE / "schemas"
+
+    def build():
+        run("mvn", "-q", "-B", "-f", source / "pom.xml", f"-DoutputDirectory={target / 'jars'}", "dependency:copy-dependencies")
+        run("javac", "-J-XX:-UsePerfData", "-cp", f"{target / 'jars'}/*", "-d", target, source / "AvroVerdicts.java")
+        for command in (["vet"], ["build", "-buildvcs=false", "-o", target / "go-client"]):
+            run("go", *command, ".", cwd=source, env={**os.environ, "CGO_ENABLED": "0"})
+        for name in ("package.json", "client.mjs"):
+            shutil.copy(source / name, target)
+        run("npm", "install", "--no-fund", "--no-audit", "--ignore-scripts", cwd=target)
+        run(sys.executable, "-m", "venv", target / "venv")
+        run(target / "venv" / "bin" / "pip", "install", "--disable-pip-version-check", "-r", source / "requirements.txt")
+
+    stamped(target, *sorted(source.iterdir()), build=build)
+
+
 def install_testcontainers():
     need("java", "javac", "mvn", "node", "npm", "go", "dockerd")
     source = HOME / "images" / "testcontainers"
@@ -469,6 +491,7 @@ PARTS = {
     "kubernetes": install_kubernetes,
     "go": install_go,
     "node": install_node,
+    "schema-clients": install_schema_clients,
     "browser": install_browser,
     "prometheus": install_prometheus,
     "javascript": install_javascript,
