@@ -146,6 +146,10 @@ tieredStorage:
 podDisruptionBudget:
   enabled: true
 
+# Every broker serves the schema registry on port 8081, with the TLS settings and the users of the client port.
+schemaRegistry:
+  enabled: false
+
 # Only the cluster's pods reach the controller and internal ports. The external listener is open to all.
 networkPolicy:
   enabled: true

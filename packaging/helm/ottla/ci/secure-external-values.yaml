@@ -18,3 +18,5 @@ external:
     external-dns.alpha.kubernetes.io/hostname: "{pod}.kafka.example.com"
 serviceMonitor:
   enabled: true
+schemaRegistry:
+  enabled: true

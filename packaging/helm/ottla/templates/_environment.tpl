@@ -151,6 +151,10 @@ ${file:/etc/ottla/cluster/nodes.properties:$(POD_NAME).{{ . }}}
 {{- $_ := set .settings "listener.security.protocol.map" $protocols -}}
 {{- $_ := set .settings "inter.broker.listener.name" (ternary "INTERNAL" $client $isSecure) -}}
 {{- $_ := set .settings "ottla.admin.listener" "0.0.0.0:9644" -}}
+{{- if and .set.isBroker ($values.schemaRegistry).enabled -}}
+{{- $_ := set .settings "ottla.schema.registry.listener" "0.0.0.0:8081" -}}
+{{- $_ := set .settings "ottla.schema.registry.security.listener.name" $client -}}
+{{- end -}}
 {{- end -}}
 
 {{- define "ottla.settings.quorum" -}}

@@ -13,6 +13,9 @@ spec:
     {{- range $port, $peers := dict "9092" .Values.networkPolicy.clientsFrom "9644" .Values.networkPolicy.adminFrom }}
     - ports:
         - port: {{ $port }}
+        {{- if and (eq $port "9092") ($.Values.schemaRegistry).enabled }}
+        - port: 8081
+        {{- end }}
       {{- with $peers }}
       from:
         {{- toYaml . | nindent 8 }}

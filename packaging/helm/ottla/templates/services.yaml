@@ -9,6 +9,10 @@ spec:
   ports:
     - name: kafka
       port: 9092
+    {{- if (.Values.schemaRegistry).enabled }}
+    - name: schema-registry
+      port: 8081
+    {{- end }}
 {{- range $set := $sets }}
 ---
 # Gives each pod a name. A node must be reachable before it is ready, or it cannot catch up.

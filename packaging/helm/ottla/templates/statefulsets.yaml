@@ -79,6 +79,10 @@ spec:
             - name: external
               containerPort: 9095
             {{- end }}
+            {{- if and $set.isBroker ($values.schemaRegistry).enabled }}
+            - name: schema-registry
+              containerPort: 8081
+            {{- end }}
             - name: admin
               containerPort: 9644
           env:
