@@ -1,6 +1,7 @@
 //! The keys and values of the `_schemas` topic. Confluent's registry stops reading at an unknown key type, so Ottla's
 //! own records are `NOOP`s with a subject.
 
+use md5::{Digest, Md5};
 use ottla_schema::subject::{self, DEFAULT_CONTEXT};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -112,13 +113,10 @@ impl Record {
         self.key.len() + self.value.as_ref().map_or(0, Vec::len)
     }
 
-    /// Keeps the value of a schema record whose id names another schema, where no registry applies it.
-    pub(crate) fn rejected(version: &Version, value: &[u8]) -> Self {
-        let subject = Some(format!(
-            "{REJECTED}:{}:{}",
-            ottla_schema::records::uuid(&version.guid),
-            version.slot.subject
-        ));
+    /// Keeps the value of an overruled record where no registry applies it.
+    pub(crate) fn rejected(key: &[u8], value: &[u8]) -> Self {
+        let hash = Md5::new_with_prefix(key).chain_update(value).finalize();
+        let subject = Some(format!("{REJECTED}:{}", ottla_schema::records::uuid(&hash)));
         Self {
             key: to_json(&KeyFields {
                 keytype: "NOOP".to_owned(),

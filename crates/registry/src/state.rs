@@ -30,11 +30,11 @@ pub(crate) struct State {
     settings: OrdMap<Key, Arc<(Object, usize)>>,
     /// Other registries' encodings of keys. Compaction keeps each of them until it has its own tombstone.
     spellings: OrdMap<Key, Vec<Vec<u8>>>,
-    /// The slots whose last record an earlier or a later one overrules. Compaction could bring it into effect.
-    overruled: OrdSet<Slot>,
+    /// The items whose last record an earlier or a later one overrules. Compaction could bring it into effect.
+    overruled: OrdSet<Key>,
     /// The copies of overruled records that the topic lacks, by key.
     unsaved: OrdMap<Vec<u8>, Arc<Record>>,
-    /// The highest `seq` in Redpanda's keys.
+    /// The `seq` in the key of Redpanda's last effective record.
     sequence: Option<i64>,
     bytes: usize,
 }
@@ -55,6 +55,7 @@ pub(crate) struct Logged<'a> {
     pub(crate) key: &'a [u8],
     /// Empty for a tombstone, as Karapace writes it.
     pub(crate) value: &'a [u8],
+    pub(crate) offset: i64,
     pub(crate) timestamp_ms: i64,
     pub(crate) is_foreign: bool,
 }
@@ -200,17 +201,40 @@ impl State {
                 .then(|| vec![Record::highest_id(name, context.highest_id)])
         });
         let copies = self.unsaved.values().map(|copy| vec![Record::clone(copy)]);
-        let slots = self.overruled.iter().map(|slot| {
-            let tombstones = self.tombstones(&Key::Schema(slot.clone()));
-            tombstones.into_iter().chain(self.get(slot).map(Record::schema)).collect()
-        });
+        let items = self
+            .overruled
+            .iter()
+            .map(|key| self.tombstones(key).into_iter().chain(self.record(key)).collect());
         let mut bytes = 0;
         let fits = |records: &Vec<Record>| {
             let is_first = bytes == 0;
             bytes += records.iter().map(Record::bytes).sum::<usize>();
             is_first || bytes < REPAIR_BYTES
         };
-        ids.chain(copies).chain(slots).take_while(fits).flatten().collect()
+        ids.chain(copies).chain(items).take_while(fits).flatten().collect()
+    }
+
+    /// The record that gives an item its current value.
+    fn record(&self, key: &Key) -> Option<Record> {
+        match key {
+            Key::Schema(slot) => self.get(slot).map(Record::schema),
+            Key::Config(subject) => {
+                Some(Record::setting(Key::Config, subject, self.setting(key)?.clone()))
+            }
+            Key::Mode(subject) => {
+                Some(Record::setting(Key::Mode, subject, self.setting(key)?.clone()))
+            }
+            _ => None,
+        }
+    }
+
+    /// Schedules the removal of a record that has no effect, after a copy of it.
+    fn overrule(&mut self, key: Key, record: Logged<'_>) {
+        let copy = Record::rejected(record.key, record.value);
+        self.bytes += copy.bytes();
+        self.bytes -=
+            self.unsaved.insert(copy.key.clone(), Arc::new(copy)).map_or(0, |old| old.bytes());
+        self.overruled.insert(key);
     }
 
     /// Replays a record, and returns its key. An error says why the record was skipped.
@@ -223,13 +247,20 @@ impl State {
         if record.is_foreign && key != Key::Noop && key.encode() != record.key {
             self.add_spelling(&key, record.key);
         }
-        // The record lost a race. Unlike Redpanda's comparison with the offset, this test also holds in a copied topic.
-        if sequence.is_some() && sequence <= self.sequence {
+
+        let invalid = |error| format!("invalid value: {error}");
+        let document = || serde_json::from_slice::<Document>(record.value).map_err(invalid);
+        // The record lost a race in Redpanda. The offset alone would not tell in a copied topic.
+        if sequence.is_some_and(|expected| expected != record.offset) && sequence <= self.sequence {
+            if let Key::Schema(slot) = &key {
+                self.raise_highest_id(slot.context(), document()?.id);
+            }
+            if matches!(key, Key::Schema(_) | Key::Config(_) | Key::Mode(_)) {
+                self.overrule(key.clone(), record);
+            }
             return Ok(key);
         }
         self.sequence = sequence.or(self.sequence);
-        let invalid = |error| format!("invalid value: {error}");
-        let document = || serde_json::from_slice::<Document>(record.value).map_err(invalid);
         match &key {
             Key::Schema(slot) => self.put(slot, document()?, record)?,
             Key::Config(_) | Key::Mode(_) => {
@@ -264,7 +295,7 @@ impl State {
                 let cleared = self.in_scope(scope).into_iter().filter(|version| version.is_deleted);
                 for slot in cleared.map(|version| version.slot.clone()).collect::<Vec<_>>() {
                     self.remove(&slot);
-                    self.overruled.insert(slot);
+                    self.overruled.insert(Key::Schema(slot));
                 }
             }
             Key::Turn => {}
@@ -285,10 +316,7 @@ impl State {
 
     fn delete(&mut self, key: &Key, spelling: &[u8]) {
         match key {
-            Key::Schema(slot) => {
-                self.remove(slot);
-                self.overruled.remove(slot);
-            }
+            Key::Schema(slot) => self.remove(slot),
             Key::Context(name) => self.context(name).is_declared = false,
             _ => self.bytes -= self.settings.remove(key).map_or(0, |old| old.1),
         }
@@ -296,6 +324,9 @@ impl State {
             self.bytes -= spellings.extract_if(.., |known| known == spelling).count()
                 * (RECORD_BYTES + spelling.len());
             self.spellings.extend((!spellings.is_empty()).then(|| (key.clone(), spellings)));
+        }
+        if !self.spellings.contains_key(key) {
+            self.overruled.remove(key);
         }
     }
 
@@ -312,14 +343,8 @@ impl State {
             Some(first) if first.content == version.content => {
                 version.content = Arc::clone(&first.content)
             }
-            Some(first) if first.content.text != version.content.text => {
-                let copy = Record::rejected(&version, value);
-                self.bytes += copy.bytes();
-                self.bytes -= self
-                    .unsaved
-                    .insert(copy.key.clone(), Arc::new(copy))
-                    .map_or(0, |old| old.bytes());
-                self.overruled.insert(slot.clone());
+            Some(first) if !is_same_text(&first.content.text, &version.content.text) => {
+                self.overrule(Key::Schema(slot.clone()), record);
                 return Err(format!(
                     "{slot} has id {id}, which names another schema in {}",
                     first.slot
@@ -327,7 +352,9 @@ impl State {
             }
             _ => {}
         }
-        self.overruled.remove(slot);
+        if !self.spellings.contains_key(&Key::Schema(slot.clone())) {
+            self.overruled.remove(&Key::Schema(slot.clone()));
+        }
         self.insert(version);
         Ok(())
     }
@@ -373,6 +400,14 @@ fn matching<K: Ord + Clone>(index: &Index<K>, key: K) -> impl Iterator<Item = &V
         .range((key.clone(), Slot::default())..)
         .take_while(move |((other, _), _)| *other == key)
         .map(|(_, version)| &**version)
+}
+
+/// Ignores the layout, in which registries and their versions differ.
+fn is_same_text(a: &str, b: &str) -> bool {
+    match [a, b].map(serde_json::from_str::<serde_json::Value>) {
+        [Ok(a), Ok(b)] => a == b,
+        _ => a.split_whitespace().eq(b.split_whitespace()),
+    }
 }
 
 fn estimate(value: &[u8]) -> usize {

@@ -60,6 +60,7 @@ impl Registry {
             .apply(Logged {
                 key: &record.key,
                 value: &record.value.unwrap_or_default(),
+                offset: self.log.len() as i64 - 1,
                 timestamp_ms: 1,
                 is_foreign,
             })
@@ -354,12 +355,33 @@ fn repairs_keep_an_inherited_state_through_compaction() {
 #[test]
 fn a_record_that_lost_a_race_in_redpanda_has_no_effect() {
     let mut registry = Registry::default();
-    for node in [1, 2] {
-        let key =
-            json!({"keytype": "SCHEMA", "subject": "a", "version": 1, "seq": 5, "node": node});
-        registry.inherit(&key.to_string(), &with(schema(node), "id", json!(node))).unwrap();
+    // The first two were copied to lower offsets.
+    for (id, subject, sequence) in [(1, "won", 5), (2, "lost", 5), (3, "later", 2)] {
+        let key = json!({"keytype": "SCHEMA", "subject": subject, "version": 1, "seq": sequence});
+        registry.inherit(&key.to_string(), &with(schema(id), "id", json!(id))).unwrap();
     }
-    assert_eq!(registry.call("GET /subjects/a/versions/1")["id"], 1);
+    registry.inherit(r#"{"keytype":"MODE","seq":2}"#, &json!({"mode": "READONLY"})).unwrap();
+    assert_eq!(registry.call("GET /subjects"), json!(["later", "won"]));
+    for step in ["won", "won?permanent=true", "later", "later?permanent=true"] {
+        registry.call(&format!("DELETE /subjects/{step}"));
+    }
+    registry.state.repairs().into_iter().for_each(|record| registry.append(record, false).unwrap());
+    assert_eq!(registry.state.repairs(), []);
+    let mut restarted = registry.compacted(registry.log.len());
+    assert_eq!(restarted.call("GET /subjects"), json!([]));
+    assert_eq!(restarted.register("next", &schema(9))["id"], 4);
+}
+
+#[test]
+fn inherited_versions_of_one_id_may_differ_in_layout() {
+    let mut registry = Registry::default();
+    for (subject, text) in
+        [("a", r#"{"type":"array","items":"int"}"#), ("b", r#"{"items": "int", "type": "array"}"#)]
+    {
+        let key = json!({"keytype": "SCHEMA", "subject": subject, "version": 1});
+        registry.inherit(&key.to_string(), &json!({"id": 3, "schema": text})).unwrap();
+    }
+    assert_eq!(registry.call("GET /schemas/ids/3/subjects"), json!(["a", "b"]));
 }
 
 #[test]

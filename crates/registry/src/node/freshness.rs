@@ -3,6 +3,7 @@
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use ottla_config::keys;
 use ottla_metadata::ConfigResource;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::PartitionIndex;
@@ -20,7 +21,9 @@ pub(super) async fn confirm_leader(topic: &Topic, leader: Leader) -> Result<(), 
         .filter(|partition| partition.leader_epoch == leader.epoch)
         .ok_or("its leader has changed")?;
     let min_isr = image.config_value(&ConfigResource::topic(&topic.name), "min.insync.replicas");
-    let min_isr = min_isr.and_then(|text| text.trim().parse().ok()).unwrap_or(1);
+    let min_isr = min_isr.and_then(|text| text.trim().parse().ok()).unwrap_or_else(|| {
+        topic.broker.config().get(keys::MIN_INSYNC_REPLICAS).unsigned_abs() as usize
+    });
     let followers = partition.isr.iter().filter(|node| **node != leader.node);
     let mut responses: FuturesUnordered<_> =
         followers.map(|node| topic.follows(*node, leader)).collect();

@@ -46,7 +46,11 @@ pub(super) async fn run(topic: &Topic, reader: &Reader, writer: &Writer) -> ! {
 }
 
 fn plan(replica: Arc<Replica>) -> Plan {
-    let records = Some(replica.state.repairs()).filter(|records| !records.is_empty());
+    // Until its first change, Ottla only reads the topic.
+    let records = replica
+        .has_own_records
+        .then(|| replica.state.repairs())
+        .filter(|records| !records.is_empty());
     let change = records.map(|records| Change { records, ..Change::default() });
     Plan { replica, reply: Reply { change, ..Reply::default() } }
 }

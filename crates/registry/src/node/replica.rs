@@ -30,6 +30,7 @@ pub(super) struct Replica {
     pub(super) last_token: Option<u64>,
     /// The nodes that wait to append, and until when.
     turns: VecDeque<(BrokerId, Monotonic)>,
+    pub(super) has_own_records: bool,
     pub(super) has_foreign_records: bool,
     /// When another registry's record last arrived.
     pub(super) foreign_write: Option<Monotonic>,
@@ -77,6 +78,7 @@ impl Replica {
             is_loaded: false,
             last_token: None,
             turns: VecDeque::new(),
+            has_own_records: false,
             has_foreign_records: false,
             foreign_write: None,
             skipped: 0,
@@ -142,8 +144,13 @@ impl Replica {
             record.key.as_deref().unwrap_or_default(),
             record.value.as_deref().unwrap_or_default(),
         );
-        let applied =
-            self.state.apply(Logged { key, value, timestamp_ms, is_foreign: stamp.is_none() });
+        let applied = self.state.apply(Logged {
+            key,
+            value,
+            offset: record.offset.0,
+            timestamp_ms,
+            is_foreign: stamp.is_none(),
+        });
         self.end = record.offset.plus(1);
         if let Err(reason) = &applied {
             self.skipped += 1;
@@ -155,6 +162,7 @@ impl Replica {
             self.foreign_write = self.is_loaded.then_some(now).or(self.foreign_write);
             return;
         };
+        self.has_own_records = true;
         self.turns.retain(|(waiting, until)| *waiting != node && now < *until);
         if applied == Ok(Key::Turn) {
             self.turns.extend(self.is_loaded.then(|| (node, now.plus_millis(TURN_MS))));
