@@ -229,6 +229,14 @@ fn encoders_accept_what_decoders_print_and_reject_other_values() {
         "{'type':'fixed','name':'D','size':3,'logicalType':'decimal','precision':5,'scale':2}";
     for (format, schema, valid, invalid) in [
         (Avro, "['null','int']", "-7", "2147483648"),
+        (Avro, "['null',{'type':'map','values':{'type':'map','values':'int'}}]", "{'map':{}}", "1"),
+        (Json, r"{'pattern':'^[+--][.-\\w]$'}", "',a'", "',/'"),
+        (
+            Protobuf,
+            "syntax='proto3'; message B { message C { optional int32 a=1; oneof _a { bool b=2; } } }",
+            "{'a':0}",
+            "1",
+        ),
         (Avro, decimal, "'-1.50'", "1.505"),
         (
             Avro,
@@ -297,6 +305,7 @@ fn patterns_neither_recurse_nor_loop() {
         reader.check_reads(&writer, Policy::Strict, &|| false).is_ok()
     };
     assert!(check(r"(a\g<1>?\g<1>?\g<1>?)", "a") && check("^(?!_).*$", "a"));
+    assert!(check("^.{1,1024}$", "a") && check(r"^\p{L}{1,64}$", "a"));
     assert!(!check("(?:(?:(?:(?=a)b?){9999}){9999}){9999}", "a"));
     assert!(!check("(?P<a>a(?P>a)?)", "a") && !check("(?=a*b)c", &"a".repeat(900_000)));
 }
@@ -348,4 +357,14 @@ fn public_imports_that_double_at_each_level_are_compiled() {
     let schema =
         crate::protobuf::Schema::parse(sources, &crate::budget::Budget::new(&|| false)).unwrap();
     assert_eq!(crate::protobuf::compile::pool(&schema).unwrap().all_messages().len(), 61);
+}
+
+#[test]
+fn a_number_takes_the_branch_that_does_not_round_it() {
+    let encoder =
+        Encoder::new(&OneSchema(Avro, "['float','double','long']".to_owned()), "s", None, None)
+            .unwrap();
+    let branches = [r#"{"float":1}"#, "0.1", "123456789012"]
+        .map(|json| encoder.encode(json, &|| false).unwrap()[5] / 2);
+    assert_eq!(branches, [0, 1, 2]);
 }

@@ -92,9 +92,18 @@ impl Writer<'_> {
         let named = (0..).zip(branches).filter_map(|(index, branch)| {
             Some((index, branch, wrapper?.get(schema.label(branch))?))
         });
-        for (index, branch, inner) in
-            named.chain((0..).zip(branches).map(|(index, branch)| (index, branch, value)))
-        {
+        let mut candidates: Vec<_> = named
+            .chain((0..).zip(branches).map(|(index, branch)| (index, branch, value)))
+            .collect();
+        let is_optional =
+            branches.iter().filter(|branch| schema.label(branch) != "null").count() < 2;
+        // The decoder prints an optional value without a wrapper, and a float may round a number.
+        candidates.sort_by_key(|(_, branch, inner)| {
+            let rounding =
+                ["double", "float"].iter().position(|name| *name == schema.label(branch));
+            (std::ptr::eq(*inner, value) != is_optional, rounding.filter(|_| !self.is_in_default))
+        });
+        for (index, branch, inner) in candidates {
             long(index, self.out);
             let Some(found) = violation(self.value(branch, inner))? else {
                 let is_guess =

@@ -10,7 +10,7 @@ const PATTERN_BYTES_MAX: usize = 64 << 10;
 /// The limits in a node, where nothing can interrupt a match. Each lookaround adds compiled programs.
 const EXECUTED_BYTES_MAX: usize = 4 << 10;
 const TEXT_BYTES_MAX: usize = 512;
-const COMPILED_BYTES_MAX: usize = 2 << 20;
+const COMPILED_BYTES_MAX: usize = 4 << 20;
 const BACKTRACKS_MAX: usize = 2000;
 const CACHED_MAX: usize = 8;
 
@@ -62,8 +62,11 @@ impl Patterns {
                 "the pattern {pattern:.200} exceeds {EXECUTED_BYTES_MAX} bytes, or the name {text:.100} exceeds {TEXT_BYTES_MAX}"
             );
         }
-        let failed =
-            |error| Error::Invalid(format!("failed to apply the pattern {pattern:.200}: {error}"));
+        let failed = |error| {
+            Error::Invalid(format!(
+                "failed to apply the pattern {pattern:.200}: {error}; simplify it"
+            ))
+        };
         if let Some(regex) = self.compiled.get(pattern) {
             return regex.is_match(text).map_err(failed);
         }
@@ -80,8 +83,10 @@ impl Patterns {
                     "the pattern {pattern:.200} is not ECMAScript, or combines a counted group with backtracking; simplify it"
                 );
             }
+            let programs =
+                1 + usize::from(translation.backtracks) * pattern.matches(['(', '{']).count();
             builder
-                .delegate_size_limit(COMPILED_BYTES_MAX / (1 + pattern.matches(['(', '{']).count()))
+                .delegate_size_limit(COMPILED_BYTES_MAX / programs)
                 .backtrack_limit(BACKTRACKS_MAX);
         }
         let regex = builder.build().map_err(failed)?;
@@ -109,6 +114,16 @@ impl Translation {
                     rest = after.chars();
                 }
                 ('[' | '&' | '~', true) => this.literal(letter),
+                // Two hyphens, or one beside a class, do not form a range.
+                ('-', true)
+                    if this.text.ends_with(['-', ']'])
+                        || this.text.ends_with(r"\s")
+                        || [r"\w", r"\d", r"\s"]
+                            .iter()
+                            .any(|class| rest.as_str().starts_with(class)) =>
+                {
+                    this.literal(letter)
+                }
                 _ => this.copy(letter, rest.as_str()),
             }
         }

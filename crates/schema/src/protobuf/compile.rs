@@ -54,7 +54,7 @@ pub(crate) fn pool(schema: &Schema) -> Result<DescriptorPool> {
     let own: Vec<_> = schema
         .imports
         .iter()
-        .map(|(name, file)| (&**name, file))
+        .map(|(name, file)| (if name == ROOT_FILE { "imported default" } else { name }, file))
         .chain([(ROOT_FILE, &schema.file)])
         .collect();
     let (mut pending, mut files) = (Vec::new(), BTreeMap::new());
@@ -64,6 +64,7 @@ pub(crate) fn pool(schema: &Schema) -> Result<DescriptorPool> {
     while let Some(path) = pending.pop() {
         if let Some(file) = built_in()?.get_file_by_name(&path)
             && !files.contains_key(&path)
+            && own.iter().all(|(name, _)| *name != path)
         {
             pending.extend(file.dependencies().map(|other| other.name().to_owned()));
             files.insert(path, file.encode_to_vec());
@@ -72,11 +73,8 @@ pub(crate) fn pool(schema: &Schema) -> Result<DescriptorPool> {
     let mut range_checks = 0;
     for (name, file) in own {
         // Each file imports all earlier ones, because the library takes exponential time to follow public imports.
-        let imports = files
-            .keys()
-            .filter(|path| *path != name)
-            .map(|path| Import { modifier: "", path: path.clone() })
-            .collect();
+        let imports =
+            files.keys().map(|path| Import { modifier: "", path: path.clone() }).collect();
         let mut file = File { imports, services: Vec::new(), ..file.clone() };
         let mut messages = vec![&mut file.body];
         while let Some(message) = messages.pop() {

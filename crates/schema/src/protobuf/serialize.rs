@@ -58,6 +58,16 @@ impl Serializer<'_> {
                 Wire::named(&oneof.name).bytes(2, options::encode("Oneof", &oneof.options))
             })
             .collect();
+        let names_in_use =
+            message.members().flat_map(|(oneof, field)| oneof.into_iter().chain([&*field.name]));
+        // Like protoc, prepends an X where a synthetic oneof's name might be taken.
+        let padding = names_in_use
+            .filter_map(|name| {
+                name.find(|letter| letter != 'X')
+                    .filter(|at| name.as_bytes().get(*at) == Some(&b'_'))
+            })
+            .max();
+        let prefix = "X".repeat(padding.map_or(0, |length| length.min(8) + 1));
         let mut fields = Vec::new();
         for field in &message.fields {
             let is_optional = self.is_proto3 && field.label == Some("optional");
@@ -65,7 +75,7 @@ impl Serializer<'_> {
                 field,
                 if is_optional { Place::Optional(oneofs.len() as i64) } else { Place::Message },
             ));
-            oneofs.extend(is_optional.then(|| Wire::named(&format!("_{}", field.name))));
+            oneofs.extend(is_optional.then(|| Wire::named(&format!("{prefix}_{}", field.name))));
         }
         for (index, oneof) in (0..).zip(&message.oneofs) {
             fields.extend(oneof.fields.iter().map(|field| (field, Place::Oneof(index))));

@@ -210,6 +210,17 @@ mod tests {
     }
 
     #[test]
+    fn a_reference_may_have_the_name_of_the_root_or_a_built_in_file() {
+        for name in [ROOT_FILE, "confluent/types/decimal.proto"] {
+            let root =
+                format!("import '{name}'; message A {{ optional confluent.type.Decimal a = 1; }}");
+            let parts =
+                [(name.to_owned(), "package confluent.type; message Decimal {}".to_owned())];
+            assert_eq!(Schema::new(&root, &parts).unwrap().read(&[0]).unwrap(), "{}");
+        }
+    }
+
+    #[test]
     fn the_built_in_files_need_no_references() {
         let imports: String = crate::protobuf::imports::files()
             .map(|(name, _)| format!("import '{name}';"))
