@@ -45,6 +45,7 @@ Manage an Ottla or Kafka cluster:
   user         Manage SCRAM users
   acl          Manage ACLs and explain authorization decisions
   txn          Inspect transactions and abort hanging ones
+  schema       Manage the schemas in a schema registry
   cluster      Check cluster health, balance replicas and decommission brokers
   migrate      Migrate from Apache Kafka to Ottla, or back, one node at a time
 
