@@ -227,7 +227,10 @@ pub(crate) fn skip_comments(mut text: &str) -> &str {
         text = text.trim_ascii_start();
         text = match text.split_at_checked(2) {
             Some(("//", rest)) => rest.split_once(['\n', '\r']).map_or("", |(_, rest)| rest),
-            Some(("/*", rest)) if let Some((_, rest)) = rest.split_once("*/") => rest,
+            Some(("/*", rest)) => {
+                let Some((_, rest)) = rest.split_once("*/") else { return text };
+                rest
+            }
             _ => return text,
         };
     }

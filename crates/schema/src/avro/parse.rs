@@ -112,10 +112,8 @@ impl Parser<'_> {
             let name = required(json, "name", Json::text)?;
             let kind = self.kind(required(json, "type", Some)?, split(record).0)?;
             let default = match (&kind, json.get("default")) {
-                (Type::Primitive("float" | "double", _), Some(Json::String(text)))
-                    if let Ok(number) = text.parse() =>
-                {
-                    Some(Json::double(number))
+                (Type::Primitive("float" | "double", _), Some(Json::String(text))) => {
+                    Some(text.parse().map_or_else(|_| text.as_str().into(), Json::double))
                 }
                 (_, default) => default.cloned(),
             };

@@ -128,13 +128,15 @@ impl Printer<'_> {
     /// Gives each floating-point number a fraction.
     fn normalize_default(&self, kind: &Type, value: &mut Json) {
         match (kind, self.schema.body(kind), value) {
-            (Type::Primitive("float" | "double", _), _, value)
-                if let Some(number) = value.number() =>
-            {
-                *value = Json::double(number)
+            (Type::Primitive("float" | "double", _), _, value) => {
+                if let Some(number) = value.number() {
+                    *value = Json::double(number);
+                }
             }
-            (Type::Union(branches), _, value) if let Some(first) = branches.first() => {
-                self.normalize_default(first, value)
+            (Type::Union(branches), _, value) => {
+                if let Some(first) = branches.first() {
+                    self.normalize_default(first, value);
+                }
             }
             (Type::Array(inner, _), _, Json::Array(items)) => {
                 items.iter_mut().for_each(|item| self.normalize_default(inner, item))

@@ -105,13 +105,13 @@ impl Translation {
                     };
                     this.escape(letter, rest.as_str());
                 }
-                ('[', false) if let Some(after) = rest.as_str().strip_prefix("^]") => {
+                ('[', false) if rest.as_str().starts_with("^]") => {
                     this.text.push_str("(?s:.)");
-                    rest = after.chars();
+                    rest.nth(1);
                 }
-                ('[', false) if let Some(after) = rest.as_str().strip_prefix(']') => {
+                ('[', false) if rest.as_str().starts_with(']') => {
                     this.text.push_str(r"[^\s\S]");
-                    rest = after.chars();
+                    rest.next();
                 }
                 ('[' | '&' | '~', true) => this.literal(letter),
                 // Two hyphens, or one beside a class, do not form a range.

@@ -38,8 +38,10 @@ impl Validator<'_> {
                 return self.object(object, value, members);
             }
             (Node::Array(array), Json::Array(items)) => return self.array(array, items),
-            (Node::Number(number), _) if let Some(value) = value.number() => {
-                return check_number(number, value);
+            (Node::Number(number), Json::Number(_)) => {
+                return value
+                    .number()
+                    .map_or_else(|| require(false, "number"), |value| check_number(number, value));
             }
             (Node::String { length, pattern }, Json::String(text)) => {
                 require(contains(*length, text.chars().count() as f64), "minLength or maxLength")?;

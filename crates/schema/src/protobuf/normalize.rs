@@ -125,17 +125,15 @@ fn collapse_maps(scope: &str, message: &mut Message) {
 
 fn normalize_value(value: &mut Value) {
     match value {
-        Value::Word(word) if let Some(number) = integer(word) => *word = number.to_string(),
-        Value::Word(word)
-            if let Some(number) = word.parse::<f64>().ok().filter(|number| number.is_finite()) =>
-        {
-            *word = if number.fract() == 0.0 && number.abs() < 1e15 {
-                (number + 0.0).to_string()
-            } else {
-                format!("{number:?}")
-            };
-        }
-        Value::Word(_) | Value::Text(_) => {}
+        Value::Word(word) => match (integer(word), word.parse::<f64>()) {
+            (Some(number), _) => *word = number.to_string(),
+            (_, Ok(number)) if number.fract() == 0.0 && number.abs() < 1e15 => {
+                *word = (number + 0.0).to_string()
+            }
+            (_, Ok(number)) if number.is_finite() => *word = format!("{number:?}"),
+            _ => {}
+        },
+        Value::Text(_) => {}
         Value::List(items) => items.iter_mut().for_each(normalize_value),
         Value::Map(members) => {
             let mut merged = BTreeMap::<String, Vec<Value>>::new();

@@ -61,8 +61,10 @@ impl SchemaFile {
 pub(super) fn split_version(text: &str) -> (&str, Option<i32>) {
     match text.rsplit_once('@') {
         Some((subject, "latest")) => (subject, None),
-        Some((subject, version)) if let Ok(version) = version.parse() => (subject, Some(version)),
-        _ => (text, None),
+        Some((subject, version)) => {
+            version.parse().map_or((text, None), |version| (subject, Some(version)))
+        }
+        None => (text, None),
     }
 }
 
