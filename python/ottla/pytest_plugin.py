@@ -75,7 +75,7 @@ def _arguments(request: pytest.FixtureRequest) -> dict[str, Any]:
     """Merges the markers of the module, the class and the test; the closest wins, for `config` key by key."""
     merged: dict[str, Any] = {}
     for marker in reversed(list(request.node.iter_markers("ottla"))):
-        if marker.args or not set(marker.kwargs) <= {"config", "topics", "timeout", *_CLUSTER_ONLY}:
+        if marker.args or not set(marker.kwargs) <= {"config", "topics", "timeout", "schema_registry", *_CLUSTER_ONLY}:
             pytest.fail(f"rejected the arguments of the marker ottla: it takes only keywords, as in {_MARKER}", pytrace=False)
         config = {**merged.get("config", {}), **(marker.kwargs.get("config") or {})}
         merged = {**merged, **marker.kwargs, "config": config}
