@@ -14,7 +14,7 @@ pub(crate) type Object = Map<String, Value>;
 /// The SHA-256 hash of a schema in some printed form; `None` if the schema cannot be parsed.
 pub(crate) type Fingerprint = Option<[u8; 32]>;
 
-/// What an id names. The text is never reprinted, because that would change the GUID.
+/// The schema that has an id. The text is never reprinted, because that would change the GUID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Content {
     /// The `schemaType`, which another registry's plugin may have defined.

@@ -13,7 +13,7 @@ const REJECTED: &str = "__ottla_rejected";
 const TURN: &str = "__ottla_turn";
 const TENANT: &str = "default";
 
-/// What a record is about. An empty subject stands for the default context.
+/// The key of a record in the topic. An empty subject stands for the default context.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
     Schema(Slot),

@@ -93,7 +93,7 @@ struct Array {
     contains: Option<Id>,
 }
 
-/// What an object or a tuple allows besides its declared members.
+/// The value of `additionalProperties` or `additionalItems`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Additional {
     Open,

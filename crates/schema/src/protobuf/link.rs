@@ -19,7 +19,7 @@ pub(super) enum Symbol {
     Extension,
 }
 
-/// What a schema and its references declare, by absolute name.
+/// The types and extensions of a schema and its references, by absolute name.
 #[derive(Default)]
 pub(super) struct Symbols(BTreeMap<String, Symbol>);
 
