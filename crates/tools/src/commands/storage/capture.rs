@@ -75,7 +75,7 @@ pub(super) fn capture(dirs: &[PathBuf]) -> Outcome<Vec<Log>> {
             )));
         }
         for _ in 0..TRIES {
-            is_consistent = measure(&mut logs)?;
+            is_consistent = measure(&mut logs, Log::measure)?;
             if is_consistent {
                 break;
             }
@@ -205,18 +205,18 @@ fn open_all(path: &Path, names: &Inodes) -> Outcome<Option<Contents>> {
     Ok(Some((files, small)))
 }
 
-/// Records the lengths of all logs. Returns false if the transaction state changed meanwhile.
-fn measure(logs: &mut [Log]) -> Outcome<bool> {
+/// Records the lengths of all logs with `reread`. Returns false if the transaction state changed meanwhile.
+fn measure(logs: &mut [Log], reread: impl Fn(&mut Log) -> Outcome<bool>) -> Outcome<bool> {
     let is_state = |log: &Log| log.name.starts_with("__transaction_state-");
     let mut is_same = true;
     for log in logs.iter_mut().filter(|log| is_state(log)) {
-        log.measure()?;
+        reread(log)?;
     }
     for log in logs.iter_mut().filter(|log| !is_state(log)) {
-        log.measure()?;
+        reread(log)?;
     }
     for log in logs.iter_mut().filter(|log| is_state(log)) {
-        is_same &= !log.measure()?;
+        is_same &= !reread(log)?;
     }
     Ok(is_same)
 }
@@ -320,22 +320,18 @@ mod tests {
         let dir = scratch("moment-transactions");
         let state = dir.join("__transaction_state-0/00000000000000000000.log");
         append(&state, b"ongoing");
+        append(&dir.join("orders-0/00000000000000000000.log"), b"four");
         let mut logs = Vec::new();
         refresh(std::slice::from_ref(&dir), &mut logs).unwrap();
-        assert!(measure(&mut logs).unwrap());
-        // `measure` must return false only if the transaction state log grows during the call.
-        append(&state, b"prepared");
-        let stop = std::sync::atomic::AtomicBool::new(false);
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                while !stop.load(std::sync::atomic::Ordering::Relaxed) {
-                    append(&state, b"more");
-                }
-            });
-            let is_seen = (0..10_000).any(|_| !measure(&mut logs).unwrap());
-            stop.store(true, std::sync::atomic::Ordering::Relaxed);
-            assert!(is_seen);
-        });
-        assert!(measure(&mut logs).unwrap());
+        append(&state, b"before the call");
+        assert!(measure(&mut logs, Log::measure).unwrap());
+        let commit_meanwhile = |log: &mut Log| {
+            if log.name == "orders-0" {
+                append(&state, b"prepared");
+            }
+            log.measure()
+        };
+        assert!(!measure(&mut logs, commit_meanwhile).unwrap());
+        assert!(measure(&mut logs, Log::measure).unwrap());
     }
 }
