@@ -30,12 +30,12 @@ build:          ## the release binary, target/release/ottla
 install:        ## the release binary, on the PATH (Cargo's bin directory)
 	$(CARGO) install --locked --path crates/cli
 
-# Incremental compilation slows a first build down. The lints use the time in which the tests wait.
+# Incremental compilation slows a first build down. The lints and rustdoc use the time in which the build and the tests wait.
 test: export CARGO_INCREMENTAL ?= 0
 test:           ## lints, unit tests, simulation and client conformance, without root; prints the minutes of each part
 	scripts/prerequisites test
-	scripts/test unit-build
-	BUILT=1 scripts/test --background lint unit conformance stability
+	BUILT=1 scripts/test --background lint-and-rustdoc unit conformance
+	scripts/test stability
 
 test-system:    ## the slow tests, and those that need root, a browser or a KDC
 	scripts/test --background unit-slow licenses system differential-short kafka-suites-short
@@ -50,11 +50,15 @@ test-long:      ## upgrades from each release, Streams, Connect, transaction cha
 upgrade-from-%:
 	integration-tests/upgrade-test $*
 
-.PHONY: lint stability unit-build
+.PHONY: lint lint-and-rustdoc stability unit-build
 check: lint stability ## both of the following
 
 lint:           ## formatting, lints, types, crate graph and links
 	scripts/lint
+
+# The rest of `stability` starts a node, which could time out at the background's priority.
+lint-and-rustdoc: lint
+	scripts/toolchain-check scripts/check-stability --prepare
 
 stability:      ## compares the build with the released interfaces
 	PYTHONPATH=scripts:python python3 -m unittest --quiet stability.tests
