@@ -8,7 +8,11 @@ use ottla_protocol::codec::{DecodeError, EncodeError, Request};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::{Now, Offset};
 use ottla_protocol::messages as m;
+use ottla_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 
+use crate::ConfigResource;
 use crate::features::MetadataVersion;
 use crate::random::Random;
 use crate::record::VersionedRecord;
@@ -263,4 +267,20 @@ commands! {
     RenewDelegationToken: RenewDelegationTokenRequest => RenewDelegationTokenResponse,
     /// Expire a delegation token, now or after a period.
     ExpireDelegationToken: ExpireDelegationTokenRequest => ExpireDelegationTokenResponse,
+}
+
+impl Command {
+    /// Sets one dynamic config for all brokers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn set_cluster_config(name: &str, value: &str) -> Self {
+        let config =
+            AlterableConfig { name: name.into(), value: Some(value.into()), ..Default::default() };
+        let resources = vec![AlterConfigsResource {
+            resource_type: ConfigResource::BROKER,
+            configs: vec![config],
+            ..Default::default()
+        }];
+        m::IncrementalAlterConfigsRequest { resources, ..Default::default() }.into()
+    }
 }

@@ -10,10 +10,6 @@ use bytes::Bytes;
 use ottla_config::REMOTE_STORAGE_ID as KEY;
 use ottla_metadata::{Command, ConfigResource, Response};
 use ottla_protocol::ids::{Monotonic, Offset};
-use ottla_protocol::messages::IncrementalAlterConfigsRequest;
-use ottla_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_rpc::{CommandResult, ControllerClient};
 use ottla_runtime::{MetadataCache, Scheduler};
@@ -236,20 +232,8 @@ impl StoreIdentity {
         if self.recorded_id().is_some() {
             return then(ErrorCode::None);
         }
-        let configs = vec![AlterableConfig {
-            name: KEY.into(),
-            value: Some(id.to_string().into()),
-            ..Default::default()
-        }];
-        let resources = vec![AlterConfigsResource {
-            resource_type: ConfigResource::BROKER,
-            configs,
-            ..Default::default()
-        }];
-        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
-        let promise = self
-            .controller
-            .send_command(self.runtime.now(), Command::IncrementalAlterConfigs(request));
+        let command = Command::set_cluster_config(KEY, &id.to_string());
+        let promise = self.controller.send_command(self.runtime.now(), command);
         promise.on_complete(move |result| then(error_of(result)));
     }
 

@@ -7,13 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::BrokerConfig;
-use ottla_metadata::{Command, ConfigResource, Image};
+use ottla_metadata::{Command, Image};
 use ottla_protocol::ids::BrokerId;
+use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
-use ottla_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use ottla_protocol::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest};
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::Directory;
 use ottla_rpc::{
@@ -171,18 +168,7 @@ impl Broker {
     /// Sets a dynamic default for all brokers, as this node.
     #[doc(hidden)]
     pub fn set_cluster_config(&self, name: &str, value: &str) -> Arc<Promise<CommandResult>> {
-        let configs = vec![AlterableConfig {
-            name: name.into(),
-            value: Some(value.into()),
-            ..Default::default()
-        }];
-        let resources = vec![AlterConfigsResource {
-            resource_type: ConfigResource::BROKER,
-            configs,
-            ..Default::default()
-        }];
-        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
-        self.quorum.send_command(self.env().now(), Command::IncrementalAlterConfigs(request))
+        self.quorum.send_command(self.env().now(), Command::set_cluster_config(name, value))
     }
 
     /// Returns the largest lag of a local follower behind its leader's high watermark, in records.
