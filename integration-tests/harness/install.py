@@ -399,9 +399,9 @@ def install_schema_clients():
         run("javac", "-J-XX:-UsePerfData", "-cp", f"{target / 'jars'}/*", "-d", target, source / "AvroVerdicts.java")
         for command in (["vet"], ["build", "-buildvcs=false", "-o", target / "go-client"]):
             run("go", *command, ".", cwd=source, env={**os.environ, "CGO_ENABLED": "0"})
-        for name in ("package.json", "client.mjs"):
+        for name in ("package.json", "package-lock.json", "client.mjs"):
             shutil.copy(source / name, target)
-        run("npm", "install", "--no-fund", "--no-audit", "--ignore-scripts", cwd=target)
+        run("npm", "ci", "--no-fund", "--no-audit", "--ignore-scripts", cwd=target)
         run(sys.executable, "-m", "venv", target / "venv")
         run(target / "venv" / "bin" / "pip", "install", "--disable-pip-version-check", "-r", source / "requirements.txt")
 

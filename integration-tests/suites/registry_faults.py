@@ -157,11 +157,11 @@ def a_deposed_leader_does_not_deny_a_new_schema():
 def distant_nodes_get_their_turn_and_the_check_catches_an_unfenced_writer():
     with started(4, delay=0.01) as cluster:
         workload = Workload(cluster)
-        stale_id = client(cluster.brokers[0]).ok("GET", "/schemas/ids/1?fetchMaxId=true")["maxId"] + 1
         with workload.running():
             workload.await_progress(cluster.brokers)
         expect(workload.violations(), [])
         # What a paused node would append without the condition.
+        stale_id = workload.acknowledged[0]["id"]
         planted = {"subject": "kept-planted", "version": 1, "id": stale_id, "schema": fixed("planted")}
         cli("topic", "produce", "_schemas", "-i", "json", "-b", cluster.address,
             stdin=schema_record(planted["subject"], stale_id, planted["schema"], headers={"ottla.writer": "1:1"}))

@@ -99,8 +99,10 @@ fn topics_of_a_node_that_was_alone_get_more_replicas() {
     assert_eq!(described(&nodes, "__transaction_state"), before);
     let done = nodes.ok("topic replicas 3 --internal");
     assert!(done.starts_with(&planned.lines().next().unwrap().to_owned()), "{done}");
+    until("min.insync.replicas=2", || {
+        described(&nodes, "__transaction_state")["settings"]["min.insync.replicas"] == "2"
+    });
     let after = described(&nodes, "__transaction_state");
-    assert_eq!(after["settings"]["min.insync.replicas"], "2");
     assert_eq!(members(&after, "leader"), members(&before, "leader"));
     for topic in [&after, &described(&nodes, "__consumer_offsets")] {
         assert!(members(topic, "isr").iter().all(|isr| isr.as_array().unwrap().len() == 3));

@@ -147,9 +147,9 @@ async fn a_stalled_frame_is_dropped_at_its_deadline_and_its_memory_given_back() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frame_may_pause_while_the_connection_is_not_ready_for_it() {
-    let settings = Settings { frame_stall: Duration::from_millis(50), ..Settings::default() };
+    let settings = Settings { frame_stall: Duration::from_millis(500), ..Settings::default() };
     let (running, _) = start_scripted(settings, MemoryBudget::unlimited(), |c| {
-        c.on_frame = |c, now| c.deadline = Some(now + Duration::from_millis(200));
+        c.on_frame = |c, now| c.deadline = Some(now + Duration::from_secs(1));
         c.on_poll = |c, now| {
             if c.deadline.take_if(|at| *at <= now).is_some() {
                 let frame = c.frames.pop_front().unwrap();

@@ -33,11 +33,7 @@ async fn failures_name_the_peer_and_the_limit() {
         };
     });
     let port = running.address.port();
-    let options = ClientOptions {
-        request_timeout: Duration::from_millis(100),
-        response_bytes_max: 100,
-        ..ClientOptions::default()
-    };
+    let options = ClientOptions { response_bytes_max: 100, ..ClientOptions::default() };
     let address = format!("127.0.0.1:{port}");
     for (request, want) in [
         (
@@ -49,7 +45,10 @@ async fn failures_name_the_peer_and_the_limit() {
         ("silence", format!("no response from {address} within 100ms")),
         ("close", format!("connection to {address} failed: ")),
     ] {
-        let mut client = Client::connect("127.0.0.1", port, options.clone()).await.unwrap();
+        let request_timeout =
+            Duration::from_millis(if request == "silence" { 100 } else { 60_000 });
+        let options = ClientOptions { request_timeout, ..options.clone() };
+        let mut client = Client::connect("127.0.0.1", port, options).await.unwrap();
         let error = client.request(request.as_bytes()).await.unwrap_err().to_string();
         assert!(error.starts_with(&want), "{request}: {error}");
     }

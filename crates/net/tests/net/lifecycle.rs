@@ -72,10 +72,10 @@ async fn the_protocol_side_closes_after_its_last_answer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_connections_are_closed_and_waiting_ones_are_not() {
-    let settings = Settings { idle: Some(Duration::from_millis(50)), ..Settings::default() };
+    let settings = Settings { idle: Some(Duration::from_millis(500)), ..Settings::default() };
     let (running, log) = start_scripted(settings, MemoryBudget::unlimited(), |c| {
         c.frames_max = 2;
-        c.on_frame = |c, now| c.deadline = Some(now + Duration::from_millis(300));
+        c.on_frame = |c, now| c.deadline = Some(now + Duration::from_secs(2));
         c.on_poll = |c, now| {
             if c.deadline.take_if(|at| *at <= now).is_some() {
                 c.answer(b"late");
@@ -86,7 +86,7 @@ async fn idle_connections_are_closed_and_waiting_ones_are_not() {
     send(&mut waiting, &framed(b"wait")).await;
     let mut idle = connect(running.address).await;
     assert_eq!(receive_all(&mut idle).await, b"");
-    assert_eq!(log.wait_closed(1).await, ["idle for 50ms"]);
+    assert_eq!(log.wait_closed(1).await, ["idle for 500ms"]);
     assert_eq!(receive_all(&mut waiting).await, framed(b"late"), "answered, idle after that");
     assert_eq!(running.metrics.read().closed_idle, 2);
 }
@@ -177,15 +177,15 @@ async fn connections_beyond_the_rate_of_a_listener_or_of_all_wait_to_be_served()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_address_that_connects_too_fast_is_closed_after_a_pause() {
     let (running, _) = start_echo(Settings::default());
-    let slow = ConnectionRate { per_second: 4.0, burst_seconds: 0.5 };
+    let slow = ConnectionRate { per_second: 1.0, burst_seconds: 2.0 };
     let set = |ip_rate| {
         running.server.set_limits(ConnectionLimits { ip_rate, ..ConnectionLimits::default() });
     };
     set(Some(slow));
-    assert_eq!((asked(&running).await, asked(&running).await), (Some(()), Some(())));
     let begun = Instant::now();
+    assert_eq!((asked(&running).await, asked(&running).await), (Some(()), Some(())));
     assert_eq!(asked(&running).await, None);
-    assert!(begun.elapsed() >= Duration::from_millis(200), "{:?}", begun.elapsed());
+    assert!(begun.elapsed() >= Duration::from_millis(999), "{:?}", begun.elapsed());
     assert_eq!(asked(&running).await, Some(()), "who comes again after the pause gets in");
     let own = [(running.address.ip(), ConnectionRate { per_second: 1e6, ..slow })];
     running.server.set_limits(ConnectionLimits {

@@ -42,6 +42,10 @@ impl Trio {
             assert_eq!(done.code, 0, "{}", done.err);
         }
         IDS.into_iter().for_each(|id| trio.run(id));
+        // `cluster health` cannot wait for a broker that has not registered yet.
+        super::until("all nodes are ready", || {
+            IDS.iter().all(|&id| trio.said(id).contains("ready after"))
+        });
         trio
     }
 
