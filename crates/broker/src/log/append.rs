@@ -25,8 +25,8 @@ pub(crate) enum Failure {
 }
 
 /// How many decompressed bytes one `BatchValidator` may validate while the network thread's other connections
-/// wait. This much takes tens of milliseconds. A byte that is also recompressed counts [`Recompression::weight`] times.
-const INLINE_INFLATED_BYTES_MAX: u64 = 64 << 20;
+/// wait. This much takes about 8 ms. A byte that is also recompressed counts [`Recompression::weight`] times.
+const INLINE_INFLATED_BYTES_MAX: u64 = 8 << 20;
 
 /// Counts the decompressed bytes of one request, or of pipelined Produce requests that are appended together.
 ///

@@ -233,11 +233,11 @@ fn a_produce_request_leaves_its_network_thread_when_it_decompresses_to_much() {
     let node = node();
     let options = BatchOptions { compression: Compression::Zstd, ..BatchOptions::default() };
     let mut batch = BatchBuilder::new(options);
-    let value = vec![0; 30 << 20];
+    let value = vec![0; 3 << 20];
     batch.append(ottla_protocol::ids::Timestamp(1_700_000_000_000), None, Some(&value)).unwrap();
     let records = Some(Records::Bytes(batch.build().unwrap().into()));
     let mut next_offset = 0;
-    // Two batches fit into 64 MiB.
+    // Two batches fit into 8 MiB.
     for (batches, blocking_runs) in [(2, 0), (4, 2)] {
         let part = PartitionProduceData { records: records.clone(), ..Default::default() };
         let partition_data = vec![part; batches];
