@@ -42,7 +42,7 @@ pub trait Machine: Debug + Send + Sized {
     fn set_config(&mut self, config: Self::Config);
 
     /// Replaces the metadata image. The runtime calls this before the first replay. It also calls
-    /// this for each new image before request handlers see that image. A command is therefore never
+    /// this with the latest image before each command, if it has changed. A command is therefore never
     /// based on newer metadata than the state machine has.
     fn set_image(&mut self, _image: &Arc<Image>) {}
 
@@ -65,6 +65,18 @@ pub trait Machine: Debug + Send + Sized {
     /// an assignment. The runtime handles such a command off the network threads.
     fn is_expensive(&self, _command: &Self::Command, _ctx: &CommandContext) -> bool {
         false
+    }
+
+    /// Does the part of an expensive command that changes no state, as long as `has_time` allows, and stores the
+    /// progress in `command`. Returns whether that part is complete. [`Machine::handle`] does whatever remains.
+    #[doc(hidden)]
+    fn prepare(
+        &self,
+        _command: &mut Self::Command,
+        _now: Now,
+        _has_time: &dyn Fn() -> bool,
+    ) -> bool {
+        true
     }
 
     /// Reports the time at which a command and the replay of its records have finished.

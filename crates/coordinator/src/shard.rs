@@ -25,7 +25,7 @@ use crate::consumer::{self, Change, ConsumerGroup};
 use crate::machine::{
     CommandContext, LogPosition, LogRecord, Machine, Ticket, coordinator_error, detach,
 };
-use crate::membership::Membership;
+use crate::membership::{GroupEpochs, Membership};
 use crate::offsets::{Committed, OffsetKey, Offsets};
 use crate::records::{self, Entry, ReplayError};
 use crate::share::{ShareGroup, ShareGroupChange};
@@ -69,7 +69,7 @@ pub struct GroupShard {
     pub(crate) deleted_topics_from: Option<OffsetKey>,
     /// `group.consumer.regex.refresh.interval.ms`, which the released [`GroupConfig`] cannot hold.
     pub(crate) regex_refresh_ms: i32,
-    /// The group for which the current command has stored a target assignment.
+    /// The group for which the current command has computed a target assignment.
     pub(crate) assigned: Option<ByteString>,
     pub(crate) timers: Timers<Timer>,
     /// The coordinator checks groups for expired offsets in group id order, and pauses when it has
@@ -158,6 +158,11 @@ impl Machine for GroupShard {
 
     fn is_expensive(&self, command: &Command, ctx: &CommandContext) -> bool {
         self.may_take_long(command, ctx)
+    }
+
+    fn prepare(&self, command: &mut Command, now: Now, has_time: &dyn Fn() -> bool) -> bool {
+        let Command::ConsumerGroupHeartbeat { request, filter } = command else { return true };
+        self.prepare_consumer_heartbeat(request, filter, now, has_time)
     }
 
     fn finished(&mut self, now: Now) {
@@ -313,10 +318,7 @@ impl Machine for GroupShard {
                 self.detect_type_conflict(group, kind);
             }
         }
-        if let Entry::Consumer(group, Change::Assignment(Some(_)))
-        | Entry::Share(group, ShareGroupChange::Assignment(Some(_)))
-        | Entry::Streams(group, streams::Change::Targets(Some(_))) = &entry
-        {
+        if let Some(group) = assigned_group(&entry) {
             self.assigned = Some(group.clone());
         }
         match entry {
@@ -371,6 +373,7 @@ impl Machine for GroupShard {
     }
 
     fn append_failed(&mut self, output: Output, error: ErrorCode, now: Now) -> Output {
+        self.postpone_lost_assignment(&output.records, now);
         // The heartbeat has marked its group as up to date, but the update is lost.
         match output.records.last().and_then(|record| records::parse(record, Offset::NONE).ok()) {
             Some(Entry::Consumer(id, _)) => {
@@ -442,6 +445,16 @@ impl Machine for GroupShard {
     }
 }
 
+/// Returns the group whose target assignment this record completes.
+fn assigned_group(entry: &Entry) -> Option<&ByteString> {
+    match entry {
+        Entry::Consumer(group, Change::Assignment(Some(_)))
+        | Entry::Share(group, ShareGroupChange::Assignment(Some(_)))
+        | Entry::Streams(group, streams::Change::Targets(Some(_))) => Some(group),
+        _ => None,
+    }
+}
+
 impl GroupShard {
     /// Sets `group.consumer.regex.refresh.interval.ms`.
     #[doc(hidden)]
@@ -454,15 +467,29 @@ impl GroupShard {
     /// compute another.
     fn restart_assignment_interval(&mut self, now: Now) {
         let Some(id) = self.assigned.take() else { return };
-        let epochs = self
-            .consumers
-            .get_mut(&id)
-            .map(|group| &mut group.epochs)
-            .or_else(|| self.shares.get_mut(&id).map(|group| &mut group.epochs))
-            .or_else(|| self.streams.get_mut(&id).map(|group| &mut group.epochs));
-        if let Some(epochs) = epochs.filter(|epochs| epochs.assigned_at != 0) {
+        if let Some(epochs) = self.epochs_mut(&id).filter(|epochs| epochs.assigned_at != 0) {
             epochs.assigned_at = now.wall.0;
         }
+    }
+
+    /// Starts the assignment interval if `lost` has a target assignment. Otherwise each heartbeat would compute
+    /// it again for as long as appends fail, for example below `min.insync.replicas`.
+    fn postpone_lost_assignment(&mut self, lost: &[LogRecord], now: Now) {
+        let mut entries =
+            lost.iter().rev().filter_map(|record| records::parse(record, Offset::NONE).ok());
+        let Some(id) = entries.find_map(|entry| assigned_group(&entry).cloned()) else { return };
+        if let Some(epochs) = self.epochs_mut(&id) {
+            epochs.assigned_at = now.wall.0;
+        }
+        self.assigned = Some(id);
+    }
+
+    fn epochs_mut(&mut self, id: &str) -> Option<&mut GroupEpochs> {
+        self.consumers
+            .get_mut(id)
+            .map(|group| &mut group.epochs)
+            .or_else(|| self.shares.get_mut(id).map(|group| &mut group.epochs))
+            .or_else(|| self.streams.get_mut(id).map(|group| &mut group.epochs))
     }
 
     /// The number of groups of all types in this shard.

@@ -126,10 +126,14 @@ impl Coordinators {
     pub(crate) fn publish(&self, image: &Arc<Image>, changed: &Difference) {
         let topics_deleted = changed.topics.iter().any(|id| image.topic_by_id(*id).is_none());
         for (topic, shards) in self.all() {
-            if changed.broker_configs || changed.features || changed.topic_configs.contains(topic) {
-                shards.reconfigure(&self.cache.config(), image);
-            }
-            shards.publish(image, topics_deleted, self);
+            let reconfigures =
+                changed.broker_configs || changed.features || changed.topic_configs.contains(topic);
+            let update = runtime::MetadataUpdate {
+                image: Arc::clone(image),
+                config: reconfigures.then(|| Arc::clone(&self.cache.config())),
+                topics_deleted: topics_deleted.then(|| self.runtime.now()),
+            };
+            shards.publish(&update, self);
         }
     }
 

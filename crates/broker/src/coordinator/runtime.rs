@@ -10,6 +10,7 @@
 //! Kafka's counterpart is `CoordinatorRuntime`.
 
 mod backlog;
+mod state_lock;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -28,6 +29,8 @@ use ottla_storage::{TxnEnd, TxnMarker, VerificationGuard};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use self::backlog::Backlog;
+pub(super) use self::state_lock::MetadataUpdate;
+use self::state_lock::StateLock;
 use crate::coordinator::shard_log::{LoadError, LogSettings};
 use crate::coordinator::{CoordinatorJob, Coordinators, shard_log};
 
@@ -84,7 +87,7 @@ struct Loads {
 
 struct Shard<M: Machine> {
     partition: Arc<Partition>,
-    state: Mutex<State<M>>,
+    state: StateLock<M>,
     backlog: Backlog<M>,
     /// Fires when the high watermark next advances. Used only if the partition has followers.
     commit_waiter: Mutex<Option<Arc<Waiter>>>,
@@ -162,17 +165,15 @@ pub(super) trait AnyShards {
     fn run_backlog(&self, index: i32, coordinators: &Coordinators);
     /// Runs the shards' timers that are due. Returns the earliest remaining deadline.
     fn tick(&self, coordinators: &Coordinators, now: Now) -> Monotonic;
-    /// Passes a changed configuration to the state machines.
-    fn reconfigure(&self, config: &BrokerConfig, image: &Image);
-    /// Passes a new metadata image to the state machines, and notifies them if topics were deleted.
-    fn publish(&self, image: &Arc<Image>, topics_deleted: bool, coordinators: &Coordinators);
+    /// Passes new metadata to the state machines, without waiting for busy shards.
+    fn publish(&self, update: &MetadataUpdate, coordinators: &Coordinators);
 }
 
 impl<M: Coordinator> AnyShards for Shards<M> {
     fn begin_load(&self, partition: &Arc<Partition>) {
         let shard = Shard {
             partition: Arc::clone(partition),
-            state: Mutex::new(State::Loading),
+            state: StateLock::loading(),
             backlog: Backlog::new(),
             commit_waiter: Mutex::default(),
         };
@@ -184,7 +185,7 @@ impl<M: Coordinator> AnyShards for Shards<M> {
     }
 
     fn is_usable(&self, index: i32) -> bool {
-        self.shard(index).is_some_and(|shard| !matches!(*shard.state.lock(), State::Unloaded(_)))
+        self.shard(index).is_some_and(|shard| !shard.backlog.is_closed())
     }
 
     fn unload(&self, index: i32, now: Now) {
@@ -235,32 +236,13 @@ impl<M: Coordinator> AnyShards for Shards<M> {
         deadlines.min().unwrap_or(Monotonic::NEVER)
     }
 
-    fn reconfigure(&self, config: &BrokerConfig, image: &Image) {
-        let config = M::config(config, image);
+    fn publish(&self, update: &MetadataUpdate, coordinators: &Coordinators) {
+        *self.image.write() = Arc::clone(&update.image);
         let shards: Vec<_> = self.shards.read().values().cloned().collect();
-        for shard in shards {
-            if let State::Active(active) = &mut *shard.state.lock() {
-                active.machine.set_config(config.clone());
-            }
+        for shard in &shards {
+            shard.state.publish(update.clone());
         }
-    }
-
-    fn publish(&self, image: &Arc<Image>, topics_deleted: bool, coordinators: &Coordinators) {
-        *self.image.write() = Arc::clone(image);
-        let now = coordinators.runtime.now();
-        let shards: Vec<_> = self.shards.read().values().cloned().collect();
-        let mut has_work = false;
-        for shard in shards {
-            if let State::Active(active) = &mut *shard.state.lock() {
-                active.machine.set_image(image);
-                if topics_deleted {
-                    active.machine.topics_deleted(now);
-                    has_work |=
-                        active.machine.next_deadline().is_some_and(|at| at <= now.monotonic);
-                }
-            }
-        }
-        if has_work {
+        if let Some(now) = update.topics_deleted.filter(|_| !shards.is_empty()) {
             coordinators.runtime.schedule(now.monotonic);
         }
     }
@@ -301,6 +283,7 @@ impl<M: Coordinator> Shards<M> {
             (replayed, _) => {
                 *state = State::Unloaded(ErrorCode::NotCoordinator);
                 drop(state);
+                shard.backlog.close();
                 if let Err(error) = replayed {
                     let reason = error.to_string();
                     coordinators.health.on_coordinator_load_failure(partition, &reason, now);

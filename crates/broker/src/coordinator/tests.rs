@@ -1,8 +1,9 @@
 //! The coordinator runtime without a broker, with one group shard on a real partition in memory.
 
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
-use ottla_coordinator::{Command, CommandContext, Response};
+use ottla_coordinator::{Command, CommandContext, Response, TopicFilter};
 use ottla_fixtures::fake::{Deps, LOCAL, image, only, topic};
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::offset_commit_request::{
@@ -116,6 +117,24 @@ impl Fixture {
             request: request.into(),
             filter: <_>::default(),
         });
+    }
+
+    /// Joins a group with a regex that takes a second for each of the two topics.
+    fn join_with_slow_regex(&self, group: &str) -> Arc<Promise<Response>> {
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: group.into(),
+            member_id: "member".into(),
+            rebalance_timeout_ms: 1000,
+            subscribed_topic_regex: Some(".*".into()),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        let runtime = Arc::clone(&self.deps.runtime);
+        let filter = TopicFilter::new(move |_| {
+            runtime.advance(1000);
+            true
+        });
+        self.submit(Command::ConsumerGroupHeartbeat { request: request.into(), filter })
     }
 
     fn fetch_offset(&self) -> i64 {
@@ -255,4 +274,69 @@ fn a_session_does_not_expire_while_its_heartbeat_is_in_the_backlog() {
     fixture.join_another_group();
     assert_eq!(tick_after_a_minute(), end);
     assert!(tick_after_a_minute() > end, "a silent member expires");
+}
+
+/// Returns the error code of a heartbeat, and the number of assigned topics.
+fn assigned(heartbeat: &Promise<Response>) -> (i16, usize) {
+    let response = heartbeat.try_take();
+    let Some(Response::ConsumerGroupHeartbeat(response)) = response else {
+        panic!("got {response:?}")
+    };
+    (response.error_code, response.assignment.map_or(0, |it| it.topic_partitions.len()))
+}
+
+#[test]
+fn a_commit_does_not_wait_for_slow_regexes() {
+    let fixture = Fixture::loaded();
+    let joins = ["a", "b"].map(|group| fixture.join_with_slow_regex(group));
+    let commit = fixture.commit(42);
+    (0..5).for_each(|_| fixture.run_jobs());
+    fixture.replicate_to(Offset(1));
+    assert_eq!(outcome(&commit), Some(ErrorCode::None));
+    fixture.replicate_to(fixture.partition.log_end_offset());
+    assert_eq!(joins.map(|join| assigned(&join)), [(0, 2); 2]);
+}
+
+#[test]
+fn a_slow_join_ends_when_its_client_disconnects() {
+    let fixture = Fixture::loaded();
+    let join = fixture.join_with_slow_regex("a");
+    fixture.run_jobs();
+    drop(join);
+    (0..5).for_each(|_| fixture.run_jobs());
+    assert_eq!(fixture.partition.log_end_offset(), Offset(0));
+}
+
+#[test]
+fn unloading_fails_the_heartbeats_whose_regexes_are_being_matched() {
+    let fixture = Fixture::loaded();
+    let joins = ["a", "b", "c"].map(|group| fixture.join_with_slow_regex(group));
+    (0..2).for_each(|_| fixture.run_jobs());
+    fixture.coordinators.unload(&fixture.partition);
+    assert_eq!(joins.map(|join| assigned(&join).0), [ErrorCode::NotCoordinator.code(); 3]);
+}
+
+#[test]
+fn the_metadata_publisher_does_not_wait_for_a_busy_shard() {
+    let fixture = Fixture::loaded();
+    // Completes the search for deleted topics that follows a load.
+    fixture.coordinators.tick(internal_context(&*fixture.deps.runtime).now);
+    fixture.commit(42);
+    let Fixture { coordinators, partition, deps } = &fixture;
+    let without_orders = Arc::new(image(topic(OFFSETS_TOPIC, &[LOCAL, FOLLOWER], 0)));
+    let changes = [&deps.cache.image(), &without_orders].map(|old| without_orders.difference(old));
+    let (finish, finished) = mpsc::channel();
+    std::thread::scope(|scope| {
+        // `look` holds the shard's lock.
+        coordinators.groups().look(|_| {
+            scope.spawn(|| {
+                changes.iter().for_each(|changed| coordinators.publish(&without_orders, changed));
+                coordinators.on_leader_change(partition, Some(partition.leader_epoch()));
+                finish.send(()).unwrap();
+            });
+            finished.recv_timeout(Duration::from_secs(30)).unwrap();
+        })
+    });
+    coordinators.tick(internal_context(&*deps.runtime).now);
+    assert_eq!(partition.log_end_offset(), Offset(2), "the deleted topic's offset has a tombstone");
 }

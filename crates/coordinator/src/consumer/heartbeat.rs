@@ -162,6 +162,35 @@ impl GroupShard {
                     .is_due())
     }
 
+    /// Matches the regexes that this heartbeat will resolve. See [`crate::Machine::prepare`].
+    pub(crate) fn prepare_consumer_heartbeat(
+        &self,
+        request: &Request,
+        filter: &mut TopicFilter,
+        now: Now,
+        has_time: &dyn Fn() -> bool,
+    ) -> bool {
+        if request.member_epoch < JOIN_EPOCH {
+            return true;
+        }
+        let (empty, size_max) = (ConsumerGroup::default(), self.config.consumer.size_max);
+        let group = self.consumers.get(&request.group_id).unwrap_or(&empty);
+        let Ok(stored_id) = group.resolve_member(sender(request), size_max, || true) else {
+            return true;
+        };
+        let before = stored_id.and_then(|id| subscription::regex(group.members.get(id)?));
+        let own =
+            request.subscribed_topic_regex.as_ref().or(before).filter(|text| !text.is_empty());
+        let used = group.subscriptions.regexes.preview(before, own);
+        let mut progress = std::mem::take(&mut filter.preparation);
+        let (image, refresh_ms) = (self.topics.image(), self.regex_refresh_ms);
+        let resolver = Resolver { group, image: &image, filter, refresh_ms, now };
+        let is_complete = !resolver.resolves(&used, own.is_some())
+            || resolver.prepare(&used, &mut progress, has_time);
+        filter.preparation = progress;
+        is_complete
+    }
+
     /// Handles the heartbeat of a member that joins or stays in the group.
     pub(super) fn join_or_update(
         &self,
@@ -529,11 +558,8 @@ impl Plan<'_> {
         };
         let is_due =
             |epoch| self.group.epochs.is_assignment_due(epoch, self.now, times.assignment_ms);
-        // Regexes are resolved with the ACLs of the heartbeat's sender. A sender without a regex
-        // may lack access to the topics that other members' regexes match, so it triggers no
-        // refresh.
-        let refreshes = subscription::regex(self.member).is_some()
-            && self.resolver.as_ref().is_some_and(Resolver::is_due);
+        let has_regex = subscription::regex(self.member).is_some();
+        let refreshes = has_regex && self.resolver.as_ref().is_some_and(Resolver::is_due);
         if before.is_some_and(|before| is_equal(before, self.member))
             && self.stored_id == Some(self.member_id)
             && self.group.is_refreshed(self.topics)
@@ -547,8 +573,7 @@ impl Plan<'_> {
         let next = self.group.subscriptions.preview(&replaced, Some(self.member));
         update.regexes = self.group.used_regexes(self.group_id, &next.regexes, records);
         if let Some(resolver) = &self.resolver
-            && (refreshes
-                || next.regexes.names().any(|text| !self.group.regexes.contains_key(text)))
+            && resolver.resolves(&next.regexes, has_regex)
         {
             update.resolution =
                 Some(resolver.resolve(self.group_id, &next.regexes, &mut update.regexes, records));

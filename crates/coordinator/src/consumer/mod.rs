@@ -11,6 +11,7 @@ mod heartbeat;
 mod migration;
 mod reconcile;
 mod records;
+mod regex_scan;
 mod regexes;
 mod subscription;
 

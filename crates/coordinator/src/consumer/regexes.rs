@@ -5,7 +5,7 @@
 //! `group.consumer.regex.refresh.interval.ms`, because the result depends on the heartbeat's principal.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -13,10 +13,11 @@ use bytestring::ByteString;
 use ottla_metadata::{Image, Revision, TopicNames};
 use ottla_protocol::ids::{Monotonic, Now};
 
+use super::regex_scan::{Scan, ScanContext};
 use super::{ConsumerGroup, ResolvedRegexes, records};
 use crate::counts::Preview;
 use crate::machine::LogRecord;
-use crate::pattern::stored_subscription;
+use crate::pattern::{Alphabet, stored_subscription, whole_match};
 
 /// The default of `group.consumer.regex.refresh.interval.ms`.
 pub(crate) const REGEX_REFRESH_MS: i32 = 600_000;
@@ -26,38 +27,52 @@ const RESOLVE_INTERVAL_MS: i64 = 1_000;
 /// Whether a topic, given by name, is visible to the requester.
 type TopicPredicate = dyn Fn(&str) -> bool + Send + Sync;
 
+/// The progress of [`Resolver::prepare`] for one heartbeat.
+#[derive(Clone, Default)]
+pub(super) struct Preparation {
+    /// The image of all scans, so that topic creations cannot prolong them. The next refresh catches up.
+    image: Option<Arc<Image>>,
+    scans: BTreeMap<ByteString, Scan>,
+    /// Whether the heartbeat leaves a due refresh to a later one, rather than wait and risk its session.
+    skips_refresh: bool,
+}
+
 /// The topics that a client is authorized to describe. The default allows all topics.
 #[derive(Clone, Default)]
-pub struct TopicFilter(Option<Arc<TopicPredicate>>, Option<Revision>);
+pub struct TopicFilter {
+    predicate: Option<Arc<TopicPredicate>>,
+    acls: Option<Revision>,
+    pub(super) preparation: Preparation,
+}
 
 impl TopicFilter {
     /// Creates a filter that allows the topics for which `sees` returns true.
     pub fn new(sees: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(sees)), None)
+        Self { predicate: Some(Arc::new(sees)), ..Self::default() }
     }
 
     /// Names the ACLs that the filter applies. They can be older than those of the shard's image.
     #[doc(hidden)]
     #[must_use]
     pub fn with_acls(self, revision: Revision) -> Self {
-        Self(self.0, Some(revision))
+        Self { acls: Some(revision), ..self }
     }
 
     fn sees(&self, topic: &str) -> bool {
-        self.0.as_ref().is_none_or(|sees| sees(topic))
+        self.predicate.as_ref().is_none_or(|sees| sees(topic))
     }
 }
 
 impl fmt::Debug for TopicFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_some() { "TopicFilter(some)" } else { "TopicFilter(all)" })
+        f.write_str(if self.predicate.is_some() { "TopicFilter(some)" } else { "TopicFilter(all)" })
     }
 }
 
 /// Closures cannot be compared, so any two filters with a predicate count as equal.
 impl PartialEq for TopicFilter {
     fn eq(&self, other: &Self) -> bool {
-        self.0.is_some() == other.0.is_some()
+        self.predicate.is_some() == other.predicate.is_some()
     }
 }
 
@@ -83,7 +98,7 @@ impl Resolution {
 /// Resolves a group's regexes with the ACLs of a heartbeat's sender.
 pub(super) struct Resolver<'a> {
     pub(super) group: &'a ConsumerGroup,
-    pub(super) image: &'a Image,
+    pub(super) image: &'a Arc<Image>,
     pub(super) filter: &'a TopicFilter,
     pub(super) refresh_ms: i32,
     pub(super) now: Now,
@@ -98,6 +113,32 @@ impl Resolver<'_> {
         })
     }
 
+    /// Whether a heartbeat resolves the regexes in `used`. A sender without a regex may lack access to the topics
+    /// that other members' regexes match, so it triggers no refresh.
+    pub(super) fn resolves(&self, used: &Preview<'_>, sender_has_regex: bool) -> bool {
+        (sender_has_regex && !self.filter.preparation.skips_refresh && self.is_due())
+            || used.names().any(|text| !self.group.regexes.contains_key(text))
+    }
+
+    /// Does the matching for [`Self::resolve`] as long as `has_time` allows. Returns whether it is complete.
+    pub(super) fn prepare(
+        &self,
+        used: &Preview<'_>,
+        progress: &mut Preparation,
+        has_time: &dyn Fn() -> bool,
+    ) -> bool {
+        if progress.image.is_none() && !has_time() {
+            progress.skips_refresh = !self.resolves(used, false);
+            return progress.skips_refresh;
+        }
+        let image = progress.image.get_or_insert_with(|| Arc::clone(self.image));
+        used.names().all(|text| {
+            let (scan, is_complete) = self.scan(image, text, progress.scans.remove(text), has_time);
+            progress.scans.insert(text.clone(), scan);
+            is_complete
+        })
+    }
+
     /// Resolves the regexes in `used`. Stores each result that is new in `regexes`, and its record in `to`.
     pub(super) fn resolve(
         &self,
@@ -106,43 +147,25 @@ impl Resolver<'_> {
         regexes: &mut Cow<'_, ResolvedRegexes>,
         to: &mut Vec<LogRecord>,
     ) -> Resolution {
-        let last = self
-            .group
-            .resolution
-            .as_deref()
-            .filter(|last| !last.has_denied && !self.needs_scan(last));
-        let changed: Option<BTreeSet<&str>> =
-            last.map(|last| self.image.topic_names_changed(&last.names).collect());
+        let Preparation { image, scans, .. } = &self.filter.preparation;
+        let image = image.as_ref().unwrap_or(self.image);
         let mut has_denied = false;
         for text in used.names().collect::<BTreeSet<_>>() {
             let known = self.group.regexes.get(text);
-            let topics = match known.zip(changed.as_ref()) {
-                Some((_, changed)) if changed.is_empty() => continue,
-                Some((known, changed)) => {
-                    let kept = known.iter().filter(|name| !changed.contains(&***name));
-                    let created =
-                        changed.iter().copied().filter(|name| self.image.topic(name).is_some());
-                    self.add_matching(kept.cloned().collect(), text, created, &mut has_denied)
-                }
-                None => self.add_matching(
-                    Vec::new(),
-                    text,
-                    self.image.topics().map(|topic| &*topic.name),
-                    &mut has_denied,
-                ),
-            };
+            let (scan, _) = self.scan(image, text, scans.get(text).cloned(), &|| true);
+            has_denied |= scan.has_denied;
             // A Kafka coordinator may have resolved a regex that exceeds the limits here.
-            let topics = topics.or_else(|| known.cloned()).unwrap_or_default();
+            let topics = scan.finish().or_else(|| known.cloned()).unwrap_or_default();
             if known != Some(&topics) {
-                let version = self.image.provenance().offset;
+                let version = image.provenance().offset;
                 to.push(records::regex(group_id, text, &topics, version, self.now.wall));
                 regexes.to_mut().insert(text.clone(), topics);
             }
         }
         let at = self.now.monotonic;
-        let scanned_at = last.map_or(at, |last| last.scanned_at);
+        let scanned_at = self.reusable().map_or(at, |last| last.scanned_at);
         Resolution {
-            names: self.image.topic_names(),
+            names: image.topic_names(),
             acls: self.acls().clone(),
             at,
             scanned_at,
@@ -151,7 +174,7 @@ impl Resolver<'_> {
     }
 
     fn acls(&self) -> &Revision {
-        self.filter.1.as_ref().unwrap_or_else(|| self.image.acl_revision())
+        self.filter.acls.as_ref().unwrap_or_else(|| self.image.acl_revision())
     }
 
     fn needs_scan(&self, last: &Resolution) -> bool {
@@ -159,25 +182,39 @@ impl Resolver<'_> {
             || self.now.monotonic >= last.scanned_at.plus_millis(self.refresh_ms.into())
     }
 
-    /// Returns `topics` and the authorized `candidates` that match the regex `text`, sorted; `None` if
-    /// a stored regex does not compile.
-    fn add_matching<'n>(
+    /// Returns the last resolution, if only the topics created or deleted since then can change its result.
+    fn reusable(&self) -> Option<&Resolution> {
+        self.group.resolution.as_deref().filter(|last| !last.has_denied && !self.needs_scan(last))
+    }
+
+    /// Continues the scan `started` of the regex `text`, or begins one. Also returns whether it is complete.
+    fn scan(
         &self,
-        mut topics: Vec<ByteString>,
+        image: &Image,
         text: &str,
-        candidates: impl Iterator<Item = &'n str>,
-        has_denied: &mut bool,
-    ) -> Option<Vec<ByteString>> {
-        let pattern = stored_subscription(text)?;
-        for name in candidates.filter(|name| pattern.is_match(name)) {
-            if self.filter.sees(name) {
-                topics.push(name.into());
+        started: Option<Scan>,
+        has_time: &dyn Fn() -> bool,
+    ) -> (Scan, bool) {
+        let earlier = self.reusable().zip(self.group.regexes.get(text));
+        let mut scan = match (started, earlier) {
+            (Some(scan), _) if scan.is_full || earlier.is_some() => scan,
+            (_, Some((last, known))) => Scan::since(image, &last.names, known),
+            (_, None) => Scan::full(image),
+        };
+        let is_stored = self.group.subscriptions.regexes.get(text) > 0;
+        let compile = || {
+            if is_stored {
+                stored_subscription(text)
             } else {
-                *has_denied = true;
+                whole_match(text, Alphabet::Ascii).ok()
             }
-        }
-        topics.sort_unstable();
-        Some(topics)
+        };
+        let is_complete = scan.advance(&ScanContext {
+            compile: &compile,
+            is_authorized: &|name| self.filter.sees(name),
+            has_time,
+        });
+        (scan, is_complete)
     }
 }
 

@@ -3,6 +3,9 @@
 //! A command joins the shard's backlog if it is expensive, if the shard's lock stays taken, or if the backlog has
 //! earlier commands. One job at a time handles the backlog in order, so one thread's commands never overtake
 //! each other. Timers queue too, so that no session expires while its heartbeat waits.
+//!
+//! The exception is a command whose preparation, such as matching a regex, outlasts [`SLICE_MS`]. It continues
+//! in slices between the other commands. Only one is prepared at a time, which bounds their memory.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,18 +27,26 @@ const LOCK_WAIT_MAX: Duration = Duration::from_micros(500);
 const COMMANDS_MAX: usize = 100_000;
 /// After this many commands, the job lets the backlogs of other shards have its thread.
 const COMMANDS_PER_JOB: usize = 64;
+/// How long [`Machine::prepare`] may hold the shard's lock at a time.
+const SLICE_MS: i64 = 5;
 
 /// The work that waits for a shard's job.
 pub(super) struct Backlog<M: Machine>(Mutex<Queue<M>>);
 
+type Waiting<M> = (Submission<M>, Arc<Promise<<M as Machine>::Response>>);
+
 enum Queued<M: Machine> {
-    Command(Submission<M>, Arc<Promise<M::Response>>),
+    Command(Waiting<M>),
+    /// Gives the first command in `unprepared` its next slice.
+    Resume,
     /// Runs the timers that were due at this time.
     Tick(Now),
 }
 
 struct Queue<M: Machine> {
     commands: VecDeque<Queued<M>>,
+    /// The commands that wait for their preparation. Unless this is empty, `commands` has one `Resume`.
+    unprepared: VecDeque<Waiting<M>>,
     /// Whether a thread has left it to the job to check the high watermark.
     needs_release: bool,
     /// Whether the job is queued or running.
@@ -50,6 +61,7 @@ impl<M: Machine> Backlog<M> {
         let commands = VecDeque::new();
         Self(Mutex::new(Queue {
             commands,
+            unprepared: VecDeque::new(),
             needs_release: false,
             has_job: false,
             has_tick: false,
@@ -57,14 +69,36 @@ impl<M: Machine> Backlog<M> {
         }))
     }
 
+    /// Takes back a command that needs more preparation, if any. Returns whether that has scheduled another slice.
+    fn requeue(&self, unprepared: Option<Waiting<M>>, had_turn: bool) -> bool {
+        let mut queue = self.0.lock();
+        match unprepared {
+            Some(waiting) if had_turn => queue.unprepared.push_front(waiting),
+            unprepared => queue.unprepared.extend(unprepared),
+        }
+        if queue.is_closed {
+            drop(queue);
+            self.close();
+            return false;
+        }
+        let resumes = had_turn && !queue.unprepared.is_empty();
+        queue.commands.extend(resumes.then_some(Queued::Resume));
+        resumes
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.0.lock().is_closed
+    }
+
     /// Fails the queued commands and all later ones with NOT_COORDINATOR.
     pub(super) fn close(&self) {
         let mut queue = self.0.lock();
         queue.is_closed = true;
         let commands = std::mem::take(&mut queue.commands);
+        let unprepared = std::mem::take(&mut queue.unprepared);
         drop(queue);
-        for queued in commands {
-            if let Queued::Command(submission, promise) = queued {
+        for queued in unprepared.into_iter().map(Queued::Command).chain(commands) {
+            if let Queued::Command((submission, promise)) = queued {
                 promise.complete(M::refuse(&submission.command, ErrorCode::NotCoordinator));
             }
         }
@@ -92,10 +126,10 @@ impl<M: Coordinator> Shard<M> {
         let mut queue = self.backlog.0.lock();
         let error = if queue.is_closed {
             ErrorCode::NotCoordinator
-        } else if queue.commands.len() >= COMMANDS_MAX {
+        } else if queue.commands.len() + queue.unprepared.len() >= COMMANDS_MAX {
             ErrorCode::CoordinatorLoadInProgress
         } else {
-            queue.commands.push_back(Queued::Command(submission, promise));
+            queue.commands.push_back(Queued::Command((submission, promise)));
             return self.ensure_job(coordinators, queue);
         };
         drop(queue);
@@ -152,21 +186,49 @@ impl<M: Coordinator> Shard<M> {
             }
             let Some(next) = queue.commands.pop_front() else {
                 queue.has_job = false;
+                queue.unprepared.shrink_to_fit();
                 return queue.commands.shrink_to_fit();
             };
-            queue.has_tick &= !matches!(next, Queued::Tick(_));
-            drop(queue);
-            let state = self.state.lock();
-            match next {
-                Queued::Tick(now) => _ = self.tick(coordinators, state, now),
-                Queued::Command(mut submission, promise) => {
-                    // Sessions and timeouts count from now, however long the command has waited.
-                    submission.context.now = coordinators.runtime.now();
-                    self.handle(coordinators, state, submission, promise);
+            let (has_turn, waiting) = match next {
+                Queued::Command(waiting) => (queue.unprepared.is_empty(), Some(waiting)),
+                Queued::Resume => (true, queue.unprepared.pop_front().filter(has_client)),
+                Queued::Tick(now) => {
+                    queue.has_tick = false;
+                    drop(queue);
+                    self.tick(coordinators, self.state.lock(), now);
+                    continue;
                 }
+            };
+            drop(queue);
+            let unprepared = waiting
+                .and_then(|waiting| self.prepare_and_handle(coordinators, waiting, has_turn));
+            if self.backlog.requeue(unprepared, has_turn) {
+                break;
             }
         }
         coordinators.runtime.submit(CoordinatorJob::Backlog(Arc::clone(&self.partition)));
+    }
+
+    /// Handles a command, or returns it if it needs more preparation. It gets a slice only if it `has_turn`.
+    fn prepare_and_handle(
+        &self,
+        coordinators: &Coordinators,
+        (mut submission, promise): Waiting<M>,
+        has_turn: bool,
+    ) -> Option<Waiting<M>> {
+        let state = self.state.lock();
+        // Sessions and timeouts count from now, however long the command has waited.
+        let now = coordinators.runtime.now();
+        submission.context.now = now;
+        let has_time =
+            || has_turn && coordinators.runtime.monotonic() < now.monotonic.plus_millis(SLICE_MS);
+        if let State::Active(active) = &*state
+            && !active.machine.prepare(&mut submission.command, now, &has_time)
+        {
+            return Some((submission, promise));
+        }
+        self.handle(coordinators, state, submission, promise);
+        None
     }
 
     fn lock_if_idle(&self) -> Option<MutexGuard<'_, State<M>>> {
@@ -181,4 +243,10 @@ impl<M: Coordinator> Shard<M> {
             coordinators.runtime.submit(CoordinatorJob::Backlog(Arc::clone(&self.partition)));
         }
     }
+}
+
+/// Whether a request still waits for the response. If not, its client may have sent newer commands, which this one
+/// must not undo.
+fn has_client<M: Machine>((_, promise): &Waiting<M>) -> bool {
+    Arc::strong_count(promise) > 1
 }

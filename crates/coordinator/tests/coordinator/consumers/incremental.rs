@@ -1,5 +1,6 @@
 //! A group follows joins, leaves and metadata changes without recomputing what they leave alone.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -76,6 +77,75 @@ fn the_assignment_interval_counts_from_the_end_of_a_slow_assignment() {
     group.node.shard.finished(group.node.now);
     group.heartbeat(join("c", "t1"));
     assert_eq!(group.state(), "Reconciling 4/4");
+}
+
+#[test]
+fn an_assignment_that_fails_to_append_waits_for_the_interval_too() {
+    let mut group = Group::new(&[(1, 4)], 1000);
+    group.heartbeat(join("a", "t1"));
+    group.heartbeat(join("b", "t1"));
+    group.node.sleep(1000);
+    group.node.fail_next_append();
+    assert!(group.heartbeat(heartbeat("a", 2, None)).starts_with("error"));
+    group.heartbeat(heartbeat("a", 2, None));
+    assert_eq!(group.state(), "Assigning 3/2");
+    group.node.sleep(1000);
+    group.heartbeat(heartbeat("a", 2, None));
+    assert_eq!(group.state(), "Reconciling 3/3");
+}
+
+#[test]
+fn a_regex_that_is_matched_in_steps_misses_no_topic_change_between_them() {
+    for seed in crate::seeds(500) {
+        let (mut rng, mut group) = (Rng::new(seed), Group::new(&[(1, 1), (2, 1), (3, 1)], 0));
+        for _ in 0..6 {
+            group.node.advance(1000);
+            let (regex, names) = *rng.pick(&[("t[0-2]", ["t0", "t2"]), ("t[134]", ["t3", "t4"])]);
+            let count = Arc::new(AtomicUsize::new(0));
+            let counter = Arc::clone(&count);
+            let filter = TopicFilter::new(move |name| {
+                counter.fetch_add(1, Ordering::Relaxed);
+                name != "t1"
+            });
+            let request = subscribe("a", "", regex).into();
+            let mut command = Command::ConsumerGroupHeartbeat { request, filter };
+            loop {
+                change_metadata(&mut group, &mut rng);
+                let steps = Cell::new(rng.below(6) as i32);
+                let has_time = || steps.replace(steps.get() - 1) > 0;
+                if group.node.shard.prepare(&mut command, group.node.now, &has_time) {
+                    break;
+                }
+            }
+            let prepared = count.load(Ordering::Relaxed);
+            group.send(command, 1);
+            assert_eq!(count.load(Ordering::Relaxed), prepared, "seed {seed}: matched again");
+            group.node.advance(1000);
+            let (request, filter) =
+                (subscribe("a", "", regex).into(), TopicFilter::new(|name| name != "t1"));
+            group.send(Command::ConsumerGroupHeartbeat { request, filter }, 1);
+            let image = group.node.image.clone().unwrap();
+            let expected: Vec<_> =
+                names.into_iter().filter(|name| image.topic(name).is_some()).collect();
+            let target = group.describe().members.remove(0).target_assignment.topic_partitions;
+            let mut assigned: Vec<&str> = target.iter().map(|topic| &*topic.topic_name).collect();
+            assigned.sort_unstable();
+            assert_eq!(assigned, expected, "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_heartbeat_skips_a_refresh_rather_than_wait_for_it() {
+    let mut group = Group::new(&[(1, 1)], 0);
+    group.heartbeat(subscribe("a", "", "t.*"));
+    create(&mut group, "t2", 2);
+    let request = heartbeat("a", 2, None).into();
+    let mut command = Command::ConsumerGroupHeartbeat { request, filter: <_>::default() };
+    assert!(group.node.shard.prepare(&mut command, group.node.now, &|| false));
+    group.send(command, 1);
+    assert_eq!(group.describe().group_epoch, 2);
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "3 [1-0 2-0]");
 }
 
 fn change_metadata(group: &mut Group, rng: &mut Rng) {
