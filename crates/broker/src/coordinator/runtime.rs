@@ -71,7 +71,7 @@ pub trait Coordinator: Machine + 'static {
 pub struct Shards<M: Machine> {
     shards: RwLock<BTreeMap<i32, Arc<Shard<M>>>>,
     loads: Mutex<Loads>,
-    /// Rate-limits the log lines of [`Coordinator::log_tick`].
+    /// Rate-limits the shards' log lines, such as those of [`Coordinator::log_tick`].
     pub(super) log_limit: LogLimit,
     /// The metadata image that each state machine receives when it is loaded and when the image changes.
     image: RwLock<Arc<Image>>,

@@ -298,12 +298,12 @@ fn a_commit_does_not_wait_for_slow_regexes() {
 }
 
 #[test]
-fn a_slow_join_ends_when_its_client_disconnects() {
+fn a_slow_join_fails_before_its_client_times_out() {
     let fixture = Fixture::loaded();
     let join = fixture.join_with_slow_regex("a");
-    fixture.run_jobs();
-    drop(join);
+    fixture.deps.runtime.advance(20_000);
     (0..5).for_each(|_| fixture.run_jobs());
+    assert_eq!(assigned(&join).0, ErrorCode::CoordinatorLoadInProgress.code());
     assert_eq!(fixture.partition.log_end_offset(), Offset(0));
 }
 

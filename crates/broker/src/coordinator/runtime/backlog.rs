@@ -29,6 +29,9 @@ const COMMANDS_MAX: usize = 100_000;
 const COMMANDS_PER_JOB: usize = 64;
 /// How long [`Machine::prepare`] may hold the shard's lock at a time.
 const SLICE_MS: i64 = 5;
+/// A command that is still unprepared after this time fails. Its client would time out at 30 s and send newer
+/// commands, which this one must not undo.
+const PREPARATION_MS_MAX: i64 = 20_000;
 
 /// The work that waits for a shard's job.
 pub(super) struct Backlog<M: Machine>(Mutex<Queue<M>>);
@@ -191,7 +194,7 @@ impl<M: Coordinator> Shard<M> {
             };
             let (has_turn, waiting) = match next {
                 Queued::Command(waiting) => (queue.unprepared.is_empty(), Some(waiting)),
-                Queued::Resume => (true, queue.unprepared.pop_front().filter(has_client)),
+                Queued::Resume => (true, queue.unprepared.pop_front()),
                 Queued::Tick(now) => {
                     queue.has_tick = false;
                     drop(queue);
@@ -217,16 +220,28 @@ impl<M: Coordinator> Shard<M> {
         has_turn: bool,
     ) -> Option<Waiting<M>> {
         let state = self.state.lock();
-        // Sessions and timeouts count from now, however long the command has waited.
         let now = coordinators.runtime.now();
-        submission.context.now = now;
         let has_time =
             || has_turn && coordinators.runtime.monotonic() < now.monotonic.plus_millis(SLICE_MS);
         if let State::Active(active) = &*state
             && !active.machine.prepare(&mut submission.command, now, &has_time)
         {
-            return Some((submission, promise));
+            if now.monotonic < submission.context.now.monotonic.plus_millis(PREPARATION_MS_MAX) {
+                return Some((submission, promise));
+            }
+            drop(state);
+            if coordinators.groups().log_limit.allows("regex subscriptions", now.monotonic) {
+                let (partition, client_id) = (&self.partition.name, &submission.context.client_id);
+                tracing::warn!(
+                    %partition, ?client_id,
+                    "failed to resolve a regex subscription within {PREPARATION_MS_MAX} ms; simplify the pattern"
+                );
+            }
+            promise.complete(M::refuse(&submission.command, ErrorCode::CoordinatorLoadInProgress));
+            return None;
         }
+        // Sessions and timeouts count from now, however long the command has waited.
+        submission.context.now = now;
         self.handle(coordinators, state, submission, promise);
         None
     }
@@ -243,10 +258,4 @@ impl<M: Coordinator> Shard<M> {
             coordinators.runtime.submit(CoordinatorJob::Backlog(Arc::clone(&self.partition)));
         }
     }
-}
-
-/// Whether a request still waits for the response. If not, its client may have sent newer commands, which this one
-/// must not undo.
-fn has_client<M: Machine>((_, promise): &Waiting<M>) -> bool {
-    Arc::strong_count(promise) > 1
 }
