@@ -106,6 +106,13 @@ pub struct LogReader<'l> {
 }
 
 impl Log {
+    /// Whether `bound` lies in a later segment than `from`. Unlike [`LogSlice::continues`], this needs no read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spans_segments(&self, from: Offset, bound: Offset) -> bool {
+        self.segment_at(from) < self.segment_at(bound)
+    }
+
     /// Returns a reader that blocks on the disk.
     #[must_use]
     pub const fn reader(&self) -> LogReader<'_> {

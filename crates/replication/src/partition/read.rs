@@ -90,6 +90,13 @@ impl ReadOutcome {
 }
 
 impl Partition {
+    /// Whether the readable records end in a later segment than `from`.
+    #[doc(hidden)]
+    pub fn is_in_older_segment(&self, from: Offset, isolation: Isolation) -> bool {
+        let state = self.state.lock();
+        state.log.spans_segments(from, isolation.upper_bound(&state.offsets()))
+    }
+
     /// Reads from the log.
     ///
     /// # Errors

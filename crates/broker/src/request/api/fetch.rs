@@ -250,6 +250,18 @@ enum Fetched {
 }
 
 impl ReadPass {
+    fn new(targets: usize) -> Self {
+        Self {
+            results: Vec::with_capacity(targets),
+            bytes: 0,
+            withheld_bytes: 0,
+            is_complete: false,
+            urgent: false,
+            cold: 0,
+            remote: RemotePass::EMPTY,
+        }
+    }
+
     fn is_enough(&self, bytes_min: i64) -> bool {
         self.urgent
             || self.is_complete
@@ -452,22 +464,12 @@ impl FetchWait {
     fn read(&mut self, ctx: &Context<'_>) -> ReadPass {
         self.is_quota_exceeded =
             self.follower.is_some() && ctx.replicas.is_leader_quota_exceeded(ctx.now.monotonic);
-        let results = Vec::with_capacity(self.targets.len());
         let has_no_partitions = self.targets.iter().all(|target| is_unreadable(&target.found))
             && self
                 .session
                 .cached()
                 .is_none_or(|session| session.lock().partitions.len() <= self.targets.len());
-        let remote = RemotePass::EMPTY;
-        let mut pass = ReadPass {
-            results,
-            bytes: 0,
-            withheld_bytes: 0,
-            is_complete: false,
-            urgent: has_no_partitions,
-            cold: 0,
-            remote,
-        };
+        let mut pass = ReadPass { urgent: has_no_partitions, ..ReadPass::new(self.targets.len()) };
         let mut left = self.bytes_max;
         // A response keeps its segment files open until it is sent.
         let mut files = (ctx.logs.open_files_max() / OPEN_FILES_DIVISOR).max(1);
@@ -494,6 +496,11 @@ impl FetchWait {
                     pass.is_complete |= outcome.slice.as_ref().is_some_and(LogSlice::continues);
                     if pass.bytes > 0 && self.is_withheld(target, outcome) {
                         pass.withheld_bytes += i64::from(bytes_max);
+                        pass.is_complete |= !pass.is_enough(self.bytes_min)
+                            && target.found.as_ref().is_ok_and(|partition| {
+                                partition
+                                    .is_in_older_segment(Offset(target.want.offset), self.isolation)
+                            });
                     }
                     left = left.saturating_sub(len);
                     pass.bytes += i64::from(len);
