@@ -210,7 +210,7 @@ enum Tolerance {
             && !d.kafkaResponse().findValuesAsText("errorCode").contains("NOT_LEADER_OR_FOLLOWER")),
     SHARE_EMPTY_READ("ShareFetch whose first read acquires nothing", true, (d, run) -> d.step().is("ShareFetch") && !d.isErrorCode()
         && !hasRecords(d.kafkaResponse()) && hasRecords(d.ottlaResponse()) && !d.kafkaResponse().path("waited").asBoolean()
-        && (run.uncertainty.affects(d.step(), Cause.DELETE_RECORDS, Cause.TRANSACTIONS) || inGroup(d, run, Cause.SHARE_NEGATIVE_START))),
+        && run.uncertainty.affects(d.step(), Cause.DELETE_RECORDS, Cause.TRANSACTIONS)),
     SHARE_REDELIVERY("Number of records per redelivery to a share consumer", true, (d, run) -> d.in("acquiredRecords")
         && (d.in("lastOffset") || d.isItem() && !d.path().get(d.path().size() - 1).equals("[0]"))
         && run.uncertainty.has(d.step().group(), Cause.REDELIVERY)),

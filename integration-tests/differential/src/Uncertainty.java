@@ -50,8 +50,6 @@ final class Uncertainty {
         /** A rejected request has created or removed an empty group in Kafka's memory. */
         UNSTORED_GROUP,
         SHARE_OFFSETS_CHANGED,
-        /** AlterShareGroupOffsets has set a start offset that lies before every log. -1 means that there is none. */
-        SHARE_NEGATIVE_START,
         /** The heartbeat that created a streams group had task offsets. */
         FIRST_TASK_OFFSETS,
         /** Repartition topics are co-partitioned only with each other, and another one has an explicit partition count. */
@@ -129,8 +127,6 @@ final class Uncertainty {
         }
         add(step.group(), Cause.ASSIGNMENT_TIME, !step.body().path("subscribedTopicRegex").asText("").isEmpty());
         add(step.group(), Cause.SHARE_OFFSETS_CHANGED, step.is("AlterShareGroupOffsets", "DeleteShareGroupOffsets"));
-        add(step.group(), Cause.SHARE_NEGATIVE_START,
-            step.is("AlterShareGroupOffsets") && body.findValues("startOffset").stream().anyMatch(offset -> offset.asLong() < -1));
         step.body().at("/topology/subtopologies").forEach(subtopology -> learnSubtopology(step, subtopology));
     }
 
