@@ -129,7 +129,7 @@ def the_console_shows_versions_and_differences_as_text():
         for doc in ("first", MARKUP):
             broker.registry.register(quote(MARKUP, safe=""), fixed(doc), metadata={"properties": {MARKUP: MARKUP}})
         browser.open(f"127.0.0.1:{broker.admin_port}", "schemas").wait_for(MARKUP)
-        browser.driver.execute_script("document.querySelector('main td a').click()")  # A refresh replaces the element.
+        browser.first("main td a").click()
         browser.wait_for("Changes from version 1")
         expect([line.text for line in browser.find("del, ins")], ['-   "doc": "first",', f'+   "doc": "{MARKUP}",'])
         expect((browser.find("main img, main b"), browser.complaints()), ([], []))
