@@ -70,6 +70,9 @@ enum LoadState {
     Loading,
     /// No start offset is stored; the group's `share.auto.offset.reset` chooses one.
     New,
+    /// The stored start offset is below -1, and so precedes every log. As in Kafka, the first fetch moves it to
+    /// the log start offset and returns no records.
+    OutOfRange,
     Ready(SharePartition),
     /// Reading or writing the stored state failed, or leadership was lost. The state must be read again.
     Failed(ErrorCode),
@@ -152,6 +155,8 @@ pub(crate) struct AcquireRequest<'a> {
     pub(crate) settings: &'a GroupConfig,
     /// The earliest time at which to repeat a read that remote storage has put off. No waiter fires then.
     pub(crate) retry_at: &'a Cell<Monotonic>,
+    /// Set if the fetch must respond at once, even without records.
+    pub(crate) is_urgent: &'a Cell<bool>,
 }
 
 impl AcquireRequest<'_> {
@@ -208,7 +213,7 @@ impl SharedPartition {
         let is_in_use = match &state.load_state {
             LoadState::Ready(records) => records.next_deadline().is_some(),
             LoadState::Loading => true,
-            LoadState::New | LoadState::Failed(_) => false,
+            LoadState::New | LoadState::OutOfRange | LoadState::Failed(_) => false,
         };
         !is_in_use && state.last_fetch.plus_millis(IDLE_MS) <= now
     }
@@ -217,7 +222,8 @@ impl SharedPartition {
         self.update(|state| {
             state.state_epoch = response.state_epoch;
             state.load_state = match response.error {
-                ErrorCode::None if response.start_offset < 0 => LoadState::New,
+                ErrorCode::None if response.start_offset == Offset::NONE.0 => LoadState::New,
+                ErrorCode::None if response.start_offset < 0 => LoadState::OutOfRange,
                 ErrorCode::None => {
                     state.unstored_start = None;
                     let start = response.start_offset;
@@ -302,7 +308,7 @@ impl SharedPartition {
             }
             LoadState::Failed(_) if self.is_stale() => Err(ErrorCode::NotLeaderOrFollower),
             // The acquisition locks are lost. Return a non-retriable error: only a fetch reloads the state.
-            LoadState::Failed(_) | LoadState::Loading | LoadState::New => {
+            LoadState::Failed(_) | LoadState::Loading | LoadState::New | LoadState::OutOfRange => {
                 Err(ErrorCode::InvalidRecordState)
             }
         })
@@ -339,6 +345,14 @@ impl SharedPartition {
             let records = match &mut state.load_state {
                 LoadState::Failed(error) => return Err(*error),
                 LoadState::Loading | LoadState::New => return Ok(None),
+                LoadState::OutOfRange => {
+                    request.is_urgent.set(true);
+                    if request.missing_bytes.is_none() {
+                        state.load_state =
+                            LoadState::Ready(SharePartition::new(limits(config), 0, &[]));
+                    }
+                    return Ok(None);
+                }
                 LoadState::Ready(records) => records,
             };
             records.set_limits(limits(config));

@@ -186,7 +186,7 @@ impl StoredState {
             state_epoch,
             leader_epoch: 0,
             start_offset,
-            complete_count: if start_offset < 0 { -1 } else { 0 },
+            complete_count: if start_offset == Offset::NONE.0 { -1 } else { 0 },
             batches: StateBatches::default(),
         }
     }
@@ -263,8 +263,8 @@ impl ShareStateShard {
                 }
                 // A delayed duplicate of the first InitializeShareGroupState request must not reset
                 // the group's progress, so return the stored state unchanged.
-                if let Some(stored) =
-                    stored.filter(|s| s.state_epoch == state_epoch && start_offset < 0)
+                if let Some(stored) = stored
+                    .filter(|s| s.state_epoch == state_epoch && start_offset == Offset::NONE.0)
                 {
                     return Ok(stored.summary());
                 }
@@ -278,8 +278,8 @@ impl ShareStateShard {
                     return Err(ErrorCode::FencedLeaderEpoch);
                 }
                 if leader_epoch > stored.leader_epoch {
-                    let complete_count = stored.complete_count;
-                    let update = StateUpdate { leader_epoch, start_offset: -1, complete_count };
+                    let StoredState { start_offset, complete_count, .. } = *stored;
+                    let update = StateUpdate { leader_epoch, start_offset, complete_count };
                     records.push(self.update_record(key, stored, update, &[], now));
                 }
                 Ok(ShareState {

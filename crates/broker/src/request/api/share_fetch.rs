@@ -256,6 +256,7 @@ impl ShareFetchWait {
                 missing_bytes,
                 settings: &self.settings,
                 retry_at: &retry_at,
+                is_urgent: Cell::from_mut(&mut is_urgent),
             };
             match shared.acquire(ctx.shares, &wanted, ctx.now, ctx.waiter) {
                 Ok(None) => {}
