@@ -9,9 +9,9 @@
 //! while the file is closed. To flush a file that was closed, the log therefore syncs the whole
 //! file system. That sync reports the error even if the inode was evicted.
 
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
@@ -21,16 +21,38 @@ use crate::error::StorageError;
 /// The files that the logs of a node hold open.
 pub struct OpenFiles {
     max: usize,
-    /// The eviction queue, with at most `max` entries. Entries of dropped logs are removed when
-    /// they reach the front.
-    slots: Mutex<VecDeque<Weak<Slot>>>,
+    slots: Arc<Mutex<EvictionQueue>>,
+}
+
+/// The open files, in the order in which they are considered for eviction.
+#[derive(Default)]
+struct EvictionQueue {
+    by_position: BTreeMap<u64, Arc<Slot>>,
+    /// Positions start at 1 and are never reused.
+    last_position: u64,
+}
+
+impl EvictionQueue {
+    fn len(&self) -> usize {
+        self.by_position.len()
+    }
+
+    fn push_back(&mut self, slot: Arc<Slot>) {
+        self.last_position += 1;
+        slot.position.store(self.last_position, Ordering::Relaxed);
+        self.by_position.insert(self.last_position, slot);
+    }
+
+    fn remove(&mut self, slot: &Slot) {
+        self.by_position.remove(&slot.position.load(Ordering::Relaxed));
+    }
 }
 
 impl OpenFiles {
     /// Creates a cache that holds up to `max` files open. A `max` of 0 is treated as 1.
     #[must_use]
     pub fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { max: max.max(1), slots: Mutex::default() })
+        Arc::new(Self { max: max.max(1), slots: Arc::default() })
     }
 
     /// Returns the maximum number of open files.
@@ -49,8 +71,7 @@ impl OpenFiles {
             if slots.len() < self.max {
                 break;
             }
-            let Some(oldest) = slots.pop_front() else { break };
-            let Some(found) = oldest.upgrade() else { continue };
+            let Some((_, found)) = slots.by_position.pop_first() else { break };
             match found.file.try_lock().as_deref_mut() {
                 Some(None) => {}
                 Some(file) if !found.used.swap(false, Ordering::Relaxed) => {
@@ -59,17 +80,19 @@ impl OpenFiles {
                 }
                 // The file is in use or was used recently, so it stays open and moves to the back
                 // of the queue.
-                _ => slots.push_back(oldest),
+                _ => slots.push_back(Arc::clone(&found)),
             }
         }
-        slots.push_back(Arc::downgrade(slot));
+        slots.push_back(Arc::clone(slot));
         drop(slots);
         drop(closed); // Close the files outside the lock, because closing can block.
     }
 }
 
-#[derive(Default)]
 struct Slot {
+    queue: Arc<Mutex<EvictionQueue>>,
+    /// The slot's last position in `queue`, which guards it.
+    position: AtomicU64,
     file: Mutex<Option<Arc<dyn DiskFile>>>,
     used: AtomicBool,
     /// Whether the open-file cache has closed this file since the last flush.
@@ -91,7 +114,10 @@ impl LazyFile {
         files: &OpenFiles,
         open: impl FnOnce() -> Result<Arc<dyn DiskFile>, StorageError>,
     ) -> Result<Arc<dyn DiskFile>, StorageError> {
-        let slot = self.0.get_or_init(Arc::default);
+        let slot = self.0.get_or_init(|| {
+            let (position, file, used, was_evicted) = <_>::default();
+            Arc::new(Slot { queue: Arc::clone(&files.slots), position, file, used, was_evicted })
+        });
         let opened = {
             let mut file = slot.file.lock();
             if let Some(file) = &*file {
@@ -107,6 +133,15 @@ impl LazyFile {
     /// Whether the open-file cache has closed this file since the last call.
     pub(crate) fn take_evicted(&self) -> bool {
         self.0.get().is_some_and(|slot| slot.was_evicted.swap(false, Ordering::Relaxed))
+    }
+}
+
+impl Drop for LazyFile {
+    fn drop(&mut self) {
+        // This reference outlives the queue's, so the file closes outside the lock.
+        if let Some(slot) = self.0.get() {
+            slot.queue.lock().remove(slot);
+        }
     }
 }
 
@@ -161,6 +196,17 @@ mod tests {
             assert!(all.iter().filter(|file| is_open(file)).count() <= 4);
         }
         assert!(touch(&all[1], &files), "one that was closed is opened again");
+    }
+
+    #[test]
+    fn dropped_files_keep_no_memory_and_evict_no_open_file() {
+        let (files, live) = (OpenFiles::new(4), LazyFile::new());
+        touch(&live, &files);
+        for _ in 0..50 {
+            touch(&LazyFile::new(), &files);
+        }
+        assert!(is_open(&live) && !live.take_evicted());
+        assert_eq!(files.slots.lock().len(), 1);
     }
 
     #[test]
