@@ -131,10 +131,15 @@ impl Cluster {
         self.cached(|all| &all.topics, Query::Topics).await
     }
 
-    /// Returns the groups of each coordinator. Also restarts a group's count of epoch changes if the group is
+    /// The groups of each coordinator.
+    pub(crate) async fn group_reports(self: &Arc<Self>) -> Samples<Vec<GroupReport>> {
+        self.cached(|all| &all.groups, Query::Groups).await
+    }
+
+    /// Like [`Self::group_reports`], but also restarts a group's count of epoch changes if the group is
     /// new or the count is older than `EPOCH_WINDOW_MS`.
     pub(crate) async fn groups(self: &Arc<Self>) -> Samples<Vec<GroupReport>> {
-        let samples = self.cached(|all| &all.groups, Query::Groups).await;
+        let samples = self.group_reports().await;
         let now = self.broker.env().monotonic();
         let mut epochs = self.epochs.lock();
         let mut seen = BTreeMap::new();

@@ -137,7 +137,7 @@ async fn total_lag(cluster: &Arc<Cluster>) -> Option<i64> {
     if offsets.partitions().any(|(_, one)| one.leader().is_none_or(|id| !image.is_alive(id))) {
         return None;
     }
-    let samples = cluster.groups().await;
+    let samples = cluster.group_reports().await;
     // Key by id: while a coordinator moves, the old and the new node may both report its groups.
     let mut lags = BTreeMap::new();
     for report in samples.latest.values().filter(|r| !matches!(r, Err(ReportError::Fenced))) {

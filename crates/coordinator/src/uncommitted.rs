@@ -7,6 +7,9 @@ use ottla_protocol::ids::Offset;
 
 use crate::machine::LogPosition;
 
+/// An empty queue frees a larger buffer, which only a burst such as a mass expiry needs.
+const IDLE_CAPACITY_MAX: usize = 16;
+
 /// A queue of the changes whose records are still above the high watermark, oldest first. The
 /// number of such records bounds the queue's length.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,6 +33,9 @@ impl<T> Uncommitted<T> {
     /// call belong to the record batch that starts at `position.log_end`.
     pub(crate) fn advance(&mut self, position: LogPosition) {
         while self.changes.pop_front_if(|(at, _)| *at < position.high_watermark).is_some() {}
+        if self.changes.is_empty() && self.changes.capacity() > IDLE_CAPACITY_MAX {
+            self.changes = VecDeque::new();
+        }
         self.batch = Some(position.log_end);
     }
 

@@ -7,18 +7,19 @@ mod event;
 mod requested;
 mod results;
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytestring::ByteString;
 pub use event::{AuditActor, AuditEvent, AuditKind, AuditOutcome, Forwarder};
+use indexmap::IndexMap;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_runtime::Runtime;
 use parking_lot::Mutex;
 pub(crate) use requested::RequestedChanges;
 pub(crate) use results::report;
+use sha2::{Digest, Sha256};
 
 use crate::observability::health::quoted;
 
@@ -48,8 +49,9 @@ pub(crate) trait AuditSink: Runtime {
 pub(crate) struct AuditLog {
     window: Mutex<RateWindow>,
     /// Rate-limits the reports of offset commits by non-members. Maps each group and client to the time of
-    /// its last report and the number of commits since then.
-    committers: Mutex<BTreeMap<String, (Monotonic, u64)>>,
+    /// its last report and the number of commits since then. The key is a digest: separately allocated names
+    /// would each keep a page of a past burst resident.
+    committers: Mutex<IndexMap<[u8; 32], (Monotonic, u64)>>,
 }
 
 impl AuditLog {
@@ -68,7 +70,8 @@ impl AuditLog {
     }
 
     /// Counts an offset commit. If a report is due, returns how many earlier commits went unreported.
-    fn count_commit(&self, committer: String, now: Monotonic) -> Option<u64> {
+    fn count_commit(&self, committer: &str, now: Monotonic) -> Option<u64> {
+        let committer: [u8; 32] = Sha256::digest(committer).into();
         let mut committers = self.committers.lock();
         if committers.len() >= COMMITTERS_MAX {
             committers.retain(|_, (reported, _)| reported.plus_millis(COMMIT_REPORT_MS) > now);
@@ -169,7 +172,8 @@ impl AuditContext {
             ["client \"adminclient", "client \"ottla"].iter().any(|of| self.suffix.contains(of));
         if is_admin {
             self.report((GROUP, group), format_args!("offsets of group {} altered", quoted(group)));
-        } else if let Some(earlier) = self.log.count_commit(format!("{group} {}", self.suffix), now)
+        } else if let Some(earlier) =
+            self.log.count_commit(&format!("{group} {}", self.suffix), now)
         {
             let name = quoted(group);
             let more = match earlier {
@@ -234,8 +238,7 @@ mod tests {
     fn repeated_commits_are_counted_and_reported_every_ten_minutes() {
         let (log, at) = (AuditLog::default(), |minutes: u64| Monotonic(minutes * 60_000_000));
         let commits = [("a", 1), ("b", 1), ("a", 5), ("a", 9), ("a", 11), ("a", 12), ("b", 18)];
-        let reports =
-            commits.map(|(client, minutes)| log.count_commit(client.to_owned(), at(minutes)));
+        let reports = commits.map(|(client, minutes)| log.count_commit(client, at(minutes)));
         assert_eq!(reports, [Some(0), Some(0), None, None, Some(2), None, Some(0)]);
     }
 }
