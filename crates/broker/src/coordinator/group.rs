@@ -58,6 +58,12 @@ impl Coordinator for GroupShard {
         }
     }
 
+    fn copy_to_overtake(command: &Command, slow: &Command) -> Option<Command> {
+        let Command::ConsumerGroupHeartbeat { request, .. } = command else { return None };
+        let Command::ConsumerGroupHeartbeat { request: slow, .. } = slow else { return None };
+        (request.group_id != slow.group_id).then(|| command.clone())
+    }
+
     fn is_large_read(command: &Command) -> bool {
         match command {
             Command::OffsetFetch { group, .. } => group.topics.is_none(),

@@ -60,6 +60,12 @@ pub trait Coordinator: Machine + 'static {
         false
     }
 
+    /// Returns a copy of `command` to prepare while the preparation of `slow` is unfinished; `None` if the command
+    /// needs no preparation, or would repeat that one.
+    fn copy_to_overtake(_command: &Self::Command, _slow: &Self::Command) -> Option<Self::Command> {
+        None
+    }
+
     /// Runs an action of the shard with this partition index. Called with no lock held.
     fn run_action(coordinators: &Coordinators, index: i32, action: Self::Action);
 

@@ -121,6 +121,10 @@ impl Fixture {
 
     /// Joins a group with a regex that takes a second for each of the two topics.
     fn join_with_slow_regex(&self, group: &str) -> Arc<Promise<Response>> {
+        self.join_with_regex(group, 1000)
+    }
+
+    fn join_with_regex(&self, group: &str, millis_per_topic: i64) -> Arc<Promise<Response>> {
         let request = ConsumerGroupHeartbeatRequest {
             group_id: group.into(),
             member_id: "member".into(),
@@ -131,7 +135,7 @@ impl Fixture {
         };
         let runtime = Arc::clone(&self.deps.runtime);
         let filter = TopicFilter::new(move |_| {
-            runtime.advance(1000);
+            runtime.advance(millis_per_topic);
             true
         });
         self.submit(Command::ConsumerGroupHeartbeat { request: request.into(), filter })
@@ -295,6 +299,17 @@ fn a_commit_does_not_wait_for_slow_regexes() {
     assert_eq!(outcome(&commit), Some(ErrorCode::None));
     fixture.replicate_to(fixture.partition.log_end_offset());
     assert_eq!(joins.map(|join| assigned(&join)), [(0, 2); 2]);
+}
+
+#[test]
+fn a_fast_regex_does_not_wait_for_the_slow_regexes_of_other_groups() {
+    let fixture = Fixture::loaded();
+    let slow = ["a", "b", "c"].map(|group| fixture.join_with_slow_regex(group));
+    let fast = fixture.join_with_regex("d", 0);
+    (0..2).for_each(|_| fixture.run_jobs());
+    fixture.replicate_to(fixture.partition.log_end_offset());
+    assert_eq!(assigned(&fast), (0, 2));
+    assert!(slow[2].try_take().is_none());
 }
 
 #[test]

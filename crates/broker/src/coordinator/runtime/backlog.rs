@@ -5,7 +5,8 @@
 //! each other. Timers queue too, so that no session expires while its heartbeat waits.
 //!
 //! The exception is a command whose preparation, such as matching a regex, outlasts [`SLICE_MS`]. It continues
-//! in slices between the other commands. Only one is prepared at a time, which bounds their memory.
+//! in slices between the other commands. Only one is prepared at a time, which bounds their memory. Meanwhile a
+//! new command gets one slice, and waits for its turn only if that is not enough.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,6 +33,38 @@ const SLICE_MS: i64 = 5;
 /// A command that is still unprepared after this time fails. Its client would time out at 30 s and send newer
 /// commands, which this one must not undo.
 const PREPARATION_MS_MAX: i64 = 20_000;
+
+/// A command's share of the time for preparations.
+enum Turn<C> {
+    /// The command gets a slice, and keeps its progress.
+    Own,
+    /// Another command has the turn. This copy gets a slice, and is dropped unless that completes it.
+    Trial(C),
+    None,
+}
+
+impl<C> Turn<C> {
+    /// Returns whether `command` is ready to be handled.
+    fn prepare(
+        self,
+        machine: &impl Machine<Command = C>,
+        command: &mut C,
+        now: Now,
+        has_time: &dyn Fn() -> bool,
+    ) -> bool {
+        match self {
+            Self::Own => return machine.prepare(command, now, has_time),
+            Self::Trial(mut copy) => {
+                if machine.prepare(&mut copy, now, has_time) {
+                    *command = copy;
+                    return true;
+                }
+            }
+            Self::None => {}
+        }
+        machine.prepare(command, now, &|| false)
+    }
+}
 
 /// The work that waits for a shard's job.
 pub(super) struct Backlog<M: Machine>(Mutex<Queue<M>>);
@@ -192,9 +225,15 @@ impl<M: Coordinator> Shard<M> {
                 queue.unprepared.shrink_to_fit();
                 return queue.commands.shrink_to_fit();
             };
-            let (has_turn, waiting) = match next {
-                Queued::Command(waiting) => (queue.unprepared.is_empty(), Some(waiting)),
-                Queued::Resume => (true, queue.unprepared.pop_front()),
+            let (turn, waiting) = match next {
+                Queued::Command(waiting) => {
+                    let turn = queue.unprepared.front().map_or(Turn::Own, |(slow, _)| {
+                        M::copy_to_overtake(&waiting.0.command, &slow.command)
+                            .map_or(Turn::None, Turn::Trial)
+                    });
+                    (turn, Some(waiting))
+                }
+                Queued::Resume => (Turn::Own, queue.unprepared.pop_front()),
                 Queued::Tick(now) => {
                     queue.has_tick = false;
                     drop(queue);
@@ -203,8 +242,9 @@ impl<M: Coordinator> Shard<M> {
                 }
             };
             drop(queue);
-            let unprepared = waiting
-                .and_then(|waiting| self.prepare_and_handle(coordinators, waiting, has_turn));
+            let has_turn = matches!(turn, Turn::Own);
+            let unprepared =
+                waiting.and_then(|waiting| self.prepare_and_handle(coordinators, waiting, turn));
             if self.backlog.requeue(unprepared, has_turn) {
                 break;
             }
@@ -212,19 +252,18 @@ impl<M: Coordinator> Shard<M> {
         coordinators.runtime.submit(CoordinatorJob::Backlog(Arc::clone(&self.partition)));
     }
 
-    /// Handles a command, or returns it if it needs more preparation. It gets a slice only if it `has_turn`.
+    /// Handles a command, or returns it if it needs more preparation.
     fn prepare_and_handle(
         &self,
         coordinators: &Coordinators,
         (mut submission, promise): Waiting<M>,
-        has_turn: bool,
+        turn: Turn<M::Command>,
     ) -> Option<Waiting<M>> {
         let state = self.state.lock();
         let now = coordinators.runtime.now();
-        let has_time =
-            || has_turn && coordinators.runtime.monotonic() < now.monotonic.plus_millis(SLICE_MS);
+        let has_time = || coordinators.runtime.monotonic() < now.monotonic.plus_millis(SLICE_MS);
         if let State::Active(active) = &*state
-            && !active.machine.prepare(&mut submission.command, now, &has_time)
+            && !turn.prepare(&active.machine, &mut submission.command, now, &has_time)
         {
             if now.monotonic < submission.context.now.monotonic.plus_millis(PREPARATION_MS_MAX) {
                 return Some((submission, promise));
