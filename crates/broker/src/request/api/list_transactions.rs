@@ -21,17 +21,19 @@ impl Handler for ListTransactions {
         ctx: &Context<'_>,
         request: ListTransactionsRequest,
     ) -> Reply<ListTransactionsResponse> {
-        let (filter, unknown) = match TransactionFilter::new(&request) {
+        let (mut filter, unknown) = match TransactionFilter::new(&request) {
             Ok(filter) => filter,
             Err(error) => return Reply::Now(error_response(error)),
         };
+        let matches = filter.take_pattern();
         let promises = ctx.coordinators.transactions().indexes().into_iter().map(|index| {
             let command = TxnCommand::ListTransactions(filter.clone());
             ctx.coordinators.transactions().submit(ctx, index, command)
         });
-        gather::gather_with(ctx, promises.collect(), |ctx, responses| {
+        gather::gather_with(ctx, promises.collect(), move |ctx, responses| {
             let visible = |id: &str| {
-                ctx.authorize_quietly(Operation::Describe, Resource::TransactionalId(id))
+                matches(id)
+                    && ctx.authorize_quietly(Operation::Describe, Resource::TransactionalId(id))
             };
             let mut merged =
                 ListTransactionsResponse { unknown_state_filters: unknown, ..Default::default() };
