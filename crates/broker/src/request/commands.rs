@@ -40,9 +40,18 @@ impl Context<'_> {
             return self.quorum.channel().command(&command, self.now);
         }
         let host = self.connection.peer.ip().to_canonical().to_string();
-        let mut mutations = self.mutation_quota();
-        let mutations = mutations.as_mut().map(|quota| quota as &mut dyn MutationQuota);
-        self.quorum.submit_as(self.now, &self.connection.principal, &host, mutations, command)
+        let submit = |command| {
+            let mut mutations = self.mutation_quota();
+            let mutations = mutations.as_mut().map(|quota| quota as &mut dyn MutationQuota);
+            self.quorum.submit_as(self.now, &self.connection.principal, &host, mutations, command)
+        };
+        if self.connection.listener.kind != ListenerKind::Broker {
+            return submit(command);
+        }
+        // This thread also serves other clients, and the command or the wait for the controller can be long.
+        let (mut command, mut promise) = (Some(command), None);
+        self.env.run_blocking(&mut || promise = command.take().map(submit));
+        promise.unwrap_or_else(|| Promise::completed(Err(ErrorCode::UnknownServerError)))
     }
 
     /// Returns the next producer id, or `None` while this broker waits for a block of them.

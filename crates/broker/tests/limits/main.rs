@@ -309,6 +309,28 @@ fn slow_recompression_leaves_the_network_thread_and_keeps_the_order() {
 }
 
 #[test]
+fn a_timestamp_lookup_leaves_its_network_thread() {
+    use m::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+    let node = node();
+    for (timestamp, blocking_runs) in [(-1, 0), (-2, 0), (-3, 1), (0, 1)] {
+        let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
+        let topics = vec![ListOffsetsTopic { name: "t".into(), partitions, ..Default::default() }];
+        let request = m::ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+        let before = node.world.blocking_runs();
+        assert_eq!(node.connect().call(&node, 7, &request).topics[0].partitions[0].error_code, 0);
+        assert_eq!(node.world.blocking_runs() - before, blocking_runs, "timestamp {timestamp}");
+    }
+}
+
+#[test]
+fn a_controller_command_leaves_its_network_thread() {
+    let node = node();
+    let before = node.world.blocking_runs();
+    create_topics(&node, ["new".to_owned()].into_iter(), 1);
+    assert_eq!(node.world.blocking_runs() - before, 1);
+}
+
+#[test]
 fn an_offset_fetch_of_too_many_groups_is_rejected() {
     let node = node();
     let group = m::offset_fetch_request::OffsetFetchRequestGroup {

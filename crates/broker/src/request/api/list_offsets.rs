@@ -82,6 +82,13 @@ impl Handler for ListOffsets {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=11;
     const RULE: Rule = Rule::EachTopic(Operation::Describe);
 
+    /// A lookup by timestamp decompresses a batch of unknown size.
+    fn cost(_: &Context<'_>, request: &ListOffsetsRequest) -> usize {
+        let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+        let reads_records = partitions.any(|p| matches!(p.timestamp, MAX_TIMESTAMP | 0..));
+        if reads_records { super::limits::UNKNOWN_COST } else { 0 }
+    }
+
     fn handle(ctx: &Context<'_>, request: ListOffsetsRequest) -> Reply<ListOffsetsResponse> {
         let first = request.topics.iter().flat_map(|topic| &topic.partitions).next();
         let is_from_coordinator = first
