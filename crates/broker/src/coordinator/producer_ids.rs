@@ -23,6 +23,8 @@ struct State {
     end: i64,
     /// The promise of the AllocateProducerIds request in flight, if there is one.
     in_flight: Option<Arc<Promise<CommandResult>>>,
+    /// Whether a thread is submitting that request. It holds no lock, because a local controller may be busy.
+    is_submitting: bool,
     waiting: WaitList,
 }
 
@@ -35,16 +37,26 @@ impl ProducerIds {
         waiter: &Arc<Waiter>,
         request_block: impl FnOnce() -> Arc<Promise<CommandResult>>,
     ) -> Result<Option<ProducerId>, ErrorCode> {
-        update_and_wake(&self.state, |state, wakes| {
+        let polled = update_and_wake(&self.state, |state, wakes| {
             // After a restore, the rest of the block may belong to producers of the lost cluster.
             let allocated = image.producer_id_block().map_or(0, |block| block.next);
             if allocated.saturating_sub(state.end) >= RestoredTopic::PRODUCER_ID_MARGIN {
                 state.next = state.end;
             }
-            if state.next == state.end && state.in_flight.is_none() {
-                state.in_flight = Some(request_block());
+            if state.next == state.end && state.in_flight.is_none() && !state.is_submitting {
+                state.is_submitting = true;
+                return None;
             }
-            state.poll(waiter, wakes)
+            Some(state.poll(waiter, wakes))
+        });
+        polled.unwrap_or_else(|| {
+            let in_flight = request_block();
+            update_and_wake(&self.state, |state, wakes| {
+                (state.in_flight, state.is_submitting) = (Some(in_flight), false);
+                // The others must wait for the promise too, in case this request's client disconnects.
+                state.waiting.take_into(wakes);
+                state.poll(waiter, wakes)
+            })
         })
     }
 }
@@ -84,5 +96,38 @@ impl State {
             }
             error => Err(error.unwrap_or(ErrorCode::UnknownServerError)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::messages::AllocateProducerIdsResponse;
+
+    use ottla_runtime::wait::Wake;
+
+    use super::*;
+
+    struct NoWake;
+
+    impl Wake for NoWake {
+        fn wake(&self) {}
+    }
+
+    #[test]
+    fn a_request_does_not_block_while_another_submits_the_allocation() {
+        let (ids, image, waiter) =
+            (ProducerIds::default(), Image::default(), Waiter::new(Arc::new(NoWake)));
+        let second = || ids.next(&image, &waiter, || panic!("a block is already requested"));
+        let first = ids.next(&image, &waiter, || {
+            assert!(!ids.state.is_locked());
+            assert_eq!(second(), Ok(None));
+            let block = AllocateProducerIdsResponse {
+                producer_id_start: 7,
+                producer_id_len: 2,
+                ..Default::default()
+            };
+            Promise::completed(Ok(Response::AllocateProducerIds(block)))
+        });
+        assert_eq!([first, second()], [7, 8].map(|id| Ok(Some(ProducerId(id)))));
     }
 }
