@@ -58,10 +58,18 @@ impl Coordinator for GroupShard {
         }
     }
 
-    fn copy_to_overtake(command: &Command, slow: &Command) -> Option<Command> {
+    fn copy_to_overtake<'a>(
+        command: &Command,
+        mut slow: impl Iterator<Item = &'a Command>,
+    ) -> Option<Command> {
         let Command::ConsumerGroupHeartbeat { request, .. } = command else { return None };
-        let Command::ConsumerGroupHeartbeat { request: slow, .. } = slow else { return None };
-        (request.group_id != slow.group_id).then(|| command.clone())
+        let has_same_group = |other: &Command| match other {
+            Command::ConsumerGroupHeartbeat { request: other, .. } => {
+                other.group_id == request.group_id
+            }
+            _ => false,
+        };
+        (!slow.any(has_same_group)).then(|| command.clone())
     }
 
     fn is_large_read(command: &Command) -> bool {

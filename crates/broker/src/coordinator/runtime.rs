@@ -60,9 +60,12 @@ pub trait Coordinator: Machine + 'static {
         false
     }
 
-    /// Returns a copy of `command` to prepare while the preparation of `slow` is unfinished; `None` if the command
-    /// needs no preparation, or would repeat that one.
-    fn copy_to_overtake(_command: &Self::Command, _slow: &Self::Command) -> Option<Self::Command> {
+    /// Returns a copy of `command` to prepare ahead of the `slow` ones; `None` if it needs no preparation, or must
+    /// not overtake one of them.
+    fn copy_to_overtake<'a>(
+        _command: &Self::Command,
+        _slow: impl Iterator<Item = &'a Self::Command>,
+    ) -> Option<Self::Command> {
         None
     }
 

@@ -313,6 +313,26 @@ fn a_fast_regex_does_not_wait_for_the_slow_regexes_of_other_groups() {
 }
 
 #[test]
+fn a_heartbeat_does_not_overtake_a_slow_regex_of_its_own_group() {
+    let fixture = Fixture::loaded();
+    let _slow = ["a", "b"].map(|group| fixture.join_with_slow_regex(group));
+    let newer = fixture.join_with_regex("b", 0);
+    (0..2).for_each(|_| fixture.run_jobs());
+    fixture.replicate_to(fixture.partition.log_end_offset());
+    assert!(newer.try_take().is_none());
+}
+
+#[test]
+fn many_slow_regexes_take_few_slices_before_the_next_command() {
+    let fixture = Fixture::loaded();
+    let now = || internal_context(&*fixture.deps.runtime).now.monotonic;
+    let started = now();
+    (0..15).for_each(|group| drop(fixture.join_with_slow_regex(&group.to_string())));
+    (0..2).for_each(|_| fixture.run_jobs());
+    assert_eq!(now().since(started).as_secs(), 2 + 4, "two slices of the first, and four trials");
+}
+
+#[test]
 fn a_slow_join_fails_before_its_client_times_out() {
     let fixture = Fixture::loaded();
     let join = fixture.join_with_slow_regex("a");

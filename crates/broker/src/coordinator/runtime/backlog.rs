@@ -30,6 +30,8 @@ const COMMANDS_MAX: usize = 100_000;
 const COMMANDS_PER_JOB: usize = 64;
 /// How long [`Machine::prepare`] may hold the shard's lock at a time.
 const SLICE_MS: i64 = 5;
+/// The limit on failed trials between two slices of the command that has the turn. Each wastes a slice.
+const FAILED_TRIALS_MAX: usize = 4;
 /// A command that is still unprepared after this time fails. Its client would time out at 30 s and send newer
 /// commands, which this one must not undo.
 const PREPARATION_MS_MAX: i64 = 20_000;
@@ -40,13 +42,14 @@ enum Turn<C> {
     Own,
     /// Another command has the turn. This copy gets a slice, and is dropped unless that completes it.
     Trial(C),
+    FailedTrial,
     None,
 }
 
 impl<C> Turn<C> {
     /// Returns whether `command` is ready to be handled.
     fn prepare(
-        self,
+        &mut self,
         machine: &impl Machine<Command = C>,
         command: &mut C,
         now: Now,
@@ -54,13 +57,14 @@ impl<C> Turn<C> {
     ) -> bool {
         match self {
             Self::Own => return machine.prepare(command, now, has_time),
-            Self::Trial(mut copy) => {
-                if machine.prepare(&mut copy, now, has_time) {
-                    *command = copy;
+            Self::Trial(copy) => {
+                if machine.prepare(copy, now, has_time) {
+                    std::mem::swap(command, copy);
                     return true;
                 }
+                *self = Self::FailedTrial;
             }
-            Self::None => {}
+            Self::FailedTrial | Self::None => {}
         }
         machine.prepare(command, now, &|| false)
     }
@@ -83,6 +87,7 @@ struct Queue<M: Machine> {
     commands: VecDeque<Queued<M>>,
     /// The commands that wait for their preparation. Unless this is empty, `commands` has one `Resume`.
     unprepared: VecDeque<Waiting<M>>,
+    failed_trials: usize,
     /// Whether a thread has left it to the job to check the high watermark.
     needs_release: bool,
     /// Whether the job is queued or running.
@@ -92,12 +97,26 @@ struct Queue<M: Machine> {
     is_closed: bool,
 }
 
+impl<M: Coordinator> Queue<M> {
+    fn turn_of(&self, new: &M::Command) -> Turn<M::Command> {
+        if self.unprepared.is_empty() {
+            return Turn::Own;
+        }
+        if self.failed_trials >= FAILED_TRIALS_MAX {
+            return Turn::None;
+        }
+        let slow = self.unprepared.iter().rev().map(|(submission, _)| &submission.command);
+        M::copy_to_overtake(new, slow).map_or(Turn::None, Turn::Trial)
+    }
+}
+
 impl<M: Machine> Backlog<M> {
     pub(super) const fn new() -> Self {
         let commands = VecDeque::new();
         Self(Mutex::new(Queue {
             commands,
             unprepared: VecDeque::new(),
+            failed_trials: 0,
             needs_release: false,
             has_job: false,
             has_tick: false,
@@ -106,8 +125,14 @@ impl<M: Machine> Backlog<M> {
     }
 
     /// Takes back a command that needs more preparation, if any. Returns whether that has scheduled another slice.
-    fn requeue(&self, unprepared: Option<Waiting<M>>, had_turn: bool) -> bool {
+    fn requeue(&self, unprepared: Option<Waiting<M>>, turn: &Turn<M::Command>) -> bool {
         let mut queue = self.0.lock();
+        match turn {
+            Turn::Own => queue.failed_trials = 0,
+            Turn::FailedTrial => queue.failed_trials += 1,
+            Turn::Trial(_) | Turn::None => {}
+        }
+        let had_turn = matches!(turn, Turn::Own);
         match unprepared {
             Some(waiting) if had_turn => queue.unprepared.push_front(waiting),
             unprepared => queue.unprepared.extend(unprepared),
@@ -225,14 +250,8 @@ impl<M: Coordinator> Shard<M> {
                 queue.unprepared.shrink_to_fit();
                 return queue.commands.shrink_to_fit();
             };
-            let (turn, waiting) = match next {
-                Queued::Command(waiting) => {
-                    let turn = queue.unprepared.front().map_or(Turn::Own, |(slow, _)| {
-                        M::copy_to_overtake(&waiting.0.command, &slow.command)
-                            .map_or(Turn::None, Turn::Trial)
-                    });
-                    (turn, Some(waiting))
-                }
+            let (mut turn, waiting) = match next {
+                Queued::Command(waiting) => (queue.turn_of(&waiting.0.command), Some(waiting)),
                 Queued::Resume => (Turn::Own, queue.unprepared.pop_front()),
                 Queued::Tick(now) => {
                     queue.has_tick = false;
@@ -242,10 +261,9 @@ impl<M: Coordinator> Shard<M> {
                 }
             };
             drop(queue);
-            let has_turn = matches!(turn, Turn::Own);
-            let unprepared =
-                waiting.and_then(|waiting| self.prepare_and_handle(coordinators, waiting, turn));
-            if self.backlog.requeue(unprepared, has_turn) {
+            let unprepared = waiting
+                .and_then(|waiting| self.prepare_and_handle(coordinators, waiting, &mut turn));
+            if self.backlog.requeue(unprepared, &turn) {
                 break;
             }
         }
@@ -257,7 +275,7 @@ impl<M: Coordinator> Shard<M> {
         &self,
         coordinators: &Coordinators,
         (mut submission, promise): Waiting<M>,
-        turn: Turn<M::Command>,
+        turn: &mut Turn<M::Command>,
     ) -> Option<Waiting<M>> {
         let state = self.state.lock();
         let now = coordinators.runtime.now();
