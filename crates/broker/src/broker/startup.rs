@@ -192,6 +192,7 @@ impl Broker {
             security: Security::new(&config, &*runtime)?,
             admission: Admission::new(runtime.memory()),
             recompression: RecompressionQueues::new(runtime.memory()),
+            timestamp_lookups: Admission::for_codecs(runtime.memory()),
             auto_topics: Arc::default(),
             fenced: FencedBrokers::default(),
             disconnected: DisconnectedProducers::default(),

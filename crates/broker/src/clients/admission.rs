@@ -31,6 +31,11 @@ impl Admission {
         Self::with_limits(plan.expensive_requests(), plan.response_bytes())
     }
 
+    /// Creates a queue for requests that compress or decompress batches. Their responses are small.
+    pub(crate) fn for_codecs(plan: MemoryPlan) -> Arc<Self> {
+        Self::with_limits(plan.recompressions(), usize::MAX)
+    }
+
     fn with_limits(running_max: usize, response_bytes_max: usize) -> Arc<Self> {
         Arc::new(Self { running_max, response_bytes_max, state: Mutex::default() })
     }
@@ -101,8 +106,7 @@ impl RecompressionQueues {
     const SHORT_NANOS_MAX: u64 = 30_000_000;
 
     pub(crate) fn new(plan: MemoryPlan) -> Self {
-        let queue = || Admission::with_limits(plan.recompressions(), usize::MAX);
-        Self { short: queue(), long: queue() }
+        Self { short: Admission::for_codecs(plan), long: Admission::for_codecs(plan) }
     }
 
     /// Returns the queue for a request with this estimated duration.

@@ -34,6 +34,7 @@ pub(crate) struct ClientState {
     pub(crate) security: Security,
     pub(crate) admission: Arc<Admission>,
     pub(crate) recompression: RecompressionQueues,
+    pub(crate) timestamp_lookups: Arc<Admission>,
     pub(crate) auto_topics: Arc<AutoTopics>,
     pub(crate) fenced: FencedBrokers,
     pub(crate) disconnected: DisconnectedProducers,

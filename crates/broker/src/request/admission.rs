@@ -35,6 +35,34 @@ impl Admission {
     }
 }
 
+/// A request's place in a queue, for a handler that runs only a part of its work off the network threads.
+pub(super) struct AdmissionTicket {
+    queue: Arc<Admission>,
+    number: Option<u64>,
+}
+
+impl AdmissionTicket {
+    pub(super) const fn new(queue: Arc<Admission>) -> Self {
+        Self { queue, number: None }
+    }
+
+    /// Runs `work` off the network threads if it is this request's turn. Otherwise the request is woken then.
+    pub(super) fn run<T>(&mut self, ctx: &Context<'_>, mut work: impl FnMut() -> T) -> Option<T> {
+        let _running = self.queue.enter(&mut self.number, ctx.waiter)?;
+        let mut result = None;
+        ctx.env.run_blocking(&mut || result = Some(work()));
+        result
+    }
+}
+
+impl Drop for AdmissionTicket {
+    fn drop(&mut self) {
+        if let Some(number) = self.number {
+            self.queue.cancel(number);
+        }
+    }
+}
+
 type DeferredHandler = Box<dyn FnOnce(&Context<'_>) -> ErasedReply + Send>;
 
 enum Stage {

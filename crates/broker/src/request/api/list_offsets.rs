@@ -25,6 +25,7 @@ use super::{Handler, Operation, Reply, Rule, Wait, wait_until};
 use crate::coordinator::lag::{TIMESTAMPS_MAX, TIMESTAMPS_TIMEOUT_MS, read_tag, write_tag};
 use crate::log::RecordTimes;
 use crate::log::time_search::{Searched, TimeQuery, TimeSearch};
+use crate::request::admission::AdmissionTicket;
 use crate::request::context::Context;
 
 /// The special timestamps, with the version that introduced each.
@@ -82,13 +83,6 @@ impl Handler for ListOffsets {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=11;
     const RULE: Rule = Rule::EachTopic(Operation::Describe);
 
-    /// A lookup by timestamp decompresses a batch of unknown size.
-    fn cost(_: &Context<'_>, request: &ListOffsetsRequest) -> usize {
-        let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-        let reads_records = partitions.any(|p| matches!(p.timestamp, MAX_TIMESTAMP | 0..));
-        if reads_records { super::limits::UNKNOWN_COST } else { 0 }
-    }
-
     fn handle(ctx: &Context<'_>, request: ListOffsetsRequest) -> Reply<ListOffsetsResponse> {
         let first = request.topics.iter().flat_map(|topic| &topic.partitions).next();
         let is_from_coordinator = first
@@ -98,7 +92,10 @@ impl Handler for ListOffsets {
             timeout_ms @ 1.. => i64::from(timeout_ms),
             _ => ctx.cache.config().get(keys::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS),
         };
+        let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+        let reads_records = partitions.any(|p| matches!(p.timestamp, MAX_TIMESTAMP | 0..));
         let mut lookup = Lookup {
+            ticket: reads_records.then(|| AdmissionTicket::new(Arc::clone(ctx.timestamp_lookups))),
             results: vec![None; requested_partitions(&request).count()],
             request,
             is_from_coordinator,
@@ -122,6 +119,8 @@ struct Lookup {
     results: Vec<Option<Result<Listed, ErrorCode>>>,
     /// Whether a broker sent the request. It may read every partition as a follower, so it needs no topic ACL.
     is_from_coordinator: bool,
+    /// Set for lookups by timestamp, each of which decompresses a batch of unknown size.
+    ticket: Option<AdmissionTicket>,
     cold_loads: u32,
     /// When the lookups that wait for remote storage fail with REQUEST_TIMED_OUT.
     remote_deadline: Monotonic,
@@ -158,16 +157,23 @@ impl Lookup {
         }
     }
 
+    fn try_respond(&mut self, ctx: &Context<'_>) -> Option<ListOffsetsResponse> {
+        self.poll_at = Monotonic::NEVER;
+        let Some(mut ticket) = self.ticket.take() else { return self.advance(ctx) };
+        let response = ticket.run(ctx, || self.advance(ctx));
+        self.ticket = Some(ticket);
+        response.flatten()
+    }
+
     /// Advances every unfinished lookup, so that their loads run in parallel. Returns the response once all
     /// have finished.
-    fn try_respond(&mut self, ctx: &Context<'_>) -> Option<ListOffsetsResponse> {
+    fn advance(&mut self, ctx: &Context<'_>) -> Option<ListOffsetsResponse> {
         let (request, may_block) = (&self.request, self.cold_loads >= COLD_LOADS_MAX);
         let requested = request
             .topics
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(move |p| (&topic.name, p)));
         let mut is_cold = false;
-        self.poll_at = Monotonic::NEVER;
         for ((topic, requested), result) in requested.zip(&mut self.results) {
             if result.is_some() {
                 continue;

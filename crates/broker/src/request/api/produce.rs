@@ -23,12 +23,13 @@ use ottla_security::Resource;
 use ottla_storage::{VerificationGuard, framing_error};
 use parking_lot::Mutex;
 
-use super::produce_recompression::RecompressionTicket;
+use super::produce_recompression::recompression_ticket;
 use super::produce_txn::{self, Guards};
 use super::txn_verification::Verification;
 use super::{Handler, Operation, Reply, Rule, Wait};
 use crate::clients::quotas::Quota;
 use crate::log::append::{BatchValidator, Failure};
+use crate::request::admission::AdmissionTicket;
 use crate::request::burst::{Burst, Outcome, Ticket};
 use crate::request::context::Context;
 
@@ -68,7 +69,7 @@ impl Handler for Produce {
             return reject_all(request, error);
         }
         let acks = request.acks;
-        let ticket = RecompressionTicket::if_needed(ctx, &request);
+        let ticket = recompression_ticket(ctx, &request);
         // Keep a request out of the burst if it can block later requests, and append the burst's batches
         // first. Transaction verification and recompression delay later requests, a rejection with acks=0
         // closes the connection, and a request quota pauses the connection.
@@ -124,13 +125,13 @@ struct Verifying {
     request: ProduceRequest,
     guards: Guards,
     verification: Verification,
-    ticket: Option<RecompressionTicket>,
+    ticket: Option<AdmissionTicket>,
 }
 
 struct Queued {
     request: ProduceRequest,
     guards: Guards,
-    ticket: RecompressionTicket,
+    ticket: AdmissionTicket,
 }
 
 struct InBurst {
@@ -170,7 +171,7 @@ impl Step {
         ctx: &Context<'_>,
         request: ProduceRequest,
         mut guards: Guards,
-        ticket: Option<RecompressionTicket>,
+        ticket: Option<AdmissionTicket>,
     ) -> Self {
         match ticket {
             Some(ticket) => Self::Queued(Box::new(Queued { request, guards, ticket })),

@@ -1,14 +1,12 @@
 //! Keeps the Produce requests whose batches take long to recompress off the network threads.
 
-use std::sync::Arc;
-
 use ottla_protocol::Records;
 use ottla_protocol::messages::ProduceRequest;
 use ottla_protocol::messages::produce_request::TopicProduceData;
 use ottla_protocol::records::Compression;
 
-use crate::clients::admission::Admission;
 use crate::log::append::Recompression;
+use crate::request::admission::AdmissionTicket;
 use crate::request::context::Context;
 
 /// Up to this estimate, handing the thread's connections to another thread is not worth its cost.
@@ -18,36 +16,13 @@ const ASSUMED_RATIO: u64 = 5;
 /// Without a known size, a codec sets up its largest tables. That costs at least as much as this many bytes.
 const STREAM_BYTES_MIN: u64 = 16 << 10;
 
-/// A request's place in the queue for recompression.
-pub(super) struct RecompressionTicket {
-    queue: Arc<Admission>,
-    number: Option<u64>,
-}
-
-impl RecompressionTicket {
-    /// Returns `None` if the request is cheap enough for a network thread.
-    pub(super) fn if_needed(ctx: &Context<'_>, request: &ProduceRequest) -> Option<Self> {
-        let nanos: u64 =
-            request.topic_data.iter().filter_map(|topic| estimate_nanos(ctx, topic)).sum();
-        (nanos > INLINE_NANOS_MAX)
-            .then(|| Self { queue: ctx.recompression.select(nanos), number: None })
-    }
-
-    /// Runs `work` off the network threads if it is this request's turn. Otherwise the request is woken then.
-    pub(super) fn run<T>(&mut self, ctx: &Context<'_>, mut work: impl FnMut() -> T) -> Option<T> {
-        let _running = self.queue.enter(&mut self.number, ctx.waiter)?;
-        let mut result = None;
-        ctx.env.run_blocking(&mut || result = Some(work()));
-        result
-    }
-}
-
-impl Drop for RecompressionTicket {
-    fn drop(&mut self) {
-        if let Some(number) = self.number {
-            self.queue.cancel(number);
-        }
-    }
+/// Returns the request's ticket for a recompression queue; `None` if it is cheap enough for a network thread.
+pub(super) fn recompression_ticket(
+    ctx: &Context<'_>,
+    request: &ProduceRequest,
+) -> Option<AdmissionTicket> {
+    let nanos: u64 = request.topic_data.iter().filter_map(|topic| estimate_nanos(ctx, topic)).sum();
+    (nanos > INLINE_NANOS_MAX).then(|| AdmissionTicket::new(ctx.recompression.select(nanos)))
 }
 
 fn estimate_nanos(ctx: &Context<'_>, topic: &TopicProduceData) -> Option<u64> {
