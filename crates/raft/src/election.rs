@@ -146,6 +146,8 @@ impl Quorum {
         if self.may_vote()
             && !self.is_leading()
             && let Some((id, address)) = leader
+            // A stale node may name this one. Granting its own request would postpone its election forever.
+            && id != self.config.replica.id
             && self.voter_set().get(id).is_none()
         {
             // Kafka 3.9 ignores pre-votes, so the epoch's candidate sends its real request. That

@@ -532,6 +532,25 @@ fn an_outdated_voter_announces_its_epoch_to_the_leader_that_a_fetch_finds() {
 }
 
 #[test]
+fn a_leader_with_an_uncommitted_removal_sends_itself_no_vote_request() {
+    let before = Some((Offset(8), VoterSource::Log(voters(&[1, 2]))));
+    let quorum_state = QuorumState { epoch: LeaderEpoch(5), leader: None, voted: Some(ME) };
+    let start = Start { before, quorum_state, ..start(VoterSource::Log(voters(&[2])), 4, 9) };
+    let mut quorum = Quorum::new(config(), start).unwrap();
+    quorum.step(Input::Start, at(0)).unwrap();
+    let outbound = quorum.fetch_due(at(0)).unwrap();
+    let response = Fetched {
+        error: ErrorCode::UnknownLeaderEpoch,
+        leader: Some(ME.id),
+        epoch: LeaderEpoch(4),
+        address: Some(Address { host: "advertised".into(), port: 9001 }),
+        high_watermark: Offset::NONE,
+        place: FetchValidation::Here,
+    };
+    assert_eq!(quorum.fetched(outbound.number, &response, at(1)).0, []);
+}
+
+#[test]
 fn an_observer_skips_a_controller_with_a_stale_epoch() {
     let mut quorum = observer();
     let response = Fetched {
