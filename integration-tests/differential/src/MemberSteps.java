@@ -105,9 +105,7 @@ final class MemberSteps {
         }
         if (type.equals("Consumer")) {
             fields.put("serverAssignor", world.usually(assignor, "x", ""));
-            // Kafka resolves a regex in the background, and only the listed groups are tracked for that delay.
-            boolean hasRegex = usesRegex && World.GROUPS.contains(group);
-            fields.put("subscribedTopicRegex", hasRegex ? draw.of("~.*", "~[ab]", "~", "") : world.usually(null, "", "("));
+            fields.put("subscribedTopicRegex", usesRegex ? draw.of("~.*", "~[ab]", "~", "") : world.usually(null, "", "("));
         }
         if (!type.equals("Streams")) {
             return fields.set("subscribedTopicNames", Json.of(world.topics()));

@@ -87,13 +87,12 @@ final class ProducerSteps {
                 "transactionVersion", draw.below(3));
             // A coordinator that retries may spread one producer's partitions over several markers.
             var rest = marker.deepCopy();
-            // Kafka never responds if the broker has no partition of the last marker, and the earlier ones complete at once.
-            String to = world.leader(partitions);
-            boolean isLed = to.equals(World.leader(partitions.get(0))) && world.state.partitions().contains(partitions.get(0));
-            int split = draw.flip() || !isLed ? partitions.size() : 1;
+            int split = draw.flip() ? partitions.size() : 1;
             marker.set("topics", World.byTopic(partitions.subList(0, split), "name partitionIndexes"));
             rest.set("topics", World.byTopic(partitions.subList(split, partitions.size()), "name partitionIndexes"));
-            world.admin("WriteTxnMarkers", to, "markers", split < partitions.size() ? array(rest, marker) : array(marker));
+            // Kafka never responds to a marker without partitions.
+            var markers = split < partitions.size() ? array(marker, rest) : array(marker);
+            world.admin("WriteTxnMarkers", world.leader(partitions), "markers", markers);
         }
     }
 
