@@ -7,7 +7,7 @@ use ottla_protocol::ids::Offset;
 
 use crate::machine::LogPosition;
 
-/// An empty queue frees a larger buffer, which only a burst such as a mass expiry needs.
+/// An empty queue frees a larger buffer, so that a mass expiry leaves none behind.
 const IDLE_CAPACITY_MAX: usize = 16;
 
 /// A queue of the changes whose records are still above the high watermark, oldest first. The
