@@ -90,6 +90,11 @@ pub trait Connection: Send + 'static {
     /// `false` if there is none yet. One response per call, in the order of the requests.
     fn take_response(&mut self, parts: &mut VecDeque<Part>) -> bool;
 
+    /// Whether a request still awaits its response. The connection then outlives the end of the client's input.
+    fn has_pending_requests(&self) -> bool {
+        false
+    }
+
     /// The memory of responses that are ready and have not been taken.
     fn buffered_bytes(&self) -> usize {
         0

@@ -221,7 +221,12 @@ impl Driver {
                 Stopped::OutboxFull | Stopped::NeedBytes => {}
             }
             if self.ended {
-                return Err(CloseReason::Peer);
+                // The client may have closed only its sending side.
+                return self
+                    .connection
+                    .has_pending_requests()
+                    .then_some(Waits::Us)
+                    .ok_or(CloseReason::Peer);
             }
             if *received >= POLL_BYTES {
                 break;

@@ -401,6 +401,13 @@ impl Connection {
         None
     }
 
+    /// Whether a request still awaits its response.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_pending_requests(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
+
     /// Returns the memory held by responses that [`Connection::take_response`] has not returned yet.
     #[must_use]
     pub fn buffered_bytes(&self) -> usize {

@@ -56,6 +56,24 @@ async fn a_client_that_sends_no_more_still_gets_its_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_half_closed_connection_gets_the_response_to_a_parked_request() {
+    let (running, log) = start_scripted(Settings::default(), MemoryBudget::unlimited(), |c| {
+        c.frames_max = 2;
+        c.on_frame = |c, now| c.deadline = Some(now + Duration::from_millis(200));
+        c.on_poll = |c, now| {
+            if c.deadline.take_if(|at| *at <= now).is_some() {
+                c.answer(b"acknowledged");
+            }
+        };
+    });
+    let mut stream = connect(running.address).await;
+    send(&mut stream, &framed(b"produce")).await;
+    stream.shutdown().await.unwrap();
+    assert_eq!(receive_all(&mut stream).await, framed(b"acknowledged"));
+    assert_eq!(log.wait_closed(1).await, ["closed by the client"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_protocol_side_closes_after_its_last_answer() {
     let (running, log) = start_scripted(Settings::default(), MemoryBudget::unlimited(), |c| {
         c.frames_max = 2;

@@ -190,6 +190,10 @@ impl ottla_net::Connection for BrokerConnection {
         true
     }
 
+    fn has_pending_requests(&self) -> bool {
+        self.connection.has_pending_requests()
+    }
+
     fn buffered_bytes(&self) -> usize {
         self.connection.buffered_bytes()
     }

@@ -74,6 +74,10 @@ impl Connection for Fenced<Box<dyn Connection>> {
         is_taken
     }
 
+    fn has_pending_requests(&self) -> bool {
+        self.inner.has_pending_requests()
+    }
+
     fn buffered_bytes(&self) -> usize {
         self.inner.buffered_bytes()
     }

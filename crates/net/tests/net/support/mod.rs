@@ -261,6 +261,9 @@ impl Connection for Scripted {
         parts.extend(answer);
         true
     }
+    fn has_pending_requests(&self) -> bool {
+        !self.frames.is_empty() && self.deadline.is_some()
+    }
     fn defers_read(&self) -> bool {
         self.defers_read
     }
