@@ -64,6 +64,9 @@ impl Broker {
         if is_serving {
             self.publisher.announce(&image, &delta.topics);
         }
+        if !image.brokers().eq(before.brokers()) {
+            self.replicas.on_brokers_changed(&image);
+        }
         if let Some(remote) =
             self.remote_log().filter(|_| has_new_settings || !delta.topics.is_empty())
         {

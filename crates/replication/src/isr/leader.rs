@@ -40,10 +40,11 @@ pub(super) struct Progress {
     log_start: Offset,
     pub(super) log_end: Offset,
     pub(super) broker_epoch: i64,
-    /// Whether the follower was eligible for the ISR at its last fetch. Cleared when it leaves the ISR.
+    /// Whether the follower was eligible for the ISR at its last fetch, and has neither left the ISR
+    /// nor become ineligible since.
     pub(super) may_join: bool,
     /// The last time at which the follower was caught up with the leader's log end offset.
-    pub(super) caught_up: Monotonic,
+    pub(super) caught_up: Option<Monotonic>,
     pub(super) fetched: Monotonic,
     /// The leader's log end offset at the follower's last fetch.
     leader_end: Offset,
@@ -83,7 +84,7 @@ impl Leader {
         // `replica.lag.time.max.ms` to catch up, or the next ISR check would remove it again.
         for id in state.isr.difference(&self.state.isr) {
             if let Some(progress) = self.followers.get_mut(id) {
-                progress.caught_up = progress.caught_up.max(progress.fetched);
+                progress.caught_up = progress.caught_up.max(Some(progress.fetched));
             }
         }
         for id in self.state.isr.difference(&state.isr) {
@@ -121,14 +122,16 @@ impl Leader {
         leader_end: Offset,
         now: Monotonic,
     ) {
-        let previous = self.followers.get(&from).copied();
+        // A restarted follower may have its whole log to copy, so producers must not wait for it yet.
+        let previous = self.followers.get(&from).filter(|previous| {
+            previous.broker_epoch == fetch.broker_epoch || self.state.isr.contains(&from)
+        });
         let caught_up = match previous {
-            _ if fetch.offset >= leader_end => now,
+            _ if fetch.offset >= leader_end => Some(now),
             Some(previous) if fetch.offset >= previous.leader_end => {
-                previous.caught_up.max(previous.fetched)
+                previous.caught_up.max(Some(previous.fetched))
             }
-            Some(previous) => previous.caught_up,
-            None => Monotonic(0),
+            _ => previous.and_then(|previous| previous.caught_up),
         };
         let progress = Progress {
             log_start: fetch.log_start,
@@ -194,9 +197,9 @@ impl Leader {
     }
 
     /// Computes the new high watermark: the smallest log end offset among the leader, the maximal ISR and the
-    /// caught-up followers about to join the ISR. Returns `current`, the previous value, while the ISR is
-    /// below `min_isr` (KIP-966). `leader_end` is the leader's log end, or its synced end if acks wait for
-    /// fsync.
+    /// eligible followers that were caught up within `lag_max`.
+    /// Returns `current`, the previous value, while the ISR is below `min_isr` (KIP-966). `leader_end` is the
+    /// leader's log end, or its synced end if acks wait for fsync.
     #[must_use]
     pub fn high_watermark(
         &self,
@@ -214,10 +217,10 @@ impl Leader {
                 // An ISR member that has not fetched from this leader yet blocks any advance.
                 return Some(progress.map_or(current, |progress| progress.log_end));
             }
-            let progress = progress?;
-            let joins = progress.log_end >= current && now.since(progress.caught_up) <= lag_max;
-            (joins && progress.may_join && progress.caught_up > Monotonic(0))
-                .then_some(progress.log_end)
+            // Wait even for a follower below the high watermark. Under steady load, its fetch offset is
+            // always a round trip old, so it could never reach a high watermark that keeps advancing.
+            let progress = progress.filter(|progress| progress.may_join)?;
+            (now.since(progress.caught_up?) <= lag_max).then_some(progress.log_end)
         });
         ends.fold(leader_end, Offset::min).max(current)
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_config::keys;
+use ottla_metadata::Image;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, Offset};
 
 use crate::partition::PartitionId;
@@ -35,20 +36,25 @@ impl Leader {
     ///
     /// Removes the followers that have not caught up within `lag_max`, or are behind with a full or hung
     /// disk. Adds those that have reached the high watermark and the start of this leader epoch. `may_join`
-    /// returns whether a broker is neither fenced nor shutting down.
+    /// returns whether a broker is neither fenced nor shutting down; any other follower outside the ISR stops
+    /// holding back the high watermark.
     pub fn wish(
         &mut self,
         (high_watermark, leader_end): (Offset, Offset),
         (lag_max, now): (Duration, Monotonic),
         may_join: impl Fn(BrokerId) -> bool,
     ) -> Option<IsrWish> {
+        for (id, progress) in &mut self.followers {
+            progress.may_join &= may_join(*id);
+        }
         if self.proposed.is_some() {
             return None;
         }
         let me = self.state.me;
         let stays = |id: &BrokerId| {
             let progress = self.followers.get(id);
-            let caught_up = progress.map_or(self.since, |f| f.caught_up.max(self.since));
+            let caught_up =
+                progress.and_then(|f| f.caught_up).map_or(self.since, |at| at.max(self.since));
             let is_at_log_end = progress.is_some_and(|f| f.log_end >= leader_end);
             *id == me || is_at_log_end || (!self.is_stalled(*id) && now.since(caught_up) <= lag_max)
         };
@@ -60,7 +66,7 @@ impl Leader {
             // has stopped could still be at it.
             let is_fetching =
                 progress.is_some_and(|f| f.may_join && now.since(f.fetched) <= lag_max);
-            in_sync && is_fetching && may_join(*id)
+            in_sync && is_fetching
         };
         let new_isr: BTreeSet<BrokerId> = (self.state.replicas.iter())
             .filter(|id| if self.state.isr.contains(id) { stays(id) } else { joins(id) })
@@ -118,6 +124,20 @@ impl ReplicaManager {
         let led = all.iter().filter(|partition| partition.expire_followers(now.monotonic));
         let ids: Vec<_> = led.map(|led| (led.name.topic_id, led.name.index)).collect();
         self.proposals.add_candidates(ids);
+    }
+
+    /// Queues an ISR check on each under-replicated partition that this broker leads, so that its high
+    /// watermark stops waiting for a follower that can no longer join.
+    #[doc(hidden)]
+    pub fn on_brokers_changed(&self, image: &Image) {
+        let all = self.partitions.all();
+        let ids = all.iter().map(|local| (local.name.topic_id, local.name.index));
+        self.proposals.add_candidates(ids.filter(|(topic, index)| {
+            image.partition(*topic, *index).is_some_and(|state| {
+                state.leader == self.cache.node_id() && state.isr.len() < state.replicas.len()
+            })
+        }));
+        self.runtime.schedule(self.runtime.monotonic());
     }
 
     /// Returns the interval of [`ReplicaManager::maybe_shrink_isr`]: half of `replica.lag.time.max.ms`.

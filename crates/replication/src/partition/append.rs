@@ -51,7 +51,7 @@ impl Partition {
         batch: &ValidatedBatch<'_>,
         now: Now,
     ) -> Result<Option<AppendOutcome>, PartitionError> {
-        self.as_leader(|state, wakes| {
+        self.as_leader(now, |state, wakes| {
             let actual = AppendCondition {
                 leader_epoch: state.leader_epoch,
                 log_end: state.log.log_end_offset(),
@@ -122,7 +122,7 @@ impl Partition {
         batches: &[ValidatedBatch<'_>],
         now: Now,
     ) -> Result<Vec<AppendOutcome>, PartitionError> {
-        self.as_leader(|state, wakes| {
+        self.as_leader(now, |state, wakes| {
             let all = state.log.append_together(batches, state.leader_epoch, now)?;
             let mut all: Vec<_> =
                 all.into_iter().map(|one| self.complete_append(state, one, wakes)).collect();
@@ -139,7 +139,7 @@ impl Partition {
         now: Now,
         append: impl FnOnce(&mut Log, LeaderEpoch) -> Result<Appended, AppendError>,
     ) -> Result<AppendOutcome, PartitionError> {
-        self.as_leader(|state, wakes| {
+        self.as_leader(now, |state, wakes| {
             let appended = append(&mut state.log, state.leader_epoch)?;
             let outcome = self.complete_append(state, appended, wakes);
             Ok(AppendOutcome { flush: self.after_append(state, appended.rolled, now), ..outcome })
@@ -148,6 +148,7 @@ impl Partition {
 
     fn as_leader<T>(
         &self,
+        now: Now,
         append: impl FnOnce(&mut State, &mut Wakes) -> Result<T, AppendError>,
     ) -> Result<T, PartitionError> {
         self.check_online()?;
@@ -160,6 +161,7 @@ impl Partition {
             {
                 return Err(PartitionError::NotLeader);
             }
+            state.latest_time = state.latest_time.max(now.monotonic);
             append(&mut state, &mut wakes).map_err(|error| self.append_failed(error))?
         };
         wakes.deliver();

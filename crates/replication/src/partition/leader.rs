@@ -61,12 +61,12 @@ impl Partition {
     ) -> Option<(LeaderEpoch, IsrWish)> {
         // An offline leader rejects fetches, so its healthy followers would seem to lag.
         self.check_online().ok()?;
-        let mut state = self.state.lock();
-        let (high_watermark, end) = (state.high_watermark, state.log.log_end_offset());
-        let (epoch, lag_max) = (state.leader_epoch, state.lag_max);
-        let leader = state.leader.as_mut()?;
-        let proposal = leader.wish((high_watermark, end), (lag_max, now), may_join)?;
-        Some((epoch, proposal))
+        update_and_wake(&self.state, |state, wakes| {
+            let offsets = (state.high_watermark, state.log.log_end_offset());
+            let proposal = state.leader.as_mut()?.wish(offsets, (state.lag_max, now), may_join);
+            self.advance_high_watermark(state, wakes);
+            Some((state.leader_epoch, proposal?))
+        })
     }
 
     /// Whether the ISR proposal that is based on these epochs is still undecided.

@@ -179,3 +179,51 @@ fn a_follower_that_joins_below_the_log_end_has_time_to_catch_up() {
     assert_eq!(propose(&mut leader, (5, 100), 41), None);
     assert_eq!(propose(&mut leader, (5, 100), 71), Some(vec![1]));
 }
+
+#[test]
+fn a_distant_follower_joins_the_isr_while_producers_never_pause() {
+    for isr in [&[1][..], &[1, 2]] {
+        let mut leader = Leader::new(state(isr, 0), Offset(0), at(0));
+        let mut committed = Offset(0);
+        // Ten records arrive in each round trip of broker 3. Broker 2 has them at once.
+        let joined = (1..10).find(|round| {
+            let (end, second) = (round * 10, *round as u64);
+            if isr.contains(&2) {
+                fetch(&mut leader, 2, end, end, second);
+            }
+            committed = leader.high_watermark((committed, Offset(end)), 1, (LAG_MAX, at(second)));
+            fetch(&mut leader, 3, end - 10, end, second);
+            propose(&mut leader, (committed.0, end), second).is_some_and(|isr| isr.contains(&3))
+        });
+        assert_eq!(joined, Some(3), "beside {isr:?}");
+    }
+}
+
+#[test]
+fn a_follower_that_copies_a_backlog_does_not_hold_back_the_high_watermark() {
+    let mut leader = Leader::new(state(&[1, 2], 0), Offset(0), at(0));
+    fetch(&mut leader, 2, 90, 90, 1);
+    leader.replace(state(&[1], 1));
+    // Broker 2 has restarted on an empty disk, and broker 3 is new.
+    for (from, offset) in [(2, 0), (3, 0), (2, 10), (3, 10)] {
+        let (offset, log_start) = (Offset(offset), Offset(0));
+        let fetch = FollowerFetch { offset, log_start, broker_epoch: 8, may_join: true };
+        leader.fetched(BrokerId(from), fetch, Offset(100), at(2));
+    }
+    assert_eq!(leader.high_watermark((Offset(90), Offset(100)), 1, (LAG_MAX, at(2))), Offset(100));
+}
+
+#[test]
+fn a_proposal_skips_the_broker_epoch_check_for_a_member_that_has_not_fetched() {
+    let mut leader = Leader::new(state(&[1, 2], 0), Offset(0), at(0));
+    fetch(&mut leader, 3, 0, 0, 1);
+    let proposal = leader.wish((Offset(0), Offset(0)), (LAG_MAX, at(1)), |_| true).unwrap();
+    assert_eq!(Vec::from_iter(proposal.isr.iter().map(|member| member.broker_epoch)), [-1, -1, 7]);
+}
+
+#[test]
+fn metadata_with_an_older_partition_epoch_changes_nothing() {
+    let mut leader = Leader::new(state(&[1, 2, 3], 5), Offset(0), at(0));
+    leader.replace(state(&[1], 4));
+    assert_eq!(*leader.state(), state(&[1, 2, 3], 5));
+}

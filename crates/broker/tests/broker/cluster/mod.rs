@@ -6,6 +6,7 @@ mod control_plane;
 mod deltas;
 mod disks;
 mod forwarding;
+mod isr;
 mod quorum;
 mod recovery;
 mod replication;
