@@ -38,6 +38,8 @@ pub(super) struct Assignments {
     pub(super) followed: BTreeMap<PartitionKey, Followed>,
     /// The partitions whose log a job is changing, under the current or an earlier assignment.
     pub(super) claimed: BTreeSet<PartitionKey>,
+    /// The partitions that are not fetched until a job has truncated them to a valid offset.
+    pub(super) truncating: BTreeSet<PartitionKey>,
     /// The partitions that are delayed by the follower quota.
     pub(super) throttled: BTreeSet<PartitionKey>,
     /// The partitions that list this broker in their ISR but have no open log here. They are fetched with
@@ -90,6 +92,7 @@ impl Assignments {
     }
 
     pub(super) fn forget(&mut self, key: PartitionKey) {
+        self.truncating.remove(&key);
         self.throttled.remove(&key);
         self.unopened.remove(&key);
         self.moving.remove(&key);

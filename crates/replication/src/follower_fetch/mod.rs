@@ -8,6 +8,7 @@
 mod assignment;
 mod fetch_size;
 mod fetcher;
+mod list_offsets;
 mod remote_state;
 mod response;
 mod truncation;
@@ -35,7 +36,7 @@ use parking_lot::Mutex;
 use self::assignment::{Assignments, FetcherSettings};
 use self::fetch_size::FetchLimits;
 use self::fetcher::{FETCHERS_MAX, FetcherGroup, FetcherId, ReplicaFetcher};
-use crate::partition::{FollowerLog, Partition};
+use crate::partition::{FetchPrerequisite, FollowerLog, Partition};
 use crate::{FetchPlan, FetchWish, PartitionKey, ReplicaJob, ReplicaManager, Side};
 
 /// The Fetch version that followers send. Brokers use it from `metadata.version` level 21 on.
@@ -230,20 +231,30 @@ impl ReplicaManager {
     }
 
     fn send_due(&self, ids: impl RangeBounds<FetcherId>, now: Monotonic) -> Monotonic {
-        let (mut requests, mut unsynced, mut next) = (Vec::new(), Vec::new(), Monotonic::NEVER);
+        let (mut requests, mut jobs, mut next) = (Vec::new(), Vec::new(), Monotonic::NEVER);
         let mut state = self.fetchers.state.lock();
         self.check_directories(&mut state);
         self.report_log_starts(&mut state);
-        let Assignments { fetchers, claimed, unopened, .. } = &mut *state;
+        let Assignments { fetchers, followed, claimed, truncating, unopened, .. } = &mut *state;
         for (id, fetcher) in fetchers.range_mut(ids) {
             let plan = fetcher.plan(now, |key| {
-                if claimed.contains(&key) {
+                if claimed.contains(&key) || truncating.contains(&key) {
                     return true;
                 }
-                // With `flush.messages=1`, hold unsynced logs: a fetch acknowledges all earlier offsets.
-                let local = self.partitions.get(key.topic_id, key.index.0);
-                let local = local.filter(|local| local.is_sync_awaited());
-                local.map(|local| unsynced.push(local)).is_some()
+                let Some(local) = self.partitions.get(key.topic_id, key.index.0) else {
+                    return false;
+                };
+                let Some(prerequisite) = local.fetch_prerequisite() else { return false };
+                jobs.extend(match prerequisite {
+                    FetchPrerequisite::Flush => {
+                        local.request_flush().then_some(ReplicaJob::Flush(local))
+                    }
+                    FetchPrerequisite::Truncation(end) => followed.get(&key).map(|followed| {
+                        truncating.insert(key);
+                        ReplicaJob::FitReplica(FitReplica::up_to(end, followed.assignment, local))
+                    }),
+                });
+                true
             });
             if let Some(plan) = plan {
                 requests.push((*id, self.build_request(fetcher, &plan, !unopened.is_empty(), now)));
@@ -251,9 +262,7 @@ impl ReplicaManager {
             next = next.min(fetcher.next_deadline());
         }
         drop(state);
-        for partition in unsynced.into_iter().filter(|local| local.request_flush()) {
-            self.runtime.submit(ReplicaJob::Flush(partition));
-        }
+        jobs.into_iter().for_each(|job| self.runtime.submit(job));
         for (id, request) in requests {
             self.send_to_leader(id, FETCH_VERSION, &request, move |manager, response| {
                 let fetched = Fetched::new(id, response, manager.runtime.monotonic());

@@ -25,11 +25,11 @@ use ottla_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpoch
 use ottla_storage::RemoteState;
 
 use super::assignment::{Assignment, Assignments};
-use super::position;
-use super::truncation::{
-    EARLIEST, Fit, FitReplica, LIST_OFFSETS_VERSION, check_code, list_offsets, listed_offset,
-    listed_released_end,
+use super::list_offsets::{
+    EARLIEST, LIST_OFFSETS_VERSION, ListedOffsets, check_code, list_offsets,
 };
+use super::position;
+use super::truncation::{Fit, FitReplica};
 use crate::partition::{FollowerLog, Partition, PartitionError};
 use crate::{PartitionKey, ReplicaJob, ReplicaManager};
 
@@ -88,7 +88,7 @@ pub(super) struct RebuildStatus {
 
 /// The result of a rebuild's lookups and download, which its final job applies.
 pub(super) enum Rebuilt {
-    /// The state to install, and the result of [`listed_released_end`].
+    /// The state to install, and the result of [`ListedOffsets::released_end`].
     State(Box<RemoteState>, Option<Offset>),
     /// The follower can continue from its log end offset.
     Unneeded,
@@ -105,7 +105,7 @@ struct Rebuild {
     /// Whether to start after the last remote segment instead of the first suitable one (KIP-1023).
     prefers_last: bool,
     leader: LeaderTiers,
-    /// See [`listed_released_end`].
+    /// See [`ListedOffsets::released_end`].
     released_end: Option<Offset>,
     /// The boundaries that the leader has not ruled out, best first.
     candidates: VecDeque<RemoteBoundary>,
@@ -192,14 +192,18 @@ impl ReplicaManager {
 
     /// Requests the leader's offset for `timestamp`, and then the next one that the rebuild needs.
     fn request_tier_offset(&self, mut rebuild: Rebuild, timestamp: i64) {
-        let request =
-            list_offsets(self.cache.node_id(), rebuild.assignment, &rebuild.partition, timestamp);
+        let request = list_offsets(
+            self.cache.node_id(),
+            [(rebuild.assignment, &*rebuild.partition)],
+            timestamp,
+        );
         let fetcher = rebuild.assignment.fetcher;
         self.send_to_leader(fetcher, LIST_OFFSETS_VERSION, &request, move |manager, response| {
+            let listed = ListedOffsets::new(response);
             if timestamp == EARLIEST {
-                rebuild.released_end = listed_released_end(response.as_ref());
+                rebuild.released_end = listed.released_end(&rebuild.partition);
             }
-            let offset = match listed_offset(response) {
+            let offset = match listed.offset(&rebuild.partition) {
                 Ok(offset) => offset,
                 Err(cause) => {
                     let cause = format!("ListOffsets for timestamp {timestamp} failed: {cause}");

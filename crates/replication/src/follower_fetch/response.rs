@@ -108,12 +108,15 @@ impl ReplicaManager {
 
     fn apply_response(&self, id: FetcherId, response: FetchResponse, now: Now) {
         let pause = self.record_fetched(&response, now.monotonic);
-        let mut syncing = Vec::new();
+        let (mut syncing, mut out_of_range) = (Vec::new(), Vec::new());
         for topic in response.responses {
             for data in topic.partitions {
                 let index = PartitionIndex(data.partition_index);
                 let key = PartitionKey { topic_id: topic.topic_id, index };
-                let Some(mut change) = self.claim_change(id, key, data, now) else { continue };
+                let Some(mut change) = self.claim_change(id, key, data, &mut out_of_range, now)
+                else {
+                    continue;
+                };
                 if change.may_sync(now) {
                     // Mark the partition as changed, so that the next fetch finds it claimed and
                     // removes it from the session.
@@ -126,6 +129,9 @@ impl ReplicaManager {
                     self.end_change(&change, self.apply_change(&change, now));
                 }
             }
+        }
+        if !out_of_range.is_empty() {
+            self.request_leader_ranges(id, out_of_range);
         }
         if !syncing.is_empty() {
             let fetched = Fetched { fetcher: id, work: Work::Syncing(syncing) };
@@ -163,6 +169,7 @@ impl ReplicaManager {
         id: FetcherId,
         key: PartitionKey,
         data: PartitionData,
+        out_of_range: &mut Vec<(Assignment, Arc<Partition>)>,
         now: Now,
     ) -> Option<Change> {
         let Some(partition) = self.partitions.get(key.topic_id, key.index.0) else {
@@ -199,8 +206,9 @@ impl ReplicaManager {
             FollowerStep::Append => None,
             FollowerStep::Truncate(epoch, end) => Some((epoch, end)),
             FollowerStep::AskOffsets => {
-                drop(state);
-                self.request_leader_offsets(assignment, partition);
+                state.fetcher_of(key)?.session.resend(key);
+                state.truncating.insert(key);
+                out_of_range.push((assignment, partition));
                 return None;
             }
             FollowerStep::Nothing => return None,

@@ -1,30 +1,22 @@
-//! Truncates a follower's log after OFFSET_OUT_OF_RANGE, and logs the offsets that any truncation removes.
+//! Truncates a follower's log after OFFSET_OUT_OF_RANGE or for lack of leader epochs, and logs the offsets that
+//! any truncation removes.
 //!
-//! Kafka's counterpart is `AbstractFetcherThread.fetchOffsetAndTruncate`.
+//! Kafka's counterparts are `AbstractFetcherThread.fetchOffsetAndTruncate` and `truncateToHighWatermark`.
 
 use std::sync::Arc;
 
 use ottla_metadata::LeaderRecovery;
-use ottla_protocol::ErrorCode;
-use ottla_protocol::ids::{BrokerId, Offset};
-use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use ottla_protocol::private_tags::RELEASED_END;
+use ottla_protocol::ids::Offset;
 
 use super::assignment::Assignment;
+use super::fetcher::FetcherId;
+use super::list_offsets::{EARLIEST, LATEST, LIST_OFFSETS_VERSION, ListedOffsets, list_offsets};
 use super::position;
 use super::remote_state::Rebuilt;
 use crate::partition::{FollowerLog, Partition};
 use crate::{PartitionKey, ReplicaJob, ReplicaManager};
 
-/// A ListOffsets version that every Kafka 4 broker supports.
-pub(super) const LIST_OFFSETS_VERSION: i16 = 9;
-
-/// The ListOffsets timestamps that select the latest and the earliest offset.
-const LATEST: i64 = -1;
-pub(super) const EARLIEST: i64 = -2;
-
-/// The input of [`ReplicaJob::FitReplica`]: a replica whose fetch offset is outside its leader's local log.
+/// The input of [`ReplicaJob::FitReplica`]: a replica that cannot fetch from its log end offset.
 pub struct FitReplica {
     pub(super) assignment: Assignment,
     pub(super) partition: Arc<Partition>,
@@ -33,44 +25,48 @@ pub struct FitReplica {
 
 /// How the replica's log changes.
 pub(super) enum Fit {
-    /// Truncate the log, unless it has grown beyond the `rejected` fetch offset since.
+    /// Truncate the log, so that it ends within a range.
     Range {
-        rejected: Offset,
-        /// The leader's log start and end offsets; `None` if a ListOffsets request failed.
+        /// The lowest and the highest valid fetch offset; `None` if a ListOffsets request failed.
         range: Option<(Offset, Offset)>,
-        /// See [`listed_released_end`].
+        /// See [`ListedOffsets::released_end`].
         released_end: Option<Offset>,
     },
     /// Rebuild the log from remote storage.
     Rebuild(Rebuilt),
 }
 
+impl FitReplica {
+    /// Creates a job that truncates the replica to `end`.
+    pub(super) fn up_to(end: Offset, assignment: Assignment, partition: Arc<Partition>) -> Self {
+        let fit = Fit::Range { range: Some((Offset::ZERO, end)), released_end: None };
+        Self { assignment, partition, fit }
+    }
+}
+
 impl ReplicaManager {
-    /// Handles OFFSET_OUT_OF_RANGE: requests the leader's offset range, then submits a [`FitReplica`].
-    pub(super) fn request_leader_offsets(&self, assignment: Assignment, partition: Arc<Partition>) {
-        let Assignment { key, fetcher: from, .. } = assignment;
-        let request =
-            |timestamp| list_offsets(self.cache.node_id(), assignment, &partition, timestamp);
-        // Omit the partition from fetches until both offsets are known.
-        let retry_at = self.runtime.now().monotonic.plus_millis(self.isr_check_interval_ms());
-        self.fetchers.with(from, |fetcher| fetcher.session.delay(key, retry_at));
-        let (latest, earliest) = (request(LATEST), request(EARLIEST));
-        let rejected = partition.follower_log().end;
-        let on_latest = move |manager: &Self, latest| {
-            let latest = listed_offset(latest).ok();
-            let on_earliest = move |manager: &Self, earliest: Option<_>| {
-                let released_end = listed_released_end(earliest.as_ref());
-                let fit = Fit::Range {
-                    rejected,
-                    range: listed_offset(earliest).ok().zip(latest),
-                    released_end,
-                };
-                let job = FitReplica { assignment, partition, fit };
-                manager.runtime.submit(ReplicaJob::FitReplica(job));
-            };
-            manager.send_to_leader(from, LIST_OFFSETS_VERSION, &earliest, on_earliest);
-        };
-        self.send_to_leader(from, LIST_OFFSETS_VERSION, &latest, on_latest);
+    /// Handles OFFSET_OUT_OF_RANGE: requests the leader's offset ranges, then submits a [`FitReplica`] for each
+    /// partition. The requests share the fetcher's connection, so each one delays its in-sync replicas.
+    pub(super) fn request_leader_ranges(
+        &self,
+        from: FetcherId,
+        partitions: Vec<(Assignment, Arc<Partition>)>,
+    ) {
+        let [latest, earliest] = [LATEST, EARLIEST].map(|timestamp| {
+            let all = partitions.iter().map(|(assignment, partition)| (*assignment, &**partition));
+            list_offsets(self.cache.node_id(), all, timestamp)
+        });
+        self.send_to_leader(from, LIST_OFFSETS_VERSION, &latest, move |manager, ends| {
+            manager.send_to_leader(from, LIST_OFFSETS_VERSION, &earliest, |manager, starts| {
+                let (starts, ends) = (ListedOffsets::new(starts), ListedOffsets::new(ends));
+                for (assignment, partition) in partitions {
+                    let range = starts.offset(&partition).ok().zip(ends.offset(&partition).ok());
+                    let fit = Fit::Range { range, released_end: starts.released_end(&partition) };
+                    let job = FitReplica { assignment, partition, fit };
+                    manager.runtime.submit(ReplicaJob::FitReplica(job));
+                }
+            });
+        });
     }
 
     /// Truncates a replica into its leader's offset range after OFFSET_OUT_OF_RANGE, or rebuilds it after
@@ -79,8 +75,8 @@ impl ReplicaManager {
         let FitReplica { assignment, partition, fit } = job;
         match fit {
             Fit::Range { range: None, .. } => self.back_off(assignment),
-            Fit::Range { rejected, range: Some(range), released_end } => {
-                self.truncate_to_range(assignment, &partition, rejected, range, released_end)
+            Fit::Range { range: Some(range), released_end } => {
+                self.truncate_to_range(assignment, &partition, range, released_end)
             }
             Fit::Rebuild(rebuilt) => self.end_rebuild(assignment, &partition, rebuilt),
         }
@@ -95,7 +91,9 @@ impl ReplicaManager {
         if state.get(assignment.key) == Some(assignment)
             && let Some(fetcher) = state.fetcher_of(assignment.key)
         {
+            fetcher.release(assignment.key);
             fetcher.session.delay(assignment.key, self.retry_at());
+            state.truncating.remove(&assignment.key);
         }
     }
 
@@ -103,19 +101,14 @@ impl ReplicaManager {
         &self,
         assignment: Assignment,
         partition: &Partition,
-        rejected: Offset,
         (start, end): (Offset, Offset),
         released_end: Option<Offset>,
     ) {
         if !self.fetchers.state.lock().claim(assignment) {
-            return;
+            return self.back_off(assignment);
         }
         let Assignment { key, fetcher, leader_epoch, .. } = assignment;
         let before = partition.follower_log().end;
-        if before != rejected {
-            let log = position(&partition.follower_log(), leader_epoch);
-            return self.fetchers.state.lock().restart(assignment, log);
-        }
         let stale = partition.begin_truncation(None, end, leader_epoch);
         let result = if stale.is_none_or(|directory| self.logs.checkpoint_directory(&directory)) {
             partition.truncate_to_range(start, end, released_end, leader_epoch)
@@ -167,54 +160,5 @@ impl ReplicaManager {
                 "truncated {range}, which the leader does not have"
             );
         }
-    }
-}
-
-/// Builds the follower `from`'s request for one offset of its leader.
-pub(super) fn list_offsets(
-    from: BrokerId,
-    assignment: Assignment,
-    partition: &Partition,
-    timestamp: i64,
-) -> ListOffsetsRequest {
-    ListOffsetsRequest {
-        replica_id: from.0,
-        topics: vec![ListOffsetsTopic {
-            name: partition.name.topic.clone(),
-            partitions: vec![ListOffsetsPartition {
-                partition_index: assignment.key.index.0,
-                current_leader_epoch: assignment.leader_epoch.0,
-                timestamp,
-                ..ListOffsetsPartition::default()
-            }],
-            ..ListOffsetsTopic::default()
-        }],
-        ..ListOffsetsRequest::default()
-    }
-}
-
-/// Returns the offset in the response to [`list_offsets`], or the cause of the failure.
-pub(super) fn listed_offset(response: Option<ListOffsetsResponse>) -> Result<Offset, String> {
-    let topic = response.as_ref().and_then(|response| response.topics.first());
-    let found = topic.and_then(|topic| topic.partitions.first()).ok_or("no response")?;
-    check_code(found.error_code)?;
-    Ok(Offset(found.offset))
-}
-
-/// Returns the offset from which remote storage may hold retained records, if damage may have raised the leader's log
-/// start offset above it. A follower that adopts that log start offset must not delete them.
-pub(super) fn listed_released_end(earliest: Option<&ListOffsetsResponse>) -> Option<Offset> {
-    let found = earliest?.topics.first()?.partitions.first()?;
-    let field =
-        found.unknown_tagged_fields.as_slice().iter().find(|field| field.tag == RELEASED_END)?;
-    Some(Offset(i64::from_be_bytes(*field.data.first_chunk()?)))
-}
-
-/// Converts a response's error code to a message.
-pub(super) fn check_code(code: i16) -> Result<(), String> {
-    match ErrorCode::from_code(code) {
-        Some(ErrorCode::None) => Ok(()),
-        Some(error) => Err(error.to_string()),
-        None => Err(format!("error code {code}")),
     }
 }

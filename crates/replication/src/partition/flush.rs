@@ -148,11 +148,6 @@ impl Partition {
         });
     }
 
-    /// Whether acknowledgements wait for fsync (`flush.messages=1`) and the log has unsynced records.
-    pub(crate) fn is_sync_awaited(&self) -> bool {
-        self.state.lock().awaits_sync()
-    }
-
     /// Starts a flush unless one is running or flushes are blocked. If true, the caller must submit the job.
     #[must_use]
     pub fn request_flush(&self) -> bool {

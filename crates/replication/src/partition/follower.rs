@@ -30,7 +30,23 @@ pub(crate) struct LeaderOffsets {
     pub(crate) log_start: Offset,
 }
 
+/// The work that must precede a follower's next fetch, because a fetch acknowledges all earlier offsets.
+pub(crate) enum FetchPrerequisite {
+    /// The log has `flush.messages=1` and unsynced records.
+    Flush,
+    /// The log must be truncated to this high watermark.
+    Truncation(Offset),
+}
+
 impl Partition {
+    pub(crate) fn fetch_prerequisite(&self) -> Option<FetchPrerequisite> {
+        let state = self.state.lock();
+        if state.has_unverifiable_tail {
+            return Some(FetchPrerequisite::Truncation(state.high_watermark));
+        }
+        state.awaits_sync().then_some(FetchPrerequisite::Flush)
+    }
+
     pub(crate) fn follower_log(&self) -> FollowerLog {
         self.state.lock().follower_log()
     }
@@ -244,6 +260,7 @@ impl Partition {
         // A truncation that fails on a full disk has still removed the records.
         let log = state.follower_log();
         state.high_watermark = state.high_watermark.min(log.end).max(log.start);
+        state.has_unverifiable_tail &= result.is_err();
         self.directory.load().changed.everything();
         result.map_err(|error| self.storage_failed(&error))
     }

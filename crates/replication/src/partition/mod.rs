@@ -19,7 +19,7 @@ pub use append::AppendOutcome;
 pub use directory::{Directory, DirtyFlags, NodeDirs, PartitionId, Purpose, is_directory_id};
 pub use error::{PartitionError, RemovalReason};
 pub use flush::Unsynced;
-pub(crate) use follower::{FollowerLog, LeaderOffsets};
+pub(crate) use follower::{FetchPrerequisite, FollowerLog, LeaderOffsets};
 pub use read::{Isolation, Read, ReadOutcome};
 
 use std::sync::Arc;
@@ -149,6 +149,9 @@ struct State {
     leader_log_start: Option<(LeaderEpoch, Offset)>,
     /// The log end offset after a pending truncation. It limits the offsets that checkpoints record.
     truncating_to: Option<Offset>,
+    /// Whether the log had uncommitted records but no leader epochs when its leader changed. No fetch can then
+    /// show where the log diverges.
+    has_unverifiable_tail: bool,
     /// See [`Partition::hold_first_append`].
     holds_first_append: bool,
     flush: Flush,
@@ -189,6 +192,7 @@ impl Partition {
             high_watermark,
             leader_log_start: None,
             truncating_to: None,
+            has_unverifiable_tail: false,
             holds_first_append: false,
             flush: Flush::Idle,
             append_waiters: WaitList::default(),

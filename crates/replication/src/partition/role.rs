@@ -67,6 +67,8 @@ impl Partition {
                 } else if is_leader && state.log.log_end_offset() > Offset::ZERO {
                     state.log.assign_epoch_start(leader_epoch);
                 }
+                state.has_unverifiable_tail = state.log.latest_epoch().is_none()
+                    && state.log.log_end_offset() > state.high_watermark;
                 state.take_waiters(wakes);
             }
             let end = state.log.log_end_offset();

@@ -1,6 +1,7 @@
 //! The replica fetchers of a broker that follows several partitions of broker 2.
 
 mod remote_state;
+mod truncation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -301,7 +302,8 @@ fn a_truncation_into_the_leaders_range_checkpoints_the_recovery_point() {
     let error_code = ErrorCode::OffsetOutOfRange.code();
     follower.respond(0, vec![PartitionData { error_code, ..Default::default() }]);
     let partitions = vec![ListOffsetsPartitionResponse { offset: 0, ..Default::default() }];
-    let topics = vec![ListOffsetsTopicResponse { partitions, ..Default::default() }];
+    let topics =
+        vec![ListOffsetsTopicResponse { name: "orders".into(), partitions, ..Default::default() }];
     let empty_log = ListOffsetsResponse { topics, ..Default::default() };
     // The follower requests the latest offset, then the earliest.
     for _ in 0..2 {
@@ -532,8 +534,7 @@ fn a_failed_lookup_of_the_leaders_range_is_retried_after_the_fetch_backoff() {
     follower.start();
     let error_code = ErrorCode::OffsetOutOfRange.code();
     follower.respond(0, vec![PartitionData { error_code, ..Default::default() }]);
-    let mut sent = follower.deps.runtime.take_requests();
-    follower.in_flight.insert(0, sent.pop().unwrap());
+    let sent = follower.deps.runtime.take_requests();
     let failed = ListOffsetsResponse::default();
     only(sent).respond::<ListOffsetsRequest, _>(&follower.manager, &failed);
     only(follower.deps.runtime.take_requests())
@@ -543,28 +544,6 @@ fn a_failed_lookup_of_the_leaders_range_is_retried_after_the_fetch_backoff() {
     follower.pass(1000);
     assert_eq!(follower.channels(), [0]);
     assert_eq!(follower.listed(0), [(0, 0)]);
-}
-
-#[test]
-fn a_late_offset_reset_keeps_newer_records() {
-    let mut follower = Follower::new(1, &[]);
-    follower.start();
-    let error_code = ErrorCode::OffsetOutOfRange.code();
-    follower.respond(0, vec![PartitionData { error_code, ..Default::default() }]);
-    let mut sent = follower.deps.runtime.take_requests();
-    follower.in_flight.insert(0, sent.pop().unwrap());
-    let partitions = vec![ListOffsetsPartitionResponse { offset: 0, ..Default::default() }];
-    let topics = vec![ListOffsetsTopicResponse { partitions, ..Default::default() }];
-    let empty = ListOffsetsResponse { topics, ..Default::default() };
-    only(sent).respond::<ListOffsetsRequest, _>(&follower.manager, &empty);
-    only(follower.deps.runtime.take_requests())
-        .respond::<ListOffsetsRequest, _>(&follower.manager, &empty);
-    let late = only(follower.deps.runtime.take_jobs());
-    follower.respond(0, Vec::new());
-    follower.pass(15_000);
-    follower.respond(0, vec![follower.record(0, 10)]);
-    follower.run(late);
-    assert_eq!(follower.partition(0).log_end_offset(), Offset(1));
 }
 
 #[test]

@@ -148,7 +148,11 @@ impl Tiered {
             });
         }
         let partitions = vec![found];
-        let topics = vec![ListOffsetsTopicResponse { partitions, ..Default::default() }];
+        let topics = vec![ListOffsetsTopicResponse {
+            name: "orders".into(),
+            partitions,
+            ..Default::default()
+        }];
         let response = ListOffsetsResponse { topics, ..Default::default() };
         sent.respond::<ListOffsetsRequest, _>(&self.follower.manager, &response);
     }
