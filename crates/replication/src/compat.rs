@@ -4,6 +4,13 @@ use crate::partition::{Partition, RemovalReason};
 
 impl Partition {
     #[doc(hidden)]
+    #[deprecated(note = "use `suspend_flushes`, which cannot fail")]
+    pub fn hold_flushes(&self) -> bool {
+        self.suspend_flushes();
+        true
+    }
+
+    #[doc(hidden)]
     #[deprecated(note = "use `is_leader`")]
     pub fn is_led(&self) -> bool {
         self.is_leader()

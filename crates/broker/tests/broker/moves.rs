@@ -1,6 +1,8 @@
 //! Replicas that are moved between the log directories of one broker: nothing is lost on the way,
 //! wherever it ends.
 
+mod busy;
+
 use std::path::Path;
 
 use crate::dynamic_config::{BROKER, set};

@@ -13,8 +13,8 @@ use super::{Partition, State};
 pub(super) enum Flush {
     Idle,
     Running,
-    /// No flush may start: the log is about to be replaced by its copy in another directory.
-    Held,
+    /// The running flush works on a log that a move has replaced, so its result means nothing.
+    Obsolete,
 }
 
 /// Whether a log needs the background flusher.
@@ -33,7 +33,12 @@ impl Partition {
     /// # Errors
     /// The log is offline.
     pub fn flush_work(&self) -> Result<FlushWork, StorageError> {
-        self.state.lock().log.flush_work()
+        let mut state = self.state.lock();
+        if state.flush == Flush::Obsolete {
+            // The job was still queued when the log was replaced.
+            state.flush = Flush::Running;
+        }
+        state.log.flush_work()
     }
 
     /// Starts a flush that runs together with those of other logs. Returns `None` if a flush is running,
@@ -110,15 +115,19 @@ impl Partition {
             Ok(flushed) => flushed,
             Err(error) => {
                 self.flush_failed(&error.to_string());
-                return false;
+                // The failure is ignored if a move has replaced the log. The new log then needs a flush.
+                return self.check_online().is_ok() && !self.is_removed() && self.request_flush();
             }
         };
         let mut wakes = Wakes::default();
         let flush_again = {
             let mut state = self.state.lock();
-            state.flush = Flush::Idle;
-            if state.removed.is_some() {
+            let was_obsolete = std::mem::replace(&mut state.flush, Flush::Idle) == Flush::Obsolete;
+            if state.removed.is_some() || state.are_flushes_suspended {
                 return false;
+            }
+            if was_obsolete {
+                return state.begin_flush();
             }
             state.log.flushed(flushed, now);
             self.advance_high_watermark(&mut state, &mut wakes);
@@ -134,11 +143,11 @@ impl Partition {
     }
 
     /// Takes the directory offline after a failed flush, as the data on disk is now unknown. Ignores the
-    /// failure if the replica was removed meanwhile, because its files were renamed during the flush.
+    /// failure if the replica was removed or moved meanwhile, because its files were renamed during the flush.
     pub fn flush_failed(&self, reason: &str) {
         update_and_wake(&self.state, |state, wakes| {
-            state.flush = Flush::Idle;
-            if state.removed.is_some() {
+            let was_obsolete = std::mem::replace(&mut state.flush, Flush::Idle) == Flush::Obsolete;
+            if state.removed.is_some() || was_obsolete {
                 return;
             }
             let directory = self.directory.load();
@@ -154,23 +163,17 @@ impl Partition {
         self.state.lock().begin_flush()
     }
 
-    /// Blocks new flushes until [`Partition::release_flushes`] or [`Partition::switch_log`]. Returns false,
-    /// and does nothing, if a flush is running.
-    pub fn hold_flushes(&self) -> bool {
-        let mut state = self.state.lock();
-        if state.flush == Flush::Running {
-            return false;
-        }
-        state.flush = Flush::Held;
-        true
+    /// Keeps the recovery point from advancing until [`Partition::release_flushes`] or [`Partition::switch_log`]:
+    /// no flush starts, and a running one has no effect. On a busy log or a full disk, one always runs.
+    #[doc(hidden)]
+    pub fn suspend_flushes(&self) {
+        self.state.lock().are_flushes_suspended = true;
     }
 
     /// Allows flushes again. Returns true if the caller must submit a flush job.
     pub fn release_flushes(&self) -> bool {
         let mut state = self.state.lock();
-        if state.flush == Flush::Held {
-            state.flush = Flush::Idle;
-        }
+        state.are_flushes_suspended = false;
         state.awaits_sync() && state.begin_flush()
     }
 
@@ -199,7 +202,7 @@ impl State {
     }
 
     pub(super) fn begin_flush(&mut self) -> bool {
-        let idle = self.flush == Flush::Idle;
+        let idle = self.flush == Flush::Idle && !self.are_flushes_suspended;
         if idle {
             self.flush = Flush::Running;
         }

@@ -155,6 +155,8 @@ struct State {
     /// See [`Partition::hold_first_append`].
     holds_first_append: bool,
     flush: Flush,
+    /// See [`Partition::suspend_flushes`].
+    are_flushes_suspended: bool,
     append_waiters: WaitList,
     /// Waiters that are woken only on every [`APPENDS_PER_WAKE`]th append.
     batch_waiters: WaitList,
@@ -195,6 +197,7 @@ impl Partition {
             has_unverifiable_tail: false,
             holds_first_append: false,
             flush: Flush::Idle,
+            are_flushes_suspended: false,
             append_waiters: WaitList::default(),
             batch_waiters: WaitList::default(),
             appends_since_wake: 0,
@@ -475,8 +478,8 @@ impl Partition {
     }
 
     /// Swaps the log with its `copy` in `directory`, if `take_over` confirms that the copy is complete and
-    /// renamed. Call `hold_flushes` first. Returns true after a swap: `copy` is then the old log, and the
-    /// caller must submit a flush.
+    /// renamed. Call `suspend_flushes` first. Returns true after a swap: `copy` is then the old log, and the
+    /// caller must request a flush.
     ///
     /// # Errors
     /// The error of `take_over`; the log is then unchanged.
@@ -497,7 +500,10 @@ impl Partition {
             }
             state.log.on_high_watermark(high_watermark);
             self.directory.store(Arc::clone(directory));
-            state.flush = Flush::Running;
+            state.are_flushes_suspended = false;
+            if state.flush == Flush::Running {
+                state.flush = Flush::Obsolete;
+            }
             state.take_waiters(wakes);
             Ok(true)
         })

@@ -223,3 +223,16 @@ fn a_leader_in_an_offline_directory_does_not_shrink_the_isr() {
     fixture.check_isr_after(LAG_MAX_MS + 1);
     assert!(fixture.deps.controller.take_commands().is_empty());
 }
+
+#[test]
+#[expect(deprecated, reason = "tests the released name")]
+fn a_flush_that_ends_while_flushes_are_held_does_not_advance_the_recovery_point() {
+    let Fixture { deps, partition, .. } = Fixture::with_lagging_follower();
+    assert!(partition.request_flush());
+    let work = partition.flush_work().unwrap();
+    assert!(partition.hold_flushes());
+    partition.flushed(work.run().map(|()| work.covers), deps.runtime.now());
+    assert_eq!((partition.recovery_point(), partition.request_flush()), (Offset(0), false));
+    partition.release_flushes();
+    assert!(partition.request_flush());
+}

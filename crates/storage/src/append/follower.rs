@@ -27,6 +27,41 @@ impl Log {
         records: &[u8],
         now: Now,
     ) -> Result<Option<Appended>, AppendError> {
+        self.append_fetched(records, now, Self::maybe_roll)
+    }
+
+    /// Like [`Log::append_as_follower`], but lets the active segment exceed its configured limits, because a
+    /// roll may wait for an fsync. It rolls only if a position or a relative offset would overflow.
+    ///
+    /// # Errors
+    /// As [`Log::append_as_follower`].
+    #[doc(hidden)]
+    pub fn append_to_active_segment(
+        &mut self,
+        records: &[u8],
+        now: Now,
+    ) -> Result<(), AppendError> {
+        let roll = |log: &mut Self, run: &Run, now| {
+            let active = log.active_segment()?;
+            if i32::try_from(active.size as usize + run.len).is_err()
+                || i32::try_from(run.last_offset.0.saturating_sub(active.base.0)).is_err()
+            {
+                return log.maybe_roll(run, now);
+            }
+            // Opening an index can fail, which must not happen after the batches are written.
+            active.time_index.last(&log.loc)?;
+            active.index.len(&log.loc)?;
+            Ok(false)
+        };
+        self.append_fetched(records, now, roll).map(drop)
+    }
+
+    fn append_fetched(
+        &mut self,
+        records: &[u8],
+        now: Now,
+        maybe_roll: impl FnOnce(&mut Self, &Run, Now) -> Result<bool, AppendError>,
+    ) -> Result<Option<Appended>, AppendError> {
         self.begin_change()?;
         let log_start = self.log_start;
         self.rewind_to_first_batch(records, now)?;
@@ -34,7 +69,7 @@ impl Log {
         let records = correct_empty_batches(records.get(..run.len).unwrap_or_default());
         // Do not reject batches larger than `segment.bytes`, because the leader may have accepted
         // them under a larger value.
-        let rolled = self.maybe_roll(&run, now)?;
+        let rolled = maybe_roll(self, &run, now)?;
         let mut rest = &*records;
         while let Some((part, after)) = rest.split_at_checked(len_until_abort(rest))
             && !part.is_empty()

@@ -1,15 +1,15 @@
 //! The replica moves in progress and their workers. A future log belongs to one worker at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::sync::Arc;
 
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Now, Offset};
+use ottla_replication::Partitions;
 use ottla_replication::partition::{Directory, Partition, PartitionId};
-use ottla_storage::Log;
 use parking_lot::Mutex;
 
+use super::future_log::FutureLog;
 use crate::log::id;
 
 /// The replica moves in progress: at most one per local partition.
@@ -22,8 +22,6 @@ pub(in crate::log) struct MoveTable {
 struct State {
     /// The workers that have a step submitted, scheduled or running; no more than there are moves.
     workers: BTreeSet<usize>,
-    /// The partition that the last step copied. Moves take turns, round-robin.
-    last: Option<PartitionId>,
     moves: BTreeMap<PartitionId, Move>,
 }
 
@@ -32,6 +30,10 @@ struct Move {
     target: Arc<Directory>,
     /// Whether a worker is running a step of this move.
     is_taken: bool,
+    /// The earliest time of the next step.
+    due: Monotonic,
+    /// The bytes left to copy after the last step.
+    remaining_bytes: u64,
     /// `None` before the first step, and while a step owns the future log.
     future: Option<FutureLog>,
     /// The future log's directory id, size in bytes and log end offset, for DescribeLogDirs.
@@ -42,29 +44,18 @@ struct Move {
 
 /// A move and its future log, taken out of the shared state while one step works on them.
 pub(super) struct ClaimedMove {
-    pub(super) id: PartitionId,
     pub(super) partition: Arc<Partition>,
     pub(super) target: Arc<Directory>,
     pub(super) future: Option<FutureLog>,
 }
 
-/// The copy of a replica in its destination directory.
-pub(super) struct FutureLog {
-    pub(super) target: Arc<Directory>,
-    pub(super) dir_name: String,
-    /// `None` until a step opens or creates the log.
-    pub(super) log: Option<Log>,
-    /// For a resumed move, the offset to truncate to: later records may differ from the replica's.
-    pub(super) end_max: Option<Offset>,
-    pub(super) unsynced: u64,
-    pub(super) requested_at: Option<Monotonic>,
-}
-
-impl FutureLog {
-    pub(super) fn new(target: &Arc<Directory>, dir_name: String, end_max: Option<Offset>) -> Self {
-        let target = Arc::clone(target);
-        Self { target, dir_name, log: None, end_max, unsynced: 0, requested_at: None }
-    }
+/// A worker's next action.
+pub(super) enum Turn {
+    Step(Box<ClaimedMove>),
+    /// No move is due before this time.
+    Wait(Monotonic),
+    /// The other workers suffice.
+    Exit,
 }
 
 /// A future log as DescribeLogDirs reports it.
@@ -93,6 +84,8 @@ impl MoveTable {
                     partition: Arc::clone(partition),
                     target: Arc::clone(target),
                     is_taken: false,
+                    due: Monotonic(0),
+                    remaining_bytes: 0,
                     future,
                     progress: None,
                     assigned: None,
@@ -143,43 +136,47 @@ impl MoveTable {
         }
     }
 
-    /// Claims the next move in round-robin order that no worker has, taking its future log. Ends the worker
-    /// instead if the others suffice.
-    pub(super) fn take(&self, worker: usize) -> Option<ClaimedMove> {
-        let mut state = self.state.lock();
-        let after = (state.last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let mut in_turn = state.moves.range(after).chain(&state.moves);
-        let id = in_turn.find(|(_, entry)| !entry.is_taken).map(|(id, _)| *id);
-        let Some(id) = id.filter(|_| state.workers.len() <= state.moves.len()) else {
-            state.workers.remove(&worker);
-            return None;
+    /// Claims the due move with the least left to copy, taking its future log. If the moves took turns, none
+    /// would catch up while their producers together are faster than the workers.
+    pub(super) fn take(&self, worker: usize, partitions: &Partitions, now: Monotonic) -> Turn {
+        let State { workers, moves } = &mut *self.state.lock();
+        let is_needed = workers.len() <= moves.len();
+        let free = moves.values_mut().filter(|entry| !entry.is_taken);
+        let next = free.min_by_key(|entry| {
+            (entry.due.max(now), entry.is_copying(partitions), entry.remaining_bytes)
+        });
+        let Some(entry) = next.filter(|_| is_needed) else {
+            workers.remove(&worker);
+            return Turn::Exit;
         };
-        state.last = Some(id);
-        let entry = state.moves.get_mut(&id)?;
+        if entry.due > now {
+            return Turn::Wait(entry.due);
+        }
         entry.is_taken = true;
-        Some(ClaimedMove {
-            id,
+        Turn::Step(Box::new(ClaimedMove {
             partition: Arc::clone(&entry.partition),
             target: Arc::clone(&entry.target),
             future: entry.future.take(),
-        })
+        }))
     }
 
-    /// Puts the future log back after a step. `finished` is the destination of a move that has ended: that
-    /// move is removed instead, unless it has been given another destination meanwhile.
-    pub(super) fn put(
-        &self,
-        id: PartitionId,
-        future: Option<FutureLog>,
-        finished: Option<&Directory>,
-    ) {
+    /// Removes a move to `target` that has ended, unless it has been given another destination meanwhile.
+    pub(super) fn finish(&self, id: PartitionId, target: &Directory) {
         let mut state = self.state.lock();
-        let Some(entry) = state.moves.get_mut(&id) else { return };
-        entry.is_taken = false;
-        if finished.is_some_and(|done| entry.target.id == done.id) {
-            state.moves.remove(&id);
-            return;
+        match state.moves.get_mut(&id) {
+            Some(entry) if entry.target.id != target.id => {
+                (entry.is_taken, entry.progress, entry.assigned) = (false, None, None);
+            }
+            _ => drop(state.moves.remove(&id)),
         }
+    }
+
+    /// Puts the future log back after a step. The next step is `due` then.
+    pub(super) fn put(&self, partition: &Partition, future: Option<FutureLog>, due: Monotonic) {
+        let remaining_bytes = future.as_ref().map_or(0, |future| future.remaining_bytes(partition));
+        let mut state = self.state.lock();
+        let Some(entry) = state.moves.get_mut(&id(partition)) else { return };
+        (entry.is_taken, entry.due, entry.remaining_bytes) = (false, due, remaining_bytes);
         entry.progress = future.as_ref().and_then(|future| {
             let log = future.log.as_ref()?;
             Some((future.target.id, log.size_bytes(), log.log_end_offset()))
@@ -191,5 +188,17 @@ impl MoveTable {
         if let Some(entry) = self.state.lock().moves.get_mut(&id) {
             entry.assigned = directory;
         }
+    }
+}
+
+impl Move {
+    /// Whether the next step copies records, rather than beginning or abandoning a future log.
+    fn is_copying(&self, partitions: &Partitions) -> bool {
+        let (topic, index) = id(&self.partition);
+        self.progress.is_some_and(|(directory, ..)| directory == self.target.id)
+            && self.target.offline().is_none()
+            && partitions
+                .get(topic, index.0)
+                .is_some_and(|local| Arc::ptr_eq(&local, &self.partition))
     }
 }
