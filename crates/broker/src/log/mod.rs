@@ -31,6 +31,7 @@ mod log_starts_by_id;
 mod moves;
 mod open;
 mod postponed;
+mod preferred_dirs;
 mod record_times;
 mod recovery;
 mod repair;
@@ -82,6 +83,7 @@ use self::disk_usage::DiskMonitor;
 use self::flusher::Flusher;
 use self::moves::Moves;
 use self::postponed::Postponed;
+use self::preferred_dirs::PreferredDirs;
 use self::restart_proof::RestartProof;
 use self::scrub::Scrubber;
 use self::storage_report::StorageReporter;
@@ -127,6 +129,7 @@ pub(crate) struct LogManager {
     pub(crate) assignments: Arc<Assignments>,
     pub(crate) cleaner: Arc<Cleaner>,
     pub(crate) moves: Moves,
+    pub(crate) preferred_dirs: PreferredDirs,
     pub(crate) scrubber: Scrubber,
     pub(crate) reporter: Arc<StorageReporter>,
     pub(crate) disk_monitor: DiskMonitor,
@@ -178,6 +181,7 @@ impl LogManager {
         Ok(Self {
             flusher: Flusher::new(&ctx, &checkpoints, &deps.flush_listener),
             moves: Moves::new(&ctx, &checkpoints, &deleter, &cleaner, &assignments, &move_table),
+            preferred_dirs: PreferredDirs::default(),
             scrubber: Scrubber::new(&ctx),
             proof: RestartProof::new(&ctx),
             disk_monitor: DiskMonitor::new(&ctx, &reporter),

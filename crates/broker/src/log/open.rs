@@ -18,7 +18,7 @@ use ottla_replication::partition::{
 use ottla_storage::dirs::{self, PartitionMetadata};
 use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError, checkpoint};
 
-use super::claims::CLAIM_TIMEOUT;
+use super::claims::{CLAIM_TIMEOUT, log_name};
 use super::damage::{Inspection, track_emptied};
 use super::recovery::RecoveryState;
 use super::repair::request_repair;
@@ -192,6 +192,7 @@ impl LogManager {
                     self.flusher.add_recovered(&opened);
                 }
                 self.ctx.partitions.insert(Arc::clone(&opened));
+                self.preferred_dirs.remove(&log_name(&opened));
                 request_repair(&self.ctx, &opened);
                 // Set the flags last, or a concurrent checkpoint could clear them and omit the new log.
                 directory.changed.everything();
@@ -312,7 +313,8 @@ impl LogManager {
     }
 
     /// Chooses a partition's log directory. The order of preference is: the directory that has its files, the
-    /// one that the metadata assigns, and the one with the fewest partitions, avoiding cordoned ones.
+    /// one that AlterReplicaLogDirs requested, the one that the metadata assigns, and the one with the fewest
+    /// partitions, avoiding cordoned ones.
     ///
     /// A crash during a move, or a full disk during creation, may leave logs in two directories. The log in
     /// the assigned directory is then used, or else the largest log of this topic. The unused logs are marked
@@ -387,8 +389,10 @@ impl LogManager {
                 self.ctx.partitions.count_in(dir.id),
             )
         };
+        let preferred = self.preferred_dirs.get(&topic.name, index);
+        let preferred = online.clone().find(|(dir, _)| preferred == Some(dir.id));
         let least_loaded = || online.filter(|(dir, _)| dir.accepts_replicas()).min_by_key(load);
-        candidates.first().copied().or(assigned_dir).or_else(least_loaded)
+        candidates.first().copied().or(preferred).or(assigned_dir).or_else(least_loaded)
     }
 
     /// Returns the total size of the segments in `dir`. An unreadable directory yields `u64::MAX`, so that it

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use bytestring::ByteString;
+use ottla_metadata::names::validate_topic_name;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -86,9 +87,16 @@ fn move_replica(ctx: &Context<'_>, path: &str, topic: &ByteString, index: i32) -
             ctx.audit_context().report((TOPIC, topic), message);
             ErrorCode::None
         }
-        // `kafka-reassign-partitions` retries on this error until the new replica exists.
-        Err(ErrorCode::NotLeaderOrFollower) => ErrorCode::ReplicaNotAvailable,
-        Err(error) => error,
+        Err(error) => {
+            if index >= 0 && validate_topic_name(topic).is_ok() {
+                ctx.logs.preferred_dirs.insert(topic, PartitionIndex(index), directory.id);
+            }
+            match error {
+                // `kafka-reassign-partitions` retries on this error until the new replica exists.
+                ErrorCode::NotLeaderOrFollower => ErrorCode::ReplicaNotAvailable,
+                error => error,
+            }
+        }
     }
 }
 
