@@ -221,7 +221,8 @@ impl Driver {
                 Stopped::OutboxFull | Stopped::NeedBytes => {}
             }
             if self.ended {
-                // The client may have closed only its sending side.
+                // The client may have closed only its sending side. An incomplete frame frees its memory now.
+                self.inbox = Inbox::default();
                 return self
                     .connection
                     .has_pending_requests()
@@ -391,7 +392,7 @@ impl Driver {
             }
             None => self.frame_deadline = None,
         }
-        let is_idle = waits == Waits::Bytes && self.connection.deadline().is_none();
+        let is_idle = self.ended || (waits == Waits::Bytes && self.connection.deadline().is_none());
         // An idle timeout that overflows the clock never expires.
         if let Some(idle) = settings.idle.filter(|_| is_idle || waits == Waits::Room)
             && let Some(at) = self.last_active.checked_add(idle)
