@@ -122,10 +122,12 @@ impl Leader {
         leader_end: Offset,
         now: Monotonic,
     ) {
-        // A restarted follower may have its whole log to copy, so producers must not wait for it yet.
-        let previous = self.followers.get(&from).filter(|previous| {
-            previous.broker_epoch == fetch.broker_epoch || self.state.isr.contains(&from)
-        });
+        // After a restart or a full disk, a follower may have a large backlog. Producers wait for it only once
+        // it has caught up again.
+        let previous = self
+            .followers
+            .get(&from)
+            .filter(|previous| previous.may_join || self.state.isr.contains(&from));
         let caught_up = match previous {
             _ if fetch.offset >= leader_end => Some(now),
             Some(previous) if fetch.offset >= previous.leader_end => {

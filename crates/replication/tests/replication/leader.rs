@@ -204,11 +204,9 @@ fn a_follower_that_copies_a_backlog_does_not_hold_back_the_high_watermark() {
     let mut leader = Leader::new(state(&[1, 2], 0), Offset(0), at(0));
     fetch(&mut leader, 2, 90, 90, 1);
     leader.replace(state(&[1], 1));
-    // Broker 2 has restarted on an empty disk, and broker 3 is new.
-    for (from, offset) in [(2, 0), (3, 0), (2, 10), (3, 10)] {
-        let (offset, log_start) = (Offset(offset), Offset(0));
-        let fetch = FollowerFetch { offset, log_start, broker_epoch: 8, may_join: true };
-        leader.fetched(BrokerId(from), fetch, Offset(100), at(2));
+    // Broker 2 has left the ISR with a full disk, and broker 3 is new.
+    for (from, offset) in [(2, 90), (3, 0), (2, 91), (3, 10)] {
+        fetch(&mut leader, from, offset, 100, 2);
     }
     assert_eq!(leader.high_watermark((Offset(90), Offset(100)), 1, (LAG_MAX, at(2))), Offset(100));
 }
