@@ -60,6 +60,8 @@ impl Flusher {
         if partition.is_removed() {
             return partition.directory().flush_done(id(partition));
         }
+        // A move may end during the flush, and its destination is not the disk that was full.
+        let directory = partition.directory();
         let result = match partition.flush_work() {
             Ok(work) => work.run().map(|()| work.covers),
             Err(
@@ -70,7 +72,9 @@ impl Flusher {
             Err(error) => Err(io::Error::other(error)),
         };
         if let Some(error) = result.as_ref().err().filter(|error| is_temporary(error)) {
-            partition.directory().flush_deferred(id(partition), error);
+            if partition.directory().id == directory.id {
+                directory.flush_deferred(id(partition), error);
+            }
             return self.ctx.runtime.retry(LogJob::Flush(Arc::clone(partition)));
         }
         if result.is_ok() {

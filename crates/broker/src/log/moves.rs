@@ -20,7 +20,7 @@ use ottla_storage::dirs::{self, LogKind, PartitionMetadata};
 use self::error::{MoveError, MoveResult};
 use self::future_log::{CHUNK_BYTES, FutureLog};
 pub(super) use self::table::MoveTable;
-use self::table::{ClaimedMove, FutureReplica, Turn};
+use self::table::{ClaimedMove, FutureReplica, NextAction};
 use super::assignments::Assignments;
 use super::checkpoints::Checkpoints;
 use super::cleaner::Cleaner;
@@ -188,11 +188,11 @@ impl Moves {
 
     /// Runs one step of one move, and schedules the next.
     pub(super) fn run_worker(&self, worker: usize) {
-        let turn = self.table.take(worker, &self.ctx.partitions, self.ctx.runtime.monotonic());
-        let wait_ms = match turn {
-            Turn::Step(claimed) => self.run_step(worker, *claimed),
-            Turn::Wait(until) => self.ctx.millis_until(until).max(1),
-            Turn::Exit => return,
+        let next = self.table.take(worker, &self.ctx.partitions, self.ctx.runtime.monotonic());
+        let wait_ms = match next {
+            NextAction::Step(claimed) => self.run_step(worker, *claimed),
+            NextAction::Wait(until) => self.ctx.millis_until(until).max(1),
+            NextAction::Exit => return,
         };
         self.ctx.submit_step(wait_ms, Task::Move(worker));
     }
@@ -256,13 +256,17 @@ impl Moves {
             future.open(&self.ctx, partition)?;
             return Ok(Step::Continue(0));
         }
-        if let Some(wait_ms) = self.copy_within_limit(worker, partition, future)? {
+        let now = self.ctx.runtime.now();
+        if future.is_reported {
+            // The future log now replaces a source that fails, so the rate limit must not let it fall behind.
+            future.catch_up(partition, now)?;
+        } else if let Some(wait_ms) = self.copy_within_limit(worker, partition, future)? {
             return Ok(Step::Throttled(wait_ms));
         }
         if !self.is_assigned(partition, target) {
             if !future.is_reported {
-                // Once assigned, the future log replaces a source that fails.
-                future.sync(self.ctx.runtime.now())?;
+                future.sync(now)?;
+                future.catch_up(partition, now)?;
                 future.is_reported = true;
                 self.report_directory(partition, Some(target.id));
             }

@@ -67,16 +67,6 @@ impl FutureLog {
         self.log.as_ref().map_or(Offset::ZERO, Log::log_end_offset)
     }
 
-    /// Estimates the bytes left to copy, as if all records had the same size.
-    pub(super) fn remaining_bytes(&self, partition: &Partition) -> u64 {
-        let estimate = partition.with_replica(|source, offsets| {
-            let first = source.segment_bases().next().unwrap_or(Offset::ZERO);
-            let lag = offsets.log_end.0 - self.end().max(first).0;
-            source.size_bytes() as f64 * lag as f64 / (offsets.log_end.0 - first.0).max(1) as f64
-        });
-        estimate.map_or(0, |bytes| bytes as u64)
-    }
-
     /// Copies the next chunk, or truncates the future log to match the replica. Returns the bytes copied;
     /// `None` if nothing was left to do.
     pub(super) fn copy_chunk(

@@ -70,11 +70,6 @@ impl Moves {
         }
         self.ctx.request_flush(partition);
         old.flush_done(id(partition));
-        // The switch swapped the logs, so `future.log` is now the old log.
-        if let Some(mut log) = future.log.take() {
-            log.leave_directory();
-            log.go_offline();
-        }
         let name = &partition.name;
         target.changed.everything();
         // Make followers report their disk state again: the leader may still think that it is full.
@@ -82,6 +77,11 @@ impl Moves {
         self.ctx.runtime.schedule(self.ctx.runtime.monotonic());
         let synced = dirs::sync_names(self.ctx.disk(), &target.path);
         drop(checkpoints);
+        // The switch swapped the logs, so `future.log` is now the old log. Leaving waits for its running flush.
+        if let Some(mut log) = future.log.take() {
+            log.leave_directory();
+            log.go_offline();
+        }
         self.checkpoints.forget_replaced(&old, log_name(partition));
         if let Err(error) = synced {
             // Keep the old log: the rename of the new one is not durable.

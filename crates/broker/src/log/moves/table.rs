@@ -12,6 +12,11 @@ use parking_lot::Mutex;
 use super::future_log::FutureLog;
 use crate::log::id;
 
+/// A turn ends after this many times the move's initial lag. That suffices unless the partition's producers are
+/// over nine tenths as fast as the copy. With short turns, no move would catch up while all their producers
+/// together are faster than the copy. Without turns, one such partition would block the other moves.
+const TURN_LAG_FACTOR: i64 = 10;
+
 /// The replica moves in progress: at most one per local partition.
 #[derive(Default)]
 pub(in crate::log) struct MoveTable {
@@ -23,6 +28,8 @@ struct State {
     /// The workers that have a step submitted, scheduled or running; no more than there are moves.
     workers: BTreeSet<usize>,
     moves: BTreeMap<PartitionId, Move>,
+    /// The highest [`Move::turn`] assigned so far.
+    last_turn: u64,
 }
 
 struct Move {
@@ -32,8 +39,10 @@ struct Move {
     is_taken: bool,
     /// The earliest time of the next step.
     due: Monotonic,
-    /// The bytes left to copy after the last step.
-    remaining_bytes: u64,
+    /// The position in the queue of moves.
+    turn: u64,
+    /// The future log's end offset at which its turn ends; `None` before the turn begins.
+    turn_end: Option<Offset>,
     /// `None` before the first step, and while a step owns the future log.
     future: Option<FutureLog>,
     /// The future log's directory id, size in bytes and log end offset, for DescribeLogDirs.
@@ -50,7 +59,7 @@ pub(super) struct ClaimedMove {
 }
 
 /// A worker's next action.
-pub(super) enum Turn {
+pub(super) enum NextAction {
     Step(Box<ClaimedMove>),
     /// No move is due before this time.
     Wait(Monotonic),
@@ -80,12 +89,14 @@ impl MoveTable {
             Some(entry) => entry.target = Arc::clone(target),
             None if is_in_place => return false,
             None => {
+                state.last_turn += 1;
                 let entry = Move {
                     partition: Arc::clone(partition),
                     target: Arc::clone(target),
                     is_taken: false,
                     due: Monotonic(0),
-                    remaining_bytes: 0,
+                    turn: state.last_turn,
+                    turn_end: None,
                     future,
                     progress: None,
                     assigned: None,
@@ -136,24 +147,27 @@ impl MoveTable {
         }
     }
 
-    /// Claims the due move with the least left to copy, taking its future log. If the moves took turns, none
-    /// would catch up while their producers together are faster than the workers.
-    pub(super) fn take(&self, worker: usize, partitions: &Partitions, now: Monotonic) -> Turn {
-        let State { workers, moves } = &mut *self.state.lock();
+    /// Claims the first move that is due, taking its future log.
+    pub(super) fn take(
+        &self,
+        worker: usize,
+        partitions: &Partitions,
+        now: Monotonic,
+    ) -> NextAction {
+        let State { workers, moves, .. } = &mut *self.state.lock();
         let is_needed = workers.len() <= moves.len();
         let free = moves.values_mut().filter(|entry| !entry.is_taken);
-        let next = free.min_by_key(|entry| {
-            (entry.due.max(now), entry.is_copying(partitions), entry.remaining_bytes)
-        });
+        let next =
+            free.min_by_key(|entry| (entry.due.max(now), entry.is_copying(partitions), entry.turn));
         let Some(entry) = next.filter(|_| is_needed) else {
             workers.remove(&worker);
-            return Turn::Exit;
+            return NextAction::Exit;
         };
         if entry.due > now {
-            return Turn::Wait(entry.due);
+            return NextAction::Wait(entry.due);
         }
         entry.is_taken = true;
-        Turn::Step(Box::new(ClaimedMove {
+        NextAction::Step(Box::new(ClaimedMove {
             partition: Arc::clone(&entry.partition),
             target: Arc::clone(&entry.target),
             future: entry.future.take(),
@@ -173,10 +187,16 @@ impl MoveTable {
 
     /// Puts the future log back after a step. The next step is `due` then.
     pub(super) fn put(&self, partition: &Partition, future: Option<FutureLog>, due: Monotonic) {
-        let remaining_bytes = future.as_ref().map_or(0, |future| future.remaining_bytes(partition));
-        let mut state = self.state.lock();
-        let Some(entry) = state.moves.get_mut(&id(partition)) else { return };
-        (entry.is_taken, entry.due, entry.remaining_bytes) = (false, due, remaining_bytes);
+        let end = future.as_ref().map_or(Offset::ZERO, FutureLog::end);
+        let lag = partition.log_end_offset().0 - end.0;
+        let State { moves, last_turn, .. } = &mut *self.state.lock();
+        let Some(entry) = moves.get_mut(&id(partition)) else { return };
+        (entry.is_taken, entry.due) = (false, due);
+        let turn_end = Offset(end.0.saturating_add(lag.saturating_mul(TURN_LAG_FACTOR)));
+        if entry.progress.is_some() && end >= *entry.turn_end.get_or_insert(turn_end) {
+            *last_turn += 1;
+            (entry.turn, entry.turn_end) = (*last_turn, None);
+        }
         entry.progress = future.as_ref().and_then(|future| {
             let log = future.log.as_ref()?;
             Some((future.target.id, log.size_bytes(), log.log_end_offset()))
@@ -192,11 +212,13 @@ impl MoveTable {
 }
 
 impl Move {
-    /// Whether the next step copies records, rather than beginning or abandoning a future log.
+    /// Whether the next step copies records, rather than beginning, switching or abandoning a future log.
     fn is_copying(&self, partitions: &Partitions) -> bool {
         let (topic, index) = id(&self.partition);
         self.progress.is_some_and(|(directory, ..)| directory == self.target.id)
+            && self.assigned.is_none()
             && self.target.offline().is_none()
+            && self.partition.directory().offline().is_none()
             && partitions
                 .get(topic, index.0)
                 .is_some_and(|local| Arc::ptr_eq(&local, &self.partition))

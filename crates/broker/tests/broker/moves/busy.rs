@@ -172,6 +172,10 @@ fn throttled_moves_end_one_by_one_although_their_producers_together_exceed_the_l
     assert!((0..4000).any(|step| {
         if step % 10 == 0 {
             append(&node.broker, &hopeless, 20_000);
+            // Retention keeps it smaller than the others.
+            hopeless
+                .update_log(|log, at| Ok(log.increase_log_start_offset(at.log_end.plus(-4))))
+                .unwrap();
             moves.iter().for_each(|(replica, _)| append(&node.broker, replica, 5000));
         }
         node.pass(10);
