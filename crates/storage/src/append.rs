@@ -93,12 +93,7 @@ impl Log {
                 rolled: false,
             });
         }
-        let appended =
-            self.assign_and_append(batch.header_bytes(), batch.payload(), leader_epoch, now);
-        if matches!(appended, Err(AppendError::Storage(_))) {
-            self.producers.await_retry(header, now.wall, self.config.producers_max);
-        }
-        appended
+        self.assign_and_append(batch.header_bytes(), batch.payload(), leader_epoch, now)
     }
 
     /// Appends several batches of one producer with a single write, with the same effect as calling

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
-use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, Timestamp};
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, ProducerId, Timestamp};
 
 use crate::clean::Swap;
 use crate::config::LogConfig;
@@ -207,6 +207,13 @@ impl Log {
     /// The producers, in the order of their ids (DescribeProducers).
     pub fn producers(&self) -> impl Iterator<Item = &ProducerState> {
         self.producers.iter()
+    }
+
+    /// Returns the state of one producer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn producer(&self, producer_id: ProducerId) -> Option<&ProducerState> {
+        self.producers.get(producer_id)
     }
 
     /// Returns the number of tracked producers.

@@ -76,6 +76,8 @@ enum Tolerance {
             && inTopic(d, run, Cause.NO_TIMESTAMPS, Cause.DELETE_RECORDS)),
     OVERSIZED_DUPLICATE("Retry of a stored batch that exceeds the segment size", false, (d, run) ->
         d.are("RECORD_LIST_TOO_LARGE", "NONE") && d.ottlaSibling("logAppendTimeMs").asText().startsWith("start")),
+    BEHIND_REJECTED("Idempotent batch behind one that got a temporary error", true, (d, run) ->
+        d.step().is("Produce") && d.ottlaSibling("errorMessage").asText().endsWith("; retry it first")),
     UNSTABLE_WAIT("`read_committed` Fetch beyond the last stable offset", false, (d, run) ->
         d.step().is("Fetch") && d.step().body().path("isolationLevel").asInt() == 1 && d.in("waited", Execution.PARKED)
             && d.ottla().asBoolean() && d.kafkaResponse().findParents("lastStableOffset").stream().anyMatch(partition ->

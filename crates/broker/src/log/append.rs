@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::ErrorCode;
 use ottla_protocol::append_condition::AppendCondition;
 use ottla_protocol::ids::Now;
 use ottla_protocol::records::{BatchView, Compression, RecordError};
@@ -11,7 +12,7 @@ use ottla_storage::{
     ProduceError, ProduceRules, ValidatedBatch, VerificationGuard, validate_with_record_limit,
 };
 
-use super::{LogJob, LogManager};
+use super::{LogJob, LogManager, id};
 
 /// The reason why a batch was not appended.
 #[derive(Debug, thiserror::Error)]
@@ -22,6 +23,11 @@ pub(crate) enum Failure {
     /// The partition rejected the append.
     #[error(transparent)]
     Rejected(PartitionError),
+    /// An earlier batch of the producer got a temporary error, and must be appended first.
+    #[error(
+        "the producer's batch at sequence {sequence} was rejected with {error}; retry it first"
+    )]
+    BehindRejected { sequence: i32, error: ErrorCode },
 }
 
 /// How many decompressed bytes one `BatchValidator` may validate while the network thread's other connections
@@ -112,9 +118,26 @@ impl LogManager {
     ) -> Result<AppendOutcome, Failure> {
         let rules = partition.produce_rules(version);
         let batch = self.validate(validator, bytes, &rules, now).map_err(Failure::Invalid)?;
-        let outcome = partition.append(&batch, guard, now).map_err(Failure::Rejected)?;
+        let outcome = self.append_in_order(partition, &batch, guard, now)?;
         self.after_append(partition, bytes.len(), &outcome);
         Ok(outcome)
+    }
+
+    /// Appends a batch, unless its producer must first retry an earlier one.
+    pub(crate) fn append_in_order(
+        &self,
+        partition: &Partition,
+        batch: &ValidatedBatch<'_>,
+        guard: Option<VerificationGuard>,
+        now: Now,
+    ) -> Result<AppendOutcome, Failure> {
+        let checked = self.rejections.check(partition, batch.header(), now.monotonic);
+        let outcome =
+            checked.and_then(|()| partition.append(batch, guard, now).map_err(Failure::Rejected));
+        if let Err(Failure::Rejected(error)) = &outcome {
+            self.rejections.record(id(partition), batch.header(), error.into(), now.monotonic);
+        }
+        outcome
     }
 
     /// Like [`Self::append_batch`], but returns `None` instead of appending unless the condition holds.

@@ -34,6 +34,7 @@ mod postponed;
 mod preferred_dirs;
 mod record_times;
 mod recovery;
+mod rejections;
 mod repair;
 mod restart_proof;
 mod retention;
@@ -84,6 +85,7 @@ use self::flusher::Flusher;
 use self::moves::Moves;
 use self::postponed::Postponed;
 use self::preferred_dirs::PreferredDirs;
+use self::rejections::Rejections;
 use self::restart_proof::RestartProof;
 use self::scrub::Scrubber;
 use self::storage_report::StorageReporter;
@@ -125,6 +127,7 @@ pub(crate) struct LogManager {
     checkpoints: Arc<Checkpoints>,
     pub(crate) deleter: Arc<Deleter>,
     pub(crate) flusher: Flusher,
+    pub(crate) rejections: Rejections,
     pub(crate) retention: Arc<Retention>,
     pub(crate) assignments: Arc<Assignments>,
     pub(crate) cleaner: Arc<Cleaner>,
@@ -192,6 +195,7 @@ impl LogManager {
             assignments,
             cleaner,
             reporter,
+            rejections: Rejections::default(),
             metrics: deps.metrics,
             is_closed: RwLock::new(false),
             dirs: Mutex::new(Some(dirs)),

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
+use ottla_config::keys;
 use ottla_protocol::ids::BrokerId;
 use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_storage::{DeleteWork, Disk};
@@ -286,7 +287,11 @@ impl LogManager {
                     self.cleaner.apply_retention(&partition);
                 }
             }
-            DirectoryWork::ExpireProducers => self.retention.expire_producers(&state.directory),
+            DirectoryWork::ExpireProducers => {
+                let expiry_ms = self.ctx.cache.config().get(keys::PRODUCER_ID_EXPIRATION_MS);
+                self.rejections.expire(expiry_ms.into(), self.ctx.runtime.monotonic());
+                self.retention.expire_producers(&state.directory);
+            }
             DirectoryWork::FlushAged => self.flusher.flush_aged(state),
             DirectoryWork::HighWatermarks => {
                 self.checkpoints.checkpoint_high_watermarks(&state.directory)

@@ -17,8 +17,8 @@ use crate::log::append::{BatchValidator, Failure};
 /// The size at which a `Run` of batches is written. It bounds the memory that converted batches hold.
 const RUN_BYTES_MAX: usize = 256 << 10;
 
-/// The result of appending a batch. Batches that were written together fail together.
-pub(super) type Outcome = Result<AppendOutcome, Arc<Failure>>;
+/// The result of appending a batch.
+pub(super) type Outcome = Result<AppendOutcome, Box<Failure>>;
 
 /// The batches of Produce requests that arrived together, from at most [`crate::IN_FLIGHT_MAX`] requests.
 #[derive(Default)]
@@ -89,7 +89,7 @@ impl Burst {
                     run.batches.push(batch);
                     run.sources.push(entry);
                 }
-                Err(error) => self.complete(logs, entry, Err(Arc::new(Failure::Invalid(error)))),
+                Err(error) => self.complete(logs, entry, Err(Box::new(Failure::Invalid(error)))),
             }
         }
         self.append_run(logs, &run, now);
@@ -97,14 +97,16 @@ impl Burst {
 
     fn append_run(&mut self, logs: &LogManager, run: &Run<'_>, now: Now) {
         let Some(PendingBatch { partition, .. }) = run.sources.first() else { return };
-        let rejected = |error| Arc::new(Failure::Rejected(error));
-        let mut outcomes =
-            partition.append_together(&run.batches, now).map(Vec::into_iter).map_err(rejected);
+        // Around a rejection, each batch takes the single path, which keeps the producer's order.
+        let together = match run.batches.first() {
+            Some(first) if logs.rejections.has_producer(partition, first.header()) => Vec::new(),
+            _ => partition.append_together(&run.batches, now).unwrap_or_default(),
+        };
+        let mut outcomes = together.into_iter();
         for (batch, source) in run.batches.iter().zip(&run.sources) {
-            let outcome = match outcomes.as_mut().map(Iterator::next) {
-                Ok(Some(outcome)) => Ok(outcome),
-                Ok(None) => partition.append(batch, None, now).map_err(rejected),
-                Err(failure) => Err(Arc::clone(failure)),
+            let outcome = match outcomes.next() {
+                Some(outcome) => Ok(outcome),
+                None => logs.append_in_order(partition, batch, None, now).map_err(Box::new),
             };
             self.complete(logs, source, outcome);
         }

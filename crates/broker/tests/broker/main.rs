@@ -23,6 +23,7 @@ mod groups;
 mod moves;
 mod quorum_disks;
 mod quotas;
+mod rejected_batches;
 mod security;
 mod share;
 mod standalone_quorum;

@@ -10,13 +10,14 @@ use bytestring::ByteString;
 use ottla_config::RestoreState;
 use ottla_metadata::names::is_internal_topic;
 use ottla_protocol::append_condition::{AppendCondition, CONDITION_FAILED, is_conditional};
-use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, PartitionIndex};
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     TopicProduceResponse,
 };
 use ottla_protocol::messages::{ProduceRequest, ProduceResponse};
+use ottla_protocol::records::BatchHeader;
 use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_security::Resource;
@@ -370,6 +371,21 @@ impl Entry<'_> {
         })
     }
 
+    /// Records an error that the batch gets before it reaches the log, for the producer's following batches.
+    fn record_rejection(&self, ctx: &Context<'_>, error: ErrorCode) {
+        let topic = match ctx.version() {
+            BY_ID.. => ctx.image.topic_by_id(self.topic.topic_id),
+            _ => ctx.image.topic(&self.topic.name),
+        };
+        if let Some(topic) = topic
+            && let Some(records) = self.data.records.as_ref().and_then(Records::as_bytes)
+            && let Ok(batch) = BatchHeader::parse(records)
+        {
+            let partition = (topic.id, PartitionIndex(self.data.index));
+            ctx.logs.rejections.record(partition, &batch, error, ctx.now.monotonic);
+        }
+    }
+
     /// Appends the batch, or adds it to `burst`. `guard` is the transaction verification's result, if any.
     fn append(
         &self,
@@ -379,14 +395,21 @@ impl Entry<'_> {
         burst: Option<&mut Burst>,
     ) -> Stage {
         let (partition, guard) = match (find(ctx, self.topic, self.data.index), guard) {
-            (Err(error), _) => return Stage::NotFound(error),
-            (Ok(_), Err(error)) => return Stage::Unverified(error),
+            (Err(error), _) => {
+                self.record_rejection(ctx, error);
+                return Stage::NotFound(error);
+            }
+            (Ok(_), Err(error)) => {
+                self.record_rejection(ctx, error);
+                return Stage::Unverified(error);
+            }
             (Ok(partition), Ok(guard)) => (partition, guard),
         };
         if self.acks_all
             && let Err(error) = partition.check_in_sync()
         {
-            return Stage::Done(partition, Err(Arc::new(Failure::Rejected(error))));
+            self.record_rejection(ctx, ErrorCode::from(&error));
+            return Stage::Done(partition, Err(Box::new(Failure::Rejected(error))));
         }
         let records = self.data.records.as_ref().and_then(Records::as_bytes);
         if let (Some(burst), Some(records)) = (burst, records) {
@@ -404,13 +427,13 @@ impl Entry<'_> {
                 ctx.now,
             );
             return outcome
-                .map_err(Arc::new)
+                .map_err(Box::new)
                 .transpose()
                 .map_or(Stage::ConditionFailed, |outcome| Stage::Done(partition, outcome));
         }
         let outcome =
             ctx.logs.append_batch(validator, &partition, batch, ctx.version(), guard, ctx.now);
-        Stage::Done(partition, outcome.map_err(Arc::new))
+        Stage::Done(partition, outcome.map_err(Box::new))
     }
 }
 
@@ -535,6 +558,10 @@ impl Failure {
                     ..partition_error(index, error.code())
                 }
             }
+            Self::BehindRejected { error, .. } => PartitionProduceResponse {
+                error_message: Some(self.to_string().into()),
+                ..partition_error(index, *error)
+            },
             Self::Rejected(error) => {
                 ctx.health.on_partition_error(partition, error, ctx.now);
                 let code = ErrorCode::from(error);

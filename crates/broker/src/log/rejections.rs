@@ -1,0 +1,173 @@
+//! Repeats a temporary Produce error for the batches that the producer has sent behind the rejected one.
+//!
+//! The log would take those batches for a sequence gap. On OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps its epoch
+//! and resends the unacknowledged batches of all partitions, which duplicates them. A producer that the log does not
+//! know may start at any sequence, so its later batch would even overtake the rejected one.
+//!
+//! The state belongs to the node, because a batch can be rejected before its log is open.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::{Monotonic, ProducerEpoch, ProducerId};
+use ottla_protocol::records::{BatchHeader, sequence_plus};
+use ottla_replication::partition::{Partition, PartitionId};
+use ottla_storage::ProducerState;
+use parking_lot::RwLock;
+
+use super::append::Failure;
+use super::id;
+
+/// At this many pairs of partition and producer, the older half is dropped.
+const ENTRIES_MAX: usize = 100_000;
+
+/// A producer has at most this many batches in flight behind another (KIP-98).
+const BATCHES_BEHIND_MAX: u32 = 4;
+
+/// A producer has given a batch up if it sends more than [`BATCHES_BEHIND_MAX`] later ones, and no retry for this long.
+/// Time alone is no evidence, because the rejection may wait behind the response to an earlier request. Nor is the
+/// count, because a connection that the producer has replaced may deliver the same batches.
+const RETRY_TIMEOUT_MS: i64 = 5000;
+
+const TEMPORARY_ERRORS: [ErrorCode; 4] = [
+    ErrorCode::KafkaStorageError,
+    ErrorCode::NotLeaderOrFollower,
+    ErrorCode::LeaderNotAvailable,
+    ErrorCode::NotEnoughReplicas,
+];
+
+/// The rejected batches that their producers are expected to retry.
+#[derive(Default)]
+pub(crate) struct Rejections {
+    entries: RwLock<BTreeMap<(PartitionId, ProducerId), Rejection>>,
+}
+
+/// One producer's rejected batches for one partition.
+#[derive(Clone, Copy)]
+struct Rejection {
+    epoch: ProducerEpoch,
+    /// The lowest base sequence of the batches.
+    first: i32,
+    /// The highest base sequence of the batches.
+    last: i32,
+    /// The error of the latest attempt.
+    error: ErrorCode,
+    at: Monotonic,
+    /// How many later batches have got the error since that attempt.
+    repeats: u32,
+}
+
+impl Rejections {
+    /// Records that `batch` was not appended, if it has a producer id and `error` is temporary.
+    pub(crate) fn record(
+        &self,
+        partition: PartitionId,
+        batch: &BatchHeader,
+        error: ErrorCode,
+        now: Monotonic,
+    ) {
+        if !batch.has_producer_id() || !TEMPORARY_ERRORS.contains(&error) {
+            return;
+        }
+        let mut entries = self.entries.write();
+        if entries.len() >= ENTRIES_MAX {
+            let mut ages: Vec<_> = entries.iter().map(|(key, entry)| (entry.at, *key)).collect();
+            let median = *ages.select_nth_unstable(ENTRIES_MAX / 2).1;
+            entries.retain(|key, entry| (entry.at, *key) >= median);
+        }
+        let (epoch, sequence) = (batch.producer_epoch, batch.base_sequence);
+        let new = Rejection { epoch, first: sequence, last: sequence, error, at: now, repeats: 0 };
+        let entry = entries.entry((partition, batch.producer_id)).or_insert(new);
+        if epoch > entry.epoch {
+            *entry = new;
+        } else if epoch == entry.epoch {
+            let first = if is_after(entry.first, sequence) { sequence } else { entry.first };
+            let last = if is_after(sequence, entry.last) { sequence } else { entry.last };
+            *entry = Rejection { first, last, ..new };
+        }
+    }
+
+    /// Whether the producer of `batch` may still have to retry a batch for this partition.
+    pub(crate) fn has_producer(&self, partition: &Partition, batch: &BatchHeader) -> bool {
+        batch.has_producer_id()
+            && self.entries.read().contains_key(&(id(partition), batch.producer_id))
+    }
+
+    /// Fails if `batch` follows a rejected batch that is not in the log yet.
+    pub(super) fn check(
+        &self,
+        partition: &Partition,
+        batch: &BatchHeader,
+        now: Monotonic,
+    ) -> Result<(), Failure> {
+        if !self.has_producer(partition, batch) {
+            return Ok(());
+        }
+        let state = partition
+            .with_log(None, |log, _| log.producer(batch.producer_id).cloned())
+            .map_err(Failure::Rejected)?;
+        let (key, mut entries) = ((id(partition), batch.producer_id), self.entries.write());
+        let Some(entry) = entries.get_mut(&key) else { return Ok(()) };
+        let Some(sequence) = entry.awaited(state.as_ref(), now) else {
+            entries.remove(&key);
+            return Ok(());
+        };
+        if batch.producer_epoch != entry.epoch || !is_after(batch.base_sequence, sequence) {
+            return Ok(());
+        }
+        entry.repeats = entry.repeats.saturating_add(1);
+        Err(Failure::BehindRejected { sequence, error: entry.error })
+    }
+
+    /// Drops the entries whose last attempt was at least `expiry_ms` ago.
+    pub(super) fn expire(&self, expiry_ms: i64, now: Monotonic) {
+        self.entries.write().retain(|_, entry| now < entry.at.plus_millis(expiry_ms));
+    }
+}
+
+impl Rejection {
+    /// Returns the first rejected sequence that the log lacks, unless the producer will not retry it. The log's
+    /// `state` decides, because another leader may have accepted the retry.
+    fn awaited(&self, state: Option<&ProducerState>, now: Monotonic) -> Option<i32> {
+        let is_given_up =
+            self.repeats >= BATCHES_BEHIND_MAX && now >= self.at.plus_millis(RETRY_TIMEOUT_MS);
+        if is_given_up || state.is_some_and(|state| state.epoch > self.epoch) {
+            return None;
+        }
+        let next = state
+            .filter(|state| state.epoch == self.epoch)
+            .map(|state| sequence_plus(state.last_sequence(), 1))
+            .filter(|next| is_after(*next, self.first))
+            .unwrap_or(self.first);
+        (!is_after(next, self.last)).then_some(next)
+    }
+}
+
+/// Compares sequence numbers, which wrap to 0 after `i32::MAX`.
+fn is_after(sequence: i32, other: i32) -> bool {
+    (1..=i32::MAX / 2).contains(&sequence_plus(sequence, other.wrapping_neg()))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::Uuid;
+    use ottla_protocol::ids::PartitionIndex;
+
+    use super::*;
+
+    #[test]
+    fn the_oldest_entries_are_evicted_and_expire() {
+        let (rejections, partition) = (Rejections::default(), (Uuid::ZERO, PartitionIndex(0)));
+        let mut batch = BatchHeader::parse(&ottla_testkit::raw::empty_batch(0, 0)).unwrap();
+        let mut now = Monotonic(0);
+        for producer in (0..=i64::try_from(ENTRIES_MAX).unwrap()).rev() {
+            (batch.producer_id, now) = (ProducerId(producer), now.plus_millis(1));
+            rejections.record(partition, &batch, ErrorCode::KafkaStorageError, now);
+        }
+        assert_eq!(rejections.entries.read().len(), ENTRIES_MAX / 2 + 1);
+        rejections.expire(3, now);
+        let left: Vec<_> =
+            rejections.entries.read().keys().map(|(_, producer)| producer.0).collect();
+        assert_eq!(left, [0, 1, 2]);
+    }
+}
