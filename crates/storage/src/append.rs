@@ -271,6 +271,9 @@ impl Log {
         let segment = self.active_segment()?;
         let config = &self.config;
         let too_far = run.last_offset.0.saturating_sub(segment.base.0) > i64::from(i32::MAX);
+        // Cache the last time index entry now. Opening the file can fail for lack of descriptors,
+        // and such a failure must not happen after the batch is written.
+        segment.time_index.last(&self.loc)?;
         if segment.size == 0 {
             return Ok(too_far);
         }
@@ -287,9 +290,6 @@ impl Log {
         if waited > config.segment_ms.saturating_sub(config.segment_jitter_ms) {
             return Ok(true);
         }
-        // Cache the last time index entry now. Opening the file can fail for lack of descriptors,
-        // and such a failure must not happen after the batch is written.
-        segment.time_index.last(&self.loc)?;
         // The time index reserves space for the entry that is added when the segment is rolled.
         Ok(segment.index.len(&self.loc)?.saturating_add(entries) > config.segment_index_bytes / 8
             || segment.time_index.len(&self.loc)?.saturating_add(entries)

@@ -420,20 +420,6 @@ impl Producers {
         }
     }
 
-    /// Fills each producer's retained batches with the older ones of the same epoch in `earlier`.
-    pub(crate) fn prepend_batches(&mut self, earlier: &Self) {
-        for old in earlier.iter() {
-            let state = self.states.get_mut(&old.producer_id);
-            let Some(state) = state.filter(|state| state.epoch == old.epoch) else { continue };
-            let Some(oldest) = state.batches().next().map(|batch| batch.last_offset) else {
-                continue;
-            };
-            let newer = std::mem::take(&mut state.batches);
-            let older = old.batches().filter(|batch| batch.last_offset < oldest);
-            older.chain(newer.iter().flatten()).for_each(|batch| state.add_batch(*batch));
-        }
-    }
-
     /// Returns the transaction that a marker at `offset` would complete; `None` if the producer has
     /// no open transaction.
     pub(crate) fn ended_by(&self, marker: &TxnMarker, offset: Offset) -> Option<CompletedTxn> {
@@ -558,20 +544,24 @@ impl Producers {
     }
 
     /// Encodes the producer state as a `.snapshot` file.
+    ///
+    /// A producer has one entry per retained batch, oldest first, so that a retry of any of them still counts as
+    /// a duplicate. Kafka writes only the last entry, and keeps the last unexpired one that it reads. No entry may
+    /// therefore have a later timestamp than the last.
     pub(crate) fn to_snapshot(&self) -> Vec<u8> {
-        let mut body = Vec::with_capacity(4 + self.states.len() * SNAPSHOT_ENTRY_LEN);
-        body.extend_from_slice(&i32::try_from(self.states.len()).unwrap_or(i32::MAX).to_be_bytes());
+        let count: usize = self.iter().map(|state| state.batches().count().max(1)).sum();
+        let mut body = Vec::with_capacity(4 + count * SNAPSHOT_ENTRY_LEN);
+        body.extend_from_slice(&i32::try_from(count).unwrap_or(i32::MAX).to_be_bytes());
         for state in self.iter() {
-            let last = state.last_batch();
-            body.extend_from_slice(&state.producer_id.0.to_be_bytes());
-            body.extend_from_slice(&state.epoch.0.to_be_bytes());
-            body.extend_from_slice(&state.last_sequence().to_be_bytes());
-            body.extend_from_slice(&last.map_or(-1, |b| b.last_offset.0).to_be_bytes());
-            body.extend_from_slice(&last.map_or(0, |b| b.offset_delta).to_be_bytes());
-            body.extend_from_slice(&state.last_timestamp.0.to_be_bytes());
-            body.extend_from_slice(&state.coordinator_epoch.to_be_bytes());
-            let txn = state.txn_first_offset.unwrap_or(Offset::NONE);
-            body.extend_from_slice(&txn.0.to_be_bytes());
+            for batch in state.batches().take(state.batches().count().saturating_sub(1)) {
+                write_entry(
+                    &mut body,
+                    state,
+                    Some(batch),
+                    batch.timestamp.min(state.last_timestamp),
+                );
+            }
+            write_entry(&mut body, state, state.last_batch(), state.last_timestamp);
         }
         let mut bytes = Vec::with_capacity(6 + body.len());
         bytes.extend_from_slice(&SNAPSHOT_VERSION.to_be_bytes());
@@ -617,7 +607,14 @@ impl Producers {
             return Err(format!("{count} entries do not fit in {} bytes", entries.len()));
         }
         let mut producers = Self::default();
-        while let Some((state, rest)) = read_state(entries) {
+        while let Some((mut state, rest)) = read_state(entries) {
+            if let Some(earlier) =
+                producers.get(state.producer_id).filter(|it| it.epoch == state.epoch)
+                && let Some(&batch) = state.last_batch()
+            {
+                state.batches = earlier.batches;
+                state.add_batch(batch);
+            }
             if let Some(first) = state.txn_first_offset {
                 producers.open.insert((first, state.producer_id));
             }
@@ -637,6 +634,22 @@ fn check_epoch(state: &ProducerState, epoch: ProducerEpoch) -> Result<(), Produc
         got: epoch,
         current: state.epoch,
     })
+}
+
+fn write_entry(
+    body: &mut Vec<u8>,
+    state: &ProducerState,
+    batch: Option<&ProducerBatch>,
+    timestamp: Timestamp,
+) {
+    body.extend_from_slice(&state.producer_id.0.to_be_bytes());
+    body.extend_from_slice(&state.epoch.0.to_be_bytes());
+    body.extend_from_slice(&batch.map_or(-1, |b| b.last_sequence).to_be_bytes());
+    body.extend_from_slice(&batch.map_or(-1, |b| b.last_offset.0).to_be_bytes());
+    body.extend_from_slice(&batch.map_or(0, |b| b.offset_delta).to_be_bytes());
+    body.extend_from_slice(&timestamp.0.to_be_bytes());
+    body.extend_from_slice(&state.coordinator_epoch.to_be_bytes());
+    body.extend_from_slice(&state.txn_first_offset.unwrap_or(Offset::NONE).0.to_be_bytes());
 }
 
 fn read_state(bytes: &[u8]) -> Option<(ProducerState, &[u8])> {

@@ -6,7 +6,6 @@
 mod gaps;
 mod invalid_tail;
 mod leftovers;
-mod recent_batches;
 mod txn_indexes;
 
 use std::collections::BTreeMap;

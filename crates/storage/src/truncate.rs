@@ -248,8 +248,7 @@ impl Log {
             self.unsynced.epochs.change();
         }
         self.write_epochs()?;
-        self.load_producers(None)?;
-        self.restore_recent_batches()
+        self.load_producers(None)
     }
 
     /// Raises the log start offset, for DeleteRecords or to follow the leader, and returns whether

@@ -78,6 +78,8 @@ enum Tolerance {
         d.are("RECORD_LIST_TOO_LARGE", "NONE") && d.ottlaSibling("logAppendTimeMs").asText().startsWith("start")),
     BEHIND_REJECTED("Idempotent batch behind one that got a temporary error", true, (d, run) ->
         d.step().is("Produce") && d.ottlaSibling("errorMessage").asText().endsWith("; retry it first")),
+    EARLIER_DUPLICATE("Retry of a batch before the producer's last, after a restart or truncation", true, (d, run) ->
+        d.are("OUT_OF_ORDER_SEQUENCE_NUMBER", "NONE") && d.ottlaSibling("logAppendTimeMs").asText().startsWith("start")),
     UNSTABLE_WAIT("`read_committed` Fetch beyond the last stable offset", false, (d, run) ->
         d.step().is("Fetch") && d.step().body().path("isolationLevel").asInt() == 1 && d.in("waited", Execution.PARKED)
             && d.ottla().asBoolean() && d.kafkaResponse().findParents("lastStableOffset").stream().anyMatch(partition ->

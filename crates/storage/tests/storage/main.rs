@@ -24,6 +24,7 @@ mod kafka_semantics;
 mod log;
 mod log_loader;
 mod log_model;
+mod producer_state;
 mod repair;
 mod scrub;
 mod txn_index;

@@ -1,0 +1,121 @@
+//! The producer state across restarts, truncations and temporary errors.
+
+use ottla_protocol::ids::{Offset, Timestamp};
+use ottla_protocol::records::BatchOptions;
+use ottla_storage::{Log, LogConfig};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
+
+use crate::common::*;
+
+fn new_log(config: &LogConfig) -> (MemDisk, Log) {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (log, _) = open(&disk, config, clean()).unwrap();
+    (disk, log)
+}
+
+fn sequenced(sequence: i32) -> Vec<u8> {
+    build(idempotent(7, 0, sequence), 0, &["v"])
+}
+
+fn replicated(sequence: i32) -> Vec<u8> {
+    let base_offset = Offset(sequence.into());
+    build(
+        BatchOptions { base_offset, leader_epoch: EPOCH, ..idempotent(7, 0, sequence) },
+        0,
+        &["v"],
+    )
+}
+
+#[test]
+fn the_last_five_batches_are_duplicates_after_any_snapshot_is_loaded() {
+    let config = LogConfig { snapshot_bytes: 1, ..small() };
+    for snapshot in ["flush", "roll", "shutdown"] {
+        for reload in ["crash", "truncation"] {
+            let (disk, mut log) = new_log(&config);
+            for sequence in 0..7 {
+                append(&mut log, &sequenced(sequence)).unwrap();
+            }
+            if snapshot == "roll" {
+                log.roll(at(0)).unwrap();
+            } else if snapshot == "shutdown" {
+                log.close(at(0)).unwrap();
+                log = open(&disk, &config, clean()).unwrap().0;
+            }
+            flush(&mut log);
+            append(&mut log, &sequenced(7)).unwrap();
+            if reload == "crash" {
+                log = open(&disk.crash_drop_all(), &config, unclean(Offset(7))).unwrap().0;
+            } else {
+                log.truncate_to(Offset(7)).unwrap();
+            }
+            for sequence in 1..8 {
+                let retry = append(&mut log, &sequenced(sequence)).ok();
+                assert_eq!(
+                    retry.map(|retry| (retry.base_offset.0, retry.duplicate)),
+                    (sequence > 1).then_some((sequence.into(), sequence < 7)),
+                    "sequence {sequence} after a {snapshot} and a {reload}"
+                );
+            }
+        }
+    }
+}
+
+/// Kafka skips the expired entries of a snapshot, and keeps the last of a producer's other entries.
+#[test]
+fn no_snapshot_entry_follows_or_outlives_that_of_the_last_batch() {
+    let (disk, mut log) = new_log(&small());
+    for (sequence, millis) in [(0, 1), (1, 9), (2, 5)] {
+        append(&mut log, &build(idempotent(7, 0, sequence), millis, &["v"])).unwrap();
+    }
+    log.close(at(0)).unwrap();
+    let bytes = disk.get(format!("{DIR}/{:020}.snapshot", 3)).unwrap();
+    assert_eq!(bytes[6..10], 3_i32.to_be_bytes());
+    let entries = bytes[10..].chunks(46).map(|entry| {
+        let sequence = i32::from_be_bytes(entry[10..14].try_into().unwrap());
+        (sequence, i64::from_be_bytes(entry[26..34].try_into().unwrap()) - T0)
+    });
+    assert_eq!(entries.collect::<Vec<_>>(), [(0, 1), (1, 5), (2, 5)]);
+}
+
+#[test]
+fn a_follower_without_file_descriptors_applies_every_batch_that_it_appends() {
+    let (disk, mut log) = new_log(&small());
+    log.close(at(0)).unwrap();
+    let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+    for kind in [OpKind::Open, OpKind::Create] {
+        disk.fail(Fault::on(kind).path("*.timeindex").error(Errno::TooManyOpenFiles));
+    }
+    let fetch = |log: &mut Log| {
+        let from = i32::try_from(log.log_end_offset().0).unwrap();
+        log.append_as_follower(&(from..5).flat_map(replicated).collect::<Vec<_>>(), at(0))
+    };
+    fetch(&mut log).unwrap_err();
+    disk.clear_faults();
+    fetch(&mut log).unwrap();
+    let known = log.producers().next().unwrap().batches().map(|batch| batch.last_sequence);
+    assert_eq!(known.collect::<Vec<_>>(), [0, 1, 2, 3, 4]);
+}
+
+#[test]
+fn a_corrupt_snapshot_is_replaced_by_a_replay() {
+    let (disk, mut log) = new_log(&small());
+    append(&mut log, &sequenced(0)).unwrap();
+    log.close(at(0)).unwrap();
+    let path = format!("{DIR}/{:020}.snapshot", 1);
+    let mut bytes = disk.get(&path).unwrap();
+    bytes[23] ^= 1;
+    disk.put(&path, &bytes);
+    let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+    assert!(append(&mut log, &sequenced(0)).unwrap().duplicate);
+}
+
+#[test]
+fn a_producer_with_an_open_transaction_does_not_expire() {
+    let (_, mut log) = new_log(&small());
+    for (id, transactional) in [(7, false), (8, true)] {
+        let options = BatchOptions { transactional, ..idempotent(id, 0, 0) };
+        append(&mut log, &build(options, 0, &["v"])).unwrap();
+    }
+    log.expire_producers(Timestamp(T0 + small().producer_expiry_ms));
+    assert_eq!(log.producers().map(|state| state.producer_id.0).collect::<Vec<_>>(), [8]);
+}
