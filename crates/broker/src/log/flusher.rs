@@ -25,7 +25,7 @@ pub const FLUSH_CHECK_MS: i64 = 1000;
 /// The times that pace a directory's background flushes.
 #[derive(Default)]
 pub(super) struct FlushTimes {
-    /// The earliest start of the next pass; [`Monotonic::NEVER`] while one runs.
+    /// The earliest start of the next pass; [`Monotonic::NEVER`] while one runs. `flush.ms` also applies before then.
     next_pass: Monotonic,
     last_checkpoint: Monotonic,
 }
@@ -92,7 +92,7 @@ impl Flusher {
         let directory = &state.directory;
         directory.offline().is_none()
             && (directory.has_unsynced() || directory.changed.has_recovery_points())
-            && self.ctx.runtime.monotonic() >= state.flush_times.lock().next_pass
+            && state.flush_times.lock().next_pass != Monotonic::NEVER
     }
 
     /// Flushes each log of a directory whose `flush.ms` has expired. Also flushes all its unsynced logs
@@ -102,15 +102,20 @@ impl Flusher {
         if directory.offline().is_some() {
             return;
         }
-        let mut last_checkpoint = {
-            let mut times = state.flush_times.lock();
-            times.next_pass = Monotonic::NEVER;
-            times.last_checkpoint
-        };
         let listed = directory.take_unsynced().into_iter();
         let all: Vec<_> =
             listed.filter_map(|(id, index)| self.ctx.partitions.get(id, index.0)).collect();
         let is_due = self.submit_due_flushes(&all, now);
+        let mut times = state.flush_times.lock();
+        if now.monotonic < times.next_pass {
+            drop(times);
+            return all
+                .iter()
+                .for_each(|partition| partition.directory().add_unsynced(id(partition)));
+        }
+        times.next_pass = Monotonic::NEVER;
+        let mut last_checkpoint = times.last_checkpoint;
+        drop(times);
         if is_due {
             self.flush_together(directory, &all);
         }

@@ -109,7 +109,7 @@ impl Partition {
         self.state.lock().log.checkpointed(recovery_point);
     }
 
-    /// Completes a flush. Returns true if later appends await a sync: the caller must then run another flush.
+    /// Completes a flush. Returns true if the caller must run another, for later appends or rolls.
     pub fn flushed(&self, result: std::io::Result<Flushed>, now: Now) -> bool {
         let flushed = match result {
             Ok(flushed) => flushed,
@@ -135,7 +135,7 @@ impl Partition {
                 // Wake even if the high watermark did not move: `acks=1` waits only for the local sync.
                 state.commit_waiters.take_into(&mut wakes);
             }
-            state.awaits_sync() && state.begin_flush()
+            state.needs_another_flush() && state.begin_flush()
         };
         self.directory.load().changed.recovery_point();
         wakes.deliver();
@@ -174,7 +174,7 @@ impl Partition {
     pub fn release_flushes(&self) -> bool {
         let mut state = self.state.lock();
         state.are_flushes_suspended = false;
-        state.awaits_sync() && state.begin_flush()
+        state.needs_another_flush() && state.begin_flush()
     }
 
     /// Syncs and closes the log for a clean shutdown.
@@ -199,6 +199,13 @@ impl State {
     /// Whether acknowledgements wait for fsync and the log has unsynced records.
     pub(super) fn awaits_sync(&self) -> bool {
         self.synced_acks && self.log.flushed_offset() < self.log.log_end_offset()
+    }
+
+    /// Whether acknowledgements wait for a flush, or a segment has rolled while none could start. The cleaner
+    /// compacts only flushed segments.
+    fn needs_another_flush(&self) -> bool {
+        let sealed_end = self.log.active_segment_base().min(self.log.log_end_offset());
+        self.awaits_sync() || self.log.flushed_offset() < sealed_end
     }
 
     pub(super) fn begin_flush(&mut self) -> bool {
