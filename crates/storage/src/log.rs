@@ -45,6 +45,8 @@ pub struct Log {
     /// Counts the truncations of this log. Reads and background work that run without the partition
     /// lock compare this counter with an earlier value to detect a concurrent truncation.
     pub(crate) truncations: Arc<AtomicU32>,
+    /// Counts the truncations that reached below the active segment. Only these affect compaction.
+    pub(crate) sealed_truncations: Arc<AtomicU32>,
     pub(crate) offline: bool,
     /// The unfinished replacement of old segments with their compacted segment, if there is one.
     pub(crate) swap: Option<Box<Swap>>,

@@ -182,6 +182,7 @@ impl Log {
                 new_dir: false,
             },
             truncations: Arc::default(),
+            sealed_truncations: Arc::default(),
             offline: false,
             swap: None,
             retention_renames: None,

@@ -141,6 +141,9 @@ impl Log {
     /// Runs a truncation, or repeats an interrupted one. It stays pending until it succeeds.
     pub(crate) fn run_truncation(&mut self, truncation: Truncation) -> Result<(), StorageError> {
         self.pending_truncation = Some(truncation);
+        if !matches!(truncation, Truncation::To(end) if end >= self.active_segment_base()) {
+            self.sealed_truncations.fetch_add(1, Ordering::AcqRel);
+        }
         let done = match truncation {
             Truncation::To(end) => self.try_truncate(end),
             Truncation::Fully(start, created) => self.try_truncate_fully(start, created),

@@ -12,8 +12,7 @@ use ottla_config::{BrokerConfig, TopicConfig, keys};
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::partition::{Partition, PartitionError};
 use ottla_storage::{
-    CleanBacklog, CleanError, CleanRules, CleanWork, Cleanable, Cleaning, DeleteWork, Installing,
-    StorageError,
+    CleanBacklog, CleanError, CleanRules, CleanWork, Cleaning, DeleteWork, Installing, StorageError,
 };
 use parking_lot::Mutex;
 
@@ -185,7 +184,7 @@ impl Cleaner {
                 Some(0)
             }
             Some(current) => self.clean_next_chunk(current, config),
-            None => None,
+            None => Some(0),
         };
         let has_ended = !self.state.lock().paused.contains_key(&name);
         drop(claim);
@@ -197,14 +196,16 @@ impl Cleaner {
 
     /// Applies the log's deferred retention, and then ends the worker's reservation.
     fn release_log(&self, worker: usize, name: &LogName) {
-        loop {
-            let mut state = self.state.lock();
-            let Some(partition) = state.deferred_retention.remove(name) else {
-                state.reserved.remove(&worker);
-                return;
-            };
-            drop(state);
+        let deferred = self.state.lock().deferred_retention.remove(name);
+        if let Some(partition) = deferred {
             self.retention.run(&partition);
+        }
+        let mut state = self.state.lock();
+        state.reserved.remove(&worker);
+        // Queue a pass that was deferred meanwhile: on a busy log, such passes could occupy the worker forever.
+        if let Some(partition) = state.deferred_retention.remove(name) {
+            drop(state);
+            self.retention.request(&partition);
         }
     }
 
@@ -238,8 +239,8 @@ impl Cleaner {
                 current.work.abandon();
                 if let AbortReason::Failed(failure) = reason {
                     self.monitor.on_failed(&current.partition, failure, now);
+                    return None;
                 }
-                return None;
             }
         }
         Some(self.ctx.millis_until(next))
@@ -282,7 +283,7 @@ impl Cleaner {
         Ok(status)
     }
 
-    /// Reserves the cleanable log with the highest priority (see [`filthier`]), and starts compacting it.
+    /// Reserves the dirtiest log that is due, and starts compacting it.
     fn start_compaction(&self, worker: usize, config: &BrokerConfig) {
         let buffer_bytes = self.buffer_share(config);
         let rules = |partition: &Partition| rules(&partition.topic_config(), config, buffer_bytes);
@@ -337,7 +338,7 @@ impl Cleaner {
                     if backlog.is_due && !monitor.is_corrupt(log) {
                         due.push((
                             monitor.is_demoted(log, now.monotonic),
-                            backlog.range,
+                            backlog.range.dirty_ratio,
                             partition,
                         ));
                     }
@@ -351,7 +352,8 @@ impl Cleaner {
             Failure::Corrupt(_) => !has_work.contains_key(&log),
             Failure::Retriable(_) => has_work.get(&log) != Some(&true),
         });
-        due.sort_by(|a, b| a.0.cmp(&b.0).then(filthier(&b.1, &a.1)));
+        // A log past `max.compaction.lag.ms` gets no priority: a busy one is past it again after each compaction.
+        due.sort_by(|a, b| a.0.cmp(&b.0).then(b.1.total_cmp(&a.1)));
         due.into_iter().map(|(_, _, partition)| partition).collect()
     }
 
@@ -425,11 +427,6 @@ fn install(
             Installing::Abandoned => return Ok(None),
         }
     }
-}
-
-/// Compares priorities. Logs past `max.compaction.lag.ms` go first, then higher dirty ratios.
-fn filthier(a: &Cleanable, b: &Cleanable) -> std::cmp::Ordering {
-    a.overdue.cmp(&b.overdue).then(a.dirty_ratio.total_cmp(&b.dirty_ratio))
 }
 
 /// Returns how many logs may be compacted at once.

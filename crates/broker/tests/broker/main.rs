@@ -9,6 +9,7 @@
 
 mod admin;
 mod burst;
+mod busy_logs;
 mod cluster;
 mod compaction;
 mod concurrency;

@@ -47,8 +47,8 @@ impl Default for CleanRules {
 pub struct CleanProgress {
     /// The first offset that is not compacted yet. Keys are unique below it.
     pub first_dirty: Offset,
-    /// The log's truncation count when the compaction started. A later truncation invalidates
-    /// `first_dirty`.
+    /// The log's count of truncations below the active segment when the compaction started. A later
+    /// one invalidates `first_dirty`.
     pub(super) truncations: u32,
 }
 
@@ -201,19 +201,19 @@ impl Log {
                 upper_bound: upper,
                 aborted: self.aborted_transactions(first, upper)?,
                 producer_ends: producer_ends.collect(),
-                truncations: Arc::clone(&self.truncations),
-                truncations_seen: self.truncations.load(Ordering::Acquire),
+                truncations: Arc::clone(&self.sealed_truncations),
+                truncations_seen: self.sealed_truncations.load(Ordering::Acquire),
             },
         ))
     }
 
     /// Whether the first dirty offset in `progress` is still valid. It becomes invalid when a
-    /// truncation or crash recovery removes records from the log.
+    /// truncation or crash recovery removes records below the active segment.
     #[doc(hidden)]
     #[must_use]
     pub fn is_compacted_to(&self, progress: CleanProgress) -> bool {
-        progress.truncations == self.truncations.load(Ordering::Acquire)
-            && progress.first_dirty <= self.next_offset
+        progress.truncations == self.sealed_truncations.load(Ordering::Acquire)
+            && progress.first_dirty <= self.active_segment_base()
     }
 
     fn first_dirty(&self, progress: Option<CleanProgress>) -> Offset {

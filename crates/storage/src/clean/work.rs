@@ -229,7 +229,7 @@ impl CleanWork {
         }
     }
 
-    /// Whether the log was truncated since this compaction pass started.
+    /// Whether the log was truncated below its active segment since this compaction pass started.
     #[must_use]
     pub fn is_stale(&self) -> bool {
         self.snapshot.truncations.load(Ordering::Acquire) != self.snapshot.truncations_seen

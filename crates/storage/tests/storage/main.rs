@@ -27,4 +27,5 @@ mod log_model;
 mod producer_state;
 mod repair;
 mod scrub;
+mod segment_limits;
 mod txn_index;

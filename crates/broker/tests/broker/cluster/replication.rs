@@ -553,7 +553,11 @@ fn a_truncation_removes_the_cleaner_offset_from_the_checkpoint() {
     cluster.create("t", &[2, 3]);
     cluster.configure(
         (2, "t"),
-        &[("unclean.leader.election.enable", "true"), ("flush.messages", "1")],
+        &[
+            ("unclean.leader.election.enable", "true"),
+            ("flush.messages", "1"),
+            ("segment.index.bytes", "12"),
+        ],
     );
     assert_eq!(cluster.produce(2, "t", "shared"), Some((0, 0)));
     cluster.kill(3);
