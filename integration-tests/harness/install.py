@@ -338,8 +338,8 @@ def minio():
 
 
 def install_minio():
-    """Without micromamba nothing is installed, and the scenarios that need MinIO are skipped."""
-    if minio() is None and shutil.which("micromamba"):
+    """Without micromamba nothing is installed, and the scenarios that need MinIO use the one on PATH or are skipped."""
+    if not (CACHE / "minio" / "bin" / "minio").exists() and shutil.which("micromamba"):
         print("installing minio", file=sys.stderr, flush=True)
         shutil.rmtree(CACHE / "minio", ignore_errors=True)
         run("micromamba", "create", "--quiet", "--yes", "--prefix", CACHE / "minio", "-c", "conda-forge", MINIO_PACKAGE)
