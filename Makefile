@@ -41,7 +41,7 @@ test-system:    ## the slow tests, and those that need root, a browser or a KDC
 	scripts/test --background unit-slow licenses system differential-short kafka-suites-short
 
 # The released commits that can run a cluster. Add each new release.
-RELEASES = 68123797 4044a3be
+RELEASES = 68123797 4044a3be 25eb35df
 
 .PHONY: test-long
 test-long:      ## upgrades from each release, Streams, Connect, transaction chaos and the manual; needs root
