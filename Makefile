@@ -148,6 +148,10 @@ bench-fixtures: ## a Python test with its own broker or cluster; beside the bina
 failure-schedules: ## downtime, lost records and operator steps after failures, beside Apache Kafka; needs root
 	benchmarks/failure-schedules $(ARGS)
 
+.PHONY: busy-operations
+busy-operations: ## restart, reassignments, directory move and drain on distant, busy brokers, beside Apache Kafka; needs root
+	benchmarks/busy-operations $(ARGS)
+
 kill-loop:      ## repeats SIGKILL under load, and verifies every record and transaction
 	integration-tests/kill-loop --rounds 100
 	integration-tests/kill-loop-transactions --rounds 50

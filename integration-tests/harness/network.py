@@ -62,8 +62,14 @@ class Network:
     def heal(self, number):
         run("ip", "link", "set", f"node{number}", "up")
 
-    def route(self, delay: float) -> None:
-        """Sends the packets between nodes through router.py, which delays them. Only clients still use the bridge."""
+    def route(self, delay: float, links: dict[tuple[int, int], float] | None = None) -> None:
+        """Sends the packets between nodes through router.py, which delays them. Only clients still use the bridge.
+
+        A delay is in seconds, and applies in each direction. `links` replaces it for some pairs of nodes.
+        """
+        delays = {address(source): {address(target): delay for target in self.names} for source in self.names}
+        for (one, other), seconds in (links or {}).items():
+            delays[address(one)][address(other)] = delays[address(other)][address(one)] = seconds
         devices = {}
         for number, name in self.names.items():
             device, inside = f"tun{number}", ["nsenter", f"--net=/run/netns/{name}"]
@@ -73,7 +79,7 @@ class Network:
             run(*inside, "ip", "link", "set", device, "mtu", "32000", "up")
             for other in self.names.keys() - {number}:
                 run(*inside, "ip", "route", "add", address(other), "dev", device, "src", address(number))
-        command = [sys.executable, Path(__file__).with_name("router.py"), str(delay)]
+        command = [sys.executable, Path(__file__).with_name("router.py"), json.dumps(delays)]
         command += [f"{host}={descriptor}" for host, descriptor in devices.items()]
         self.router = subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=list(devices.values()), text=True)
         for descriptor in devices.values():
