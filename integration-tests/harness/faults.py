@@ -18,7 +18,7 @@ FENCED_EARLY = "cannot reach it (ottla.fast.failover.enable)"
 
 
 @contextmanager
-def small_disks(cluster: Cluster) -> Iterator[None]:
+def small_disks(cluster: Cluster, megabytes: int = 512) -> Iterator[None]:
     """Gives each node a file system that `full_disk` can fill. Call it before any thread starts."""
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS) != 0:
         raise OSError(ctypes.get_errno(), "a mount namespace needs root")
@@ -26,7 +26,7 @@ def small_disks(cluster: Cluster) -> Iterator[None]:
     with ExitStack() as mounts:
         for node in cluster.nodes:
             node.data.mkdir()
-            run("mount", "-t", "tmpfs", "-o", "size=512m", "tmpfs", node.data)
+            run("mount", "-t", "tmpfs", "-o", f"size={megabytes}m", "tmpfs", node.data)
             mounts.callback(run, "umount", "--lazy", node.data)
         yield
 

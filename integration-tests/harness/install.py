@@ -127,6 +127,7 @@ NEEDS = {
     "cluster": ["venv", "kafka", "tools", "java", "go"],
     "failover": ["venv", "java", "go", "node"],
     "recovery": ["venv"],
+    "idempotence": ["venv", "java", "streams"],
     "soak-cluster": ["venv", "java", "tools"],
     "soak-overload": ["venv"],
     "upgrade-test": ["venv", "java", "streams", "tools"],

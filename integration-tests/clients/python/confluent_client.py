@@ -13,7 +13,7 @@ REBALANCED = (KafkaError._ASSIGNMENT_LOST, KafkaError.ILLEGAL_GENERATION, KafkaE
               KafkaError.REBALANCE_IN_PROGRESS, KafkaError._NO_OFFSET)
 
 
-def produce(broker):
+def produce(broker, settings):
     producers = {}
     for n, record in lines.inputs():
         codec, acks = record.get("codec", "none"), str(record.get("acks", "all"))
@@ -22,7 +22,7 @@ def produce(broker):
             producer = producers[codec, acks] = Producer({
                 "bootstrap.servers": broker, **security.librdkafka(), "compression.type": codec, "acks": acks, "linger.ms": 2,
                 "enable.idempotence": acks == "all", "message.timeout.ms": 120000,
-                "reconnect.backoff.max.ms": 500,
+                "reconnect.backoff.max.ms": 500, **settings,
             })
             threading.Thread(target=serve, args=[producer], daemon=True).start()
         extra = {name: record[name] for name in ("partition", "timestamp") if record.get(name) is not None}
@@ -140,7 +140,7 @@ def show(message):
 if __name__ == "__main__":
     mode, broker, *rest = sys.argv[1:]
     if mode == "produce":
-        produce(broker)
+        produce(broker, dict(setting.split("=", 1) for setting in rest))
     elif mode == "create":
         create(broker, *rest)
     elif mode == "read":
