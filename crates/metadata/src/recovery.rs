@@ -288,9 +288,9 @@ impl Scan<'_> {
             self.image.broker(id).is_some_and(|it| it.incarnation != RecoveryHistory::ABSENT_BROKER)
         };
         absent.retain(|broker| Some(*broker) == last || may_return(*broker));
-        // Like Kafka, never give up on the last leader, unless its log is known to be lost.
+        // Skip absent replicas only where Kafka would elect a leader too: the last one has returned.
         let may_skip =
-            looks_intact && last_leader(partition).is_none_or(|id| !absent.contains(&id));
+            looks_intact && last_leader(partition).is_some_and(|id| !absent.contains(&id));
         if !(absent.is_empty() || (may_skip && self.has_timed_out(offline, &absent))) {
             return Err(OfflineReason::Absent(raw_ids(&absent)));
         }

@@ -351,10 +351,14 @@ fn records(
 
 /// Clears a topic's ELRs with one PartitionChangeRecord per partition. Kafka's ClearElrRecord is
 /// avoided, because earlier Ottla releases replay it without bumping the partition epochs.
-fn clear_elrs(env: &Env<'_, '_>, topic: &TopicImage) -> Vec<VersionedRecord> {
+///
+/// A leaderless partition commits nothing, so its ELR stays valid. Its next election applies the new
+/// min ISR, and clears the ELR if the new leader can commit alone.
+pub(super) fn clear_elrs(env: &Env<'_, '_>, topic: &TopicImage) -> Vec<VersionedRecord> {
     let version = env.image.metadata_version().partition_record();
     let with_elr = topic
         .partitions()
+        .filter(|(_, state)| state.leader().is_some())
         .filter(|(_, state)| !state.elr.is_empty() || !state.last_known_elr.is_empty());
     let changes = with_elr.map(|(index, _)| m::PartitionChangeRecord {
         topic_id: topic.id,

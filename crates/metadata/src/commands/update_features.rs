@@ -8,6 +8,7 @@ use ottla_protocol::messages::update_features_request::FeatureUpdateKey;
 use ottla_protocol::messages::update_features_response::UpdatableFeatureResult;
 use ottla_protocol::messages::{FeatureLevelRecord, UpdateFeaturesRequest, UpdateFeaturesResponse};
 
+use super::alter_configs::clear_elrs;
 use super::{Env, Run, invalid};
 use crate::command::ApiError;
 use crate::features::{self, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
@@ -209,5 +210,9 @@ fn enable_elr(
     let with_value =
         env.image.configs().filter(|(_, map)| map.contains_key(KEY)).map(|(resource, _)| resource);
     records.extend(with_value.filter(of_one_broker).map(|resource| resource.to_record(KEY, None)));
+    if !env.image.elr_enabled() {
+        // While the feature was disabled, leaders may have committed under another min ISR.
+        records.extend(env.image.topics().flat_map(|topic| clear_elrs(env, topic)));
+    }
     Ok(records)
 }

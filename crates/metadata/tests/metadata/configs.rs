@@ -110,12 +110,13 @@ fn both_entries_of_a_duplicate_resource_are_rejected() {
 }
 
 #[test]
-fn a_new_min_isr_clears_the_eligible_leader_replicas() {
+fn a_new_min_isr_clears_only_the_elrs_of_partitions_with_a_leader() {
     for (kind, name) in [(TOPIC, "t"), (BROKER, "")] {
         let mut cluster = Cluster::brokers(&[1, 2]);
-        cluster.create("t", &[&[1], &[2]]);
+        cluster.create("t", &[&[1, 2], &[2], &[1]]);
+        cluster.configure("min.insync.replicas", "2");
         cluster.send_heartbeat(1, true, false);
-        let change = ("min.insync.replicas", SET, Some("2"));
+        let change = ("min.insync.replicas", SET, Some("3"));
         let records = cluster.records(request(vec![resource(kind, name, &[change])]));
         let names: Vec<_> = records.iter().map(|record| record_name(&record.record)).collect();
         assert_eq!(names, ["ConfigRecord", "PartitionChangeRecord"], "{kind} {name}");

@@ -2,7 +2,7 @@
 
 use ottla_fixtures::controller::{Cluster, dir, incarnation, registration};
 use ottla_metadata::LogReport;
-use ottla_protocol::ids::{LeaderEpoch, Offset, PartitionIndex};
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages as m;
 
 /// Creates two clusters, with and without ELR, in which all three replicas are fenced. Broker 3 was
@@ -186,12 +186,75 @@ fn a_last_leader_that_cannot_report_is_elected_as_in_kafka() {
 }
 
 #[test]
-fn a_partition_recovers_after_a_change_of_min_isr_cleared_its_elr() {
+fn without_a_last_leader_every_replica_is_awaited() {
     let [mut cluster, _] = crashed();
-    cluster.configure("min.insync.replicas", "2");
-    report(&mut cluster, 1, 90);
-    report(&mut cluster, 2, 90);
+    cluster.append(&[ottla_metadata::VersionedRecord::v0(m::ClearElrRecord::default())]);
+    for _ in 0..3 {
+        cluster.millis += 3_600_000;
+        report(&mut cluster, 1, 90);
+        assert_eq!(report(&mut cluster, 2, 90), -1);
+    }
     assert_eq!(report(&mut cluster, 3, 100), 3);
+}
+
+/// Creates a cluster with min ISR 2, in which broker 3 leads alone and broker 2 is in the ELR.
+fn below_min_isr() -> Cluster {
+    let mut cluster = Cluster::brokers(&[1, 2, 3]);
+    cluster.create("t", &[&[1, 2, 3]]);
+    cluster.configure("min.insync.replicas", "2");
+    cluster.send_heartbeat(1, true, false);
+    cluster.send_heartbeat(2, true, false);
+    cluster
+}
+
+#[test]
+fn an_offline_partition_keeps_its_elr_until_a_leader_can_commit_under_the_new_min_isr() {
+    for (min_isr, eligible) in [("1", 0), ("2", 1), ("3", 1)] {
+        let mut cluster = below_min_isr();
+        cluster.send_heartbeat(3, true, false);
+        let offline = cluster.partition().clone();
+        cluster.configure("min.insync.replicas", min_isr);
+        assert_eq!(cluster.partition(), &offline, "{min_isr}");
+        assert_eq!(report(&mut cluster, 1, 10), -1, "{min_isr}");
+        assert_eq!(report(&mut cluster, 2, 110), 2, "{min_isr}");
+        assert_eq!(cluster.partition().elr.len(), eligible, "{min_isr}");
+    }
+}
+
+#[test]
+fn enabling_elr_again_does_not_trust_the_members_that_a_leader_has_left_behind() {
+    let mut cluster = below_min_isr();
+    set_elr_level(&mut cluster, 0);
+    cluster.configure("min.insync.replicas", "1");
+    set_elr_level(&mut cluster, 1);
+    cluster.send_heartbeat(3, true, false);
+    assert_eq!(report(&mut cluster, 2, 10), -1);
+}
+
+#[test]
+fn the_last_leader_outlasts_later_changes_of_an_offline_partition() {
+    let mut cluster = below_min_isr();
+    cluster.send_heartbeat(3, true, false);
+    restart(&mut cluster, &[3, 2]);
+    assert_eq!(cluster.partition().elr, []);
+    assert_eq!(cluster.partition().last_known_elr, [BrokerId(3)]);
+}
+
+#[test]
+fn several_last_known_replicas_name_no_last_leader() {
+    let [mut cluster, _] = crashed();
+    cluster.append(&[ottla_metadata::VersionedRecord::new(
+        m::PartitionChangeRecord {
+            topic_id: cluster.image().topic("t").unwrap().id,
+            partition_id: 0,
+            eligible_leader_replicas: Some(Vec::new()),
+            last_known_elr: Some(vec![2, 3]),
+            ..Default::default()
+        },
+        2,
+    )]);
+    cluster.send_heartbeat(2, false, false);
+    assert_eq!(cluster.partition().leader(), None);
 }
 
 #[test]

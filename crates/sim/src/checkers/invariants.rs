@@ -215,7 +215,10 @@ impl Simulation {
                     return Err(ViolationKind::UncleanElection.with(message));
                 }
                 self.invariants.recoveries += 1;
-                self.excuse_absent_replicas(name, (topic.id, index.0));
+                // Without a last leader, the controller must wait for every replica.
+                if !(is_next && old.isr.is_empty() && old.last_known_elr.is_empty()) {
+                    self.excuse_absent_replicas(name, (topic.id, index.0));
+                }
             }
         }
         Ok(())
