@@ -43,6 +43,7 @@ struct Inner {
     faults: Faults,
     locks: BTreeSet<Ino>,
     volume_id: Option<ottla_storage::VolumeId>,
+    looks_restored: bool,
     during_sync: Option<Box<dyn FnOnce() + Send>>,
 }
 
@@ -79,6 +80,7 @@ impl MemDisk {
             faults: Faults::default(),
             locks: BTreeSet::new(),
             volume_id: None,
+            looks_restored: false,
             during_sync: None,
         };
         Self { inner: Arc::new(Mutex::new(inner)) }
@@ -157,6 +159,12 @@ impl MemDisk {
             files: files.to_string(),
             mount: Some(mount.to_string()),
         });
+    }
+
+    /// Makes [`Disk::looks_restored`] hold for every log until the next crash, as after `chown -R`.
+    #[doc(hidden)]
+    pub fn change_file_times(&self) {
+        self.inner.lock().looks_restored = true;
     }
 
     /// Makes one directory a full volume: writes below it that need another page fail with ENOSPC.
@@ -495,6 +503,10 @@ impl Disk for MemDisk {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         Ok(Box::new(MemLock { inner: Arc::clone(&self.inner), ino }))
+    }
+
+    fn looks_restored(&self, _dir: &Path) -> bool {
+        self.inner.lock().looks_restored
     }
 
     fn volume_id(&self, _log_dir: &Path) -> Option<ottla_storage::VolumeId> {

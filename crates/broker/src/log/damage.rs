@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use ottla_metadata::PartitionImage;
 use ottla_protocol::ids::Offset;
 use ottla_storage::dirs::{DirsError, files};
 use ottla_storage::{Disk, Log, OpenLog, RecoveryReport};
@@ -34,6 +35,11 @@ impl Inspection {
         Self { known_end, lacks_segments, is_restored: !options.clean && disk.looks_restored(dir) }
     }
 
+    /// Whether the file times suggest a restore. `chown` has the same effect, so this only refutes the proof.
+    pub(super) fn looks_restored(&self) -> bool {
+        self.is_restored
+    }
+
     /// Whether the log may lack acknowledged records. A killed process leaves at most an incomplete last batch,
     /// but a power failure can corrupt any unsynced one.
     pub(super) fn is_damaged(
@@ -44,26 +50,29 @@ impl Inspection {
     ) -> bool {
         let is_corrupt = report.cut.as_ref().is_some_and(|cut| !cut.is_incomplete_batch());
         self.lacks_segments
-            || self.is_restored
             || log.log_end_offset() < self.known_end
             || (is_corrupt && !may_be_unsynced)
     }
 }
 
-/// Updates the marker of a leaderless partition's log. Returns whether the log has lost all its records.
+/// Updates a log's marker. Returns whether the partition is leaderless and the log has lost all its records.
 pub(super) fn track_emptied(
     disk: &dyn Disk,
     dir: &Path,
     log: &Log,
+    partition: &PartitionImage,
     is_damaged: bool,
 ) -> Result<bool, DirsError> {
-    let marker = dir.join(EMPTIED_MARKER);
-    let (found, end) = (files::read(disk, &marker)?, log.log_end_offset().to_string().into_bytes());
-    // The marker holds the log end offset, so it lapses when the replica catches up.
-    let is_marked = found.as_ref() == Some(&end);
-    let is_emptied = (is_damaged || is_marked) && log.log_end_offset() == log.log_start_offset();
+    let (marker, end) = (dir.join(EMPTIED_MARKER), log.log_end_offset());
+    // The marker lapses with the next election. One from an earlier release holds only the offset.
+    let content = format!("{end} {}", partition.leader_epoch).into_bytes();
+    let found = files::read(disk, &marker)?;
+    let is_current = found.as_ref() == Some(&content);
+    let is_marked = is_current || found == Some(end.to_string().into_bytes());
+    let is_emptied =
+        (is_damaged || is_marked) && end == log.log_start_offset() && partition.leader().is_none();
     match is_emptied {
-        true if !is_marked => files::replace(disk, &marker, &end)?,
+        true if !is_current => files::replace(disk, &marker, &content)?,
         false if found.is_some() => drop(files::remove(disk, &marker)?),
         _ => {}
     }

@@ -290,12 +290,13 @@ impl LogManager {
         }
         let may_be_unsynced = !clean && !self.proof.is_same_mount();
         let is_damaged = replica.is_new
-            || inspection.is_some_and(|it| it.is_damaged(&log, &report, may_be_unsynced));
-        if is_damaged {
+            || inspection.as_ref().is_some_and(|it| it.is_damaged(&log, &report, may_be_unsynced));
+        if is_damaged || inspection.is_some_and(|it| it.looks_restored()) {
             self.proof.on_missing_records(topic, index, replica.state);
         }
         let is_compared = replica.state.leader().is_none() && replica.state.replicas.len() > 1;
-        let is_emptied = is_compared && track_emptied(self.ctx.disk(), path, &log, is_damaged)?;
+        let is_emptied = (is_compared || is_inspected)
+            && track_emptied(self.ctx.disk(), path, &log, replica.state, is_damaged)?;
         let repairer = self.ctx.state_of(replica.directory).map(|state| &state.repairer);
         if !repairer.is_some_and(|it| it.trusts(&topic.name, index, &log, recovery.is_clean())) {
             log.require_repair();

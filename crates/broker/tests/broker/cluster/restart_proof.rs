@@ -151,3 +151,41 @@ fn a_missing_log_refutes_the_proof_only_for_its_partition() {
     assert!(leads_after(&mut cluster, (0, 0), MemDisk::crash_keep_all));
     assert_eq!(cluster.leader("missing"), -1);
 }
+
+#[test]
+fn changed_file_times_void_the_proof_but_do_not_keep_an_empty_partition_offline() {
+    let mut cluster = last_replica(&[]);
+    assert!(!leads_after(&mut cluster, (0, 0), |disk| {
+        let disk = disk.crash_keep_all();
+        disk.change_file_times();
+        disk
+    }));
+    cluster.run_for(31_000);
+    assert_eq!(cluster.leader("t"), 2);
+}
+
+#[test]
+fn a_log_counts_as_emptied_only_until_its_partition_has_had_a_leader() {
+    let mut cluster = last_replica(&[]);
+    cluster.disks[1].put("/data/t-0/ottla-emptied", b"0");
+    leads_after(&mut cluster, (0, 1), MemDisk::crash_keep_all);
+    cluster.run_for(31_000);
+    assert_eq!(cluster.leader("t"), -1, "a marker without a leader epoch counts");
+    cluster.start_node(3);
+    cluster.until(|cluster| cluster.isr("t").len() == 2, "in sync");
+    cluster.kill(3);
+    cluster.until(|cluster| cluster.isr("t") == [2], "without broker 3");
+    leads_after(&mut cluster, (0, 2), MemDisk::crash_keep_all);
+    cluster.run_for(31_000);
+    assert_eq!(cluster.leader("t"), 2);
+}
+
+#[test]
+fn a_rolling_restart_removes_an_emptied_marker() {
+    let mut cluster = Cluster::start(2);
+    cluster.create("t", &[1, 2]);
+    cluster.kill(2);
+    cluster.disks[1].put("/data/t-0/ottla-emptied", b"0");
+    cluster.start_node(2);
+    assert_eq!(cluster.disks[1].get("/data/t-0/ottla-emptied"), None);
+}
