@@ -253,3 +253,8 @@ fn free_pages_between_live_allocations_are_released() {
     assert!(after + (32 << 20) < before, "{before} bytes before, {after} after");
     assert!(kept.iter().flatten().all(|byte| *byte == 1));
 }
+
+#[test]
+fn a_device_supports_no_snapshots() {
+    assert!(!supports_snapshots(&std::fs::File::open("/dev/null").unwrap()));
+}

@@ -62,6 +62,12 @@ pub fn is_memory_backed(file: &File) -> bool {
     [TMPFS, RAMFS].contains(&file_system(file))
 }
 
+/// Whether the file is on Btrfs or ZFS, whose snapshots keep the blocks that a file frees.
+#[must_use]
+pub fn supports_snapshots(file: &File) -> bool {
+    [BTRFS, ZFS].contains(&file_system(file))
+}
+
 /// Reads from the page cache only (`RWF_NOWAIT`).
 ///
 /// # Errors
@@ -109,18 +115,24 @@ pub fn space(path: &Path) -> io::Result<Space> {
 }
 
 /// Identifies the boot, and the mount of the local file system that holds `directory`. The value never
-/// returns after an unmount. `None` if the kernel has no such id.
+/// returns after an unmount. `None` if the kernel has no such id, and on Btrfs and ZFS, where a snapshot can
+/// replace the files within one mount.
 #[must_use]
 pub fn mount_id(directory: &Path) -> Option<String> {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let directory = File::open(directory).ok()?;
-    let mount = match file_system(&directory) {
-        EXT4 => superblock_id(&directory, "ext4").or_else(|| unique_mount_id(&directory)),
-        XFS => superblock_id(&directory, "xfs").or_else(|| unique_mount_id(&directory)),
-        BTRFS | F2FS | ZFS | TMPFS | OVERLAY => unique_mount_id(&directory),
+    let mount = mount_id_on(file_system(&directory), &directory)?;
+    Some(format!("{}/{mount}", boot.trim()))
+}
+
+fn mount_id_on(file_system: u64, directory: &File) -> Option<String> {
+    match file_system {
+        EXT4 => superblock_id(directory, "ext4").or_else(|| unique_mount_id(directory)),
+        XFS => superblock_id(directory, "xfs").or_else(|| unique_mount_id(directory)),
+        // An overlay holds on to its upper directory, so a snapshot of that needs a new mount.
+        F2FS | TMPFS | OVERLAY => unique_mount_id(directory),
         _ => None,
-    };
-    Some(format!("{}/{}", boot.trim(), mount?))
+    }
 }
 
 /// The inode number of the file system's directory in sysfs. The kernel creates that directory when the
@@ -164,4 +176,16 @@ fn kernel_version() -> (u32, u32) {
 /// The magic number of the file's file system; 0 if `fstatfs` fails.
 fn file_system(file: &File) -> u64 {
     rustix::fs::fstatfs(file).map_or(0, |found| found.f_type as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn btrfs_and_zfs_have_no_mount_id() {
+        let directory = File::open("/").unwrap();
+        let ids = [BTRFS, ZFS, TMPFS].map(|kind| mount_id_on(kind, &directory));
+        assert_eq!(ids, [None, None, unique_mount_id(&directory)]);
+    }
 }

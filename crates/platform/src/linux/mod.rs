@@ -17,7 +17,7 @@ pub use file::{
     sync_file_system, sync_file_system_reports_errors, write_parts_at,
 };
 #[doc(hidden)]
-pub use file::{allocate, mount_id};
+pub use file::{allocate, mount_id, supports_snapshots};
 #[doc(hidden)]
 pub use heap::{register_thread_heap, release_free_memory};
 pub use memory::{cgroup_memory_limit, dirty_bytes, memory, physical_memory_bytes};

@@ -140,6 +140,12 @@ pub fn mount_id(_directory: &Path) -> Option<String> {
     None
 }
 
+/// Always false: POSIX does not identify file systems.
+#[must_use]
+pub fn supports_snapshots(_file: &File) -> bool {
+    false
+}
+
 /// Would allocate the blocks of a range without writing them.
 ///
 /// # Errors

@@ -16,7 +16,7 @@ pub use file::{
     sync_file_system, sync_file_system_reports_errors, write_parts_at,
 };
 #[doc(hidden)]
-pub use file::{allocate, mount_id};
+pub use file::{allocate, mount_id, supports_snapshots};
 pub use memory::{cgroup_memory_limit, dirty_bytes, memory, physical_memory_bytes};
 #[doc(hidden)]
 pub use memory::{register_thread_heap, release_free_memory};

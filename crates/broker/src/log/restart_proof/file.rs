@@ -58,6 +58,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_stored_mount_id_proves_nothing_on_a_file_system_that_has_none() {
+        let volume = VolumeId { files: "5".into(), mount: None };
+        assert!(!parse("0\n120\n5\nboot/mount-1\n", &volume).unwrap().is_same_mount);
+    }
+
+    #[test]
     fn a_truncated_file_or_an_unknown_mount_proves_nothing_more() {
         let synced = SyncedTopics { broker_epoch: 120, ids: [Uuid([7; 16]), Uuid([9; 16])].into() };
         for mount in [None, Some("boot/1".to_owned())] {

@@ -66,6 +66,13 @@ impl Reserve {
             let _ = fs::remove_file(root.join(FILE_NAME));
             return None;
         }
+        if File::open(root).is_ok_and(|root| ottla_platform::supports_snapshots(&root)) {
+            tracing::warn!(
+                "the disk space reserved in {} is unusable on ZFS, and on Btrfs while a snapshot holds it; \
+                 keep this volume from filling up",
+                root.display()
+            );
+        }
         let (written, is_needed, missing, file) = <_>::default();
         let reserve = Self { root: root.to_owned(), step_bytes, written, is_needed, missing, file };
         // Without a usable file, the reserve is allocated when it is needed.
@@ -146,6 +153,13 @@ impl Reserve {
             self.missing.fetch_add(1, Ordering::AcqRel);
             file.set_len((held - 1) * self.step_bytes)?;
             result = operation();
+            if held == 1 && lacks_space(&result) {
+                tracing::warn!(
+                    "{} is full although all its reserved space was released; delete any snapshots and \
+                     reflink copies of it, which keep that space, or enlarge the volume",
+                    self.root.display()
+                );
+            }
         }
         result
     }
@@ -164,7 +178,13 @@ impl Reserve {
         if let Err(error) = self.allocate(&mut file)
             && !ottla_storage::is_temporary(&error)
         {
-            tracing::info!("no disk space is reserved in {}: {error}", self.root.display());
+            // An unformatted directory has nothing to protect.
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(
+                    "no disk space is reserved in {}: {error}; keep this volume from filling up",
+                    self.root.display()
+                );
+            }
             *file = None;
             self.missing.store(0, Ordering::Release);
         }
@@ -177,10 +197,12 @@ impl Reserve {
                 None => file.insert(self.create_file()?),
             };
             let len = held * self.step_bytes;
-            if let Err(error) = ottla_platform::allocate(file, len, self.step_bytes) {
+            let allocated = ottla_platform::allocate(file, len, self.step_bytes);
+            if let Err(error) = allocated.map_err(io::Error::from).and_then(|()| check_blocks(file))
+            {
                 // A failed allocation may keep some blocks.
                 file.set_len(len)?;
-                return Err(error.into());
+                return Err(error);
             }
             self.missing.fetch_sub(1, Ordering::AcqRel);
         }
@@ -191,6 +213,15 @@ impl Reserve {
         // An unformatted directory must stay empty.
         fs::metadata(self.root.join(META_PROPERTIES))?;
         File::create(self.root.join(FILE_NAME))
+    }
+}
+
+/// Fails if most of the file has no blocks. On ZFS, `fallocate` succeeds and only extends the file.
+fn check_blocks(file: &File) -> io::Result<()> {
+    let found = file.metadata()?;
+    match found.blocks() * 512 >= found.len() / 2 {
+        true => Ok(()),
+        false => Err(io::Error::other("the file system does not allocate blocks in advance")),
     }
 }
 
@@ -205,6 +236,14 @@ fn is_full(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sparse_file_is_no_reserve() {
+        let dir = ottla_testkit::scratch("sparse-reserve");
+        let file = File::create(dir.join(FILE_NAME)).unwrap();
+        file.set_len(64 << 20).unwrap();
+        assert!(!ottla_storage::is_temporary(&check_blocks(&file).unwrap_err()));
+    }
 
     #[test]
     fn the_default_grows_with_the_volume() {
