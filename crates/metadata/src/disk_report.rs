@@ -52,6 +52,10 @@ struct Reported {
     report: DiskReport,
     /// If the broker lacks metadata: its metadata offset, and when it first lagged at that offset.
     lag: Option<(i64, Monotonic)>,
+    /// The last offset of the metadata log when the broker fell behind it.
+    target: Option<i64>,
+    /// Whether the last heartbeat had reached the target. A log that keeps growing is always ahead.
+    keeps_up: bool,
 }
 
 impl DiskReport {
@@ -105,10 +109,14 @@ impl Disks {
         now: Monotonic,
     ) {
         let (id, offset) = (BrokerId(request.broker_id), request.current_metadata_offset);
-        let lag = self.0.remove(&id).and_then(|old| old.lag).filter(|(at, _)| *at == offset);
-        let lag = lag.or((offset < log_end.0 - 1).then_some((offset, now)));
+        let (lag, target) = self.0.remove(&id).map_or((None, None), |old| (old.lag, old.target));
+        let missing = Some(log_end.0 - 1).filter(|last| offset < *last);
+        let lag = lag.filter(|(at, _)| *at == offset).or(missing.and(Some((offset, now))));
+        let target = target.or(missing);
+        let keeps_up = target.is_none_or(|target| offset >= target);
+        let target = if keeps_up { missing } else { target };
         if let Some(report) = DiskReport::read(request).filter(|it| *it != DiskReport::default()) {
-            self.0.insert(id, Reported { report, lag });
+            self.0.insert(id, Reported { report, lag, target, keeps_up });
         }
     }
 
@@ -119,18 +127,21 @@ impl Disks {
     /// Whether the broker's disks keep it from serving clients. An impaired broker that is fenced must
     /// catch up with the metadata first.
     pub(crate) fn is_blocked(&self, id: BrokerId, is_fenced: bool, now: Monotonic) -> bool {
-        self.0.get(&id).is_some_and(|Reported { report, lag }| match report.condition {
-            DiskCondition::Working => false,
-            DiskCondition::Impaired => {
-                lag.is_some_and(|(_, since)| is_fenced || now.since(since) >= STALE_AFTER)
+        self.0.get(&id).is_some_and(|Reported { report, lag, keeps_up, .. }| {
+            match report.condition {
+                DiskCondition::Working => false,
+                DiskCondition::Impaired if is_fenced => !keeps_up,
+                DiskCondition::Impaired => {
+                    lag.is_some_and(|(_, since)| now.since(since) >= STALE_AFTER)
+                }
+                DiskCondition::Blocked => true,
             }
-            DiskCondition::Blocked => true,
         })
     }
 
-    /// Whether a broker that reports a problem lacks some metadata.
+    /// Whether a broker that reports a problem fails to follow the metadata log.
     pub(crate) fn lags(&self, id: BrokerId) -> bool {
-        self.0.get(&id).is_some_and(|it| it.lag.is_some())
+        self.0.get(&id).is_some_and(|it| !it.keeps_up)
     }
 
     /// Whether the broker may still handle requests.

@@ -66,3 +66,22 @@ fn a_fenced_broker_without_a_successor_returns_only_with_current_metadata() {
     let current = cluster.heartbeat(1);
     assert!(!is_fenced_after(&mut cluster, current));
 }
+
+#[test]
+fn an_impaired_broker_that_follows_ever_changing_metadata_is_unfenced() {
+    for follows in [true, false] {
+        let mut cluster = Cluster::brokers(&[1, 2]);
+        cluster.create("t", &[&[1, 2]]);
+        cluster.send_heartbeat(1, true, false);
+        let stale = cluster.heartbeat(1);
+        for _ in 0..5 {
+            let mut request = if follows { cluster.heartbeat(1) } else { stale.clone() };
+            DiskReport { condition: DiskCondition::Impaired, stalled: Vec::new() }
+                .attach(&mut request);
+            cluster.run(ottla_metadata::Command::NoOp);
+            cluster.millis += 2000;
+            cluster.run(request);
+        }
+        assert_eq!(cluster.image().is_alive(BrokerId(1)), follows);
+    }
+}
