@@ -1,6 +1,6 @@
 //! CreateAcls and DeleteAcls (KIP-140, 290); the counterpart of Kafka's `AclControlManager`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_acls_request::AclCreation;
@@ -15,9 +15,10 @@ use ottla_protocol::messages::{
 };
 use ottla_security::acl::CLUSTER_NAME;
 use ottla_security::{
-    Acl, Filter, MATCH, Operation, PatternType, Permission, ResourceType, is_valid_host, principal,
+    Acl, Filter, Operation, PatternType, Permission, ResourceType, is_valid_host, principal,
 };
 
+use super::acl_search::AclSearch;
 use super::{Env, Run};
 use crate::command::ApiError;
 use crate::image::convert::{acl_record, text};
@@ -117,11 +118,9 @@ impl Run for DeleteAclsRequest {
         let mut deleted = BTreeSet::new();
         let mut filter_results = Vec::new();
         let mut matches_left = MATCHES_MAX;
-        let filters = self.filters.iter().map(filter_of);
-        let candidates = Candidates::new(filters.clone(), env.image.rules().iter());
-        for filter in filters {
-            let found = candidates.of(&filter).filter(|acl| filter.has(acl));
-            let found: Vec<_> = found.take(matches_left + 1).collect();
+        let mut search = AclSearch::new(env.image.rules().iter().collect());
+        for filter in self.filters.iter().map(filter_of) {
+            let found = search.find(&filter, matches_left + 1);
             let Some(left) = matches_left.checked_sub(found.len()) else {
                 matches_left = 0;
                 let message =
@@ -150,36 +149,6 @@ impl Run for DeleteAclsRequest {
     }
 }
 
-/// The resource name and the principal that an ACL needs to match a filter; `None` allows any.
-type FilterKey<'a> = (Option<&'a str>, Option<&'a str>);
-
-/// The ACLs that each filter of a request may match, collected in one pass over all ACLs.
-struct Candidates<'a>(BTreeMap<FilterKey<'a>, Vec<&'a Acl>>);
-
-impl<'a> Candidates<'a> {
-    fn new(filters: impl Iterator<Item = Filter<'a>>, acls: impl Iterator<Item = &'a Acl>) -> Self {
-        let mut by_key: BTreeMap<_, _> =
-            filters.map(|filter| (Self::key(&filter), Vec::new())).collect();
-        for acl in acls {
-            let (name, principal) = (Some(&*acl.resource_name), Some(&*acl.principal));
-            for key in [(name, principal), (name, None), (None, principal), (None, None)] {
-                if let Some(found) = by_key.get_mut(&key) {
-                    found.push(acl);
-                }
-            }
-        }
-        Self(by_key)
-    }
-
-    fn key(filter: &Filter<'a>) -> FilterKey<'a> {
-        (filter.resource_name.filter(|_| filter.pattern_type != MATCH), filter.principal)
-    }
-
-    fn of(&self, filter: &Filter<'a>) -> impl Iterator<Item = &'a Acl> {
-        self.0.get(&Self::key(filter)).into_iter().flatten().copied()
-    }
-}
-
 fn filter_of(filter: &DeleteAclsFilter) -> Filter<'_> {
     Filter {
         resource_type: filter.resource_type_filter,
@@ -203,56 +172,5 @@ fn matching(acl: &Acl) -> DeleteAclsMatchingAcl {
         operation: acl.operation,
         permission_type: acl.permission,
         ..Default::default()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use ottla_security::ANY;
-
-    use super::*;
-
-    #[test]
-    fn a_filter_examines_only_the_acls_of_its_name_and_principal_and_misses_none() {
-        let (mut acls, mut filters) = (Vec::new(), Vec::new());
-        let (resource_type, operation, permission) = (2, 3, 3);
-        for resource_name in [None, Some("*"), Some("a"), Some("ab")] {
-            for principal in [None, Some("User:*"), Some("User:x")] {
-                for pattern_type in [ANY, MATCH, 3, 4] {
-                    filters.push(Filter {
-                        resource_type,
-                        resource_name,
-                        pattern_type,
-                        principal,
-                        host: None,
-                        operation,
-                        permission,
-                    });
-                    if let (Some(name), Some(principal), 3..) =
-                        (resource_name, principal, pattern_type)
-                    {
-                        acls.push(Acl {
-                            id: ottla_protocol::Uuid::ZERO,
-                            resource_type,
-                            resource_name: name.to_owned(),
-                            pattern_type,
-                            principal: principal.to_owned(),
-                            host: "*".to_owned(),
-                            operation,
-                            permission,
-                        });
-                    }
-                }
-            }
-        }
-        let candidates = Candidates::new(filters.iter().copied(), acls.iter());
-        for filter in &filters {
-            let matches = |acl: &&Acl| filter.has(acl);
-            assert!(
-                candidates.of(filter).filter(matches).eq(acls.iter().filter(matches)),
-                "{filter:?}"
-            );
-        }
-        assert_eq!(candidates.of(filters.last().unwrap()).count(), 2, "one for each pattern type");
     }
 }

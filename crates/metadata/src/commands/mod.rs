@@ -1,6 +1,7 @@
 //! The controller's command handlers, which correspond to Kafka's control managers. A handler reads
 //! the image and returns records and a response; only replay changes the image.
 
+mod acl_search;
 mod acls;
 mod allocate_producer_ids;
 mod alter_configs;

@@ -7,6 +7,7 @@
     reason = "tests may panic"
 )]
 
+mod acl_filters;
 mod admin;
 mod brokers;
 mod cluster;
