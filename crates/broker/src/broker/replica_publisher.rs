@@ -69,7 +69,10 @@ impl ReplicaPublisher {
             // A topic may no longer be tiered. Its skipped replicas are unchanged, so the delta omits them.
             self.logs.schedule_retry();
         }
-        // Apply configurations first, so a shrunken ISR never commits under an old `min.insync.replicas`.
+        if delta.broker_configs || !delta.topic_configs.is_empty() {
+            self.resign_leaderships(before, image, delta);
+        }
+        // Apply configurations next, so a shrunken ISR never commits under an old `min.insync.replicas`.
         let configure = |topic| self.logs.configure_topic(image, topic);
         match delta.broker_configs {
             true => image.topics().for_each(configure),
@@ -91,6 +94,20 @@ impl ReplicaPublisher {
             };
             self.metrics.count_changes(self.cache.node_id(), before, topic);
             self.apply_partitions(image, topic, topic.changed_partitions(before));
+        }
+    }
+
+    /// Applies the partitions that this broker no longer leads. A deposed leader must not commit under a lower
+    /// `min.insync.replicas`: its successor or the ELR would lack those records.
+    fn resign_leaderships(&self, before: &Image, image: &Image, delta: &Difference) {
+        let node_id = self.cache.node_id();
+        for topic in delta.topics.iter().filter_map(|id| image.topic_by_id(*id)) {
+            let Some(before) = before.topic_by_id(topic.id) else { continue };
+            let lost = topic.changed_partitions(before).filter(|(index, state)| {
+                state.leader != node_id
+                    && self.partitions.get(topic.id, index.0).is_some_and(|it| it.is_leader())
+            });
+            self.apply_partitions(image, topic, lost);
         }
     }
 
