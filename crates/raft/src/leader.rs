@@ -116,7 +116,7 @@ impl Quorum {
                 progress.directory_id = key.directory_id;
                 self.maybe_advance_high_watermark(now, &mut out);
             }
-            _ => self.observers.fetched(key, offset, leader_end, now),
+            _ => self.observers.fetched(key, offset, leader_end, self.high_watermark, now),
         }
         out
     }

@@ -96,6 +96,10 @@ pub(crate) struct Progress {
     last_caught_up: Timestamp,
     /// The leader's log end offset at the time of the replica's last fetch.
     leader_end: Offset,
+    /// The high watermark at the time of an observer's last fetch.
+    committed_end: Option<Offset>,
+    /// When an observer last had all the records that its previous fetch could return.
+    kept_up: Option<Monotonic>,
 }
 
 impl Default for Progress {
@@ -107,6 +111,8 @@ impl Default for Progress {
             last_fetch: Timestamp::NONE,
             last_caught_up: Timestamp::NONE,
             leader_end: Offset(i64::MAX),
+            committed_end: None,
+            kept_up: None,
         }
     }
 }
@@ -145,6 +151,7 @@ impl Observers {
         key: ReplicaKey,
         offset: Offset,
         leader_end: Offset,
+        high_watermark: Option<Offset>,
         now: Now,
     ) {
         if !self.0.contains_key(&key) && self.0.len() >= OBSERVERS_MAX {
@@ -153,7 +160,12 @@ impl Observers {
                 self.0.remove(&oldest);
             }
         }
-        self.0.entry(key).or_default().fetched(offset, leader_end, now);
+        let observer = self.0.entry(key).or_default();
+        observer.fetched(offset, leader_end, now);
+        if observer.committed_end.is_some_and(|end| offset >= end) {
+            observer.kept_up = Some(now.monotonic);
+        }
+        observer.committed_end = high_watermark;
     }
 
     pub(crate) fn remove(&mut self, key: ReplicaKey) -> Option<Progress> {
@@ -170,11 +182,16 @@ impl Observers {
 }
 
 impl Quorum {
-    /// Whether an observer has fetched recently and has reached the high watermark.
+    /// Whether an observer has fetched recently and has reached the high watermark, or trails it by
+    /// only one fetch, as it always does while the log keeps growing.
     #[must_use]
     pub fn is_caught_up(&self, key: ReplicaKey, now: Now) -> bool {
         let known = self.observers.0.get(&key);
         let recent = known.filter(|o| now.monotonic.since(o.fetched) < OBSERVER_SESSION_TIMEOUT);
-        recent.is_some_and(|o| self.high_watermark.is_some_and(|end| o.log_end >= end))
+        let is_fresh = |at| now.monotonic.since(at) < self.config.timing.fetch_timeout;
+        recent.is_some_and(|o| {
+            self.high_watermark.is_some_and(|end| o.log_end >= end)
+                || o.kept_up.is_some_and(is_fresh)
+        })
     }
 }
