@@ -9,10 +9,6 @@ use ottla_storage::dirs::{CleanShutdown, log_dir_name};
 
 use super::LogManager;
 
-/// The time limit for syncing a directory's logs one by one at shutdown: a supervisor may kill the process a
-/// few seconds after its stop signal.
-const CLOSE_TIMEOUT_MS: i64 = 4000;
-
 impl LogManager {
     /// Stops the background work, closes every log and writes the checkpoints.
     pub(crate) fn close_logs(&self, now: Now) {
@@ -82,19 +78,7 @@ impl LogManager {
             }
             return Ok(());
         }
-        let deadline = self.ctx.runtime.monotonic().plus_millis(CLOSE_TIMEOUT_MS);
-        for (synced, (partition, _)) in open.iter().enumerate() {
-            if self.ctx.runtime.monotonic() >= deadline {
-                directory.mark_unclean();
-                tracing::warn!(
-                    "timed out syncing {}: {} of {} logs were synced; the next start recovers the \
-                     others",
-                    directory.path.display(),
-                    synced,
-                    open.len()
-                );
-                break;
-            }
+        for (partition, _) in open {
             partition.close(now)?;
         }
         Ok(())
