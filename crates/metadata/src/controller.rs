@@ -292,7 +292,13 @@ impl Controller {
     /// Extends every broker's session by `by`, the time for which this controller was unable to
     /// respond to heartbeats.
     pub fn extend_sessions(&mut self, by: Duration, now: Now) {
-        self.heartbeats.extend(by, now.monotonic);
+        self.heartbeats.extend(by, None, now.monotonic);
+    }
+
+    /// Like [`Controller::extend_sessions`], for the brokers whose last heartbeat waits for a commit.
+    #[doc(hidden)]
+    pub fn extend_waiting_sessions(&mut self, by: Duration, now: Now) {
+        self.heartbeats.extend(by, Some(self.image().provenance().offset), now.monotonic);
     }
 
     /// Checks whether a broker with overdue heartbeats is frozen or isolated. If so,

@@ -20,6 +20,8 @@ struct Session {
     has_exited: bool,
     /// The metadata offset that all active brokers must reach before this broker may shut down.
     shutdown_offset: Option<Offset>,
+    /// The record that must commit before the last heartbeat gets its response.
+    awaited: Offset,
 }
 
 /// The session of each registered broker.
@@ -46,7 +48,15 @@ impl Heartbeats {
         let at = known.map_or(at, |session| session.at.max(at));
         self.0.insert(
             id,
-            Session { epoch, at, offset, has_contacted: true, has_exited: false, shutdown_offset },
+            Session {
+                epoch,
+                at,
+                offset,
+                has_contacted: true,
+                has_exited: false,
+                shutdown_offset,
+                awaited: Offset::NONE,
+            },
         );
     }
 
@@ -57,9 +67,18 @@ impl Heartbeats {
         }
     }
 
-    /// Extends every broker session by `by`, but not beyond one session timeout from `now`.
-    pub(crate) fn extend(&mut self, by: Duration, now: Monotonic) {
-        for session in self.0.values_mut().filter(|session| session.at < now) {
+    /// Records that the response to the broker's heartbeat waits until `offset` commits.
+    pub(crate) fn await_commit(&mut self, id: BrokerId, offset: Offset) {
+        if let Some(session) = self.0.get_mut(&id) {
+            session.awaited = offset;
+        }
+    }
+
+    /// Extends sessions by `by`, but not beyond one session timeout from `now`. With a `committed`
+    /// offset, this applies only to the brokers that wait for a later record.
+    pub(crate) fn extend(&mut self, by: Duration, committed: Option<Offset>, now: Monotonic) {
+        let waits = |session: &Session| committed.is_none_or(|offset| session.awaited > offset);
+        for session in self.0.values_mut().filter(|session| session.at < now && waits(session)) {
             session.at = session.at.plus(by).min(now);
         }
     }
@@ -74,19 +93,21 @@ impl Heartbeats {
         self.0.retain(|id, _| image.broker(*id).is_some());
     }
 
-    /// Records the metadata offset at which a broker's controlled shutdown began. Later calls keep
-    /// the first offset.
-    pub(crate) fn begin_shutdown(&mut self, id: BrokerId, offset: Offset) {
-        if let Some(session) = self.0.get_mut(&id) {
-            session.shutdown_offset.get_or_insert(offset);
+    /// Holds a broker's controlled shutdown until the other brokers have the record at `offset`. Only
+    /// a handover of leaderships replaces an earlier offset.
+    pub(crate) fn hold_shutdown(&mut self, id: BrokerId, offset: Offset, is_handover: bool) {
+        if let Some(session) = self.0.get_mut(&id)
+            && (is_handover || session.shutdown_offset.is_none())
+        {
+            session.shutdown_offset = Some(offset);
         }
     }
 
-    /// Whether all other active brokers have reached the metadata offset at which the controlled
-    /// shutdown of broker `id` began.
+    /// Whether all other active brokers know the successors of broker `id`. False if the shutdown
+    /// began under another controller, until [`Heartbeats::hold_shutdown`] has set an offset.
     pub(crate) fn may_shut_down(&self, id: BrokerId, image: &Image) -> bool {
         let Some(shutdown_offset) = self.0.get(&id).and_then(|s| s.shutdown_offset) else {
-            return true;
+            return false;
         };
         let mut others = image.brokers().filter(|broker| broker.id != id && broker.is_active());
         others.all(|broker| self.0.get(&broker.id).is_some_and(|s| s.offset >= shutdown_offset))

@@ -16,7 +16,7 @@ use crate::recovery_history::awaits_first_leader;
 const ELECTIONS_MAX: usize = 1000;
 /// One periodic check elects at most `ELECTIONS_MAX` leaders. If it reaches that limit, the next
 /// check runs after this many milliseconds.
-const NEXT_ROUND_MS: i64 = 100;
+const NEXT_ROUND_MS: i64 = 10;
 
 /// The type of a leader election. The numeric values match the ElectLeaders request.
 #[derive(Debug, Clone, Copy)]

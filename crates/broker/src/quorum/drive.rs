@@ -463,8 +463,11 @@ impl State {
             return Vec::new();
         }
         let uncommitted_since = self.pending.front().map(|batch| batch.appended);
-        self.controller
-            .extend_sessions(self.sessions.sample(uncommitted_since, now.monotonic), now);
+        let paused = self.sessions.paused(now.monotonic);
+        let stalled = self.sessions.sample(uncommitted_since, now.monotonic).saturating_sub(paused);
+        self.controller.extend_sessions(paused, now);
+        // A series of slow commits must not keep the session of a dead broker alive.
+        self.controller.extend_waiting_sessions(stalled, now);
         let unresponsive = self.silences.sample(uncommitted_since, now.monotonic);
         self.controller.review_silent_brokers(unresponsive, now);
         if now.monotonic < self.backoff_until {

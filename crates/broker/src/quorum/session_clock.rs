@@ -28,6 +28,11 @@ impl SessionClock {
         self.sampled.plus(self.interval)
     }
 
+    /// The time by which the next sample is late.
+    pub(super) fn paused(&self, now: Monotonic) -> Duration {
+        now.since(self.next_sample().min(now))
+    }
+
     /// Returns how long the controller was unresponsive since the last call. That covers the time by which
     /// this call is late, and the time that a commit pending since `uncommitted_since` has taken beyond one
     /// interval: a broker sends no heartbeat while it waits for a response.

@@ -47,8 +47,11 @@ impl Run for BrokerHeartbeatRequest {
         let mut records = records(self, broker, next, env);
         env.recovery.receive(image, self);
         records.extend(isr_updates::elect_recovered(env, id, &records));
+        let last_offset = env.ctx.next_offset.plus(i64::try_from(records.len()).unwrap_or(0) - 1);
+        env.heartbeats.await_commit(id, last_offset);
         if next == State::ControlledShutdown {
-            env.heartbeats.begin_shutdown(id, env.ctx.next_offset);
+            let is_handover = !broker.in_controlled_shutdown || image.has_leaderships(id);
+            env.heartbeats.hold_shutdown(id, last_offset, is_handover);
         }
         let mut response = BrokerHeartbeatResponse {
             // A broker is caught up once it has reached its own registration in the metadata log.
@@ -148,6 +151,12 @@ fn records(
             records.push(change(broker, |record| record.in_controlled_shutdown = 1));
             records.append(&mut remove_broker(env, broker.id));
         }
+        // A delayed heartbeat has unfenced the stopping broker, which was then elected again.
+        (State::ControlledShutdown, State::ControlledShutdown)
+            if env.image.has_leaderships(broker.id) =>
+        {
+            records = remove_broker(env, broker.id);
+        }
         _ => {}
     }
     let version = env.image.metadata_version();
@@ -156,7 +165,7 @@ fn records(
     // heartbeat. Otherwise, one batch could change the same partition twice.
     let is_unfencing = (current_state(broker), next) == (State::Fenced, State::Unfenced);
     let log_dirs = log_dirs.filter(|_| !is_unfencing);
-    if log_dirs.is_some() && current_state(broker) == next {
+    if log_dirs.is_some() && records.is_empty() {
         records.append(&mut remove_failed_directories(env, broker.id, &request.offline_log_dirs));
     }
     let cordoned = request

@@ -231,3 +231,69 @@ fn the_leaderships_of_a_broker_fail_over_to_all_other_racks() {
         assert_eq!(pairs.len(), 6, "{placed:?}");
     }
 }
+
+#[test]
+fn an_isr_shrink_bumps_the_leader_epoch_only_before_metadata_version_3_6() {
+    for (level, epoch) in [(11, 1), (12, 0)] {
+        let levels = [("metadata.version", level), ("eligible.leader.replicas.version", 0)];
+        let mut cluster = Cluster::with(ottla_metadata::ControllerConfig {
+            bootstrap: ottla_metadata::bootstrap::format_records(&levels),
+            ..ottla_fixtures::controller::config()
+        });
+        cluster.start_broker(1, incarnation(1));
+        cluster.start_broker(2, incarnation(2));
+        cluster.create("t", &[&[1, 2]]);
+        for isr in [&[1][..], &[1, 2]] {
+            assert_eq!(propose(&mut cluster, isr), 0);
+            assert_eq!(cluster.partition().leader_epoch.0, epoch, "{level} {isr:?}");
+        }
+    }
+}
+
+#[test]
+fn removing_a_follower_bumps_the_leader_epoch() {
+    let mut cluster = Cluster::brokers(&[1, 2]);
+    cluster.create("t", &[&[1, 2]]);
+    reassign(&mut cluster, &[1], true);
+    assert_eq!((cluster.partition().leader.0, cluster.partition().leader_epoch.0), (1, 1));
+}
+
+#[test]
+fn neither_completing_nor_canceling_a_reassignment_removes_the_whole_isr() {
+    use m::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+    let mut cluster = Cluster::brokers(&[1, 2, 3]);
+    cluster.create("t", &[&[1]]);
+    reassign(&mut cluster, &[2, 3], true);
+    propose(&mut cluster, &[1, 2]);
+    cluster.send_heartbeat(1, true, false);
+    let partitions = vec![ReassignablePartition { replicas: None, ..Default::default() }];
+    let topics = vec![ReassignableTopic { name: "t".into(), partitions, ..Default::default() }];
+    let cancel = m::AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+    assert_eq!(cluster.records(cancel), []);
+    assert_eq!(reassign(&mut cluster, &[1], true), 0);
+    assert_eq!(cluster.partition().isr, [BrokerId(2)]);
+    assert!(cluster.partition().is_reassigning());
+}
+
+#[test]
+fn a_stopping_broker_neither_rejoins_the_isr_nor_wins_an_unclean_election() {
+    let mut cluster = Cluster::brokers(&[2, 3]);
+    cluster.create("t", &[&[2, 3]]);
+    cluster.configure("unclean.leader.election.enable", "true");
+    cluster.send_heartbeat(2, false, true);
+    assert_eq!(propose(&mut cluster, &[3, 2]), ErrorCode::IneligibleReplica.code());
+    cluster.send_heartbeat(3, true, false);
+    assert_eq!(cluster.partition().leader(), None);
+}
+
+#[test]
+fn brokers_that_expire_together_are_fenced_in_turn_and_none_stays_leader() {
+    let mut cluster = Cluster::brokers(&[1, 2, 3]);
+    cluster.create("t", &[&[1, 2, 3]]);
+    cluster.millis = 10_000;
+    cluster.send_heartbeat(3, false, false);
+    for leader in [2, 3, 3] {
+        cluster.run(ottla_metadata::Command::FenceStale);
+        assert_eq!(cluster.partition().leader.0, leader);
+    }
+}

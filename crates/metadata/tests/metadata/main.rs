@@ -20,5 +20,6 @@ mod kafka_log;
 mod leadership;
 mod recovery;
 mod security;
+mod shutdown;
 mod tiered;
 mod topics;
