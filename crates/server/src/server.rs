@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use ottla_broker::{Broker, Stage};
 use tokio::runtime::{Builder, Runtime};
 
+pub(crate) use self::lifecycle::ShutdownWait;
 use self::services::Supervisor;
 use crate::admin::AdminListener;
 use crate::config::Loaded;
@@ -158,11 +159,16 @@ impl Node {
     /// responses, closes the logs and records the clean shutdown. If the node has halted, or halts meanwhile,
     /// this acts as [`Node::kill`].
     pub fn stop(self, runtime: &Runtime) {
+        self.stop_with(runtime, &ShutdownWait::default());
+    }
+
+    /// Like [`Node::stop`], with a wait for the controller that the caller can end.
+    pub(crate) fn stop_with(self, runtime: &Runtime, wait: &ShutdownWait) {
         tracing::info!("stopping");
         let begun = Instant::now();
         let (broker, env) = (self.broker(), &self.supervisor.services.env);
         services::stop(&self.supervisor.services.watcher);
-        self.unless_halted(|| hand_over(broker, &env.fail_stop));
+        self.unless_halted(|| hand_over(broker, wait, &env.fail_stop));
         services::stop(&self.supervisor.services.registry);
         let aborted = self.supervisor.close_connections(runtime, DRAIN_TIMEOUT);
         if aborted > 0 {
@@ -196,12 +202,12 @@ impl Node {
 }
 
 /// Moves the leaderships of partitions and of the quorum to other nodes.
-fn hand_over(broker: &Broker, fail_stop: &FailStop) {
+fn hand_over(broker: &Broker, wait: &ShutdownWait, fail_stop: &FailStop) {
     if broker.quorum.is_alone() && !broker.image().has_active_broker_besides(broker.node_id()) {
         return;
     }
     if broker.stage() == Stage::Serving && broker.epoch() >= 0 {
-        lifecycle::controlled_shutdown(broker, fail_stop);
+        wait.run(broker, fail_stop);
     }
     if !fail_stop.has_ended() && !broker.quorum.is_alone() {
         broker.quorum.step_down();

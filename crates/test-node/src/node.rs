@@ -191,6 +191,11 @@ pub fn formatted_to_change(node: (i32, Uuid), voters: &VoterSet) -> MemDisk {
     formatted_node(node, Some(&bootstrap_snapshot(Some(voters))))
 }
 
+/// A disk for node 1, the controller of a cluster with these feature levels.
+pub fn formatted_at(levels: &[(&str, i16)]) -> MemDisk {
+    formatted_node((1, directory_of(1)), Some(&bootstrap_snapshot_at(None, levels)))
+}
+
 /// The id of the directory that [`formatted_for`] makes.
 pub fn directory_of(node_id: i32) -> Uuid {
     Uuid::from_random([100 + u8::try_from(node_id).unwrap(); 16])
@@ -242,6 +247,10 @@ pub fn formatted_with(dirs: &[&str]) -> MemDisk {
 
 /// Voters are named where they can change.
 fn bootstrap_snapshot(voters: Option<&VoterSet>) -> Vec<u8> {
+    bootstrap_snapshot_at(voters, &[])
+}
+
+fn bootstrap_snapshot_at(voters: Option<&VoterSet>, levels: &[(&str, i16)]) -> Vec<u8> {
     let (epoch, timestamp) = (LeaderEpoch(0), Timestamp(START_MS));
     let control = |base, records: &[ControlRecord]| {
         encode_control(records, ControlPlace { base, epoch, timestamp }).unwrap()
@@ -249,7 +258,7 @@ fn bootstrap_snapshot(voters: Option<&VoterSet>) -> Vec<u8> {
     let kraft_version = i16::from(voters.is_some());
     let header = snapshot_header(timestamp, kraft_version, voters.unwrap_or(&VoterSet::default()));
     let mut bytes = control(Offset::ZERO, &header);
-    let records = format_records(&[]);
+    let records = format_records(levels);
     let base = Offset(header.len() as i64);
     let place = BatchPlace { base, epoch, timestamp };
     for batch in encode_batches(&records, place, BATCH_BYTES_MAX).unwrap() {

@@ -174,8 +174,8 @@ const START_EXAMPLES: &str = "Examples:
   ottla start --secure ~/secure-ottla
   ottla start --for-tests --ready-json --exit-with-parent --topic orders:3
 
-The first SIGTERM or SIGINT starts a graceful shutdown (exit code 0). A second one stops the broker
-immediately (exit code 143 or 130).";
+The first SIGTERM or SIGINT starts a graceful shutdown (exit code 0). Another one ends a wait for
+the controller, or else stops the broker immediately (exit code 143 or 130).";
 
 const HEALTH_EXAMPLES: &str = "Examples:
   ottla health

@@ -26,6 +26,10 @@ const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 /// The backoff after the controller rejects a registration or a heartbeat.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
+/// How long a controlled shutdown waits for a quorum whose majority has stopped, as when a whole cluster shuts
+/// down. Docker allows ten seconds for the whole shutdown by default.
+const STOPPED_QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// A broker's lifecycle stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
@@ -62,6 +66,8 @@ struct State {
     next_at: Monotonic,
     /// The deadline of registration or of controlled shutdown.
     deadline: Monotonic,
+    /// When a controlled shutdown becomes overdue; `None` once it is.
+    overdue_at: Option<Monotonic>,
     /// The last rejection, so that a repeated error is logged only once.
     last_logged_error: Option<ErrorCode>,
     stage_waiters: WaitList,
@@ -94,6 +100,7 @@ impl BrokerLifecycle {
             in_flight: None,
             next_at: Monotonic(0),
             deadline: Monotonic::NEVER,
+            overdue_at: Some(Monotonic::NEVER),
             last_logged_error: None,
             stage_waiters: WaitList::default(),
             is_urgent: false,
@@ -112,7 +119,10 @@ impl BrokerLifecycle {
     /// Advances through as many stages as possible. Returns the time of the next tick.
     pub(super) fn tick(&self, node: &NodeLifecycle, now: Now) -> Monotonic {
         update_and_wake(&self.state, |state, wakes| {
-            if matches!(state.stage, Stage::Registered | Stage::Joining | Stage::Serving) {
+            if matches!(
+                state.stage,
+                Stage::Registered | Stage::Joining | Stage::Serving | Stage::Leaving
+            ) {
                 // Heartbeat at once to a new controller: it probes the brokers that it has not heard from.
                 let epoch = node.quorum.leader_address().map(|(_, epoch)| epoch);
                 state.is_urgent |= std::mem::replace(&mut state.controller_epoch, epoch) != epoch;
@@ -126,7 +136,8 @@ impl BrokerLifecycle {
             }
             self.is_withdrawn.store(state.disks.is_withdrawn(), Ordering::Relaxed);
             let next = if state.in_flight.is_some() { Monotonic::NEVER } else { state.next_at };
-            if state.stage == Stage::Leaving { next.min(state.deadline) } else { next }
+            let deadline = state.overdue_at.map_or(state.deadline, |at| at.min(state.deadline));
+            if state.stage == Stage::Leaving { next.min(deadline) } else { next }
         })
     }
 
@@ -137,6 +148,7 @@ impl BrokerLifecycle {
             state.in_flight = None;
             state.next_at = Monotonic(0);
             state.deadline = deadline;
+            state.overdue_at = Some(node.runtime.monotonic().plus(STOPPED_QUORUM_TIMEOUT));
         }
         node.runtime.schedule_control(node.runtime.monotonic());
     }
@@ -211,17 +223,14 @@ impl State {
             Ok(_) => ErrorCode::UnknownServerError,
             Err(error) => error,
         };
-        // A previous process of this node may stay registered until its session expires.
-        let is_retriable = matches!(
+        let needs_operator = matches!(
             error,
-            ErrorCode::DuplicateBrokerRegistration
-                | ErrorCode::RequestTimedOut
-                // The controller's disk is full.
-                | ErrorCode::KafkaStorageError
-                // This node has become the only voter, and is not the leader yet.
-                | ErrorCode::NotController
+            ErrorCode::InconsistentClusterId
+                | ErrorCode::ClusterAuthorizationFailed
+                | ErrorCode::UnsupportedVersion
+                | ErrorCode::InvalidRegistration
         );
-        if !is_retriable || now.monotonic >= self.deadline {
+        if needs_operator || now.monotonic >= self.deadline {
             return Some(Stage::Refused(error));
         }
         self.back_off(error, "failed to register with the controller, retrying", now);
@@ -258,13 +267,30 @@ impl State {
         self.next_at = now.monotonic.plus(RETRY_BACKOFF);
     }
 
+    /// Whether a controlled shutdown ends without the controller's approval. Logs the reason.
+    fn abandons_shutdown(&mut self, node: &NodeLifecycle, now: Monotonic) -> bool {
+        let becomes_overdue = self.overdue_at.take_if(|at| now >= *at).is_some();
+        let reason = if now >= self.deadline {
+            "the controller has not approved the controlled shutdown in time"
+        } else if self.overdue_at.is_none() && node.quorum.has_majority_stopped() {
+            "too few controllers are running to form a majority"
+        } else {
+            if becomes_overdue {
+                tracing::warn!(
+                    "the shutdown still waits for the controller to move this broker's leaderships, for \
+                     up to {} s; check the other nodes, or send another signal to stop now",
+                    self.deadline.since(now).as_secs()
+                );
+            }
+            return false;
+        };
+        tracing::warn!("stopping although this broker may still lead partitions: {reason}");
+        true
+    }
+
     fn heartbeat(&mut self, node: &NodeLifecycle, now: Now) -> Option<Stage> {
         let want_shut_down = self.stage == Stage::Leaving;
-        if want_shut_down && now.monotonic >= self.deadline {
-            tracing::warn!(
-                "controlled shutdown timed out before the controller moved this broker's partition \
-                 leaderships"
-            );
+        if want_shut_down && self.abandons_shutdown(node, now.monotonic) {
             return Some(Stage::Gone);
         }
         if self.stage == Stage::Serving {
@@ -311,6 +337,9 @@ node.cache.epoch(), node.cache.node_id()
                 self.back_off(error, "the controller rejected a heartbeat", now);
                 return None;
             }
+        }
+        if matches!(self.stage, Stage::Serving | Stage::Leaving) {
+            node.quorum.forget_contacts();
         }
         self.disks.on_heartbeat_response(&response);
         if StorageReport::is_requested(&response) {
@@ -395,7 +424,7 @@ impl NodeLifecycle {
     }
 
     /// Starts a controlled shutdown; the broker keeps serving clients meanwhile. The stage becomes
-    /// [`Stage::Gone`] when the shutdown completes or the timeout `within` expires.
+    /// [`Stage::Gone`] when the shutdown completes, the timeout `within` expires or the quorum has stopped.
     pub(crate) fn begin_controlled_shutdown(&self, within: Duration) {
         let Some(broker) = &self.broker else { return };
         let stage = match self.stage() {

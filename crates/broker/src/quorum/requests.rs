@@ -216,7 +216,10 @@ impl MetadataQuorum {
     ) {
         let version = self.cache.image().metadata_version().request_version::<R>();
         let (to, timeout) = (sent.address.clone(), self.election_request_timeout());
-        let on_response = move |quorum: &Self, response: Result<_, _>| {
+        let on_response = move |quorum: &Self, response: Result<_, CallError>| {
+            if let Err(error) = &response {
+                quorum.record_contact(sent.address.clone(), Err(error));
+            }
             quorum.on_voter_response(&sent, response.ok().and_then(parse));
         };
         self.send_request(TrafficClass::Quorum, to, version, request, timeout, on_response);

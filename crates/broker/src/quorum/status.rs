@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
-use ottla_raft::Address;
+use ottla_raft::{Address, VoterSet};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::State;
@@ -67,6 +67,11 @@ impl StateLock {
 
     pub(super) fn lock(&self) -> StateGuard<'_> {
         StateGuard { state: self.state.lock(), status: &self.status }
+    }
+
+    /// The voters, unless the state is locked.
+    pub(super) fn try_voters(&self) -> Option<VoterSet> {
+        Some(self.state.try_lock()?.raft.voters().voters().clone())
     }
 
     pub(super) fn status(&self) -> MutexGuard<'_, Status> {

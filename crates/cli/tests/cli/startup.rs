@@ -1,6 +1,7 @@
 //! Startup checks, waiting nodes, migration and feature upgrades, on real processes.
 
 mod child;
+mod signals;
 
 use std::fs;
 use std::io::{Read, Write};

@@ -18,8 +18,8 @@ use crate::error::StartError;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long the graceful shutdown may take. It exceeds the timeout of a controlled shutdown, which expires
-/// when all the nodes of a cluster stop together.
+/// How long the graceful shutdown may take. It exceeds the time for which an orphaned node waits for its
+/// controlled shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The exit code of a node that did not start or did not shut down gracefully.

@@ -18,7 +18,7 @@ use crate::env::disk::RealDisk;
 use crate::error::StartError;
 use crate::format::known_cluster_id;
 use crate::logging::{self, Stream};
-use crate::server::{Node, runtime};
+use crate::server::{Node, ShutdownWait, runtime};
 use crate::testing::{Fixture, InitialTopics, check_for_tests};
 
 /// How long a fixture waits for the other brokers and its initial topics.
@@ -120,6 +120,7 @@ struct Process {
     manager: ServiceManager,
     is_ready: Arc<AtomicBool>,
     signalled: Receiver<()>,
+    wait: ShutdownWait,
     orphaned: Option<Receiver<()>>,
     fixture: Option<Fixture>,
     topics: InitialTopics,
@@ -131,12 +132,14 @@ impl Process {
         let orphaned =
             launch.exit_with_parent.then(|| parent::watch(Arc::clone(&is_ready))).transpose()?;
         let runtime = runtime()?;
-        let signalled = runtime
-            .block_on(async { Ok::<_, StartError>(Signals::new()?.stop(Arc::clone(&is_ready))) })?;
+        let wait = ShutdownWait::default();
+        let signalled = runtime.block_on(async {
+            Ok::<_, StartError>(Signals::new()?.stop(Arc::clone(&is_ready), wait.clone()))
+        })?;
         let manager =
             if launch.for_tests { ServiceManager::default() } else { ServiceManager::from_env() };
         let (fixture, topics) = <_>::default();
-        Ok(Self { runtime, manager, is_ready, signalled, orphaned, fixture, topics })
+        Ok(Self { runtime, manager, is_ready, signalled, wait, orphaned, fixture, topics })
     }
 
     fn run(
@@ -145,7 +148,8 @@ impl Process {
         started: Instant,
         ready: impl FnOnce(&Node),
     ) -> Result<(), StartError> {
-        let Self { runtime, manager, is_ready, signalled, orphaned, fixture, topics } = self;
+        let Self { runtime, manager, is_ready, signalled, mut wait, orphaned, fixture, topics } =
+            self;
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
@@ -165,18 +169,16 @@ impl Process {
         let _trimmer = start_trimmer().inspect_err(|error| {
             tracing::warn!("failed to start the thread that releases free memory: {error}");
         });
-        // An error means that the sender is gone, which happens only when the process exits.
-        let _ = runtime.block_on(async {
-            match orphaned {
-                Some(orphaned) => tokio::select! {
-                    result = signalled => result,
-                    result = orphaned => result,
-                },
-                None => signalled.await,
+        let is_orphaned = runtime.block_on(async {
+            // An error means that the sender is gone, which happens only when the process exits.
+            tokio::select! {
+                _ = signalled => false,
+                Some(()) = async { orphaned?.await.ok() } => true,
             }
         });
         manager.stopping();
-        node.stop(&runtime);
+        wait.is_fixture = fixture.is_some() || is_orphaned;
+        node.stop_with(&runtime, &wait);
         Ok(())
     }
 }

@@ -1,5 +1,5 @@
-//! Signal handling: the first SIGTERM, SIGINT or SIGHUP starts a graceful shutdown, and a later one exits at
-//! once.
+//! Signal handling: the first SIGTERM, SIGINT or SIGHUP starts a graceful shutdown. A later one ends the wait
+//! for the controller, or else exits at once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,6 +10,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
 use crate::error::StartError;
+use crate::server::ShutdownWait;
 
 /// Signals within this window count as one: `timeout` and some supervisors signal both the process and its
 /// group.
@@ -58,9 +59,13 @@ impl Signals {
     }
 
     /// Returns a receiver that completes on the first signal after `ready` is set. A signal before `ready`
-    /// exits the process at once, because nothing has been acknowledged yet. A second signal also exits at
-    /// once, unless it arrives within [`COALESCE_WINDOW`] of the first.
-    pub(crate) fn stop(mut self, ready: Arc<AtomicBool>) -> tokio::sync::oneshot::Receiver<()> {
+    /// exits the process at once, because nothing has been acknowledged yet. A further signal, after
+    /// [`COALESCE_WINDOW`], ends `wait` if that is in progress, and otherwise exits at once too.
+    pub(crate) fn stop(
+        mut self,
+        ready: Arc<AtomicBool>,
+        wait: ShutdownWait,
+    ) -> tokio::sync::oneshot::Receiver<()> {
         let (stop, stopped) = tokio::sync::oneshot::channel();
         tokio::spawn(async move {
             let code = self.next().await;
@@ -68,14 +73,21 @@ impl Signals {
                 tracing::info!("stopped during startup");
                 std::process::exit(code);
             }
-            let first = Instant::now();
+            let mut last = Instant::now();
             // The receiver is dropped only when the process is exiting anyway.
             let _ = stop.send(());
             let code = loop {
                 let code = self.next().await;
-                if first.elapsed() >= COALESCE_WINDOW {
+                if last.elapsed() < COALESCE_WINDOW {
+                    continue;
+                }
+                if !wait.interrupt() {
                     break code;
                 }
+                last = Instant::now();
+                tracing::warn!(
+                    "no longer waiting for the controller; another signal exits at once"
+                );
             };
             tracing::warn!("stopped without a graceful shutdown; the next start recovers the logs");
             std::process::exit(code);

@@ -104,3 +104,55 @@ fn a_dynamic_setting_is_checked_against_the_file_of_its_broker() {
     }
     cluster.configure((4, "2"), &[("num.replica.fetchers", "12")]);
 }
+
+#[test]
+fn an_unexpected_registration_error_is_retried() {
+    let mut cluster = Cluster::stopped(2, 1);
+    cluster.start_node(1);
+    cluster.holds = |_, call| is_api(call, ApiKey::BrokerRegistration);
+    cluster.prepare(2);
+    cluster.until(|cluster| !cluster.held.is_empty(), "registering");
+    let (_, call) = cluster.held.remove(0);
+    call.complete(&cluster.node(2).broker, Ok(vec![0; 5].into()));
+    cluster.heal();
+    cluster.until(|cluster| cluster.node(2).broker.stage() == Stage::Registered, "registered");
+}
+
+#[test]
+fn a_rejected_heartbeat_is_not_repeated_at_once() {
+    let mut cluster = Cluster::start(2);
+    cluster.holds = |_, call| is_api(call, ApiKey::BrokerHeartbeat);
+    cluster.until(|cluster| !cluster.held.is_empty(), "sending a heartbeat");
+    cluster.run_for(600);
+    assert_eq!(cluster.held.len(), 1, "only one is in flight");
+    let (_, call) = cluster.held.remove(0);
+    call.complete(&cluster.node(2).broker, Ok(vec![0; 5].into()));
+    (0..3).for_each(|_| cluster.step(10));
+    assert!(cluster.held.is_empty());
+    cluster.until(|cluster| !cluster.held.is_empty(), "sending the next heartbeat");
+}
+
+#[test]
+fn brokers_register_their_directories_once_the_metadata_version_has_them() {
+    let mut cluster = Cluster::stopped(2, 1);
+    let levels = [("metadata.version", 16), ("eligible.leader.replicas.version", 0)];
+    cluster.disks[0] = ottla_test_node::node::formatted_at(&levels);
+    (1..=2).for_each(|id| cluster.start_node(id));
+    cluster.create("t", &[1, 2]);
+    let before = cluster.node(1).broker.image();
+    let feature_updates = vec![FeatureUpdateKey {
+        feature: "metadata.version".into(),
+        max_version_level: 17,
+        ..Default::default()
+    }];
+    let request = UpdateFeaturesRequest { feature_updates, ..Default::default() };
+    assert_eq!(cluster.ask(1, 1, &request).unwrap().error_code, 0);
+    cluster.run_for(2000);
+    let after = cluster.node(1).broker.image();
+    for id in 1..=2 {
+        let [old, new] = [&before, &after].map(|image| image.broker(BrokerId(id)).unwrap());
+        assert_eq!(old.log_dirs, []);
+        assert_eq!(new.log_dirs, [directory_of(id)]);
+        assert_eq!((new.epoch, new.fenced), (old.epoch, false));
+    }
+}

@@ -11,6 +11,8 @@ mod quorum;
 mod recovery;
 mod replication;
 mod restart_proof;
+mod shutdown;
+mod slow_metadata;
 
 use std::path::Path;
 

@@ -61,6 +61,11 @@ impl Trio {
         self.dir.join(format!("{id}.properties"))
     }
 
+    /// The process of a running node.
+    pub(crate) fn process(&mut self, id: usize) -> &mut Child {
+        self.running[id - 1].as_mut().unwrap()
+    }
+
     pub(crate) fn address(&self, id: usize) -> String {
         format!("127.0.0.1:{}", self.ports[id - 1])
     }
