@@ -113,7 +113,9 @@ fn both_entries_of_a_duplicate_resource_are_rejected() {
 fn a_new_min_isr_clears_only_the_elrs_of_partitions_with_a_leader() {
     for (kind, name) in [(TOPIC, "t"), (BROKER, "")] {
         let mut cluster = Cluster::brokers(&[1, 2]);
-        cluster.create("t", &[&[1, 2], &[2], &[1]]);
+        cluster.create("t", &[&[1, 2]]);
+        cluster.create("offline", &[&[1]]);
+        cluster.create("healthy", &[&[2]]);
         cluster.configure("min.insync.replicas", "2");
         cluster.send_heartbeat(1, true, false);
         let change = ("min.insync.replicas", SET, Some("3"));
