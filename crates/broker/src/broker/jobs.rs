@@ -362,7 +362,7 @@ impl Broker {
             Job::FinishMarkers => self.coordinators.finish_markers(),
             Job::ShareBegun(key) => self.coordinators.share_state_initialized(key),
             Job::ShareForgotten(key) => self.coordinators.share_state_fenced(&key),
-            Job::DeadLetters(work) => self.shares.write_dead_letters(work),
+            Job::DeadLetters(work) => self.shares.write_dead_letters(*work),
             Job::Log(task) => match task.shard() {
                 Some(partition) => self.coordinators.run_backlog(partition),
                 None => self.logs.run_task(task),

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 pub use dead_letters::DeadLetterWork;
+use dead_letters::DeadLetterWriter;
 use ottla_config::GroupConfig;
 use ottla_coordinator::{ShareChange, ShareKey, ShareLimits, ShareStateAsk, ShareStateCommand};
 use ottla_metadata::ConfigResource;
@@ -64,6 +65,7 @@ pub(crate) struct SharePartitionManager {
     deps: ShareDeps,
     shared: Mutex<BTreeMap<ShareKey, Arc<SharedPartition>>>,
     sessions: ShareSessions,
+    dead_letters: DeadLetterWriter,
 }
 
 impl Sender for SharePartitionManager {
@@ -74,7 +76,12 @@ impl Sender for SharePartitionManager {
 
 impl SharePartitionManager {
     pub(crate) fn new(deps: ShareDeps) -> Self {
-        Self { deps, shared: Mutex::default(), sessions: ShareSessions::default() }
+        Self {
+            deps,
+            shared: Mutex::default(),
+            sessions: ShareSessions::default(),
+            dead_letters: DeadLetterWriter::default(),
+        }
     }
 
     pub(crate) fn sessions(&self) -> &ShareSessions {
@@ -157,9 +164,7 @@ impl SharePartitionManager {
         let coordinators = &self.deps.coordinators;
         coordinators.persister().submit(coordinators, command, move |response| {
             loading.on_loaded(&response, limits);
-            if let Some(letters) = DeadLetterWork::resume(&loading) {
-                runtime.submit(letters);
-            }
+            DeadLetterWork::submit(&*runtime, &loading, loading.dead_letters());
         });
         shared
     }
@@ -190,9 +195,7 @@ impl SharePartitionManager {
                 return result.complete(error);
             }
             shared.on_stored();
-            if !letters.is_empty() {
-                runtime.submit(DeadLetterWork::new(&shared, letters));
-            }
+            DeadLetterWork::submit(&*runtime, &shared, letters);
             result.complete(error);
         });
         promise
@@ -202,7 +205,7 @@ impl SharePartitionManager {
     /// Returns the time of the next tick.
     pub(crate) fn tick(&self, now: Now) -> Monotonic {
         let all: Vec<_> = self.shared.lock().values().cloned().collect();
-        let mut next = Monotonic::NEVER;
+        let mut next = self.dead_letters.tick(now.monotonic);
         for shared in all {
             if shared.is_stale() {
                 shared.fail(ErrorCode::NotLeaderOrFollower);

@@ -21,6 +21,7 @@ use ottla_storage::{AbortedTxn, LogSlice};
 use ottla_tiered::reader::Poll;
 use parking_lot::Mutex;
 
+use super::dead_letters::NewDeadLetters;
 use super::{SharePartitionManager, limits, to_client_error};
 use crate::log::time_search::{Searched, TimeQuery, TimeSearch};
 
@@ -43,6 +44,7 @@ pub(crate) struct SharedPartition {
     pub(super) partition: Arc<Partition>,
     /// The leader epoch in which the state was read. The share coordinator fences it once another leader reads.
     pub(super) epoch: LeaderEpoch,
+    pub(super) new_dead_letters: NewDeadLetters,
     state: Mutex<State>,
 }
 
@@ -182,7 +184,13 @@ impl SharedPartition {
             reset_at: None,
             unstored_start,
         };
-        Self { key: key.clone(), partition: Arc::clone(partition), epoch, state: Mutex::new(state) }
+        Self {
+            key: key.clone(),
+            partition: Arc::clone(partition),
+            epoch,
+            new_dead_letters: NewDeadLetters::default(),
+            state: Mutex::new(state),
+        }
     }
 
     pub(super) fn state_epoch(&self) -> i32 {

@@ -435,7 +435,13 @@ impl SharePartition {
     /// Moves the Archiving records in `first..=last` to Archived. Call this after their write to
     /// the dead-letter topic has succeeded or has been abandoned.
     pub fn archive(&mut self, first: i64, last: i64) -> Option<ShareChange> {
-        self.archive_in_state(&[(first, last)], DeliveryState::Archiving)
+        self.archive_ranges(&[(first, last)])
+    }
+
+    /// Like [`Self::archive`], for several offset ranges in one change.
+    #[doc(hidden)]
+    pub fn archive_ranges(&mut self, ranges: &[(i64, i64)]) -> Option<ShareChange> {
+        self.archive_in_state(ranges, DeliveryState::Archiving)
     }
 
     /// Archives the available records in the offset ranges `batches`. Use this for records that

@@ -1,0 +1,156 @@
+//! Packs the dead letters of share partitions into one batch per dead-letter partition.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ottla_coordinator::{DeadLetters, TopicPartition};
+use ottla_protocol::ids::Now;
+use ottla_protocol::records::{BatchBuilder, BatchOptions, Record, RecordHeader};
+
+use super::content::Contents;
+use super::target::Target;
+use super::{Source, WriteError};
+use crate::share::{SharePartitionManager, SharedPartition};
+
+/// The maximum size of a batch with several records. It fits the smallest segment.
+pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// The size from which a write takes no further sources.
+const WRITE_BYTES_MAX: usize = 4 << 20;
+
+/// The maximum dead letters of one source in a batch.
+const RECORDS_MAX: usize = 10_000;
+
+/// An upper bound on the size of a batch with one dead letter, excluding its key, value and group id.
+const OVERHEAD_BYTES: usize = 700;
+
+/// The sources in a batch, each with the last of its offsets that the batch covers.
+pub(super) type Parts = Vec<(Source, i64)>;
+
+/// The batches of one write.
+#[derive(Default)]
+pub(super) struct Batches {
+    pub(super) by_partition: BTreeMap<TopicPartition, Batch>,
+}
+
+pub(super) struct Batch {
+    pub(super) parts: Parts,
+    builder: BatchBuilder,
+    is_full: bool,
+}
+
+impl Batches {
+    /// Returns the batch for `target`, unless it or the write is full.
+    pub(super) fn open(&mut self, target: &Target) -> Option<&mut Batch> {
+        let bytes: usize =
+            self.by_partition.values().map(|batch| batch.builder.uncompressed_size()).sum();
+        if bytes >= WRITE_BYTES_MAX {
+            return None;
+        }
+        let batch = self.by_partition.entry(target.partition.clone()).or_insert_with(|| Batch {
+            parts: Parts::new(),
+            builder: BatchBuilder::new(BatchOptions::default()),
+            is_full: false,
+        });
+        (!batch.is_full).then_some(batch)
+    }
+}
+
+impl Batch {
+    pub(super) const fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    /// Encodes the records, if there are any.
+    pub(super) fn build(self) -> (Option<Result<Bytes, WriteError>>, Parts) {
+        let records = (self.builder.count() > 0).then(|| {
+            self.builder
+                .build()
+                .map(Bytes::from)
+                .map_err(|error| WriteError::Permanent(error.to_string()))
+        });
+        (records, self.parts)
+    }
+}
+
+impl SharePartitionManager {
+    /// Adds a source's dead letters until the batch is full or a read has to wait. Returns the last offset covered.
+    pub(super) fn fill_batch(
+        &self,
+        batch: &mut Batch,
+        source: &mut Source,
+        target: &Target,
+        now: Now,
+    ) -> Option<i64> {
+        let letters = source
+            .remaining
+            .iter()
+            .flat_map(|range| (range.first..=range.last).map(|offset| (offset, *range)));
+        let letters: BTreeMap<_, _> = letters.take(RECORDS_MAX).collect();
+        let overhead = OVERHEAD_BYTES + source.shared.key.group.len();
+        let mut contents = Contents::missing(if target.copy_records { -1 } else { i64::MAX });
+        let mut last = None;
+        for (&offset, range) in &letters {
+            if !contents.covers(offset) {
+                let Some(read) = self.read_contents(source, offset, &letters, now) else { break };
+                contents = read;
+            }
+            // Omit a key and value that exceed the topic's limits.
+            let content = contents
+                .take(offset)
+                .filter(|content| overhead + content.bytes() <= target.record_bytes_max);
+            let content = content.unwrap_or_default();
+            let bytes = batch.builder.uncompressed_size() + overhead + content.bytes();
+            if batch.builder.count() > 0 && bytes > target.batch_bytes_max.min(BATCH_BYTES_MAX) {
+                batch.is_full = true;
+                break;
+            }
+            let headers = headers(&source.shared, range, offset);
+            let record = Record {
+                offset: batch.builder.next_offset(),
+                timestamp: now.wall,
+                key: content.key.map(Cow::Owned),
+                value: content.value.map(Cow::Owned),
+                headers: headers.iter().map(header).collect(),
+            };
+            if target.is_compacted && record.key.is_none() {
+                // The topic would reject the whole batch.
+                let topic = &target.partition.topic;
+                let reason = format!("a record has no key; set cleanup.policy=delete on {topic}");
+                self.report_discarded(source, &reason);
+            } else if let Err(error) = batch.builder.append_record(&record) {
+                self.report_discarded(source, &error.to_string());
+            }
+            last = Some(offset);
+        }
+        last
+    }
+}
+
+/// Returns the KIP-1191 headers that give a dead letter's origin and cause.
+fn headers(
+    shared: &SharedPartition,
+    letters: &DeadLetters,
+    offset: i64,
+) -> [(&'static str, String); 6] {
+    let reason = match letters.rejected {
+        true => "Offset rejected by client.",
+        false => "Offset delivery count exceeded the threshold.",
+    };
+    [
+        ("__dlq.errors.topic", shared.partition.name.topic.to_string()),
+        ("__dlq.errors.partition", shared.key.partition.to_string()),
+        ("__dlq.errors.offset", offset.to_string()),
+        ("__dlq.errors.group", shared.key.group.to_string()),
+        ("__dlq.errors.delivery.count", letters.count.to_string()),
+        ("__dlq.errors.message", reason.to_owned()),
+    ]
+}
+
+fn header<'a>((name, value): &'a (&'static str, String)) -> RecordHeader<'a> {
+    RecordHeader {
+        key: Cow::Borrowed(name.as_bytes()),
+        value: Some(Cow::Borrowed(value.as_bytes())),
+    }
+}

@@ -1,0 +1,140 @@
+//! Finds the dead-letter partition of a share partition, and creates its topic.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use ottla_config::keys;
+use ottla_coordinator::TopicPartition;
+use ottla_metadata::{Command, Response};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::{BrokerId, PartitionIndex};
+use ottla_protocol::messages::CreateTopicsRequest;
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
+use ottla_rpc::CommandResult;
+use parking_lot::Mutex;
+
+use super::{Source, WriteError};
+use crate::log::topic_config;
+use crate::share::{SharePartitionManager, settings};
+
+/// The dead-letter partitions that can share a write. A write ends when its slowest batch is replicated, so
+/// they must have the same ISR.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Destination {
+    pub(super) leader: BrokerId,
+    isr: Vec<BrokerId>,
+}
+
+/// The dead-letter partition to write to, and its settings.
+pub(super) struct Target {
+    pub(super) partition: TopicPartition,
+    /// Whether dead letters include the source record's key and value.
+    pub(super) copy_records: bool,
+    pub(super) is_compacted: bool,
+    pub(super) batch_bytes_max: usize,
+    pub(super) record_bytes_max: usize,
+}
+
+/// A CreateTopics request. Once it has ended, this holds the controller's error, if any.
+pub(super) type Creation = OnceLock<Option<WriteError>>;
+
+/// The requests in flight by topic name.
+pub(super) type Creations = Mutex<BTreeMap<String, Arc<Creation>>>;
+
+impl SharePartitionManager {
+    /// Returns the dead-letter partition for `source`. If the topic is missing and automatic creation is
+    /// enabled, requests its creation and returns a retriable error.
+    pub(super) fn dead_letter_target(
+        &self,
+        source: &mut Source,
+    ) -> Result<(Destination, Target), WriteError> {
+        let (shared, creation) = (&source.shared, source.creation.take());
+        let group = settings(&self.deps.cache, &shared.key.group);
+        let name = group.share_dead_letter_topic;
+        if name.is_empty() {
+            return Err(WriteError::Disabled);
+        }
+        let config = self.deps.cache.config();
+        let prefix = config.get(keys::ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX);
+        if !name.starts_with(prefix) {
+            return Err(WriteError::Permanent(format!(
+                "errors.deadletterqueue.topic.name={name} does not start with {prefix}, which \
+                 errors.deadletterqueue.topic.name.prefix requires"
+            )));
+        }
+        let image = self.deps.cache.image();
+        let Some(topic) = image.topic(&name) else {
+            if !config.get(keys::ERRORS_DEADLETTERQUEUE_AUTO_CREATE_TOPICS_ENABLE) {
+                return Err(WriteError::Permanent(format!(
+                    "topic {name} does not exist; create it with \
+                     errors.deadletterqueue.group.enable=true"
+                )));
+            }
+            if let Some(Some(error)) = creation.as_deref().and_then(OnceLock::get) {
+                return Err(error.clone());
+            }
+            source.creation = Some(self.create_dead_letter_topic(&name));
+            return Err(WriteError::Retriable(format!("topic {name} does not exist yet")));
+        };
+        let settings = topic_config::config(&image, &config, &name);
+        if !settings.takes_dead_letters {
+            return Err(WriteError::Permanent(format!(
+                "topic {name} is not enabled as a dead-letter topic; set \
+                 errors.deadletterqueue.group.enable=true on it"
+            )));
+        }
+        let count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX).max(1);
+        let index = PartitionIndex(shared.key.partition.rem_euclid(count));
+        let led =
+            topic.partition(index).and_then(|found| Some((found.leader()?, found.isr.to_vec())));
+        let (leader, mut isr) =
+            led.ok_or_else(|| WriteError::Retriable(format!("{name}-{} has no leader", index.0)))?;
+        isr.sort_unstable();
+        let bytes = |limit: i32| usize::try_from(limit).unwrap_or(0);
+        let batch_bytes_max = bytes(settings.max_message_bytes.min(settings.segment_bytes));
+        let target = Target {
+            partition: TopicPartition { topic: name.into(), partition: index.0 },
+            copy_records: group.share_dead_letter_copies,
+            is_compacted: settings.compact,
+            batch_bytes_max,
+            record_bytes_max: batch_bytes_max.min(bytes(settings.max_decompressed_message_bytes)),
+        };
+        Ok((Destination { leader, isr }, target))
+    }
+
+    /// Requests the creation of a topic, unless a request is in flight.
+    fn create_dead_letter_topic(&self, name: &str) -> Arc<Creation> {
+        let mut creations = self.dead_letters.creations.lock();
+        creations.retain(|_, creation| creation.get().is_none());
+        if let Some(creation) = creations.get(name) {
+            return Arc::clone(creation);
+        }
+        let creation = Arc::clone(creations.entry(name.to_owned()).or_default());
+        drop(creations);
+        let configs = vec![
+            topic_config::setting("errors.deadletterqueue.group.enable", "true"),
+            topic_config::setting("message.timestamp.type", "CreateTime"),
+        ];
+        let topic = CreatableTopic {
+            name: name.into(),
+            num_partitions: -1,
+            replication_factor: -1,
+            configs,
+            ..Default::default()
+        };
+        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let now = self.deps.runtime.now();
+        let promise = self.deps.controller.send_command(now, Command::CreateTopics(request));
+        let outcome = Arc::clone(&creation);
+        promise.on_complete(move |result| drop(outcome.set(creation_error(result))));
+        creation
+    }
+}
+
+fn creation_error(result: &CommandResult) -> Option<WriteError> {
+    let Ok(Response::CreateTopics(response)) = result else { return None };
+    let topic = response.topics.first().filter(|topic| topic.error_code != 0)?;
+    let error = ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
+    let cause = topic.error_message.as_deref().map_or_else(|| error.to_string(), str::to_owned);
+    Some(WriteError::new(error, format!("failed to create topic {}: {cause}", topic.name)))
+}
