@@ -42,6 +42,14 @@ impl TrafficClass {
     pub fn only_connects(self, channel: Channel) -> bool {
         self == Self::Probe && channel == Channel::default()
     }
+
+    /// Whether a queued request expires even though the peer keeps responding. The senders of such a class
+    /// stop waiting and send further requests, so nothing else bounds their queue.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn expires_in_queue(self) -> bool {
+        matches!(self, Self::Console)
+    }
 }
 
 /// One of the connections of a [`TrafficClass`]. A slow request delays only its own channel.
@@ -82,7 +90,8 @@ pub type OnResponse<C> = Box<dyn FnOnce(&C, Result<Bytes, CallError>) + Send>;
 
 /// Carries the requests of a component of type `C`.
 pub trait Transport<C>: Send + Sync {
-    /// Sends a frame with its size prefix. `timeout` includes connecting.
+    /// Sends a frame with its size prefix. `timeout` starts when the request leaves the queue, and includes
+    /// connecting. A queued request fails unsent if its connection has had no response for that long.
     fn send(&self, route: Route, to: Address, frame: Bytes, timeout: Duration, then: OnResponse<C>);
 }
 

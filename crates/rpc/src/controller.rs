@@ -52,6 +52,10 @@ enum RequestClass {
 }
 
 impl RequestClass {
+    /// The classes whose load depends on clients. Their requests queue here instead of in the transport, so that
+    /// none is sent after its deadline or to a former controller.
+    const QUEUED: [Self; 3] = [Self::Forwarded, Self::VoterChange, Self::TopicCreation];
+
     fn of(command: &Command) -> Self {
         match command {
             Command::BrokerHeartbeat(_) => Self::Heartbeat,
@@ -81,6 +85,8 @@ struct Pending {
     handler: ResponseHandler,
     /// The destination of the attempt in flight; `None` while waiting for a retry.
     sent_to: Option<Address>,
+    /// Whether the request waits for the response to another of its class.
+    is_queued: bool,
     attempt: u32,
     /// When to retry, if no attempt is in flight.
     retry_at: Monotonic,
@@ -91,6 +97,30 @@ struct Pending {
 struct PendingRequests {
     last_id: u64,
     by_id: BTreeMap<u64, Pending>,
+}
+
+impl PendingRequests {
+    /// Whether a request of `class` has to wait for one that is in flight to `leader`.
+    fn is_busy(&self, class: RequestClass, leader: Option<&Address>) -> bool {
+        let is_in_flight =
+            |other: &Pending| other.class == class && other.sent_to.as_ref() == leader;
+        RequestClass::QUEUED.contains(&class)
+            && leader.is_some()
+            && self.by_id.values().any(is_in_flight)
+    }
+
+    /// Removes the oldest request that need no longer wait from its queue.
+    fn dequeue(&mut self, leader: Option<&Address>) -> Option<u64> {
+        RequestClass::QUEUED.into_iter().find_map(|class| {
+            if self.is_busy(class, leader) {
+                return None;
+            }
+            let (id, next) =
+                self.by_id.iter_mut().find(|(_, next)| next.is_queued && next.class == class)?;
+            next.is_queued = false;
+            Some(*id)
+        })
+    }
 }
 
 /// Sends requests to an active controller on another node. A request in flight during a controller change
@@ -152,8 +182,16 @@ impl ControllerChannel {
         handler: ResponseHandler,
     ) {
         let retry_at = Monotonic(0);
-        let pending =
-            Pending { class, frame, deadline, handler, sent_to: None, attempt: 0, retry_at };
+        let pending = Pending {
+            class,
+            frame,
+            deadline,
+            handler,
+            sent_to: None,
+            is_queued: false,
+            attempt: 0,
+            retry_at,
+        };
         let id = {
             let mut requests = self.requests.lock();
             requests.last_id += 1;
@@ -168,7 +206,14 @@ impl ControllerChannel {
         let leader = (self.leader)();
         let now = self.runtime.monotonic();
         let mut requests = self.requests.lock();
+        let is_busy = requests
+            .by_id
+            .get(&id)
+            .is_some_and(|pending| requests.is_busy(pending.class, leader.as_ref()));
         let Some(pending) = requests.by_id.get_mut(&id) else { return };
+        if leader.is_some() && pending.sent_to == leader {
+            return; // Another thread has sent it.
+        }
         if now >= pending.deadline {
             let pending = requests.by_id.remove(&id);
             drop(requests);
@@ -177,6 +222,11 @@ impl ControllerChannel {
             }
             return;
         }
+        pending.is_queued = is_busy;
+        if is_busy {
+            (pending.sent_to, pending.retry_at) = (None, pending.deadline);
+            return self.runtime.schedule_control(pending.retry_at);
+        }
         pending.sent_to.clone_from(&leader);
         let Some(address) = leader else {
             pending.retry_at = now.plus(RETRY_BACKOFF);
@@ -184,13 +234,31 @@ impl ControllerChannel {
         };
         pending.attempt += 1;
         let socket_timeout = millis(self.cache.config().get(keys::CONTROLLER_SOCKET_TIMEOUT_MS));
-        let (attempt, timeout) = (pending.attempt, pending.deadline.since(now).min(socket_timeout));
+        // Time in the queue does not shorten the attempt: a timeout would also cost the connection.
+        let limit = match RequestClass::QUEUED.contains(&pending.class) {
+            true => FORWARD_TIMEOUT,
+            false => pending.deadline.since(now),
+        };
+        let (attempt, timeout) = (pending.attempt, limit.min(socket_timeout));
         let route =
             Route { class: TrafficClass::Controller, channel: Channel(pending.class as u8) };
         let frame = pending.frame.clone();
         drop(requests);
-        let then = move |this: &Self, response| this.on_response(id, attempt, response);
+        let then = move |this: &Self, response| {
+            this.on_response(id, attempt, response);
+            this.send_queued();
+        };
         self.transport.send(route, address, frame, timeout, Box::new(then));
+    }
+
+    fn send_queued(&self) {
+        let next = || {
+            let leader = (self.leader)();
+            self.requests.lock().dequeue(leader.as_ref())
+        };
+        while let Some(id) = next() {
+            self.send(id);
+        }
     }
 
     fn on_response(&self, id: u64, attempt: u32, response: Result<Bytes, CallError>) {
@@ -232,6 +300,7 @@ impl ControllerChannel {
         for id in due {
             self.send(id);
         }
+        self.send_queued();
         let requests = self.requests.lock();
         let waiting = requests.by_id.values().filter(|pending| pending.sent_to.is_none());
         waiting.map(|pending| pending.retry_at).min().unwrap_or(Monotonic::NEVER)

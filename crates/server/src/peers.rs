@@ -101,8 +101,7 @@ impl IoThread {
     }
 }
 
-/// A queued call. Its timeout includes the time in the queue, so an unresponsive peer cannot build up a
-/// backlog of stale requests.
+/// A call, and when it was queued.
 struct Queued {
     call: Call,
     since: Instant,
@@ -128,7 +127,7 @@ impl Peers {
     }
 
     /// Queues a request. A connection sends the next request only after the previous one has completed or
-    /// timed out. The queue is unbounded because each caller bounds its outstanding requests.
+    /// timed out. The queue is unbounded because each caller bounds its outstanding requests, or they expire.
     pub(crate) fn send(&self, call: Call) {
         let Some(broker) = self.broker.get() else { return };
         let mut state = self.state.lock();
@@ -178,6 +177,7 @@ impl Peers {
             client: None,
             reauthenticate_at: None,
             address_checked: Instant::now(),
+            last_response: None,
             logged_error: None,
             failed_connects: 0,
         };
@@ -256,6 +256,7 @@ struct PeerConnection {
     /// When to replace the connection, ahead of the expiry of its SASL session.
     reauthenticate_at: Option<Instant>,
     address_checked: Instant,
+    last_response: Option<Instant>,
     /// The last authentication error that was logged, to avoid repeating it.
     logged_error: Option<String>,
     /// The number of consecutive failed connects. Each doubles the connection setup timeout (KIP-601).
@@ -267,23 +268,35 @@ impl PeerConnection {
         while let Some(Queued { call, since }) =
             next(&mut calls, tokio::time::sleep(IDLE_MAX)).await
         {
-            let mut response = None;
-            if let Some(left) = call.timeout.checked_sub(since.elapsed()) {
-                response =
-                    tokio::time::timeout(left, self.request(&broker, &call.frame)).await.ok();
-                if let Some(client) = self.client.take_if(|_| !matches!(response, Some(Ok(_)))) {
-                    client.abort();
-                }
-            }
-            let response = response.unwrap_or_else(|| {
-                Err(CallError::NoAnswer(format!(
-                    "no response from {}:{} within {:?}",
-                    self.to.host, self.to.port, call.timeout
-                )))
-            });
+            let response = self.request_queued(&broker, &call.frame, call.timeout, since).await;
             let Some(broker) = broker.upgrade() else { return };
             call.complete(&broker, response);
         }
+    }
+
+    /// Sends a request with its whole timeout. If the peer has been silent for that long since `queued_at`, fails it
+    /// unsent instead, so that a dead peer does not cost one timeout per queued request.
+    async fn request_queued(
+        &mut self,
+        broker: &Weak<Broker>,
+        frame: &Bytes,
+        timeout: Duration,
+        queued_at: Instant,
+    ) -> Result<Bytes, CallError> {
+        let progress = self.last_response.filter(|_| !self.line.expires_in_queue());
+        let mut response = None;
+        if progress.map_or(queued_at, |at| at.max(queued_at)).elapsed() < timeout {
+            response = tokio::time::timeout(timeout, self.request(broker, frame)).await.ok();
+            if matches!(response, Some(Ok(_))) {
+                self.last_response = Some(Instant::now());
+            } else if let Some(client) = self.client.take() {
+                client.abort();
+            }
+        }
+        response.unwrap_or_else(|| {
+            let Address { host, port } = &self.to;
+            Err(CallError::NoAnswer(format!("no response from {host}:{port} within {timeout:?}")))
+        })
     }
 
     /// Sends a request. If an existing connection fails, as after a restart of the other node, and the
@@ -456,8 +469,7 @@ mod tests {
         assert_eq!(timeouts, [100, 200, 300, 300]);
     }
 
-    #[tokio::test]
-    async fn a_stale_connection_is_replaced_for_retriable_requests() {
+    async fn echo_connection(line: TrafficClass) -> PeerConnection {
         let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = socket.local_addr().unwrap().port();
         // The server closes each connection after one response.
@@ -469,23 +481,46 @@ mod tests {
             }
         });
         let (config, _) = BrokerConfig::load(None, &[]).unwrap();
+        PeerConnection {
+            line,
+            only_connects: false,
+            to: Address { host: "127.0.0.1".to_owned(), port },
+            keys: Arc::new(TlsKeys::open(&config).unwrap()),
+            dns: Arc::default(),
+            prober: Arc::default(),
+            credentials: Arc::default(),
+            raft_traffic: Arc::default(),
+            client: None,
+            reauthenticate_at: None,
+            address_checked: Instant::now(),
+            last_response: None,
+            logged_error: None,
+            failed_connects: 0,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_queued_request_expires_only_if_the_peer_is_silent_or_its_sender_gives_up() {
+        let (frame, timeout) = (Bytes::from_static(&[0, 0, 0, 2, 1, 2]), Duration::from_secs(30));
+        let long_ago = Instant::now().checked_sub(timeout).unwrap();
+        for (line, waits) in [(TrafficClass::Transactions, true), (TrafficClass::Console, false)] {
+            let mut connection = echo_connection(line).await;
+            for (queued_at, is_sent) in
+                [(long_ago, false), (Instant::now(), true), (long_ago, waits)]
+            {
+                connection.client = None;
+                let response =
+                    connection.request_queued(&Weak::new(), &frame, timeout, queued_at).await;
+                assert_eq!(response.is_ok(), is_sent, "{line:?}: {response:?}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stale_connection_is_replaced_for_retriable_requests() {
         for (line, succeeds) in [(TrafficClass::Replicas, true), (TrafficClass::Controller, false)]
         {
-            let mut connection = PeerConnection {
-                line,
-                only_connects: false,
-                to: Address { host: "127.0.0.1".to_owned(), port },
-                keys: Arc::new(TlsKeys::open(&config).unwrap()),
-                dns: Arc::default(),
-                prober: Arc::default(),
-                credentials: Arc::default(),
-                raft_traffic: Arc::default(),
-                client: None,
-                reauthenticate_at: None,
-                address_checked: Instant::now(),
-                logged_error: None,
-                failed_connects: 0,
-            };
+            let mut connection = echo_connection(line).await;
             let frame = Bytes::from_static(&[0, 0, 0, 2, 1, 2]);
             for succeeds in [true, succeeds] {
                 let response = connection.request(&Weak::new(), &frame).await;

@@ -21,6 +21,8 @@ pub(crate) struct ProducerIds {
 struct State {
     next: i64,
     end: i64,
+    /// The id from which the next block is requested, so that no producer waits for it.
+    prefetch_from: i64,
     /// The promise of the AllocateProducerIds request in flight, if there is one.
     in_flight: Option<Arc<Promise<CommandResult>>>,
     /// Whether a thread is submitting that request. It holds no lock, because a local controller may be busy.
@@ -38,12 +40,17 @@ impl ProducerIds {
         request_block: impl FnOnce() -> Arc<Promise<CommandResult>>,
     ) -> Result<Option<ProducerId>, ErrorCode> {
         let polled = update_and_wake(&self.state, |state, wakes| {
-            // After a restore, the rest of the block may belong to producers of the lost cluster.
+            // After a restore, the rest of the block and the next one may belong to producers of the lost cluster.
             let allocated = image.producer_id_block().map_or(0, |block| block.next);
-            if allocated.saturating_sub(state.end) >= RestoredTopic::PRODUCER_ID_MARGIN {
-                state.next = state.end;
+            if state.end > 0
+                && allocated.saturating_sub(state.end) >= RestoredTopic::PRODUCER_ID_MARGIN
+            {
+                (state.next, state.end, state.prefetch_from, state.in_flight) = (0, 0, 0, None);
             }
-            if state.next == state.end && state.in_flight.is_none() && !state.is_submitting {
+            if state.next >= state.prefetch_from
+                && state.in_flight.is_none()
+                && !state.is_submitting
+            {
                 state.is_submitting = true;
                 return None;
             }
@@ -67,7 +74,8 @@ impl State {
         waiter: &Arc<Waiter>,
         wakes: &mut Wakes,
     ) -> Result<Option<ProducerId>, ErrorCode> {
-        if let Some(in_flight) = &self.in_flight
+        if self.next == self.end
+            && let Some(in_flight) = &self.in_flight
             && let Some(response) = in_flight.take(waiter)
         {
             self.in_flight = None;
@@ -92,6 +100,7 @@ impl State {
             Some(ErrorCode::None) => {
                 self.next = block.producer_id_start;
                 self.end = block.producer_id_start + i64::from(block.producer_id_len);
+                self.prefetch_from = self.end - i64::from(block.producer_id_len / 10);
                 Ok(())
             }
             error => Err(error.unwrap_or(ErrorCode::UnknownServerError)),

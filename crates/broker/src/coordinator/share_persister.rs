@@ -185,6 +185,16 @@ impl Persister {
         }
     }
 
+    /// Restarts the retry period of the queued operations: they have waited for a coordinator that works.
+    fn renew_deadlines(&self, key: &ShareKey, runtime: &dyn Runtime) {
+        let renewed = runtime.monotonic().plus_millis(RETRY_FOR_MS);
+        if let Some(queue) = self.queues.lock().get_mut(key) {
+            for operation in queue.waiting.values_mut() {
+                operation.deadline = operation.deadline.and(Some(renewed));
+            }
+        }
+    }
+
     /// Completes an operation, or queues its retry.
     fn finish(&self, runtime: &dyn Runtime, mut operation: Operation, state: &ShareState) {
         let ShareStateCommand { key, ask } = &operation.command;
@@ -205,6 +215,9 @@ impl Persister {
                     quoted(&key.to_string())
                 );
             }
+        }
+        if state.error == ErrorCode::None {
+            self.renew_deadlines(key, runtime);
         }
         operation.callbacks.into_iter().for_each(|callback| callback(state.clone()));
     }

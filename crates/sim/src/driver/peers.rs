@@ -25,8 +25,9 @@ pub(crate) struct PeerKey {
 
 #[derive(Default)]
 pub(crate) struct PeerQueue {
-    /// The calls and their deadlines, which count from the time of queueing. The first call is in flight.
+    /// The calls, and when they were queued. The first call is in flight.
     calls: VecDeque<(Call, u64)>,
+    last_response: u64,
     completed: u64,
     connection: Option<PeerConnection>,
     /// Whether the call in flight is sent once more if its reused connection turns out to be closed.
@@ -60,9 +61,9 @@ impl Simulation {
 
     pub(crate) fn queue_call(&mut self, id: NodeId, call: Call) {
         let key = PeerKey { line: call.line, channel: call.channel, port: call.to.port };
-        let deadline = self.now + call.timeout.as_micros() as u64;
+        let now = self.now;
         let queue = self.peer_queue(id, key);
-        queue.calls.push_back((call, deadline));
+        queue.calls.push_back((call, now));
         if queue.calls.len() == 1 {
             self.begin_call(id, key);
         }
@@ -71,7 +72,10 @@ impl Simulation {
     fn begin_call(&mut self, id: NodeId, key: PeerKey) {
         let now = self.now;
         let queue = self.peer_queue(id, key);
-        let Some(&(_, deadline)) = queue.calls.front() else { return };
+        let Some((call, queued_at)) = queue.calls.front() else { return };
+        let limit = call.timeout.as_micros() as u64;
+        let progress = if key.line.expires_in_queue() { 0 } else { queue.last_response };
+        let deadline = if now < progress.max(*queued_at) + limit { now + limit } else { now };
         let timeout = Task::Timeout(key, queue.completed);
         let idle = queue
             .connection
@@ -144,6 +148,7 @@ impl Simulation {
     }
 
     fn complete_call(&mut self, id: NodeId, key: PeerKey, result: Result<Bytes, CallError>) {
+        let now = self.now;
         let queue = self.peer_queue(id, key);
         let (call, _) = queue.calls.pop_front().expect("a call in flight");
         queue.completed += 1;
@@ -151,6 +156,8 @@ impl Simulation {
             let (failed, api) = (queue.connection.take(), api_of(&call.frame[4..]));
             self.trace.note(self.now, format_args!("node {id}: {api:?} to {}: {error}", key.port));
             self.abandon_peer(failed);
+        } else {
+            queue.last_response = now;
         }
         call.complete(&self.machines[id].running().broker, result);
         self.begin_call(id, key);

@@ -37,10 +37,16 @@ fn automatic_topics_get_the_defaults_of_the_broker_and_are_bounded() {
     cluster.run_for(100);
     assert_eq!(cluster.node(1).broker.image().topic("t").unwrap().partition_count(), 6);
     assert_eq!(cluster.replicas("t").len(), 2);
-    for (names, requests) in [(1, 1), (1100, 999)] {
+    for (names, requests) in [(1, 1), (1100, 1000)] {
         (0..1100)
             .for_each(|number| create_automatically(&cluster, &format!("t{}", number % names)));
-        assert_eq!(cluster.node(2).world.take_calls().len(), requests);
+        let (node, mut sent) = (cluster.node(2), 0);
+        // Each response, even an empty one, releases the next request.
+        while let Ok([call]) = <[Call; 1]>::try_from(node.world.take_calls()) {
+            call.complete(&node.broker, Ok(Vec::new().into()));
+            sent += 1;
+        }
+        assert_eq!(sent, requests);
     }
 }
 
