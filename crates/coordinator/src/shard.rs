@@ -210,7 +210,7 @@ impl Machine for GroupShard {
                 Response::ShareGroup(self.uninitialize_share_group(&id, ctx.now, &mut out))
             }
             Command::ChangeShareGroup { group, begun, ended } => {
-                let changed = self.change_share_group(&group, &begun, &ended, &mut out);
+                let changed = self.change_share_group(&group, &begun, &ended, ctx.now, &mut out);
                 Response::ShareBegun(changed.err().unwrap_or_default())
             }
             Command::OffsetCommit(request) => {

@@ -97,9 +97,15 @@ impl GroupShard {
         let mut records = Records { group: id, to: &mut out.records };
         records.group(group.epochs.bumped(), group.metadata_hash);
         records.state_partitions(&self.topics.image(), &initializing, &<_>::default());
-        let retry_at = now.monotonic.plus_millis(RETRY_MS);
-        self.timers.set(Timer::InitializeShareState(detach(id)), retry_at);
+        self.await_state_deletion(id, now);
         Ok(state)
+    }
+
+    /// Postpones a group's initializations. If a member joined now, its initialization could overtake the deletion,
+    /// and the group would list partitions as initialized that have no state.
+    fn await_state_deletion(&mut self, id: &ByteString, now: Now) {
+        self.timers
+            .set(Timer::InitializeShareState(detach(id)), now.monotonic.plus_millis(RETRY_MS));
     }
 
     /// Deletes an empty share group. Before this call, the broker deleted the group's state in the
@@ -131,6 +137,7 @@ impl GroupShard {
         id: &ByteString,
         added: &[ShareKey],
         deleted: &[ShareKey],
+        now: Now,
         out: &mut Output,
     ) -> Result<(), ErrorCode> {
         let deleting: BTreeSet<_> = deleted.iter().collect();
@@ -167,6 +174,11 @@ impl GroupShard {
         let mut records = Records { group: id, to: &mut out.records };
         records.group(group.epochs.bumped(), group.metadata_hash);
         records.state_partitions(&self.topics.image(), &initializing, &initialized);
+        if added.iter().any(|key| deleting.contains(key)) {
+            self.await_state_deletion(id, now);
+        } else if initializing.is_empty() {
+            self.timers.cancel(Timer::InitializeShareState(id.clone()));
+        }
         Ok(())
     }
 }
