@@ -188,6 +188,7 @@ impl Broker {
         self.logs.report_unopened(now);
         self.publisher.report_stale_metadata(&self.observability.health);
         self.tiered.report_problems(&self.observability.health, now);
+        self.coordinators.check_health(now);
         internal_topics::check_health(
             &self.cache,
             &self.observability.health,

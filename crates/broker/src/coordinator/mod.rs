@@ -40,7 +40,7 @@ use self::share_persister::Persister;
 use self::transaction::Transactions;
 use self::transaction_markers::UncommittedMarkers;
 use crate::log::FlushListener;
-use crate::observability::health::HealthIssues;
+use crate::observability::health::{Cause, HealthIssues};
 
 /// The background jobs of the coordinators, which may block.
 pub(crate) enum CoordinatorJob {
@@ -120,6 +120,14 @@ impl Coordinators {
     pub(crate) fn tick(&self, now: Now) -> Monotonic {
         let deadlines = self.all().map(|(_, shards)| shards.tick(self, now));
         deadlines.into_iter().fold(Monotonic::NEVER, Monotonic::min)
+    }
+
+    /// Resolves the health issues of failed loads whose shards are now active or gone.
+    pub(crate) fn check_health(&self, now: Now) {
+        let failed = self.all().map(|(_, shards)| shards.failed_loads()).concat();
+        self.health.resolve(now, |issue| {
+            issue.cause == Cause::CoordinatorLoad && !failed.contains(&issue.subject)
+        });
     }
 
     /// Passes a new metadata image to the shards. They must see it before the request handlers do.

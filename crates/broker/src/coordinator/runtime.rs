@@ -10,6 +10,7 @@
 //! Kafka's counterpart is `CoordinatorRuntime`.
 
 mod backlog;
+mod load_retry;
 mod state_lock;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -29,6 +30,7 @@ use ottla_storage::{TxnEnd, TxnMarker, VerificationGuard};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use self::backlog::Backlog;
+use self::load_retry::LoadRetry;
 pub(super) use self::state_lock::MetadataUpdate;
 use self::state_lock::StateLock;
 use crate::coordinator::shard_log::{LoadError, LogSettings};
@@ -98,15 +100,16 @@ struct Shard<M: Machine> {
     partition: Arc<Partition>,
     state: StateLock<M>,
     backlog: Backlog<M>,
+    load_retry: Mutex<LoadRetry>,
     /// Fires when the high watermark next advances. Used only if the partition has followers.
     commit_waiter: Mutex<Option<Arc<Waiter>>>,
 }
 
 enum State<M: Machine> {
-    /// The partition's records are being replayed.
+    /// The partition's records are being replayed, or will be again after a failure.
     Loading,
     Active(Box<Active<M>>),
-    /// This broker no longer leads the partition, or its log could not be read.
+    /// This broker no longer leads the partition.
     Unloaded(ErrorCode),
 }
 
@@ -159,8 +162,10 @@ pub(super) trait AnyShards {
     /// Adds a partition's shard in the loading state. Commands fail with COORDINATOR_LOAD_IN_PROGRESS until
     /// [`Self::load`] has run, which the caller must arrange.
     fn begin_load(&self, partition: &Arc<Partition>);
-    /// Whether the partition's shard is active or loading.
+    /// Whether the partition's shard is active, or loading without a failure so far.
     fn is_usable(&self, index: i32) -> bool;
+    /// Returns the names of the partitions whose last load failed.
+    fn failed_loads(&self) -> Vec<String>;
 
     /// Removes a shard and fails its waiting requests with NOT_COORDINATOR.
     fn unload(&self, index: i32, now: Now);
@@ -184,6 +189,7 @@ impl<M: Coordinator> AnyShards for Shards<M> {
             partition: Arc::clone(partition),
             state: StateLock::loading(),
             backlog: Backlog::new(),
+            load_retry: Mutex::default(),
             commit_waiter: Mutex::default(),
         };
         let replaced = self.shards.write().insert(partition.name.index.0, Arc::new(shard));
@@ -194,7 +200,13 @@ impl<M: Coordinator> AnyShards for Shards<M> {
     }
 
     fn is_usable(&self, index: i32) -> bool {
-        self.shard(index).is_some_and(|shard| !shard.backlog.is_closed())
+        self.shard(index).is_some_and(|shard| !shard.backlog.is_closed() && !shard.has_failed())
+    }
+
+    fn failed_loads(&self) -> Vec<String> {
+        let shards = self.shards.read();
+        let failed = shards.values().filter(|shard| shard.has_failed());
+        failed.map(|shard| shard.partition.name.to_string()).collect()
     }
 
     fn unload(&self, index: i32, now: Now) {
@@ -241,7 +253,9 @@ impl<M: Coordinator> AnyShards for Shards<M> {
 
     fn tick(&self, coordinators: &Coordinators, now: Now) -> Monotonic {
         let shards = self.indexes().into_iter().filter_map(|index| self.online_shard(index, now));
-        let deadlines = shards.map(|shard| shard.tick_or_defer(coordinators, now));
+        let deadlines = shards.map(|shard| {
+            self.retry_load(&shard, coordinators, now).min(shard.tick_or_defer(coordinators, now))
+        });
         deadlines.min().unwrap_or(Monotonic::NEVER)
     }
 
@@ -267,6 +281,15 @@ impl<M: Coordinator> Shards<M> {
         }
     }
 
+    /// Repeats a failed load after its backoff. Returns when a remaining backoff ends.
+    fn retry_load(&self, shard: &Shard<M>, coordinators: &Coordinators, now: Now) -> Monotonic {
+        if shard.load_retry.lock().take_due(now.monotonic) {
+            self.loads.lock().remaining += 1;
+            coordinators.runtime.submit(CoordinatorJob::LoadShard(Arc::clone(&shard.partition)));
+        }
+        shard.load_retry.lock().deadline()
+    }
+
     /// Replays a partition and makes its shard active. Returns the number of records.
     fn load_one(&self, index: i32, coordinators: &Coordinators) -> u64 {
         let Some(shard) = self.shard(index) else { return 0 };
@@ -289,11 +312,12 @@ impl<M: Coordinator> Shards<M> {
                 coordinators.runtime.retry(CoordinatorJob::LoadShard(Arc::clone(partition)));
                 return 0;
             }
-            (replayed, _) => {
-                *state = State::Unloaded(ErrorCode::NotCoordinator);
+            (replayed, position) => {
+                let retry_at = shard.load_retry.lock().on_failure(now.monotonic);
                 drop(state);
-                shard.backlog.close();
-                if let Err(error) = replayed {
+                coordinators.runtime.schedule(retry_at);
+                // The loss of leadership during a load is not a health issue.
+                if let (Err(error), Some(_)) = (replayed, position) {
                     let reason = error.to_string();
                     coordinators.health.on_coordinator_load_failure(partition, &reason, now);
                 }
@@ -318,6 +342,9 @@ impl<M: Coordinator> Shards<M> {
         let deadline = active.deadline();
         *state = State::Active(active);
         drop(state);
+        if std::mem::take(&mut *shard.load_retry.lock()).has_failed() {
+            coordinators.check_health(now);
+        }
         shard.apply_effects(coordinators, effects, deadline);
         tracing::debug!(partition = %partition.name, records, "coordinator loaded");
         records
@@ -451,6 +478,10 @@ impl<M: Coordinator> Shards<M> {
 }
 
 impl<M: Coordinator> Shard<M> {
+    fn has_failed(&self) -> bool {
+        self.load_retry.lock().has_failed()
+    }
+
     /// Handles a command under the lock `state`, and then releases the lock.
     fn handle(
         &self,
@@ -466,6 +497,7 @@ impl<M: Coordinator> Shard<M> {
         };
         let active = match &mut *state {
             State::Active(active) => active,
+            State::Loading if self.has_failed() => return reject(state, ErrorCode::NotCoordinator),
             State::Loading => return reject(state, ErrorCode::CoordinatorLoadInProgress),
             &mut State::Unloaded(error) => return reject(state, error),
         };

@@ -56,7 +56,7 @@ impl HealthIssues {
         self.raise(Cause::CoordinatorLoad, &name, now, || {
             format!(
                 "failed to load {name}, so its groups or transactions have no coordinator: \
-                 {reason}. Restart the node; if the error persists, inspect the log with `ottla \
+                 {reason}. The node retries; if the error persists, inspect the log with `ottla \
                  log dump`"
             )
         });
