@@ -11,6 +11,7 @@ pub mod lag;
 pub(crate) mod outbox;
 mod producer_ids;
 pub(crate) mod runtime;
+mod shard_count;
 mod shard_log;
 pub(crate) mod share;
 mod share_persister;
@@ -23,7 +24,7 @@ pub(crate) mod transaction_rpc;
 
 use std::sync::Arc;
 
-use ottla_coordinator::ShareKey;
+use ottla_coordinator::{ShareKey, partition_for};
 use ottla_metadata::{Difference, Image};
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
 use ottla_replication::Partitions;
@@ -116,6 +117,11 @@ impl Coordinators {
         &self.producer_ids
     }
 
+    /// Returns the partition of a coordinator's topic that stores `key`; `None` if the topic does not exist.
+    pub(crate) fn shard_of(&self, image: &Image, topic: &str, key: &str) -> Option<i32> {
+        Some(partition_for(key, self.coordinator_of(topic)?.count().get(image)?))
+    }
+
     /// Runs the shards' timers that are due. Returns the time of the next one.
     pub(crate) fn tick(&self, now: Now) -> Monotonic {
         let deadlines = self.all().map(|(_, shards)| shards.tick(self, now));
@@ -170,10 +176,11 @@ impl Coordinators {
         }
     }
 
-    /// Starts to load a shard for each partition of a coordinator topic that this broker leads.
+    /// Fixes the shard counts at startup, and starts to load each shard whose partition this broker leads.
     pub(crate) fn load_led_shards(&self) {
         let image = self.cache.image();
         for (name, shards) in self.all() {
+            shards.count().start(&image);
             let Some(topic) = image.topic(name) else { continue };
             let local =
                 topic.partitions().filter_map(|(index, _)| self.partitions.get(topic.id, index.0));

@@ -33,6 +33,7 @@ use self::backlog::Backlog;
 use self::load_retry::LoadRetry;
 pub(super) use self::state_lock::MetadataUpdate;
 use self::state_lock::StateLock;
+use crate::coordinator::shard_count::ShardCount;
 use crate::coordinator::shard_log::{LoadError, LogSettings};
 use crate::coordinator::{CoordinatorJob, Coordinators, shard_log};
 
@@ -81,6 +82,7 @@ pub trait Coordinator: Machine + 'static {
 /// All shards of one coordinator on this broker, by partition index.
 pub struct Shards<M: Machine> {
     shards: RwLock<BTreeMap<i32, Arc<Shard<M>>>>,
+    count: ShardCount,
     loads: Mutex<Loads>,
     /// Rate-limits the shards' log lines, such as those of [`Coordinator::log_tick`].
     pub(super) log_limit: LogLimit,
@@ -159,6 +161,7 @@ pub(crate) struct Submission<M: Machine> {
 
 /// [`Shards`] with the coordinator's type erased.
 pub(super) trait AnyShards {
+    fn count(&self) -> &ShardCount;
     /// Adds a partition's shard in the loading state. Commands fail with COORDINATOR_LOAD_IN_PROGRESS until
     /// [`Self::load`] has run, which the caller must arrange.
     fn begin_load(&self, partition: &Arc<Partition>);
@@ -184,6 +187,10 @@ pub(super) trait AnyShards {
 }
 
 impl<M: Coordinator> AnyShards for Shards<M> {
+    fn count(&self) -> &ShardCount {
+        &self.count
+    }
+
     fn begin_load(&self, partition: &Arc<Partition>) {
         let shard = Shard {
             partition: Arc::clone(partition),
@@ -260,6 +267,7 @@ impl<M: Coordinator> AnyShards for Shards<M> {
     }
 
     fn publish(&self, update: &MetadataUpdate, coordinators: &Coordinators) {
+        self.count.update(&update.image);
         *self.image.write() = Arc::clone(&update.image);
         let shards: Vec<_> = self.shards.read().values().cloned().collect();
         for shard in &shards {
@@ -275,6 +283,7 @@ impl<M: Coordinator> Shards<M> {
     pub(super) fn new(image: &Arc<Image>) -> Self {
         Self {
             shards: RwLock::default(),
+            count: ShardCount::new(M::TOPIC),
             loads: Mutex::default(),
             log_limit: LogLimit::default(),
             image: RwLock::new(Arc::clone(image)),

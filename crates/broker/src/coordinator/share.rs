@@ -5,11 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytestring::ByteString;
 use ottla_config::{BrokerConfig, keys};
 use ottla_coordinator::{
     Command, GroupAction, ShareKey, ShareStateAction, ShareStateAsk, ShareStateCommand,
-    ShareStateConfig, ShareStateShard, partition_for,
+    ShareStateConfig, ShareStateShard,
 };
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
@@ -76,13 +75,13 @@ impl Coordinators {
 
     /// Reports to the group coordinator that a share partition's state is initialized.
     pub(crate) fn share_state_initialized(&self, key: ShareKey) {
-        let Some(index) = group_shard_of(&self.cache.image(), &key) else { return };
+        let Some(index) = self.group_shard_of(&key) else { return };
         drop(self.groups.submit_internal(self, index, Command::ShareBegun(key)));
     }
 
     /// Tells the group coordinator that an initialization was fenced: the stored state epoch is newer.
     pub(crate) fn share_state_fenced(&self, key: &ShareKey) {
-        let Some(index) = group_shard_of(&self.cache.image(), key) else { return };
+        let Some(index) = self.group_shard_of(key) else { return };
         self.groups.step(self, index, |shard| shard.share_state_fenced(key));
     }
 
@@ -102,16 +101,14 @@ impl Coordinators {
     pub(super) fn share_timeout(&self) -> Duration {
         self.cache.duration(keys::SHARE_COORDINATOR_WRITE_TIMEOUT_MS) + Duration::from_secs(1)
     }
-}
 
-/// Returns the index of the `__share_group_state` partition that stores `key`.
-pub(crate) fn shard_of(image: &Image, key: &ShareKey) -> Result<i32, ErrorCode> {
-    let topic = image.topic(SHARE_STATE_TOPIC).ok_or(ErrorCode::CoordinatorNotAvailable)?;
-    let partitions = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
-    Ok(partition_for(&ByteString::from(key.to_string()), partitions))
-}
+    /// Returns the index of the `__share_group_state` partition that stores `key`.
+    pub(crate) fn share_shard_of(&self, image: &Image, key: &ShareKey) -> Result<i32, ErrorCode> {
+        self.shard_of(image, SHARE_STATE_TOPIC, &key.to_string())
+            .ok_or(ErrorCode::CoordinatorNotAvailable)
+    }
 
-fn group_shard_of(image: &Image, key: &ShareKey) -> Option<i32> {
-    let partitions = image.topic(OFFSETS_TOPIC)?.partition_count();
-    Some(partition_for(&key.group, i32::try_from(partitions).unwrap_or(i32::MAX)))
+    fn group_shard_of(&self, key: &ShareKey) -> Option<i32> {
+        self.shard_of(&self.cache.image(), OFFSETS_TOPIC, &key.group)
+    }
 }

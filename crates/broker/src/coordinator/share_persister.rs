@@ -19,7 +19,7 @@ use ottla_runtime::{LogLimit, Runtime};
 use parking_lot::Mutex;
 
 use crate::coordinator::outbox::Target;
-use crate::coordinator::share::{SHARE_STATE_TOPIC, shard_of};
+use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::coordinator::{Coordinators, share_rpc};
 use crate::observability::health::quoted;
 
@@ -226,7 +226,10 @@ impl Persister {
 pub(super) fn find_coordinator(coordinators: &Coordinators, key: &ShareKey) -> Option<Target> {
     let image = coordinators.cache.image();
     let topic = ByteString::from_static(SHARE_STATE_TOPIC);
-    Target::find(&image, TopicPartition { topic, partition: shard_of(&image, key).ok()? })
+    Target::find(
+        &image,
+        TopicPartition { topic, partition: coordinators.share_shard_of(&image, key).ok()? },
+    )
 }
 
 const fn unavailable() -> ShareState {

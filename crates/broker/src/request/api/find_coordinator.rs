@@ -1,7 +1,7 @@
 //! FindCoordinator (KIP-98, 699, 932): finds the coordinator of a group, transaction or share partition.
 
 use bytestring::ByteString;
-use ottla_coordinator::{CoordinatorKind, partition_for};
+use ottla_coordinator::CoordinatorKind;
 use ottla_metadata::PartitionImage;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::PartitionIndex;
@@ -134,10 +134,10 @@ fn legacy_message(found: &Coordinator) -> ByteString {
 
 /// Finds the leader of `key`'s partition in an internal topic.
 fn coordinator(ctx: &Context<'_>, key: ByteString, topic: &'static str) -> Coordinator {
-    if let Some(found) = ctx.image.topic(topic) {
-        let partitions = i32::try_from(found.partition_count()).unwrap_or(i32::MAX);
-        let index = PartitionIndex(partition_for(&key, partitions));
-        let leader = found.partition(index).and_then(PartitionImage::leader);
+    if let Some(found) = ctx.image.topic(topic)
+        && let Some(index) = ctx.coordinators.shard_of(&ctx.image, topic, &key)
+    {
+        let leader = found.partition(PartitionIndex(index)).and_then(PartitionImage::leader);
         let broker = ctx.all_endpoints().find(|broker| Some(broker.id) == leader);
         return match broker {
             Some(broker) => with_endpoint(key, &broker),

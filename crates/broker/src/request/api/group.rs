@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator::{Command, Response, partition_for};
+use ottla_coordinator::{Command, Response};
 use ottla_protocol::ErrorCode;
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
@@ -18,9 +18,7 @@ use crate::request::context::Context;
 /// NOT_COORDINATOR if the topic does not exist; the client then sends FindCoordinator, which
 /// creates it.
 pub(super) fn shard_of(ctx: &Context<'_>, group_id: &str) -> Result<i32, ErrorCode> {
-    let topic = ctx.image.topic(OFFSETS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
-    let partitions = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
-    Ok(partition_for(group_id, partitions))
+    ctx.coordinators.shard_of(&ctx.image, OFFSETS_TOPIC, group_id).ok_or(ErrorCode::NotCoordinator)
 }
 
 /// Submits a command to the group's shard.

@@ -15,7 +15,6 @@ use ottla_security::Resource;
 
 use super::share_group_offsets::error_message;
 use super::{Handler, Operation, Reply, Rule};
-use crate::coordinator::share::shard_of;
 use crate::request::context::Context;
 
 /// The operation requested for each partition, grouped by topic.
@@ -38,7 +37,7 @@ fn submit_all<R: Send + 'static>(
             let key = ShareKey { group: group.clone(), topic_id, partition };
             let shard = allowed
                 .and_then(|()| check(ctx, &key, &operation))
-                .and_then(|()| shard_of(&ctx.image, &key));
+                .and_then(|()| ctx.coordinators.share_shard_of(&ctx.image, &key));
             let command = ShareStateCommand { key, ask: operation };
             promises.push(match shard {
                 Ok(index) => ctx.coordinators.share_states().submit(ctx, index, command),

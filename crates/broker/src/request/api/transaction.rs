@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use ottla_coordinator::{TxnCommand, TxnResponse, partition_for};
+use ottla_coordinator::{TxnCommand, TxnResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, ProducerId};
 use ottla_runtime::wait::Promise;
@@ -23,9 +23,9 @@ pub(super) const PRODUCER_ID_WAIT_MS: i32 = 10_000;
 /// # Errors
 /// NOT_COORDINATOR if the topic does not exist; the client then sends FindCoordinator, which creates it.
 pub(super) fn shard_of(ctx: &Context<'_>, transactional_id: &str) -> Result<i32, ErrorCode> {
-    let topic = ctx.image.topic(TRANSACTIONS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
-    let partitions = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
-    Ok(partition_for(transactional_id, partitions))
+    ctx.coordinators
+        .shard_of(&ctx.image, TRANSACTIONS_TOPIC, transactional_id)
+        .ok_or(ErrorCode::NotCoordinator)
 }
 
 /// Submits a command to the transactional id's shard; NOT_COORDINATOR if `__transaction_state` is missing.
