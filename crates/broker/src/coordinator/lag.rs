@@ -3,9 +3,9 @@
 //!
 //! A leader gets two ListOffsets requests, for the earliest and the latest offsets. Their partitions carry a
 //! tagged field with offsets, to which an Ottla leader responds with those records' timestamps. Apache Kafka
-//! ignores the field.
+//! ignores the field. The callers that arrive during a lookup share the next one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use ottla_protocol::private_tags::RECORD_TIMES;
 pub use ottla_replication::partition::PartitionId;
 use ottla_rpc::{CallError, Channel, Route, Sender, TrafficClass, broker_address};
 use ottla_runtime::wait::Promise;
+use parking_lot::Mutex;
 
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::coordinator::share_persister::find_coordinator;
@@ -130,6 +131,15 @@ pub(crate) fn write_tag(numbers: impl Iterator<Item = i64>) -> UnknownTaggedFiel
     fields
 }
 
+/// The callers that wait for each remote leader. A leader has an entry while a lookup is in flight to it.
+#[derive(Default)]
+pub(super) struct LookupQueues(Mutex<BTreeMap<BrokerId, VecDeque<Caller>>>);
+
+struct Caller {
+    wanted: Wanted,
+    promise: Arc<Promise<Found>>,
+}
+
 /// The lookup of some partitions on one remote leader.
 struct Lookup {
     leader: BrokerId,
@@ -138,7 +148,7 @@ struct Lookup {
     /// The result of the first request; `None` while that is in flight.
     log_starts: Option<BTreeMap<PartitionId, i64>>,
     has_retried: bool,
-    promise: Arc<Promise<Found>>,
+    callers: Vec<Caller>,
 }
 
 impl Coordinators {
@@ -164,14 +174,41 @@ impl Coordinators {
         }
         let mut promises = vec![Promise::completed(local)];
         for (leader, batches) in remote {
+            let mut queues = self.lookups.0.lock();
+            let is_idle = !queues.contains_key(&leader);
             for wanted in batches {
-                let (image, promise) = (Arc::clone(&image), Promise::new());
+                let promise = Promise::new();
                 promises.push(Arc::clone(&promise));
-                Lookup { leader, image, wanted, log_starts: None, has_retried: false, promise }
-                    .send(self);
+                queues.entry(leader).or_default().push_back(Caller { wanted, promise });
+            }
+            drop(queues);
+            if is_idle {
+                self.send_next_lookup(leader);
             }
         }
         promises
+    }
+
+    /// Sends one lookup for as many of a leader's queued callers as fit.
+    fn send_next_lookup(&self, leader: BrokerId) {
+        let (mut wanted, mut callers) = (Wanted::new(), Vec::new());
+        let mut queues = self.lookups.0.lock();
+        let queue = queues.entry(leader).or_default();
+        while let Some(caller) =
+            queue.pop_front_if(|next| wanted.len() + next.wanted.len() <= PARTITIONS_MAX)
+        {
+            for (id, offsets) in &caller.wanted {
+                wanted.entry(*id).or_default().extend(offsets);
+            }
+            callers.push(caller);
+        }
+        if callers.is_empty() {
+            queues.remove(&leader);
+            return;
+        }
+        drop(queues);
+        let image = self.cache.image();
+        Lookup { leader, image, wanted, log_starts: None, has_retried: false, callers }.send(self);
     }
 
     fn local_offsets(&self, (topic_id, index): PartitionId) -> Option<LeaderOffsets> {
@@ -188,7 +225,7 @@ impl Coordinators {
 impl Lookup {
     fn send(self, coordinators: &Coordinators) {
         let Some(address) = broker_address(&coordinators.cache, self.leader) else {
-            return self.promise.complete(Found::new());
+            return self.fail(coordinators);
         };
         let request = self.request();
         let then =
@@ -232,7 +269,7 @@ impl Lookup {
                 self.has_retried = true;
                 return self.send(coordinators);
             }
-            Err(_) => return self.promise.complete(Found::new()),
+            Err(_) => return self.fail(coordinators),
         };
         let image = Arc::clone(&self.image);
         let results = response.topics.iter().flat_map(|topic| {
@@ -251,7 +288,21 @@ impl Lookup {
             let log_start = *log_starts.get(&id)?;
             Some((id, LeaderOffsets { log_start, high_watermark: result.offset, timestamps }))
         });
-        self.promise.complete(found.collect());
+        let found: Found = found.collect();
+        for Caller { wanted, promise } in self.callers {
+            promise.complete(
+                wanted.keys().filter_map(|id| Some((*id, found.get(id)?.clone()))).collect(),
+            );
+        }
+        coordinators.send_next_lookup(self.leader);
+    }
+
+    /// Fails the queued callers too, so that they do not wait for one timeout after another.
+    fn fail(self, coordinators: &Coordinators) {
+        let queued = coordinators.lookups.0.lock().remove(&self.leader);
+        for caller in self.callers.into_iter().chain(queued.into_iter().flatten()) {
+            caller.promise.complete(Found::new());
+        }
     }
 }
 

@@ -33,6 +33,7 @@ use ottla_rpc::{PeerClient, Sender};
 use ottla_runtime::{MetadataCache, Scheduler};
 
 use self::group::Groups;
+use self::lag::LookupQueues;
 use self::outbox::Outboxes;
 use self::producer_ids::ProducerIds;
 use self::runtime::{AnyShards, Coordinator, Shards};
@@ -66,6 +67,7 @@ pub struct Coordinators {
     share_states: ShareStates,
     markers: UncommittedMarkers,
     outboxes: Outboxes,
+    lookups: LookupQueues,
     persister: Arc<Persister>,
     producer_ids: ProducerIds,
 }
@@ -92,6 +94,7 @@ impl Coordinators {
             share_states: Shards::new(&image),
             markers,
             outboxes,
+            lookups: LookupQueues::default(),
             persister,
             producer_ids,
         }
