@@ -18,7 +18,7 @@ pub(crate) struct Link {
     pub(crate) from: i32,
     pub(crate) to: i32,
     pub(crate) line: TrafficClass,
-    channel: Channel,
+    pub(crate) channel: Channel,
 }
 
 #[derive(Default)]
@@ -161,6 +161,17 @@ impl Cluster {
             self.pass(20);
         }
         panic!("no response to {} within a second", R::NAME);
+    }
+
+    /// Lets a parked request take its next step.
+    pub(crate) fn poll<R: Request>(&self, sent: &mut Sent<R>) {
+        sent.client.settle(self.node(sent.node));
+    }
+
+    /// Counts the incomplete requests on the links that `selects` accepts.
+    pub(crate) fn outstanding(&self, selects: fn(Link) -> bool) -> usize {
+        let selected = self.connections.iter().filter(|(link, _)| selects(**link));
+        selected.map(|(_, connection)| connection.calls.len()).sum()
     }
 
     pub(crate) fn call<R: Request>(&mut self, node: i32, version: i16, request: &R) -> R::Response {

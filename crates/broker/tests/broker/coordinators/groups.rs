@@ -15,14 +15,14 @@ fn start() -> Cluster {
     cluster
 }
 
-fn commit(committed_offset: i64) -> m::OffsetCommitRequest {
+pub(super) fn commit(committed_offset: i64) -> m::OffsetCommitRequest {
     use m::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
     let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
     let topic = OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() };
     m::OffsetCommitRequest { group_id: "g".into(), topics: vec![topic], ..Default::default() }
 }
 
-fn fetch(require_stable: bool) -> m::OffsetFetchRequest {
+pub(super) fn fetch(require_stable: bool) -> m::OffsetFetchRequest {
     let topics = Some(vec![m::offset_fetch_request::OffsetFetchRequestTopic {
         name: "t".into(),
         partition_indexes: vec![0],
@@ -31,7 +31,7 @@ fn fetch(require_stable: bool) -> m::OffsetFetchRequest {
     m::OffsetFetchRequest { group_id: "g".into(), topics, require_stable, ..Default::default() }
 }
 
-fn offset(response: &m::OffsetFetchResponse) -> i64 {
+pub(super) fn offset(response: &m::OffsetFetchResponse) -> i64 {
     response.topics[0].partitions[0].committed_offset
 }
 

@@ -12,7 +12,7 @@ use crate::coordinators::cluster::{Cluster, Sent, code, produce_request};
 
 const RECORDS: i64 = 10;
 
-fn topic_id(cluster: &Cluster) -> Uuid {
+pub(super) fn topic_id(cluster: &Cluster) -> Uuid {
     cluster.node(1).broker.image().topic("t").unwrap().id
 }
 
@@ -30,7 +30,7 @@ fn create_group(cluster: &mut Cluster) {
 }
 
 /// A member has acquired all records.
-fn start() -> Cluster {
+pub(super) fn start() -> Cluster {
     let mut cluster = Cluster::start();
     cluster.create("__share_group_state", &[2, 3, 4]);
     create_group(&mut cluster);
@@ -57,7 +57,7 @@ fn start() -> Cluster {
 }
 
 /// Accepts a record. Records must be accepted in order, because the offset gives the session epoch.
-fn accept(cluster: &Cluster, offset: i64) -> Sent<m::ShareAcknowledgeRequest> {
+pub(super) fn accept(cluster: &Cluster, offset: i64) -> Sent<m::ShareAcknowledgeRequest> {
     use m::share_acknowledge_request as r;
     let acknowledgement_batches = vec![r::AcknowledgementBatch {
         first_offset: offset,
@@ -79,7 +79,7 @@ fn accept(cluster: &Cluster, offset: i64) -> Sent<m::ShareAcknowledgeRequest> {
     cluster.send(1, 1, &request)
 }
 
-fn error(response: &m::ShareAcknowledgeResponse) -> ErrorCode {
+pub(super) fn error(response: &m::ShareAcknowledgeResponse) -> ErrorCode {
     code(response.responses[0].partitions[0].error_code)
 }
 
