@@ -105,11 +105,19 @@ impl Heartbeats {
 
     /// Whether all other active brokers know the successors of broker `id`. False if the shutdown
     /// began under another controller, until [`Heartbeats::hold_shutdown`] has set an offset.
-    pub(crate) fn may_shut_down(&self, id: BrokerId, image: &Image) -> bool {
+    /// A broker whose disk `is_blocked` cannot learn them, so it is not awaited.
+    pub(crate) fn may_shut_down(
+        &self,
+        id: BrokerId,
+        image: &Image,
+        is_blocked: impl Fn(BrokerId) -> bool,
+    ) -> bool {
         let Some(shutdown_offset) = self.0.get(&id).and_then(|s| s.shutdown_offset) else {
             return false;
         };
-        let mut others = image.brokers().filter(|broker| broker.id != id && broker.is_active());
+        let mut others = image
+            .brokers()
+            .filter(|broker| broker.id != id && broker.is_active() && !is_blocked(broker.id));
         others.all(|broker| self.0.get(&broker.id).is_some_and(|s| s.offset >= shutdown_offset))
     }
 

@@ -26,9 +26,12 @@ const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 /// The backoff after the controller rejects a registration or a heartbeat.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
-/// How long a controlled shutdown waits for a quorum whose majority has stopped, as when a whole cluster shuts
-/// down. Docker allows ten seconds for the whole shutdown by default.
-const STOPPED_QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a controlled shutdown waits for a quorum whose majority has stopped. That outlasts a controller's
+/// restart, yet lets a whole cluster stop within a supervisor's usual 30 s.
+const STOPPED_QUORUM_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The same if no broker is left to take over. Docker allows ten seconds for the whole shutdown by default.
+const LAST_BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A broker's lifecycle stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +71,7 @@ struct State {
     deadline: Monotonic,
     /// When a controlled shutdown becomes overdue; `None` once it is.
     overdue_at: Option<Monotonic>,
+    leaving_since: Monotonic,
     /// The last rejection, so that a repeated error is logged only once.
     last_logged_error: Option<ErrorCode>,
     stage_waiters: WaitList,
@@ -101,6 +105,7 @@ impl BrokerLifecycle {
             next_at: Monotonic(0),
             deadline: Monotonic::NEVER,
             overdue_at: Some(Monotonic::NEVER),
+            leaving_since: Monotonic(0),
             last_logged_error: None,
             stage_waiters: WaitList::default(),
             is_urgent: false,
@@ -148,7 +153,8 @@ impl BrokerLifecycle {
             state.in_flight = None;
             state.next_at = Monotonic(0);
             state.deadline = deadline;
-            state.overdue_at = Some(node.runtime.monotonic().plus(STOPPED_QUORUM_TIMEOUT));
+            state.leaving_since = node.runtime.monotonic();
+            state.overdue_at = Some(state.leaving_since.plus(LAST_BROKER_TIMEOUT));
         }
         node.runtime.schedule_control(node.runtime.monotonic());
     }
@@ -270,9 +276,17 @@ impl State {
     /// Whether a controlled shutdown ends without the controller's approval. Logs the reason.
     fn abandons_shutdown(&mut self, node: &NodeLifecycle, now: Monotonic) -> bool {
         let becomes_overdue = self.overdue_at.take_if(|at| now >= *at).is_some();
+        let ends_wait = |stopped: Vec<_>| {
+            let image = node.cache.image();
+            let mut others =
+                image.brokers().filter(|it| it.is_active() && it.id != node.cache.node_id());
+            others.all(|broker| stopped.contains(&broker.id))
+                || now.since(self.leaving_since) >= STOPPED_QUORUM_TIMEOUT
+        };
         let reason = if now >= self.deadline {
             "the controller has not approved the controlled shutdown in time"
-        } else if self.overdue_at.is_none() && node.quorum.has_majority_stopped() {
+        } else if self.overdue_at.is_none() && node.quorum.stopped_majority().is_some_and(ends_wait)
+        {
             "too few controllers are running to form a majority"
         } else {
             if becomes_overdue {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::BrokerId;
 use ottla_raft::{Address, Voter};
 use ottla_rpc::CallError;
 
@@ -52,16 +53,18 @@ impl MetadataQuorum {
         self.state.contacts().clear();
     }
 
-    /// Whether so many voters have stopped that the others are no majority. A voter that is only silent may be
+    /// Returns the stopped voters, if the others are no majority. A voter that is only silent may be
     /// paused or cut off, and counts only if its broker was fenced before.
-    pub(crate) fn has_majority_stopped(&self) -> bool {
-        let Some(voters) = self.state.try_voters() else { return false };
+    pub(crate) fn stopped_majority(&self) -> Option<Vec<BrokerId>> {
+        let voters = self.state.try_voters()?;
         let (image, contacts) = (self.cache.image(), self.state.contacts());
         let has_stopped = |voter: &Voter| {
             let is_fenced = image.broker(voter.key.id).is_some_and(|broker| broker.fenced);
             let mut last = voter.endpoints.iter().filter_map(|it| contacts.get(&Address::from(it)));
             last.any(|it| it.has_closed || (is_fenced && it.result.is_err()))
         };
-        voters.iter().filter(|voter| !has_stopped(voter)).count() < voters.majority()
+        let stopped: Vec<_> =
+            voters.iter().filter(|it| has_stopped(it)).map(|it| it.key.id).collect();
+        (voters.iter().count() - stopped.len() < voters.majority()).then_some(stopped)
     }
 }

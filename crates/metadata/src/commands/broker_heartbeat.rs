@@ -106,7 +106,9 @@ fn next_state(
         State::Unfenced => State::Unfenced,
         State::ControlledShutdown => {
             let done = !env.image.has_leaderships(broker.id)
-                && env.heartbeats.may_shut_down(broker.id, env.image);
+                && env.heartbeats.may_shut_down(broker.id, env.image, |id| {
+                    env.disks.is_blocked(id, false, env.ctx.now.monotonic)
+                });
             if done { State::ShutdownNow } else { State::ControlledShutdown }
         }
     }

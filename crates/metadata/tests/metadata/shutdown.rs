@@ -1,7 +1,7 @@
 //! Controlled shutdown on an idle, busy or degraded cluster.
 
 use ottla_fixtures::controller::Cluster;
-use ottla_metadata::Command;
+use ottla_metadata::{Command, DiskCondition, DiskReport};
 
 /// Creates a cluster in which broker 2 has begun its controlled shutdown.
 fn stopping(replicas: &[i32]) -> Cluster {
@@ -67,5 +67,19 @@ fn a_delayed_heartbeat_that_unfences_a_stopping_broker_does_not_strand_it() {
     cluster.send_heartbeat(2, false, false);
     may_exit(&mut cluster, 2);
     cluster.send_heartbeat(3, false, false);
+    assert!(may_exit(&mut cluster, 2));
+}
+
+#[test]
+fn a_broker_that_cannot_apply_metadata_is_not_awaited() {
+    let mut cluster = Cluster::brokers(&[2, 3]);
+    cluster.create("t", &[&[2], &[3]]);
+    let mut stale = cluster.heartbeat(3);
+    DiskReport { condition: DiskCondition::Impaired, stalled: Vec::new() }.attach(&mut stale);
+    assert!(!may_exit(&mut cluster, 2));
+    for _ in 0..4 {
+        cluster.millis += 2000;
+        cluster.run(stale.clone());
+    }
     assert!(may_exit(&mut cluster, 2));
 }

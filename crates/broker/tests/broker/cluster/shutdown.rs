@@ -31,13 +31,24 @@ fn a_stopping_leader_serves_until_a_silent_controller_returns() {
 }
 
 #[test]
+fn a_stopping_leader_serves_until_the_only_controller_has_restarted() {
+    let mut cluster = Cluster::start(3);
+    cluster.create("t", &[2, 3]);
+    cluster.kill(1);
+    assert_eq!(stage_after(&mut cluster, 2, 12_000), Stage::Leaving);
+    cluster.start_node(1);
+    cluster.until(|cluster| cluster.node(2).broker.stage() == Stage::Gone, "handed over");
+    assert_eq!(cluster.leader("t"), 3);
+}
+
+#[test]
 fn no_node_waits_long_for_a_quorum_whose_majority_has_stopped() {
     for last in 1..=3 {
         let mut cluster = Cluster::stopped(4, 3);
         cluster.start_nodes(1..=4);
         (1..=3).filter(|id| *id != last).for_each(|id| cluster.kill(id));
         stage_after(&mut cluster, 4, 0);
-        assert_eq!(stage_after(&mut cluster, last, 4750), Stage::Leaving, "{last}");
+        assert_eq!(stage_after(&mut cluster, last, 19_750), Stage::Leaving, "{last}");
         cluster.run_for(500);
         assert_eq!([last, 4].map(|id| cluster.node(id).broker.stage()), [Stage::Gone; 2], "{last}");
     }
