@@ -456,6 +456,8 @@ fn delete(
             }
         }
         audit(ctx, &group, ended.len(), "deleted");
+        // A topic leaves the group only as a whole. Its missing partitions would count as new, and start at offset 0.
+        ended.retain(|key| !failed.contains_key(&key.topic_id));
         let command = Command::ChangeShareGroup { group: group.clone(), begun: Vec::new(), ended };
         let changed = vec![group::submit(ctx, &group, command)];
         gather(ctx, changed, move |responses| {
