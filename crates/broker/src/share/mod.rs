@@ -14,6 +14,7 @@ mod sessions;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytestring::ByteString;
 pub use dead_letters::DeadLetterWork;
@@ -115,12 +116,13 @@ impl SharePartitionManager {
         }
         let first = ShareKey { group: group.clone(), topic_id: Uuid::ZERO, partition: 0 };
         let of_group = partitions.range(first..).take_while(|(key, _)| key.group == *group);
-        let evicted = of_group.filter(|(_, shared)| shared.dead_letters().is_empty());
-        let evicted: Vec<_> = evicted.map(|(_, shared)| Arc::clone(shared)).collect();
+        let of_group: Vec<_> = of_group.map(|(_, shared)| Arc::clone(shared)).collect();
         let is_connected = self.sessions.has_former_member(group);
-        for shared in evicted {
-            // As in Kafka, an unstored start offset lasts while a former member stays connected.
-            if is_connected && shared.unstored_start().is_some() {
+        for shared in of_group {
+            if !shared.dead_letters().is_empty() {
+                shared.has_outlived_sessions.store(true, Ordering::Relaxed);
+            } else if is_connected && shared.unstored_start().is_some() {
+                // As in Kafka, an unstored start offset lasts while a former member stays connected.
                 shared.invalidate();
             } else {
                 partitions.remove(&shared.key);
@@ -148,7 +150,12 @@ impl SharePartitionManager {
             if let Some(existing) =
                 existing.filter(|existing| !existing.is_stale() && !existing.has_failed())
             {
-                return Arc::clone(existing);
+                let existing = Arc::clone(existing);
+                drop(partitions);
+                if existing.has_outlived_sessions.swap(false, Ordering::Relaxed) {
+                    self.check_state_epoch(Arc::clone(&existing));
+                }
+                return existing;
             }
             let now = self.deps.runtime.monotonic();
             let start = existing.and_then(|existing| existing.unstored_start());
@@ -167,6 +174,20 @@ impl SharePartitionManager {
             DeadLetterWork::submit(&*runtime, &loading, loading.dead_letters());
         });
         shared
+    }
+
+    /// Discards a share partition if an administrator has altered or deleted its offsets. Reloading it in any
+    /// case would duplicate the dead letters in flight.
+    fn check_state_epoch(&self, shared: Arc<SharedPartition>) {
+        let ask = ShareStateAsk::Read { leader_epoch: shared.epoch.0 };
+        let command = ShareStateCommand { key: shared.key.clone(), ask };
+        let coordinators = &self.deps.coordinators;
+        coordinators.persister().submit(coordinators, command, move |stored| {
+            let has_offsets = stored.error == ErrorCode::None && stored.start_offset >= 0;
+            if !has_offsets || stored.state_epoch != shared.state_epoch() {
+                shared.invalidate();
+            }
+        });
     }
 
     /// Writes a change to the share coordinator. The promise completes with the result of the write.

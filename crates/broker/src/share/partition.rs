@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -45,6 +46,8 @@ pub(crate) struct SharedPartition {
     /// The leader epoch in which the state was read. The share coordinator fences it once another leader reads.
     pub(super) epoch: LeaderEpoch,
     pub(super) new_dead_letters: NewDeadLetters,
+    /// Whether pending dead letters kept this in memory after the group's last session had ended.
+    pub(super) has_outlived_sessions: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -189,6 +192,7 @@ impl SharedPartition {
             partition: Arc::clone(partition),
             epoch,
             new_dead_letters: NewDeadLetters::default(),
+            has_outlived_sessions: AtomicBool::new(false),
             state: Mutex::new(state),
         }
     }

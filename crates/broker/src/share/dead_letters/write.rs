@@ -264,7 +264,10 @@ impl SharePartitionManager {
         let [_, failed] = &self.deps.metrics.dead_letter_batches;
         failed.add(u64::from(result.is_err()));
         for (source, last) in parts {
-            if let Some(source) = self.complete_source(source, last, result) {
+            if let (Err(WriteError::Permanent(reason)), 0) = (result, source.failures) {
+                // The topic's limits may have changed since the batch was built.
+                self.retry_source(source, reason);
+            } else if let Some(source) = self.complete_source(source, last, result) {
                 self.dead_letters.queue(destination, source);
             }
         }
@@ -312,7 +315,8 @@ impl WriteError {
     /// Classifies the error of a Produce or CreateTopics request.
     pub(super) fn new(error: ErrorCode, reason: String) -> Self {
         match error {
-            ErrorCode::KafkaStorageError
+            ErrorCode::InvalidReplicationFactor
+            | ErrorCode::KafkaStorageError
             | ErrorCode::LeaderNotAvailable
             | ErrorCode::NotController
             | ErrorCode::NotEnoughReplicas
@@ -321,6 +325,7 @@ impl WriteError {
             | ErrorCode::RequestTimedOut
             | ErrorCode::ThrottlingQuotaExceeded
             | ErrorCode::TopicAlreadyExists
+            | ErrorCode::UnknownServerError
             | ErrorCode::UnknownTopicOrPartition => Self::Retriable(reason),
             _ => Self::Permanent(reason),
         }

@@ -245,7 +245,7 @@ fn a_permanent_rejection_does_not_hold_back_the_group() {
         configure(&mut cluster, (TOPIC, DLQ), "max.message.bytes", "100");
         let mut member = Member::new(&mut cluster, "g", DLQ);
         member.acknowledge(&mut cluster, 0, &[REJECT; 3]);
-        cluster.pass(100);
+        cluster.pass(600);
         assert_eq!(member.lag(&mut cluster), RECORDS - 3, "leader {leader}");
         assert!(is_reported(&cluster, "archives records without"));
     }
@@ -267,4 +267,34 @@ fn a_topic_that_the_controller_rejects_does_not_hold_back_the_group() {
     cluster.pass(1000);
     assert_eq!(members.map(|member| member.lag(&mut cluster)), [0, 0]);
     assert!(is_reported(&cluster, "failed to create"));
+}
+
+#[test]
+fn a_batch_is_built_again_if_the_size_limit_drops_while_it_is_in_flight() {
+    let mut cluster = start(&[2]);
+    let mut member = Member::new(&mut cluster, "g", DLQ);
+    cluster.stalled = carries_dead_letters;
+    member.acknowledge(&mut cluster, 0, &[REJECT; RECORDS as usize]);
+    configure(&mut cluster, (TOPIC, DLQ), "max.message.bytes", "3000");
+    cluster.stalled = |_| false;
+    cluster.pass(1000);
+    assert_eq!(written(&mut cluster, 2).concat(), Vec::from_iter(0..RECORDS));
+}
+
+#[test]
+fn an_offset_reset_applies_while_dead_letters_are_pending() {
+    let mut cluster = start(&[2]);
+    let mut member = Member::new(&mut cluster, "g", DLQ);
+    cluster.broken = carries_dead_letters;
+    member.acknowledge(&mut cluster, 0, &[REJECT; RECORDS as usize]);
+    let close = m::ShareAcknowledgeRequest {
+        group_id: Some("g".into()),
+        member_id: Some("m".into()),
+        share_session_epoch: -1,
+        ..Default::default()
+    };
+    assert_eq!(cluster.call(1, 1, &close).error_code, 0);
+    let mut member = Member::new(&mut cluster, "g", DLQ);
+    member.acknowledge(&mut cluster, 0, &[ACCEPT; RECORDS as usize]);
+    assert_eq!(member.lag(&mut cluster), 0);
 }
