@@ -185,7 +185,7 @@ impl SharePartitionManager {
         coordinators.persister().submit(coordinators, command, move |stored| {
             let has_offsets = stored.error == ErrorCode::None && stored.start_offset >= 0;
             if !has_offsets || stored.state_epoch != shared.state_epoch() {
-                shared.invalidate();
+                shared.fail(to_client_error(ErrorCode::FencedStateEpoch));
             }
         });
     }

@@ -107,3 +107,47 @@ fn a_completed_deletion_does_not_delay_the_next_member() {
     assert_eq!(cluster.call(COORDINATOR, 0, &delete_offsets()).responses[0].error_code, 0);
     assert_consumable(&mut cluster, COORDINATOR, "offsets");
 }
+
+#[test]
+fn no_partition_restarts_at_offset_zero_after_a_deletion_that_failed_in_part() {
+    use m::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+    use m::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as Group;
+    let mut cluster = Cluster::start();
+    cluster.create(OFFSETS_TOPIC, &[COORDINATOR]);
+    for (name, leaders) in [("__share_group_state", &[1, SHARE_COORDINATOR][..]), ("t", &[1; 4])] {
+        let assignments = Vec::from_iter((0..).zip(leaders).map(|(partition_index, id)| {
+            CreatableReplicaAssignment {
+                partition_index,
+                broker_ids: vec![*id],
+                ..Default::default()
+            }
+        }));
+        let (name, num_partitions, replication_factor) = (name.into(), -1, -1);
+        let topics = vec![CreatableTopic {
+            name,
+            num_partitions,
+            replication_factor,
+            assignments,
+            ..Default::default()
+        }];
+        cluster.call(1, 5, &m::CreateTopicsRequest { topics, ..Default::default() });
+    }
+    cluster.pass(1000);
+    join(&mut cluster, COORDINATOR);
+    cluster.pass(50_000); // The member's session expires.
+    cluster.broken = |link| link.from == COORDINATOR && link.to == SHARE_COORDINATOR;
+    let mut sent = cluster.send(COORDINATOR, 0, &delete_offsets());
+    for _ in 0..400 {
+        cluster.pass(100);
+        cluster.poll(&mut sent);
+    }
+    assert_eq!(code(cluster.receive(sent).error_code), ErrorCode::CoordinatorNotAvailable);
+    cluster.broken = |_| false;
+    cluster.pass(30_000);
+    join(&mut cluster, COORDINATOR);
+    cluster.pass(1500);
+    let groups = vec![Group { group_id: "g".into(), topics: None, ..Default::default() }];
+    let request = m::DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
+    let described = cluster.call(COORDINATOR, 1, &request).groups.remove(0).topics.remove(0);
+    assert_eq!(Vec::from_iter(described.partitions.iter().map(|it| it.start_offset)), [-1; 4]);
+}
