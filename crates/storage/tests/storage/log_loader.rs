@@ -99,3 +99,13 @@ fn a_segment_that_was_shortened_after_a_clean_shutdown_is_reindexed() {
         assert_eq!(found.map(|found| found.offset), Some(Offset(kept as i64)));
     }
 }
+
+#[test]
+fn indexes_without_a_segment_are_deleted() {
+    let disk = MemDisk::with_dirs(&["/data", DIR]);
+    let orphans =
+        [".index", ".timeindex", ".txnindex"].map(|end| segment_path(7).replace(".log", end));
+    orphans.iter().for_each(|path| disk.put(path, &[1; 24]));
+    open(&disk, &small(), clean()).unwrap();
+    assert_eq!(orphans.map(|path| disk.get(path)), [None, None, None]);
+}

@@ -2,8 +2,12 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Offset;
-use ottla_storage::{CleanProgress, CleanRules, Disk, Log, LogConfig, OpenMode};
+use ottla_protocol::records::{BatchOptions, Compression};
+use ottla_storage::{
+    CleanProgress, CleanRules, Disk, Log, LogConfig, OpenMode, ProduceRules, validate,
+};
 use ottla_testkit::MemDisk;
 
 use crate::common::*;
@@ -86,4 +90,16 @@ fn a_truncation_of_the_active_segment_does_not_abort_a_compaction() {
     let progress = finish(&mut log, work, 0);
     assert!(log.is_compacted_to(progress));
     assert_eq!(read_all(&log, Offset(0)), [(1, "new".to_owned())]);
+}
+
+#[test]
+fn the_size_limit_applies_again_after_recompression() {
+    let options = BatchOptions { compression: Compression::Gzip, ..BatchOptions::default() };
+    let bytes = build(options, 0, &[&"v".repeat(5000)]);
+    let errors = [None, Some(Compression::None)].map(|compression| {
+        let rules =
+            ProduceRules { max_message_bytes: 1000, compression, ..ProduceRules::default() };
+        validate(&bytes, &rules, at(0)).err().map(|error| error.code())
+    });
+    assert_eq!(errors, [None, Some(ErrorCode::MessageTooLarge)]);
 }

@@ -118,3 +118,17 @@ fn a_log_that_a_failed_directory_kept_is_not_taken_for_the_recreated_topic() {
     });
     assert_eq!(leader, follower);
 }
+
+#[test]
+fn a_setting_that_changes_while_its_log_is_opened_applies() {
+    let mut cluster = Cluster::start(2);
+    cluster.create("t", &[1, 2]);
+    cluster.kill(2);
+    cluster.prepare(2);
+    let broker = cluster.node(2).broker.clone();
+    cluster.until(|_| broker.stage() == Stage::Registered, "registered");
+    broker.take_over_metadata().iter().for_each(|task| broker.open_log(task));
+    cluster.configure((2, "t"), &[("retention.ms", "12345")]);
+    broker.serve().unwrap();
+    assert_eq!(cluster.replica(2, "t").log_config().retention_ms, 12345);
+}
