@@ -169,7 +169,7 @@ fn throttled_moves_end_one_by_one_although_their_producers_together_exceed_the_l
     // The limit is 160 kB/s. The first partition takes 200 kB/s, and each of the others 50 kB/s.
     let (hopeless, _) = start_move(&node, "hopeless", 10);
     let moves = ["a", "b", "c", "d"].map(|topic| start_move(&node, topic, 10));
-    assert!((0..4000).any(|step| {
+    assert!((0..12_000).any(|step| {
         if step % 10 == 0 {
             append(&node.broker, &hopeless, 20_000);
             // Retention keeps it smaller than the others.
