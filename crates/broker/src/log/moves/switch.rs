@@ -1,4 +1,4 @@
-//! Replaces a replica's log with its future log, in a fixed number of fsyncs however busy the partition is.
+//! Replaces a replica's log with its future log, while producers keep writing.
 //!
 //! 1. The partition's flushes are suspended. The future log is synced, so it holds every record that the
 //!    replica has synced, and its log start offset is checkpointed in its directory.
