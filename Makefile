@@ -104,6 +104,7 @@ unit-slow:      ## the tests that `unit` reports as ignored, among them the shor
 	$(CARGO) test --workspace --quiet --tests -- --ignored
 
 system:         ## the other integration suites
+	cd integration-tests && python3 -m unittest --quiet harness.test_ports
 	integration-tests/run --tier system
 
 sim:            ## a hundred thousand seeds of groups, transactions and one broker, and 130 minutes of random clusters; takes hours

@@ -95,8 +95,7 @@ class Deployment(Cluster):
 
     def add_listener(self, node: Node, name: str, protocol: str) -> int:
         """Returns the port of the new listener."""
-        taken = {*self.inter_node_ports, *(port for one in self.nodes for port in (one.port, one.controller_port))}
-        port: int = next(port for port in free_ports(len(taken) + 1) if port not in taken)
+        port: int = free_ports(1)[0]
         properties = node.properties()
         node.settings |= {key: f"{properties[key]},{name}://{node.host}:{port}" for key in ("listeners", "advertised.listeners")}
         node.settings["listener.security.protocol.map"] = f"{properties['listener.security.protocol.map']},{name}:{protocol}"

@@ -2,7 +2,6 @@
 
 import atexit
 import os
-import random
 import shutil
 import signal
 import socket
@@ -13,11 +12,10 @@ import time
 from pathlib import Path
 
 from harness import install
+from harness.ports import PORTS, reserve
 
 KINDS = ("ottla", "kafka")
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
-# Below the range from which Linux takes the ports of outgoing connections.
-PORTS = os.environ.get("INTEGRATION_PORTS", "20100-32000")
 
 _started = []
 
@@ -175,20 +173,11 @@ class Broker:
 
 
 def free_ports(count):
-    """Ports nobody listens on. Somebody else may take one before it is used, which then shows as an error."""
-    low, high = (int(part) for part in PORTS.split("-"))
-    found = []
-    for port in random.sample(range(low, high), min(200, high - low)):
-        with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        found.append(port)
-        if len(found) == count:
-            return found
-    raise BrokerError(f"no {count} free ports in {PORTS}")
+    """Ports that nobody listens on and no other test has reserved."""
+    found = reserve(count)
+    if len(found) < count:
+        raise BrokerError(f"no {count} free ports from {PORTS.start} to {PORTS.stop}; set INTEGRATION_PORTS to a larger range")
+    return found
 
 
 def request(connection, api_key, version, body=b"", correlation_id=1):

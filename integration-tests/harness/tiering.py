@@ -43,8 +43,7 @@ def running(name: str, settings: Mapping[str, object], brokers: Sequence[str] = 
             controllers: Sequence[str] = ()) -> Iterator[Cluster]:
     """Runs a cluster with admin listeners, and keeps its logs under `name`."""
     cluster = Cluster(brokers, controllers, {**PROMPT, **FAILOVER, **settings})
-    taken = {port for node in cluster.nodes for port in (node.port, node.controller_port)}
-    for node, port in zip(cluster.nodes, (port for port in free_ports(3 * len(cluster.nodes)) if port not in taken)):
+    for node, port in zip(cluster.nodes, free_ports(len(cluster.nodes))):
         node.admin_port = port
         node.settings["ottla.admin.listener"] = f"127.0.0.1:{port}"
     try:

@@ -1,7 +1,6 @@
 """Workloads of the rolling upgrade that inspect single nodes: their consoles and their compacted replicas."""
 
 import json
-import re
 import tempfile
 import urllib.request
 
@@ -15,8 +14,7 @@ from harness.workloads import SECONDS, tool
 
 
 def add_admin_listeners(cluster):
-    taken = {int(port) for node in cluster.nodes for port in re.findall(r":(\d+)", node.properties()["listeners"])}
-    ports = set(free_ports(len(taken) + len(cluster.nodes))) - taken
+    ports = free_ports(len(cluster.nodes))
     for node in cluster.nodes:
         node.admin_port = ports.pop()
         node.settings["ottla.admin.listener"] = f"127.0.0.1:{node.admin_port}"

@@ -40,8 +40,7 @@ def check_group_types(address: str) -> None:
 
 def add_scram_listeners(cluster: Cluster) -> str:
     """Enables ACLs and adds a SASL listener to each broker; returns their addresses. The other listeners stay unrestricted."""
-    taken = {port for node in cluster.nodes for port in (node.port, node.controller_port)}
-    ports = set(free_ports(len(taken) + len(cluster.brokers))) - taken
+    ports = free_ports(len(cluster.brokers))
     addresses = [f"{node.host}:{ports.pop()}" for node in cluster.brokers]
     module = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
     for node, address in zip(cluster.brokers, addresses):

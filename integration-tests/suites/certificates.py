@@ -323,9 +323,7 @@ class Node(Broker):
     def serve(self, combinations):
         base = self.properties()
         listeners = {key: base[key] for key in ("listeners", "advertised.listeners", "listener.security.protocol.map")}
-        taken = (self.port, self.controller_port, self.admin_port)
-        ports = [port for port in free_ports(len(combinations) + len(taken)) if port not in taken]
-        self.ports = dict(zip(combinations, ports))
+        self.ports = dict(zip(combinations, free_ports(len(combinations))))
         for combination, port in self.ports.items():
             for key in listeners:
                 listeners[key] += f",L{port}:SSL" if key.endswith("map") else f",L{port}://127.0.0.1:{port}"

@@ -30,8 +30,7 @@ CLUSTER = Cluster(["ottla"] * 4, ["ottla"] * 3, {
 })
 # The last broker never fails, and the first is the first bootstrap server.
 FIRST, SECOND, THIRD, WITNESS = CLUSTER.brokers
-TAKEN = {port for node in CLUSTER.nodes for port in (node.port, node.controller_port)}
-PROMETHEUS_PORT, *ADMIN_PORTS = [port for port in free_ports(22) if port not in TAKEN][:len(CLUSTER.nodes) + 1]
+PROMETHEUS_PORT, *ADMIN_PORTS = free_ports(len(CLUSTER.nodes) + 1)
 
 
 def get(port, path):

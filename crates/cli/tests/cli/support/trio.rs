@@ -189,13 +189,13 @@ fn ottla(words: &[&str]) -> Done {
     run_command(command, b"")
 }
 
-/// Ports below those that the system gives to connections, which a node could not have again.
+/// Ports below the ephemeral range, so that a restarted node gets its ports again, and below the integration suites' range.
 pub(crate) fn free_ports(count: usize) -> Vec<u16> {
     static NEXT: Mutex<u16> = Mutex::new(0);
     let mut next = NEXT.lock().unwrap();
-    let first = (*next).max(20_000 + u16::try_from(std::process::id() % 1000).unwrap() * 10);
+    let first = (*next).max(10_000 + u16::try_from(std::process::id() % 800).unwrap() * 10);
     let free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    let ports: Vec<_> = (first..32_000).filter(free).take(count).collect();
+    let ports: Vec<_> = (first..20_000).filter(free).take(count).collect();
     *next = ports[count - 1] + 1;
     ports
 }
