@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{BrokerId, Monotonic};
-use parking_lot::Mutex;
 
 use crate::Pace;
 

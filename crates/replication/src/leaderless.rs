@@ -6,11 +6,11 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
 
+use ottla_locks::Mutex;
 use ottla_metadata::{Image, LogReport};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::LeaderEpoch;
 use ottla_protocol::messages::BrokerHeartbeatRequest;
-use parking_lot::Mutex;
 
 use crate::partition::Partition;
 use crate::partitions::Partitions;

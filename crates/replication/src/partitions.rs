@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use ottla_locks::{Mutex, RwLock};
 use ottla_metadata::TopicImage;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::{ErrorCode, Uuid};
-use parking_lot::{Mutex, RwLock};
 
 use crate::partition::Partition;
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::keys;
+use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::Records;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::FetchResponse;
 use ottla_runtime::{TokenBucket, TokenRate};
-use parking_lot::Mutex;
 
 use crate::partition::Partition;
 use crate::{PartitionKey, ReplicaManager};

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, keys};
+use ottla_locks::Mutex;
 use ottla_metadata::{Command, Response};
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_raft::Address;
 use ottla_runtime::wait::Promise;
 use ottla_runtime::{MetadataCache, Runtime};
-use parking_lot::Mutex;
 
 use crate::{CallError, Channel, Route, TrafficClass, Transport};
 

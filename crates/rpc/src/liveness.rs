@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_locks::Mutex;
 use ottla_metadata::fast_failover::Observer;
 use ottla_metadata::{BrokerRegistration, Image};
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_runtime::{MetadataCache, Scheduler};
-use parking_lot::Mutex;
 
 use crate::probe::Target;
 use crate::{CallError, Probe, Transport};

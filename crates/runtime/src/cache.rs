@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use ottla_config::{BrokerConfig, Key};
+use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::ids::BrokerId;
-use parking_lot::Mutex;
 
-use crate::wait::{WaitList, Waiter, update_and_wake};
+use crate::wait::{WaitList, Waiter, lock_and_wake};
 
 /// The ids of a node and its cluster.
 #[derive(Debug, Clone)]
@@ -97,7 +97,7 @@ impl MetadataCache {
     pub fn set_image(&self, image: Arc<Image>) {
         self.begin_image(Arc::clone(&image));
         self.image.store(image);
-        update_and_wake(&self.image_waiters, WaitList::take_into);
+        lock_and_wake(&self.image_waiters, WaitList::take_into);
     }
 
     /// Registers a waiter for the next image.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use ottla_locks::Mutex;
 use ottla_protocol::ids::Monotonic;
-use parking_lot::Mutex;
 
 const LINES_MAX: u32 = 100;
 const WINDOW: Duration = Duration::from_secs(10);

@@ -113,7 +113,19 @@ impl Wakes {
 }
 
 /// Runs `change` under `lock`, releases the lock, and then fires the waiters that `change` collected.
-pub fn update_and_wake<S, T>(lock: &Mutex<S>, change: impl FnOnce(&mut S, &mut Wakes) -> T) -> T {
+#[doc(hidden)]
+pub fn lock_and_wake<S, T>(lock: &Mutex<S>, change: impl FnOnce(&mut S, &mut Wakes) -> T) -> T {
+    let mut wakes = Wakes::default();
+    let result = change(&mut lock.lock(), &mut wakes);
+    wakes.deliver();
+    result
+}
+
+/// Runs `change` under a lock of `parking_lot`, releases it, and then fires the waiters that `change` collected.
+pub fn update_and_wake<S, T>(
+    lock: &parking_lot::Mutex<S>,
+    change: impl FnOnce(&mut S, &mut Wakes) -> T,
+) -> T {
     let mut wakes = Wakes::default();
     let result = change(&mut lock.lock(), &mut wakes);
     wakes.deliver();
@@ -157,7 +169,7 @@ impl<T> Promise<T> {
 
     /// Stores the value and wakes the waiters. The caller must hold none of the broker's locks.
     pub fn complete(&self, value: T) {
-        update_and_wake(&self.state, |state, wakes| {
+        lock_and_wake(&self.state, |state, wakes| {
             if let Some(callback) = state.callback.take() {
                 callback(&value);
             }

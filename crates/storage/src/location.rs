@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use ottla_locks::Mutex;
 use ottla_protocol::ids::Offset;
-use parking_lot::Mutex;
 
 use crate::cold::{CachedFile, Prefetch};
 use crate::disk::{Disk, DiskFile, OpenMode};

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
+use ottla_locks::Mutex;
 
 use crate::disk::DiskFile;
 use crate::error::StorageError;

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use ottla_locks::Mutex;
 
 use crate::error::{Context, StorageError};
 use crate::location::LogLocation;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use ottla_locks::Mutex;
 
 /// The maximum number of cached bytes per log. Larger reads are cheaper with `sendfile`.
 pub(crate) const LOG_BYTES_MAX: usize = 16 << 10;

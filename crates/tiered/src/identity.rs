@@ -8,12 +8,12 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use ottla_config::REMOTE_STORAGE_ID as KEY;
+use ottla_locks::Mutex;
 use ottla_metadata::{Command, ConfigResource, Response};
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_rpc::{CommandResult, ControllerClient};
 use ottla_runtime::{MetadataCache, Scheduler};
-use parking_lot::Mutex;
 
 use crate::layout::cluster::{self, IDENTITY, Identity};
 use crate::layout::{Layout, Object, SegmentFlags};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use parking_lot::Mutex;
+use ottla_locks::Mutex;
 
 /// The most problems of one kind that are kept. Health reports name far fewer.
 const PROBLEMS_MAX: usize = 1000;

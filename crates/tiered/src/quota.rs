@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use ottla_locks::Mutex;
 use ottla_protocol::ids::Monotonic;
 use ottla_runtime::{TokenBucket, TokenRate};
-use parking_lot::Mutex;
 
 /// The current settings of a [`ByteQuota`].
 #[derive(Debug, Clone, Copy)]

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
+use ottla_locks::Mutex;
 use ottla_protocol::ids::Offset;
 use ottla_replication::partition::PartitionName;
 use ottla_runtime::Counter;
-use parking_lot::Mutex;
 
 /// A topic's traffic to and from remote storage on this broker.
 #[derive(Debug, Default)]

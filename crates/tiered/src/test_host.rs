@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 use ottla_runtime::wait::Wake;
 use ottla_runtime::{MemoryPlan, Runtime, Scheduler};
-use parking_lot::Mutex;
 
 use crate::RemoteJob;
 

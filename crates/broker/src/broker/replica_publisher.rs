@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_locks::Mutex;
 use ottla_metadata::{Difference, Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_replication::partition::{Partition, RemovalReason};
 use ottla_replication::{Partitions, ReplicaManager};
 use ottla_runtime::{MetadataCache, Runtime};
-use parking_lot::Mutex;
 
 use crate::coordinator::Coordinators;
 use crate::lifecycle::NodeLifecycle;

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_config::{BrokerConfig, keys};
+use ottla_locks::Mutex;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
 use ottla_raft::Endpoint;
@@ -19,7 +20,6 @@ use ottla_runtime::{Identity, MemoryPlan, MetadataCache, Runtime};
 use ottla_security::SuperUsersError;
 use ottla_storage::dirs::{DirsError, LogDirs};
 use ottla_storage::{Disk, OpenFiles};
-use parking_lot::Mutex;
 
 use crate::broker::adapter::EnvAdapter;
 use crate::broker::env::Env;

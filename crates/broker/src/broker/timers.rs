@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ottla_locks::Mutex;
 use ottla_protocol::ids::Monotonic;
-use parking_lot::Mutex;
 
 /// Timers ordered by deadline. The size is bounded: one entry per periodic task and per delayed job.
 pub(super) struct Timers<T> {

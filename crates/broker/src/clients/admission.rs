@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_locks::Mutex;
 use ottla_runtime::MemoryPlan;
 use ottla_runtime::wait::Waiter;
-use parking_lot::Mutex;
 
 /// The queue of expensive requests. It holds at most one per connection.
 pub(crate) struct Admission {

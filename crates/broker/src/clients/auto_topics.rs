@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use ottla_locks::Mutex;
 use ottla_metadata::names::is_internal_topic;
-use parking_lot::Mutex;
 
 /// The maximum creations in flight. Beyond it, a non-internal topic is created only when the client retries.
 const IN_FLIGHT_MAX: usize = 1000;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU64, Ordering};
 
 use bytestring::ByteString;
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{Now, Timestamp};
-use parking_lot::Mutex;
 
 use crate::clients::{ConnectionInfo, Software};
 use crate::observability::health::printable;

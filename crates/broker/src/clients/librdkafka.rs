@@ -11,9 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::ids::{BrokerId, Monotonic};
-use parking_lot::Mutex;
 
 use crate::clients::Software;
 

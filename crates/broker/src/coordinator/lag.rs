@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use ottla_coordinator::{ShareKey, ShareState, ShareStateAsk, ShareStateCommand};
+use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::{UnknownTaggedField, UnknownTaggedFields};
@@ -21,7 +22,6 @@ use ottla_protocol::private_tags::RECORD_TIMES;
 pub use ottla_replication::partition::PartitionId;
 use ottla_rpc::{CallError, Channel, Route, Sender, TrafficClass, broker_address};
 use ottla_runtime::wait::Promise;
-use parking_lot::Mutex;
 
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::coordinator::share_persister::find_coordinator;

@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ottla_coordinator::TopicPartition;
+use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_rpc::{Channel, Route, TrafficClass};
-use parking_lot::Mutex;
 
 use crate::coordinator::Coordinators;
 use crate::coordinator::share_rpc::ShareBatch;

@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
+use ottla_locks::Mutex;
 use ottla_metadata::{Image, Response, RestoredTopic};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::ProducerId;
 use ottla_rpc::CommandResult;
-use ottla_runtime::wait::{Promise, WaitList, Waiter, Wakes, update_and_wake};
-use parking_lot::Mutex;
+use ottla_runtime::wait::{Promise, WaitList, Waiter, Wakes, lock_and_wake};
 
 /// This broker's current block of producer ids.
 #[derive(Default)]
@@ -39,7 +39,7 @@ impl ProducerIds {
         waiter: &Arc<Waiter>,
         request_block: impl FnOnce() -> Arc<Promise<CommandResult>>,
     ) -> Result<Option<ProducerId>, ErrorCode> {
-        let polled = update_and_wake(&self.state, |state, wakes| {
+        let polled = lock_and_wake(&self.state, |state, wakes| {
             // After a restore, the rest of the block and the next one may belong to producers of the lost cluster.
             let allocated = image.producer_id_block().map_or(0, |block| block.next);
             if state.end > 0
@@ -58,7 +58,7 @@ impl ProducerIds {
         });
         polled.unwrap_or_else(|| {
             let in_flight = request_block();
-            update_and_wake(&self.state, |state, wakes| {
+            lock_and_wake(&self.state, |state, wakes| {
                 (state.in_flight, state.is_submitting) = (Some(in_flight), false);
                 // The others must wait for the promise too, in case this request's client disconnects.
                 state.waiting.take_into(wakes);

@@ -19,6 +19,7 @@ use std::sync::{Arc, Weak};
 use bytestring::ByteString;
 use ottla_config::BrokerConfig;
 use ottla_coordinator::{CommandContext, LogPosition, Machine, Output, Ticket};
+use ottla_locks::{Mutex, MutexGuard, RwLock};
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerId};
@@ -27,7 +28,6 @@ use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_runtime::wait::{Promise, Waiter, Wake};
 use ottla_runtime::{LogLimit, Runtime, Scheduler};
 use ottla_storage::{TxnEnd, TxnMarker, VerificationGuard};
-use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use self::backlog::Backlog;
 use self::load_retry::LoadRetry;

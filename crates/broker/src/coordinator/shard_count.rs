@@ -3,9 +3,9 @@
 //! A different number assigns most of them to a shard that lacks their state. As in Kafka, a running broker
 //! therefore ignores partitions that are added to the coordinator's topic.
 
+use ottla_locks::RwLock;
 use ottla_metadata::Image;
 use ottla_protocol::Uuid;
-use parking_lot::RwLock;
 
 pub(super) struct ShardCount {
     topic: &'static str,

@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytestring::ByteString;
 use ottla_coordinator::{ShareKey, ShareState, ShareStateAsk, ShareStateCommand, TopicPartition};
+use ottla_locks::Mutex;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::Monotonic;
 use ottla_runtime::{LogLimit, Runtime};
-use parking_lot::Mutex;
 
 use crate::coordinator::outbox::Target;
 use crate::coordinator::share::SHARE_STATE_TOPIC;

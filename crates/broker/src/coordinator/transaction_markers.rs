@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ottla_coordinator::{
     MarkerOutcome, MarkerResults, Markers, MarkersId, TopicPartition, TransactionShard, TxnCommand,
 };
+use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
@@ -21,7 +22,6 @@ use ottla_replication::partition::{Partition, PartitionError};
 use ottla_runtime::wait::{Waiter, Wake};
 use ottla_runtime::{LogLimit, Scheduler};
 use ottla_storage::{TxnEnd, TxnMarker};
-use parking_lot::Mutex;
 
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::outbox::Target;

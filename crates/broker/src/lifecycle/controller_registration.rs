@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_locks::Mutex;
 use ottla_metadata::Command;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_protocol::messages::ControllerRegistrationRequest;
 use ottla_rpc::{CommandResult, ControllerClient};
 use ottla_runtime::wait::Promise;
-use parking_lot::Mutex;
 
 use super::{NodeLifecycle, tick_waiter};
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_config::keys;
+use ottla_locks::Mutex;
 use ottla_metadata::{Command, MetadataEnd, Response, StorageReport};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
@@ -14,8 +15,7 @@ use ottla_replication::LocalLogs;
 use ottla_replication::partition::is_directory_id;
 use ottla_rpc::{CommandResult, ControllerClient};
 use ottla_runtime::Runtime;
-use ottla_runtime::wait::{Promise, WaitList, Waiter, Wake, update_and_wake};
-use parking_lot::Mutex;
+use ottla_runtime::wait::{Promise, WaitList, Waiter, Wake, lock_and_wake};
 
 use super::NodeLifecycle;
 use super::disk_health::DiskHealth;
@@ -123,7 +123,7 @@ impl BrokerLifecycle {
 
     /// Advances through as many stages as possible. Returns the time of the next tick.
     pub(super) fn tick(&self, node: &NodeLifecycle, now: Now) -> Monotonic {
-        update_and_wake(&self.state, |state, wakes| {
+        lock_and_wake(&self.state, |state, wakes| {
             if matches!(
                 state.stage,
                 Stage::Registered | Stage::Joining | Stage::Serving | Stage::Leaving

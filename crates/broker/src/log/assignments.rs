@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_locks::Mutex;
 use ottla_metadata::{Command, Image, Response, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::Monotonic;
@@ -12,7 +13,6 @@ use ottla_protocol::messages::assign_replicas_to_dirs_request::{
 };
 use ottla_replication::partition::is_directory_id;
 use ottla_rpc::ControllerClient;
-use parking_lot::Mutex;
 
 use super::context::LogContext;
 use super::moves::MoveTable;

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytestring::ByteString;
+use ottla_locks::Monitor;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_replication::partition::Partition;
-use parking_lot::{Condvar, Mutex};
 
 /// How long the metadata publisher and retention wait for a claim. Its holder may be stuck on a hung disk.
 pub(super) const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,8 +25,7 @@ pub(super) fn log_name(partition: &Partition) -> LogName {
 /// The logs that are claimed. Waiters take turns, so back-to-back compaction steps cannot starve retention.
 #[derive(Default)]
 pub(super) struct Claims {
-    tickets: Mutex<BTreeMap<LogName, Tickets>>,
-    released: Condvar,
+    tickets: Monitor<BTreeMap<LogName, Tickets>>,
 }
 
 #[derive(Default)]
@@ -47,48 +46,41 @@ impl Claims {
     /// Blocks until the earlier claims on the log are released. A thread may hold only one claim.
     pub(super) fn claim(&self, name: LogName) -> Claim<'_> {
         let claim = self.enqueue(name);
-        self.released.wait_while(&mut self.tickets.lock(), |all| claim.is_waiting(all));
+        self.tickets.wait_until(None, |all| claim.is_held(all));
         claim
     }
 
     /// Like [`Claims::claim`], but returns `None` after `timeout`.
     pub(super) fn try_claim(&self, name: LogName, timeout: Duration) -> Option<Claim<'_>> {
         let claim = self.enqueue(name);
-        let mut all = self.tickets.lock();
-        if claim.is_waiting(&all) {
-            self.released.wait_while_for(&mut all, |all| claim.is_waiting(all), timeout);
-        }
-        let is_held = !claim.is_waiting(&all);
-        // Dropping the claim takes this lock.
-        drop(all);
-        is_held.then_some(claim)
+        self.tickets.wait_until(Some(timeout), |all| claim.is_held(all)).then_some(claim)
     }
 
     fn enqueue(&self, name: LogName) -> Claim<'_> {
-        let mut all = self.tickets.lock();
-        let tickets = all.entry(name.clone()).or_default();
-        let ticket = tickets.issued;
-        tickets.issued += 1;
-        tickets.queue.push_back(ticket);
+        let ticket = self.tickets.update(|all| {
+            let tickets = all.entry(name.clone()).or_default();
+            tickets.issued += 1;
+            tickets.queue.push_back(tickets.issued);
+            tickets.issued
+        });
         Claim { claims: self, name, ticket }
     }
 }
 
 impl Claim<'_> {
-    fn is_waiting(&self, all: &BTreeMap<LogName, Tickets>) -> bool {
-        all.get(&self.name).is_some_and(|tickets| tickets.queue.front() != Some(&self.ticket))
+    fn is_held(&self, all: &BTreeMap<LogName, Tickets>) -> bool {
+        all.get(&self.name).is_none_or(|tickets| tickets.queue.front() == Some(&self.ticket))
     }
 }
 
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
-        let mut all = self.claims.tickets.lock();
-        let Some(tickets) = all.get_mut(&self.name) else { return };
-        tickets.queue.retain(|ticket| *ticket != self.ticket);
-        if tickets.queue.is_empty() {
-            all.remove(&self.name);
-        } else {
-            self.claims.released.notify_all();
-        }
+        self.claims.tickets.update(|all| {
+            let Some(tickets) = all.get_mut(&self.name) else { return };
+            tickets.queue.retain(|ticket| *ticket != self.ticket);
+            if tickets.queue.is_empty() {
+                all.remove(&self.name);
+            }
+        });
     }
 }

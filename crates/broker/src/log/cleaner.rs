@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_config::{BrokerConfig, TopicConfig, keys};
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::partition::{Partition, PartitionError};
 use ottla_storage::{
     CleanBacklog, CleanError, CleanRules, CleanWork, Cleaning, DeleteWork, Installing, StorageError,
 };
-use parking_lot::Mutex;
 
 pub use self::monitor::{CleanerStatus, UncleanableLogs};
 use self::monitor::{Failure, Monitor};

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_config::keys;
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::partition::{Directory, Partition, Unsynced};
 use ottla_storage::dirs::log_dir_name;
 use ottla_storage::{Disk, OpenMode, SharedFlush, StorageError, is_temporary};
-use parking_lot::Mutex;
 
 use super::checkpoints::Checkpoints;
 use super::context::LogContext;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::ids::{Monotonic, PartitionIndex};
 use ottla_replication::partition::PartitionId;
-use parking_lot::Mutex;
 
 #[derive(Default)]
 pub(super) struct Postponed {

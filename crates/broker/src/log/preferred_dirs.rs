@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use ottla_locks::Mutex;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::PartitionIndex;
-use parking_lot::Mutex;
 
 use super::claims::LogName;
 

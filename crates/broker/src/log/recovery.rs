@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_config::BrokerConfig;
+use ottla_locks::Mutex;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Offset, PartitionIndex};
 use ottla_replication::partition::{Directory, NodeDirs, Purpose};
@@ -12,7 +13,6 @@ use ottla_storage::dirs::{
     CleanShutdown, DirState, DirsError, Listing, LogDir, LogDirs, LogKind, list_logs, log_dir_name,
 };
 use ottla_storage::{Disk, checkpoint};
-use parking_lot::Mutex;
 
 use super::log_starts_by_id::LogStartsById;
 

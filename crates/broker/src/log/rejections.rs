@@ -8,12 +8,12 @@
 
 use std::collections::BTreeMap;
 
+use ottla_locks::RwLock;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, ProducerEpoch, ProducerId};
 use ottla_protocol::records::{BatchHeader, sequence_plus};
 use ottla_replication::partition::{Partition, PartitionId};
 use ottla_storage::ProducerState;
-use parking_lot::RwLock;
 
 use super::append::Failure;
 use super::id;

@@ -10,10 +10,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ottla_config::keys;
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Offset, PartitionIndex};
 use ottla_replication::partition::{Directory, Partition, PartitionError, PartitionId};
 use ottla_storage::{Disk, Log, RepairStatus, SegmentRepair, checkpoint};
-use parking_lot::Mutex;
 
 use super::checkpoints::Checkpoints;
 use super::context::LogContext;

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use ottla_config::TopicConfig;
+use ottla_locks::{Mutex, MutexGuard};
 use ottla_metadata::{
     DamagedReplicas, Image, LeaderRecovery, PartitionImage, SyncedTopics, TopicImage,
 };
@@ -24,7 +25,6 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_replication::partition::{Directory, Partition};
 use ottla_storage::{VolumeId, is_temporary};
-use parking_lot::{Mutex, MutexGuard};
 
 use self::file::Proof;
 use super::LogJob;

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ottla_config::keys;
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Offset, Timestamp};
 use ottla_replication::partition::{Directory, PartitionId};
 use ottla_storage::{ScrubStart, SegmentScrub};
-use parking_lot::Mutex;
 
 use self::findings::Findings;
 use super::context::LogContext;

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_locks::Mutex;
 use ottla_metadata::StorageReport;
-use parking_lot::Mutex;
 
 use super::context::LogContext;
 use super::tasks::DirectoryState;

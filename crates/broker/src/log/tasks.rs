@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use ottla_config::keys;
+use ottla_locks::Mutex;
 use ottla_protocol::ids::BrokerId;
 use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_storage::{DeleteWork, Disk};
-use parking_lot::Mutex;
 
 use super::checkpoints::{CleanerOffsets, ReplacedLog};
 use super::claims::LogName;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_fixtures::fake::{CLUSTER_ID, DIR, DIR_ID, Deps, LOCAL, TOPIC_ID, image, only, topic};
+use ottla_locks::Mutex;
 use ottla_metadata::{Command, Image};
 use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_replication::partition::Partition;
@@ -15,7 +16,6 @@ use ottla_runtime::Runtime;
 use ottla_storage::OpenFiles;
 use ottla_storage::dirs::{FormatParams, LogDirs, OpenDirs, PartitionMetadata, format_dirs};
 use ottla_testkit::MemDisk;
-use parking_lot::Mutex;
 
 use super::{
     DirectoryWork, FlushListener, KnownTopics, LogJob, LogManager, LogManagerDeps, directories,

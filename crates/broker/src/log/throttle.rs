@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_locks::Mutex;
 use ottla_protocol::ids::Monotonic;
-use parking_lot::Mutex;
 
 /// The longest delay, which only keeps the arithmetic finite.
 const DELAY_SECONDS_MAX: f64 = 1e9;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use parking_lot::Mutex;
+use ottla_locks::Mutex;
 
 pub(crate) const ROOT: &str = "root";
 

@@ -47,6 +47,7 @@ pub use leader::{LogFetch, LogFound, LogRead, QuorumLeader, SnapshotPiece, Until
 pub use open::OpenQuorum;
 pub(crate) use open::QuorumDeps;
 use ottla_config::BrokerConfig;
+use ottla_locks::Mutex;
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, EncodedBatch, encode_batches};
 use ottla_metadata::{
     Command, CommandContext, Controller, Image, Outcome, Provenance, Response, VersionedRecord,
@@ -64,7 +65,6 @@ use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Sender};
 use ottla_runtime::wait::{Promise, WaitList};
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::{AppendError, DeleteWork, Disk, Log, StorageError, is_temporary};
-use parking_lot::Mutex;
 pub use stats::{QuorumCounters, QuorumStats};
 
 use self::decisions::{Decision, DecisionLog};

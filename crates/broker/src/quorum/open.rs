@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::{BrokerConfig, keys};
+use ottla_locks::Mutex;
 use ottla_metadata::batch::decode_batch;
 use ottla_metadata::{Controller, ControllerConfig, Image, Provenance, VersionedRecord};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
@@ -20,7 +21,6 @@ use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Transport};
 use ottla_runtime::wait::WaitList;
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::{Disk, Log, LogConfig, LogDisk, OpenFiles, OpenLog};
-use parking_lot::Mutex;
 
 use super::drive::Effects;
 use super::{

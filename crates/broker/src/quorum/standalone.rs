@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::BrokerConfig;
+use ottla_locks::Mutex;
 use ottla_metadata::{Command, Random, SplitMix64};
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_raft::Address;
 use ottla_rpc::{BrokerLiveness, OnResponse, PeerClient, Probe, Route, Transport};
 use ottla_runtime::{Identity, MemoryPlan, MetadataCache, Runtime, Scheduler};
-use parking_lot::Mutex;
 
 use super::{MetadataQuorum, OpenQuorum, QuorumDeps, QuorumError, QuorumJob};
 

@@ -4,9 +4,9 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_locks::{Mutex, MutexGuard};
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
 use ottla_raft::{Address, VoterSet};
-use parking_lot::{Mutex, MutexGuard};
 
 use super::State;
 use super::contacts::Contacts;

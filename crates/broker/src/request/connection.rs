@@ -12,12 +12,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use ottla_locks::Mutex;
 use ottla_protocol::ApiKey;
 use ottla_protocol::codec::Decoder;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 use ottla_runtime::wait::{Waiter, Wake};
 use ottla_security::sasl::Login;
-use parking_lot::Mutex;
 
 use crate::Broker;
 use crate::clients::ConnectionInfo;

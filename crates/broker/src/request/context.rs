@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::RequestHeader;
@@ -13,7 +14,6 @@ use ottla_protocol::{ErrorCode, Records, Uuid};
 use ottla_replication::partition::Partition;
 use ottla_runtime::wait::Waiter;
 use ottla_storage::LogSlice;
-use parking_lot::Mutex;
 
 use crate::Broker;
 use crate::broker::Components;

@@ -1,11 +1,11 @@
 //! Kerberos (GSSAPI) authentication on a listener.
 
 use arc_swap::ArcSwap;
+use ottla_locks::Mutex;
 use ottla_security::jaas::Module;
 use ottla_security::kerberos::{
     Accepted, KerberosError, Keytab, LocalNames, Principal, Replays, RuleError, Service,
 };
-use parking_lot::Mutex;
 
 /// A listener's Kerberos service principal, keytab and replay cache.
 pub struct Kerberos {

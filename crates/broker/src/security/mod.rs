@@ -11,11 +11,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 pub use kerberos::Kerberos;
 use ottla_config::{BrokerConfig, keys};
+use ottla_locks::Mutex;
 use ottla_metadata::{Image, token_hmac};
 use ottla_runtime::Runtime;
 use ottla_security::sasl::{Hash, ScramKeys};
 use ottla_security::{Ask, Authorizer, Reason, Secret, SuperUsersError};
-use parking_lot::Mutex;
 pub use sasl::{Machine, Sasl, SaslError, login_modules};
 
 use crate::quorum::MetadataQuorum;

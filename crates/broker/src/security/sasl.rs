@@ -6,11 +6,11 @@ use std::sync::OnceLock;
 
 use arc_swap::ArcSwap;
 use ottla_config::{BrokerConfig, Value};
+use ottla_locks::Mutex;
 use ottla_security::Secret;
 use ottla_security::jaas::{JaasError, Module, Section, SystemProperties};
 use ottla_security::kerberos::{RuleError, check_supported};
 use ottla_security::sasl::{Bearer, Keys, Mechanism, TokenError, Validator};
-use parking_lot::Mutex;
 
 use super::kerberos::Kerberos;
 

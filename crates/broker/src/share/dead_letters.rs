@@ -18,10 +18,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ottla_coordinator::{DeadLetters, ShareKey};
+use ottla_locks::Mutex;
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::Monotonic;
 use ottla_runtime::Scheduler;
-use parking_lot::Mutex;
 
 use self::batch::Batches;
 use self::target::{Creation, Creations, Destination, Target};

@@ -21,6 +21,7 @@ pub use dead_letters::DeadLetterWork;
 use dead_letters::DeadLetterWriter;
 use ottla_config::GroupConfig;
 use ottla_coordinator::{ShareChange, ShareKey, ShareLimits, ShareStateAsk, ShareStateCommand};
+use ottla_locks::Mutex;
 use ottla_metadata::ConfigResource;
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_protocol::ids::{Monotonic, Now};
@@ -31,7 +32,6 @@ use ottla_rpc::{ControllerClient, PeerClient, Sender};
 use ottla_runtime::wait::Promise;
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_tiered::reader::RemoteReader;
-use parking_lot::Mutex;
 pub(crate) use partition::{AcquireRequest, AcquiredBatches, Batches, SharedPartition};
 pub(crate) use sessions::{FINAL_EPOCH, INITIAL_EPOCH, Member, ShareSession, ShareSessions};
 

@@ -13,14 +13,14 @@ use ottla_coordinator::{
     Acknowledge, Acquire, Acquired, DeadLetters, ShareChange, ShareKey, ShareLimits,
     SharePartition, ShareState,
 };
+use ottla_locks::Mutex;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader, WalkLimits, entry_bounds, upconvert};
 use ottla_replication::partition::{Isolation, Partition, PartitionError, Read};
-use ottla_runtime::wait::{WaitList, Waiter, update_and_wake};
+use ottla_runtime::wait::{WaitList, Waiter, lock_and_wake};
 use ottla_storage::{AbortedTxn, LogSlice};
 use ottla_tiered::reader::Poll;
-use parking_lot::Mutex;
 
 use super::dead_letters::NewDeadLetters;
 use super::{SharePartitionManager, limits, to_client_error};
@@ -258,7 +258,7 @@ impl SharedPartition {
 
     /// Changes the state under its lock, then wakes the waiting fetches.
     fn update<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
-        update_and_wake(&self.state, |state, wakes| {
+        lock_and_wake(&self.state, |state, wakes| {
             let result = change(state);
             state.waiting.take_into(wakes);
             result

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use indexmap::IndexSet;
+use ottla_locks::Mutex;
 use ottla_protocol::{ErrorCode, Uuid};
-use parking_lot::Mutex;
 
 /// The session epoch of a request that opens a session.
 pub(crate) const INITIAL_EPOCH: i32 = 0;

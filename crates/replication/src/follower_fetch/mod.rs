@@ -21,6 +21,7 @@ use std::fmt::Display;
 use std::ops::RangeBounds;
 
 use ottla_config::keys;
+use ottla_locks::Mutex;
 use ottla_metadata::{Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::codec::Request;
@@ -31,7 +32,6 @@ use ottla_protocol::messages::fetch_request::{
 };
 use ottla_rpc::{Route, Sender, TrafficClass};
 use ottla_runtime::{LogLimit, MetadataCache};
-use parking_lot::Mutex;
 
 use self::assignment::{Assignments, FetcherSettings};
 use self::fetch_size::FetchLimits;

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_locks::Mutex;
 use ottla_metadata::{Command, Response};
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::AlterPartitionRequest;
@@ -16,7 +17,6 @@ use ottla_protocol::{ErrorCode, Uuid};
 use ottla_rpc::CommandResult;
 use ottla_runtime::wait::Promise;
 use ottla_runtime::{LogLimit, MetadataCache};
-use parking_lot::Mutex;
 
 use crate::partition::{Partition, PartitionId};
 use crate::partitions::Partitions;

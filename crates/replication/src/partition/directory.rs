@@ -8,11 +8,11 @@ use std::sync::{Arc, OnceLock};
 
 use bytestring::ByteString;
 use ottla_config::BrokerConfig;
+use ottla_locks::Mutex;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_runtime::Runtime;
 use ottla_storage::dirs::DirsError;
-use parking_lot::Mutex;
 
 /// A log directory. Once offline, it stays offline until a restart recovers it: after a failed fsync, the
 /// kernel may mark pages clean that never reached the disk.

@@ -2,7 +2,7 @@
 //! shutdown. Flushes are suspended while the log moves to another directory.
 
 use ottla_protocol::ids::{Now, Offset};
-use ottla_runtime::wait::{Wakes, update_and_wake};
+use ottla_runtime::wait::{Wakes, lock_and_wake};
 use ottla_storage::{FlushWork, Flushed, SharedFlush, StorageError};
 
 use super::{Partition, State};
@@ -145,7 +145,7 @@ impl Partition {
     /// Takes the directory offline after a failed flush, as the data on disk is now unknown. Ignores the
     /// failure if the replica was removed or moved meanwhile, because its files were renamed during the flush.
     pub fn flush_failed(&self, reason: &str) {
-        update_and_wake(&self.state, |state, wakes| {
+        lock_and_wake(&self.state, |state, wakes| {
             let was_obsolete = std::mem::replace(&mut state.flush, Flush::Idle) == Flush::Obsolete;
             if state.removed.is_some() || was_obsolete {
                 return;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
 use ottla_protocol::records::{BatchHeader, entries};
-use ottla_runtime::wait::update_and_wake;
+use ottla_runtime::wait::lock_and_wake;
 use ottla_storage::{EpochCache, Log, RemoteState, StorageError};
 
 use super::{Directory, Partition, PartitionError, State};
@@ -68,7 +68,7 @@ impl Partition {
         now: Now,
     ) -> Result<(FollowerLog, bool), PartitionError> {
         self.check_online()?;
-        update_and_wake(&self.state, |state, wakes| {
+        lock_and_wake(&self.state, |state, wakes| {
             state.check_following(leader.leader_epoch)?;
             // Reject batches from a later leader epoch. They are fetched again once this broker knows it.
             let mut headers = entries(records).flatten().flat_map(BatchHeader::parse);
@@ -241,7 +241,7 @@ impl Partition {
             }
             Ok(state.follower_log())
         })?;
-        update_and_wake(&self.state, State::take_waiters);
+        lock_and_wake(&self.state, State::take_waiters);
         Ok(is_installed)
     }
 

@@ -1,7 +1,7 @@
 //! A replica as leader: runs the follower tracking and the ISR rules of [`Leader`] under the partition lock.
 
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
-use ottla_runtime::wait::update_and_wake;
+use ottla_runtime::wait::lock_and_wake;
 
 use super::{Partition, PartitionError, State};
 use crate::{FollowerFetch, IsrWish, Leader};
@@ -21,7 +21,7 @@ impl Partition {
         now: Now,
     ) -> Result<bool, PartitionError> {
         self.check_online()?;
-        update_and_wake(&self.state, |state, wakes| {
+        lock_and_wake(&self.state, |state, wakes| {
             state.check_leader(leader_epoch)?;
             let (end, min_isr) = (state.log.log_end_offset(), state.min_isr);
             state.latest_time = state.latest_time.max(now.monotonic);
@@ -61,7 +61,7 @@ impl Partition {
     ) -> Option<(LeaderEpoch, IsrWish)> {
         // An offline leader rejects fetches, so its healthy followers would seem to lag.
         self.check_online().ok()?;
-        update_and_wake(&self.state, |state, wakes| {
+        lock_and_wake(&self.state, |state, wakes| {
             let offsets = (state.high_watermark, state.log.log_end_offset());
             let proposal = state.leader.as_mut()?.wish(offsets, (state.lag_max, now), may_join);
             self.advance_high_watermark(state, wakes);
@@ -82,7 +82,7 @@ impl Partition {
 
     /// Drops the ISR proposal that is based on these epochs: the controller definitely rejected it.
     pub(crate) fn isr_rejected(&self, leader_epoch: LeaderEpoch, partition_epoch: i32) {
-        update_and_wake(&self.state, |state, wakes| {
+        lock_and_wake(&self.state, |state, wakes| {
             if let Some(leader) = state.proposing_leader(leader_epoch, partition_epoch) {
                 leader.refused();
                 leader.await_fetches();
@@ -115,7 +115,7 @@ impl Partition {
     /// join the ISR no longer holds it back. Returns whether this broker leads the partition and has
     /// followers.
     pub(crate) fn expire_followers(&self, now: Monotonic) -> bool {
-        update_and_wake(&self.state, |state, wakes| {
+        lock_and_wake(&self.state, |state, wakes| {
             if state.leader.is_none() {
                 return false;
             }

@@ -31,13 +31,13 @@ use bytestring::ByteString;
 use ottla_config::{
     CompressionType, RestoreState, TimestampType as TopicTimestampType, TopicConfig,
 };
+use ottla_locks::Mutex;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, PartitionIndex};
 use ottla_protocol::records::{Compression, TimestampType};
 use ottla_runtime::Counter;
-use ottla_runtime::wait::{WaitList, Waiter, Wakes, update_and_wake};
+use ottla_runtime::wait::{WaitList, Waiter, Wakes, lock_and_wake};
 use ottla_storage::{AppendError, CleanProgress, Log, LogConfig, ProduceRules, StorageError};
-use parking_lot::Mutex;
 
 use self::flush::Flush;
 use self::role::Replicas;
@@ -231,7 +231,7 @@ impl Partition {
         update: impl FnOnce(&mut Log, Offsets) -> Result<T, StorageError>,
     ) -> Result<T, PartitionError> {
         self.check_online()?;
-        let result = update_and_wake(&self.state, |state, wakes| {
+        let result = lock_and_wake(&self.state, |state, wakes| {
             if let Some(reason) = state.removed {
                 // Do not touch the files: the log's path may belong to another replica by now.
                 return Err(PartitionError::from(reason));
@@ -461,7 +461,7 @@ impl Partition {
 
     /// Marks the replica as permanently removed. All waiting and future requests fail.
     pub fn mark_removed(&self, reason: RemovalReason) {
-        let leave_directory = update_and_wake(&self.state, |state, wakes| {
+        let leave_directory = lock_and_wake(&self.state, |state, wakes| {
             state.removed = Some(reason);
             (state.is_leader, state.leader_epoch, state.leader) = (false, LeaderEpoch::NONE, None);
             state.take_waiters(wakes);
@@ -489,7 +489,7 @@ impl Partition {
         directory: &Arc<Directory>,
         take_over: impl FnOnce(&mut Log, &Log) -> Result<bool, E>,
     ) -> Result<bool, E> {
-        update_and_wake(&self.state, |state, wakes| {
+        lock_and_wake(&self.state, |state, wakes| {
             if state.removed.is_some() || !take_over(copy, &state.log)? {
                 return Ok(false);
             }

@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 
 use ottla_protocol::ids::{LeaderEpoch, Offset};
-use ottla_runtime::wait::update_and_wake;
+use ottla_runtime::wait::lock_and_wake;
 use ottla_storage::{AbortedTxn, ColdRead, Log, LogSlice, ReadError, StorageError};
 
 use super::{Offsets, Partition, PartitionError, State};
@@ -166,7 +166,7 @@ impl Partition {
             let directory = self.directory.load();
             self.storage_failed(&StorageError::io("read", &directory.path, error));
         }
-        update_and_wake(&self.state, State::take_waiters);
+        lock_and_wake(&self.state, State::take_waiters);
     }
 
     /// Returns the leader's offsets, after validating the client's `leader_epoch`.

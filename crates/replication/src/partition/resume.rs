@@ -1,7 +1,7 @@
 //! Continues an empty tiered leader after its remote segments, once its log was lost or its topic restored.
 
 use ottla_protocol::ids::{LeaderEpoch, Now};
-use ottla_runtime::wait::{Wakes, update_and_wake};
+use ottla_runtime::wait::{Wakes, lock_and_wake};
 use ottla_storage::{RemoteState, TxnEnd, TxnMarker};
 
 use super::{Partition, PartitionError, State};
@@ -27,7 +27,7 @@ impl Partition {
         now: Now,
     ) -> Result<bool, PartitionError> {
         self.check_online()?;
-        update_and_wake(&self.state, |state, wakes| {
+        lock_and_wake(&self.state, |state, wakes| {
             state.check_leader(Some(leader_epoch))?;
             let (end, next) = (state.log.log_end_offset(), remote.next_offset);
             if !state.log.is_tiered_and_blank() || end >= next {
@@ -52,7 +52,7 @@ impl Partition {
     #[doc(hidden)]
     pub fn abort_open_transactions(&self, now: Now) -> Result<(), PartitionError> {
         self.check_online()?;
-        update_and_wake(&self.state, |state, wakes| {
+        lock_and_wake(&self.state, |state, wakes| {
             state.check_leader(None)?;
             // Checked under the lock: once the restore has finished, producers may begin transactions.
             if self.restore_state().is_none() {

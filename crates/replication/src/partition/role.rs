@@ -9,7 +9,7 @@ use ottla_config::keys;
 use ottla_metadata::PartitionImage;
 use ottla_protocol::ids::{Now, Offset};
 use ottla_runtime::MetadataCache;
-use ottla_runtime::wait::update_and_wake;
+use ottla_runtime::wait::lock_and_wake;
 
 use super::Partition;
 use crate::{Leader, LeaderState};
@@ -43,7 +43,7 @@ impl Partition {
             isr: partition.isr.iter().copied().collect(),
             partition_epoch: partition.partition_epoch,
         };
-        update_and_wake(&self.state, |state, wakes| {
+        lock_and_wake(&self.state, |state, wakes| {
             state.latest_time = state.latest_time.max(now.monotonic);
             state.lag_max = Duration::from_millis(u64::try_from(lag_ms).unwrap_or(0));
             let (assigned, in_sync) = (replicas.replicas.len(), replicas.isr.len());

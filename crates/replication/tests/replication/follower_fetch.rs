@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use ottla_config::{ThrottledReplicas, TopicConfig};
 use ottla_fixtures::fake::{Deps, LOCAL, SentRequest, TOPIC_ID, image, only, topic};
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_protocol::messages::fetch_response::{
     EpochEndOffset, FetchableTopicResponse, PartitionData,
@@ -25,7 +26,6 @@ use ottla_replication::partition::{Directory, Partition};
 use ottla_replication::{LocalLogs, Partitions, ReplicaJob, ReplicaManager};
 use ottla_runtime::Runtime;
 use ottla_storage::LogConfig;
-use parking_lot::Mutex;
 
 const MIB: i32 = 1 << 20;
 const WAIT_MS: i32 = 500;

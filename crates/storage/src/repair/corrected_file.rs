@@ -7,8 +7,8 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::Arc;
 
+use ottla_locks::Mutex;
 use ottla_protocol::records::{BATCH_HEADER_LEN, correct_empty_batch};
-use parking_lot::Mutex;
 
 use crate::cold::{CachedFile, Prefetch};
 use crate::disk::DiskFile;

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use crate::common::*;
 use crate::compaction::*;
+use ottla_locks::Mutex;
 use ottla_protocol::ids::Offset;
 use ottla_storage::{
     CleanRules, CleanWork, Cleaning, DirEntry, Disk, DiskFile, Installing, Log, NamesWork,
     OpenMode, Space,
 };
 use ottla_testkit::MemDisk;
-use parking_lot::Mutex;
 
 const RULES: CleanRules = CleanRules {
     min_dirty_ratio: 0.0,

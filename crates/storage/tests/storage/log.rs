@@ -329,7 +329,7 @@ fn an_empty_leader_returns_end_offsets_for_unrecorded_epochs() {
 fn concurrent_flushes_and_truncations_do_not_conflict_on_files() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (log, _) = open(&disk, &small(), clean()).unwrap();
-    let log = parking_lot::Mutex::new(log);
+    let log = ottla_locks::Mutex::new(log);
     let done = std::sync::atomic::AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {

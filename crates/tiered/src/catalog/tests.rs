@@ -1,10 +1,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::{BrokerConfig, Settings};
+use ottla_locks::Mutex;
 use ottla_metadata::{ConfigResource, Image};
 use ottla_protocol::MetadataRecord;
 use ottla_protocol::messages::TopicRecord;
-use parking_lot::Mutex;
 
 use super::rollback::LostRetention;
 use super::source::{Description, topics_of};

@@ -2,11 +2,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_config::CustomMetadataFields;
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{BatchBuilder, BatchOptions, Compression, crc32_append};
 use ottla_storage::SegmentIndexes;
 use ottla_testkit::Rng;
-use parking_lot::Mutex;
 
 use super::chunks::{decode_sizes, encode_sizes};
 use super::verify::Verifier;

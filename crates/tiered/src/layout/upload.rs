@@ -4,9 +4,9 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use ottla_locks::Mutex;
 use ottla_protocol::records::{MAGIC_END, magic_of};
 use ottla_storage::{SegmentCopy, SegmentIndexes};
-use parking_lot::Mutex;
 
 use super::manifest::{IndexRange, IndexRanges};
 use super::verify::Verifier;

@@ -31,6 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use ottla_config::{RemoteStorageConfig, keys};
+use ottla_locks::Mutex;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_replication::partition::Partition;
@@ -38,7 +39,6 @@ use ottla_replication::{PartitionKey, Partitions, RemoteBoundary, RemoteLogs};
 use ottla_rpc::ControllerClient;
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::RemoteState;
-use parking_lot::Mutex;
 
 use self::append_hold::Outages;
 use self::copy::Copies;

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ottla_locks::Mutex;
 use ottla_protocol::ids::Offset;
 use ottla_replication::PartitionKey;
-use parking_lot::Mutex;
 
 use super::Logs;
 use crate::{RemoteLog, RemoteSegment};

@@ -35,6 +35,7 @@ use std::sync::{Arc, Weak};
 
 use imbl::OrdMap;
 use ottla_config::{MetadataTopicConfig, REMOTE_LOG_METADATA_TOPIC};
+use ottla_locks::{Mutex, RwLock};
 use ottla_metadata::Command;
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
 use ottla_replication::{PartitionKey, Partitions, ReplicaJob};
@@ -42,7 +43,6 @@ use ottla_rpc::{CommandResult, ControllerClient, PeerClient, Sender};
 use ottla_runtime::wait::{Waiter, Wake};
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::Disk;
-use parking_lot::{Mutex, RwLock};
 
 pub use self::codec::{CodecError, decode, encode};
 use self::driver::{Driver, Message};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use ottla_locks::Mutex;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::Monotonic;
 use ottla_runtime::Scheduler;
 use ottla_runtime::wait::{Waiter, Wakes};
-use parking_lot::Mutex;
 
 use super::cache::{Cache, Claim, Demand, Limits, Turn};
 use super::error::{RemoteReadError, Stop};

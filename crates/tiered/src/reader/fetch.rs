@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_replication::PartitionKey;
 use ottla_replication::partition::{Isolation, Read};
 use ottla_storage::EpochEntry;
-use parking_lot::Mutex;
 
 use super::RemoteRecords;
 use super::aborts::{AbortSearch, LocalAborts};

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_config::keys;
+use ottla_locks::Mutex;
 use ottla_protocol::ids::Monotonic;
 use ottla_replication::PartitionKey;
 use ottla_runtime::{MetadataCache, Scheduler};
-use parking_lot::Mutex;
 
 use super::ReaderDeps;
 use super::downloads::IDLE;

@@ -1,11 +1,11 @@
 //! Searches the remote records by timestamp, for ListOffsets (KIP-1075).
 
+use ottla_locks::Mutex;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Offset, Timestamp};
 use ottla_protocol::records::{BatchView, WalkLimits, records};
 use ottla_replication::PartitionKey;
 use ottla_storage::{EpochEntry, FoundTimestamp};
-use parking_lot::Mutex;
 
 use super::cache::fill_limit;
 use super::downloads::IDLE;

@@ -3,10 +3,10 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_runtime::wait::{Waiter, Wake};
 use ottla_storage::{EpochCache, RemoteState};
-use parking_lot::Mutex;
 
 use super::downloads::Downloads;
 use super::error::{RemoteReadError, Stop};

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use indexmap::IndexSet;
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_runtime::wait::{Waiter, Wake};
-use parking_lot::Mutex;
 
 use super::{FetchKey, FetchWant, Session, SessionPartition, Told};
 

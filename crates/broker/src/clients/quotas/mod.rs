@@ -22,10 +22,10 @@ use arc_swap::ArcSwap;
 pub use limits::Quota;
 pub(crate) use limits::Requester;
 use ottla_config::{BrokerConfig, keys};
+use ottla_locks::Mutex;
 use ottla_metadata::{Image, MutationQuota, QuotaExceeded};
 use ottla_protocol::ids::Monotonic;
 use ottla_runtime::TokenRate;
-use parking_lot::Mutex;
 
 use self::clients::Meters;
 use self::limits::{Limits, Scope};

@@ -10,11 +10,11 @@ mod subscriptions;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 pub use clients::{Sample, SampleKind};
+use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::records::{Compression, inflate};
 use ottla_protocol::{ErrorCode, Uuid};
-use parking_lot::Mutex;
 pub use subscriptions::ClientFacts;
 pub(crate) use subscriptions::Subscription;
 

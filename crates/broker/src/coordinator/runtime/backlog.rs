@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::Machine;
+use ottla_locks::{Mutex, MutexGuard};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_runtime::Runtime;
 use ottla_runtime::wait::Promise;
-use parking_lot::{Mutex, MutexGuard};
 
 use super::{Coordinator, Shard, State, Submission};
 use crate::coordinator::{CoordinatorJob, Coordinators};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use ottla_config::BrokerConfig;
 use ottla_coordinator::Machine;
+use ottla_locks::{Mutex, MutexGuard};
 use ottla_metadata::Image;
 use ottla_protocol::ids::Now;
-use parking_lot::{Mutex, MutexGuard};
 
 use super::{Coordinator, State};
 

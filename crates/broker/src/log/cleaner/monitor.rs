@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_storage::{CleanBacklog, CleanStats};
-use parking_lot::Mutex;
 
 use crate::log::id;
 use crate::observability::health::{HealthIssues, Kind};

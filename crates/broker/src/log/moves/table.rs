@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_locks::Mutex;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Now, Offset};
 use ottla_replication::Partitions;
 use ottla_replication::partition::{Directory, Partition, PartitionId};
-use parking_lot::Mutex;
 
 use super::future_log::FutureLog;
 use crate::log::id;

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 pub use cause::Cause;
 pub(crate) use cause::Kind;
+use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
-use parking_lot::Mutex;
 
 /// The tagged field of DescribeLogDirs and DescribeQuorum that asks for a health report, and carries it.
 pub const REPORT_TAG: u32 = ottla_protocol::private_tags::HEALTH_REPORT;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_config::RestoreState;
+use ottla_locks::Mutex;
 use ottla_metadata::names::is_internal_topic;
 use ottla_protocol::append_condition::{AppendCondition, CONDITION_FAILED, is_conditional};
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, PartitionIndex};
@@ -22,7 +23,6 @@ use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_security::Resource;
 use ottla_storage::{VerificationGuard, framing_error};
-use parking_lot::Mutex;
 
 use super::produce_recompression::recompression_ticket;
 use super::produce_txn::{self, Guards};

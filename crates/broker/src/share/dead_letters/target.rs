@@ -5,13 +5,13 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_config::keys;
 use ottla_coordinator::TopicPartition;
+use ottla_locks::Mutex;
 use ottla_metadata::{Command, Response};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_rpc::CommandResult;
-use parking_lot::Mutex;
 
 use super::{Source, WriteError};
 use crate::log::topic_config;

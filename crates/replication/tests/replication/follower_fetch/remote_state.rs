@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ottla_config::TopicConfig;
+use ottla_locks::Mutex;
 use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_protocol::messages::fetch_response::{EpochEndOffset as Diverging, PartitionData};
@@ -24,7 +25,6 @@ use ottla_replication::partition::{Isolation, PartitionError, Read};
 use ottla_replication::{PartitionKey, RemoteBoundary, RemoteLogs};
 use ottla_storage::{EpochCache, LocalRetention, RemoteState};
 use ottla_testkit::{Errno, Fault, OpKind};
-use parking_lot::Mutex;
 
 use super::Follower;
 use ottla_fixtures::fake::{LOCAL, SentRequest, TOPIC_ID, image, only, topic};

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use ottla_locks::Mutex;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerId, Timestamp};
 use ottla_replication::partition::{Isolation, Read};
 use ottla_storage::{AbortedTxn, EpochEntry};
 use ottla_testkit::raw;
-use parking_lot::Mutex;
 
 use self::rig::{Files, LIMITS, Rig, offsets_of, uncommitted};
 use super::Poll;
