@@ -66,6 +66,8 @@ struct Source {
     remaining: VecDeque<DeadLetters>,
     failures: u32,
     failing_since: Option<Monotonic>,
+    /// Whether a batch has got a permanent error since the last successful write.
+    was_rejected: bool,
     /// Since when the keys and values cannot be read; `None` if the last read succeeded.
     unreadable_since: Option<Monotonic>,
     /// The creation of the dead-letter topic that this source waits for.
@@ -114,6 +116,7 @@ impl Source {
             remaining: VecDeque::new(),
             failures: 0,
             failing_since: None,
+            was_rejected: false,
             unreadable_since: None,
             creation: None,
         }
@@ -213,7 +216,7 @@ impl SharePartitionManager {
         result: &Result<(), WriteError>,
     ) -> Option<Source> {
         match result {
-            Ok(()) | Err(WriteError::Disabled) => {}
+            Ok(()) | Err(WriteError::Disabled) => source.was_rejected = false,
             Err(WriteError::Permanent(reason)) => self.report_discarded(&source, reason),
             Err(WriteError::Retriable(reason)) => {
                 self.retry_source(source, reason);

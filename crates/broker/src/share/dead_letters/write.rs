@@ -263,8 +263,10 @@ impl SharePartitionManager {
     ) {
         let [_, failed] = &self.deps.metrics.dead_letter_batches;
         failed.add(u64::from(result.is_err()));
-        for (source, last) in parts {
-            if let (Err(WriteError::Permanent(reason)), 0) = (result, source.failures) {
+        for (mut source, last) in parts {
+            if let Err(WriteError::Permanent(reason)) = result
+                && !std::mem::replace(&mut source.was_rejected, true)
+            {
                 // The topic's limits may have changed since the batch was built.
                 self.retry_source(source, reason);
             } else if let Some(source) = self.complete_source(source, last, result) {

@@ -249,9 +249,9 @@ fn a_permanent_rejection_does_not_hold_back_the_group() {
         let mut cluster = start(&[leader]);
         configure(&mut cluster, (TOPIC, DLQ), "max.message.bytes", "100");
         let mut member = Member::new(&mut cluster, "g", DLQ);
-        member.acknowledge(&mut cluster, 0, &[REJECT; 3]);
+        member.acknowledge(&mut cluster, 0, &[REJECT; 20]);
         cluster.pass(600);
-        assert_eq!(member.lag(&mut cluster), RECORDS - 3, "leader {leader}");
+        assert_eq!(member.lag(&mut cluster), RECORDS - 20, "leader {leader}");
         assert!(is_reported(&cluster, "archives records without"));
     }
 }
@@ -283,6 +283,23 @@ fn a_batch_is_built_again_if_the_size_limit_drops_while_it_is_in_flight() {
     configure(&mut cluster, (TOPIC, DLQ), "max.message.bytes", "3000");
     cluster.stalled = |_| false;
     cluster.pass(1000);
+    assert_eq!(written(&mut cluster, 2).concat(), Vec::from_iter(0..RECORDS));
+}
+
+#[test]
+fn a_batch_is_built_again_if_the_size_limit_drops_during_a_retry() {
+    let mut cluster = start(&[2]);
+    let mut member = Member::new(&mut cluster, "g", DLQ);
+    cluster.broken = carries_dead_letters;
+    member.acknowledge(&mut cluster, 0, &[REJECT; RECORDS as usize]);
+    cluster.pass(100);
+    cluster.broken = |_| false;
+    cluster.stalled = carries_dead_letters;
+    cluster.pass(2000);
+    assert_eq!(cluster.outstanding(carries_dead_letters), 1);
+    configure(&mut cluster, (TOPIC, DLQ), "max.message.bytes", "3000");
+    cluster.stalled = |_| false;
+    cluster.pass(6000);
     assert_eq!(written(&mut cluster, 2).concat(), Vec::from_iter(0..RECORDS));
 }
 
