@@ -26,12 +26,13 @@ const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 /// The backoff after the controller rejects a registration or a heartbeat.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
-/// How long a controlled shutdown waits for a quorum whose majority has stopped. That outlasts a controller's
-/// restart, yet lets a whole cluster stop within a supervisor's usual 30 s.
-const STOPPED_QUORUM_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long an overdue controlled shutdown waits once the quorum's majority has stopped. That outlasts a
+/// controller's restart, yet lets a whole cluster stop within a supervisor's usual 30 s.
+const STOPPED_QUORUM_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The same if no broker is left to take over. Docker allows ten seconds for the whole shutdown by default.
-const LAST_BROKER_TIMEOUT: Duration = Duration::from_secs(5);
+/// When a controlled shutdown becomes overdue. Without a quorum, the last broker stops then: Docker allows ten
+/// seconds for the whole shutdown by default.
+const OVERDUE_AFTER: Duration = Duration::from_secs(5);
 
 /// A broker's lifecycle stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +72,8 @@ struct State {
     deadline: Monotonic,
     /// When a controlled shutdown becomes overdue; `None` once it is.
     overdue_at: Option<Monotonic>,
-    leaving_since: Monotonic,
+    /// When an overdue shutdown first found the quorum's majority stopped, since the last successful heartbeat.
+    quorum_stopped_at: Option<Monotonic>,
     /// The last rejection, so that a repeated error is logged only once.
     last_logged_error: Option<ErrorCode>,
     stage_waiters: WaitList,
@@ -105,7 +107,7 @@ impl BrokerLifecycle {
             next_at: Monotonic(0),
             deadline: Monotonic::NEVER,
             overdue_at: Some(Monotonic::NEVER),
-            leaving_since: Monotonic(0),
+            quorum_stopped_at: None,
             last_logged_error: None,
             stage_waiters: WaitList::default(),
             is_urgent: false,
@@ -153,8 +155,7 @@ impl BrokerLifecycle {
             state.in_flight = None;
             state.next_at = Monotonic(0);
             state.deadline = deadline;
-            state.leaving_since = node.runtime.monotonic();
-            state.overdue_at = Some(state.leaving_since.plus(LAST_BROKER_TIMEOUT));
+            state.overdue_at = Some(node.runtime.monotonic().plus(OVERDUE_AFTER));
         }
         node.runtime.schedule_control(node.runtime.monotonic());
     }
@@ -281,7 +282,7 @@ impl State {
             let mut others =
                 image.brokers().filter(|it| it.is_active() && it.id != node.cache.node_id());
             others.all(|broker| stopped.contains(&broker.id))
-                || now.since(self.leaving_since) >= STOPPED_QUORUM_TIMEOUT
+                || now.since(*self.quorum_stopped_at.get_or_insert(now)) >= STOPPED_QUORUM_TIMEOUT
         };
         let reason = if now >= self.deadline {
             "the controller has not approved the controlled shutdown in time"
@@ -354,6 +355,7 @@ node.cache.epoch(), node.cache.node_id()
         }
         if matches!(self.stage, Stage::Serving | Stage::Leaving) {
             node.quorum.forget_contacts();
+            self.quorum_stopped_at = None;
         }
         self.disks.on_heartbeat_response(&response);
         if StorageReport::is_requested(&response) {

@@ -89,3 +89,20 @@ fn a_shutdown_is_clean_however_long_the_logs_take_to_sync() {
     cluster.node(2).broker.shut_down();
     assert!(cluster.disks[1].get("/data/.kafka_cleanshutdown").is_some());
 }
+
+#[test]
+fn a_stopping_leader_serves_until_a_controller_that_hung_has_restarted() {
+    let mut cluster = Cluster::start(3);
+    cluster.create("t", &[2, 3]);
+    cluster.silent.push(0);
+    cluster.holds = |_, call| call.to.port == 9011;
+    assert_eq!(stage_after(&mut cluster, 2, 25_000), Stage::Leaving);
+    cluster.kill(1);
+    cluster.silent.clear();
+    cluster.heal();
+    cluster.run_for(12_000);
+    assert_eq!(cluster.node(2).broker.stage(), Stage::Leaving);
+    cluster.start_node(1);
+    cluster.until(|cluster| cluster.node(2).broker.stage() == Stage::Gone, "handed over");
+    assert_eq!(cluster.leader("t"), 3);
+}
