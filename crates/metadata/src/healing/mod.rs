@@ -261,16 +261,15 @@ impl Healer {
         let is_current = |(planned, until): &(Goal, Monotonic)| *planned == goal && now < *until;
         if !self.planned.as_ref().is_some_and(is_current) {
             self.changes.clear();
-            if step.moves() >= settings.moves_max {
+            if !step.has_slot(settings) {
                 return;
             }
             self.advance_planning(goal, step, now, result);
         }
         let mut has_skipped = false;
         for _ in 0..CHANGES_MAX {
-            let has_slot = |change: &mut Change| {
-                step.moves() < settings.moves_max || change.adding().next().is_none()
-            };
+            let has_slot =
+                |change: &mut Change| step.has_slot(settings) || change.adding().next().is_none();
             let Some(change) = self.changes.pop_front_if(has_slot) else { break };
             has_skipped |= !step.start(&change);
             if self.changes.is_empty() && (has_skipped || step.moves() == 0) {

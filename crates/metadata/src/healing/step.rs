@@ -22,6 +22,9 @@ use crate::record::VersionedRecord;
 const RATE: &str = "follower.replication.throttled.rate";
 const THROTTLED_REPLICAS: &str = "follower.replication.throttled.replicas";
 
+/// The limit on all moves, which keeps the ledger within the size of a config value.
+const LEDGER_MOVES_MAX: usize = 400;
+
 pub(super) struct Step<'a> {
     /// A working copy of the metadata image. Reassignment and topic throttle records are applied to
     /// it as they are built, so that later decisions see them.
@@ -61,6 +64,18 @@ impl<'a> Step<'a> {
     /// adding.
     pub(super) fn moves(&self) -> usize {
         self.ledger.moves.len()
+    }
+
+    /// Whether another move may start. The move of a partition without a leader copies nothing and
+    /// may never end, so it takes no slot.
+    pub(super) fn has_slot(&self, settings: Settings) -> bool {
+        let moving = self
+            .ledger
+            .moves
+            .iter()
+            .filter_map(|one| self.image.partition(one.topic, one.partition));
+        let copying = moving.filter(|state| state.leader().is_some()).count();
+        copying < settings.moves_max && self.moves() < LEDGER_MOVES_MAX
     }
 
     /// Whether any ongoing reassignment was requested by a client, rather than started

@@ -455,3 +455,19 @@ fn a_full_throttle_list_does_not_stop_a_move() {
     healing.wait(DELAY_SECONDS + 10);
     assert_eq!(healing.adding(), [2]);
 }
+
+#[test]
+fn a_move_that_has_lost_its_leader_does_not_block_the_other_partitions() {
+    let mut healing = Healing::new(1, &[&[1][..]; 6]);
+    healing.set("", "ottla.self.healing.moves.max", "1");
+    healing.start(2);
+    healing.wait(10);
+    assert_eq!(healing.adding(), [2]);
+    healing.start(3);
+    healing.cluster.create("u", &[&[3, 1], &[3, 1]]);
+    healing.kill(1);
+    healing.wait(DELAY_SECONDS + 10);
+    let others = healing.cluster.image().topic("u").unwrap().partitions();
+    assert_eq!(others.filter(|(_, state)| state.is_reassigning()).count(), 1);
+    assert_eq!(healing.adding(), [2], "the partial copy may be all that is left");
+}
