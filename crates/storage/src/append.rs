@@ -69,9 +69,31 @@ impl Log {
     /// leader epoch, and writes it with one vectored write, without copying the records. The first
     /// batch of a transaction needs a guard from [`Log::begin_verification`].
     ///
+    /// After a storage error, the producer's later batches are out of order until it retries this one.
+    ///
     /// # Errors
     /// See [`AppendError`]. A rejected batch leaves the log unchanged.
     pub fn append_as_leader(
+        &mut self,
+        batch: &ValidatedBatch<'_>,
+        guard: Option<VerificationGuard>,
+        leader_epoch: LeaderEpoch,
+        now: Now,
+    ) -> Result<Appended, AppendError> {
+        let appended = self.append_untracked(batch, guard, leader_epoch, now);
+        if matches!(appended, Err(AppendError::Storage(_))) {
+            self.producers.await_retry(batch.header(), now.wall, self.config.producers_max);
+        }
+        appended
+    }
+
+    /// Like [`Log::append_as_leader`], but does not track a failed batch. The caller must keep an
+    /// unknown producer's later batches from overtaking it.
+    ///
+    /// # Errors
+    /// As [`Log::append_as_leader`].
+    #[doc(hidden)]
+    pub fn append_untracked(
         &mut self,
         batch: &ValidatedBatch<'_>,
         guard: Option<VerificationGuard>,

@@ -384,6 +384,21 @@ impl Producers {
         Some(guard)
     }
 
+    /// Rejects an unknown producer's later batches until it has retried `failed`, which was not written.
+    /// Such a producer may start at any sequence number, so a smaller batch could overtake that one.
+    pub(crate) fn await_retry(&mut self, failed: &BatchHeader, wall: Timestamp, max: u32) {
+        let BatchHeader {
+            producer_id, producer_epoch: epoch, base_sequence: first_sequence, ..
+        } = *failed;
+        if failed.has_producer_id() && self.get(producer_id).is_none() {
+            self.verify(
+                &Unverified { producer_id, epoch, first_sequence, implicit: false },
+                wall,
+                max,
+            );
+        }
+    }
+
     /// Whether `guard` matches the producer's pending verification.
     pub(crate) fn is_verified(
         &self,

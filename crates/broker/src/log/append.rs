@@ -132,8 +132,9 @@ impl LogManager {
         now: Now,
     ) -> Result<AppendOutcome, Failure> {
         let checked = self.rejections.check(partition, batch.header(), now.monotonic);
-        let outcome =
-            checked.and_then(|()| partition.append(batch, guard, now).map_err(Failure::Rejected));
+        let outcome = checked.and_then(|()| {
+            partition.append_untracked(batch, guard, now).map_err(Failure::Rejected)
+        });
         if let Err(Failure::Rejected(error)) = &outcome {
             self.rejections.record(id(partition), batch.header(), error.into(), now.monotonic);
         }

@@ -40,6 +40,20 @@ impl Partition {
         self.append_with(now, |log, epoch| log.append_as_leader(batch, guard, epoch, now))
     }
 
+    /// Like [`Partition::append`], for a caller that tracks failed batches; see [`Log::append_untracked`].
+    ///
+    /// # Errors
+    /// As [`Partition::append`].
+    #[doc(hidden)]
+    pub fn append_untracked(
+        &self,
+        batch: &ValidatedBatch<'_>,
+        guard: Option<VerificationGuard>,
+        now: Now,
+    ) -> Result<AppendOutcome, PartitionError> {
+        self.append_with(now, |log, epoch| log.append_untracked(batch, guard, epoch, now))
+    }
+
     /// Like [`Partition::append`], but returns `None` instead of appending unless the condition holds.
     ///
     /// # Errors
@@ -59,7 +73,7 @@ impl Partition {
             if actual != condition {
                 return Ok(None);
             }
-            let appended = state.log.append_as_leader(batch, None, state.leader_epoch, now)?;
+            let appended = state.log.append_untracked(batch, None, state.leader_epoch, now)?;
             let outcome = self.complete_append(state, appended, wakes);
             Ok(Some(AppendOutcome {
                 flush: self.after_append(state, appended.rolled, now),

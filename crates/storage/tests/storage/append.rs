@@ -38,3 +38,18 @@ fn storage_errors_and_corrupt_batches_report_no_log_start_offset() {
     let error = append(&mut log, &batch(0, &["v"])).unwrap_err();
     assert_eq!((error.code(), error.reports_log_start()), (ErrorCode::KafkaStorageError, false));
 }
+
+#[test]
+fn a_first_batch_that_hit_a_full_disk_is_not_overtaken() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+    append(&mut log, &batch(0, &["other"])).unwrap();
+    let [first, second] = [0, 1].map(|sequence| build(idempotent(7, 0, sequence), 0, &["v"]));
+    disk.fail(Fault::on(OpKind::Write).error(Errno::NoSpace));
+    append(&mut log, &first).unwrap_err();
+    disk.clear_faults();
+    let error = append(&mut log, &second).unwrap_err();
+    assert_eq!(error.code(), ErrorCode::OutOfOrderSequenceNumber);
+    append(&mut log, &first).unwrap();
+    append(&mut log, &second).unwrap();
+}
