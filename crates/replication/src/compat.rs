@@ -6,8 +6,7 @@ impl Partition {
     #[doc(hidden)]
     #[deprecated(note = "use `suspend_flushes`, which cannot fail")]
     pub fn hold_flushes(&self) -> bool {
-        self.suspend_flushes();
-        true
+        self.hold_flushes_if_idle()
     }
 
     #[doc(hidden)]

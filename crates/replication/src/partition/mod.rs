@@ -479,7 +479,7 @@ impl Partition {
 
     /// Swaps the log with its `copy` in `directory`, if `take_over` confirms that the copy is complete and
     /// renamed. Call `suspend_flushes` first. Returns true after a swap: `copy` is then the old log, and the
-    /// caller must request a flush.
+    /// caller must request a flush. After `hold_flushes`, it must submit one without a request.
     ///
     /// # Errors
     /// The error of `take_over`; the log is then unchanged.
@@ -501,9 +501,11 @@ impl Partition {
             state.log.on_high_watermark(high_watermark);
             self.directory.store(Arc::clone(directory));
             state.are_flushes_suspended = false;
-            if state.flush == Flush::Running {
-                state.flush = Flush::Obsolete;
-            }
+            state.flush = match state.flush {
+                Flush::Idle => Flush::Idle,
+                Flush::Held => Flush::Running,
+                Flush::Running | Flush::Obsolete => Flush::Obsolete,
+            };
             state.take_waiters(wakes);
             Ok(true)
         })

@@ -15,7 +15,8 @@ use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{Directory, Partition, Unsynced};
 use ottla_replication::{LocalLogs, ReplicaJob, ReplicaManager};
 use ottla_runtime::Runtime;
-use ottla_storage::LogConfig;
+use ottla_storage::{Log, LogConfig, OpenLog};
+use ottla_testkit::MemDisk;
 
 const LAG_MAX_MS: i64 = 10_000;
 
@@ -225,14 +226,45 @@ fn a_leader_in_an_offline_directory_does_not_shrink_the_isr() {
 }
 
 #[test]
-#[expect(deprecated, reason = "tests the released name")]
-fn a_flush_that_ends_while_flushes_are_held_does_not_advance_the_recovery_point() {
+fn a_flush_that_ends_while_flushes_are_suspended_does_not_advance_the_recovery_point() {
     let Fixture { deps, partition, .. } = Fixture::with_lagging_follower();
     assert!(partition.request_flush());
     let work = partition.flush_work().unwrap();
-    assert!(partition.hold_flushes());
+    partition.suspend_flushes();
     partition.flushed(work.run().map(|()| work.covers), deps.runtime.now());
     assert_eq!((partition.recovery_point(), partition.request_flush()), (Offset(0), false));
     partition.release_flushes();
     assert!(partition.request_flush());
+}
+
+#[test]
+#[expect(deprecated, reason = "tests the released method")]
+fn flushes_can_be_held_only_while_none_runs() {
+    let Fixture { deps, partition, .. } = Fixture::with_lagging_follower();
+    assert!(partition.request_flush());
+    let work = partition.flush_work().unwrap();
+    assert!(!partition.hold_flushes());
+    partition.flushed(work.run().map(|()| work.covers), deps.runtime.now());
+    assert_eq!(partition.recovery_point(), Offset(1));
+    assert!(partition.hold_flushes() && !partition.request_flush());
+    partition.release_flushes();
+    assert!(partition.request_flush());
+}
+
+#[test]
+#[expect(deprecated, reason = "tests the released method")]
+fn a_switch_with_held_flushes_starts_the_flush_that_its_caller_submits() {
+    let Fixture { deps, partition, .. } = Fixture::new();
+    let (disk, now) = (Arc::new(MemDisk::with_dirs(&["/more"])), deps.runtime.now());
+    let options =
+        OpenLog { recovery_point: Offset(0), log_start_offset: Offset(0), clean: false, now };
+    let (mut copy, _) =
+        Log::open(disk, "/more/orders-0".into(), LogConfig::default(), options).unwrap();
+    assert!(partition.hold_flushes());
+    assert_eq!(
+        partition.switch_log::<()>(&mut copy, &partition.directory(), |_, _| Ok(true)),
+        Ok(true)
+    );
+    partition.release_flushes();
+    assert!(!partition.request_flush(), "two flushes would run at once");
 }
