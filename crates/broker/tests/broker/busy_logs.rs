@@ -155,3 +155,17 @@ fn flush_ms_applies_during_the_pause_after_a_slow_background_flush() {
     (0..80).for_each(|_| node.pass(100));
     assert_eq!(slow.recovery_point(), Offset(2));
 }
+
+#[test]
+fn a_change_to_the_delete_policy_ends_a_running_compaction() {
+    let disk = formatted();
+    let node = Node::start_with(&disk, &SLOW_CLEANER).unwrap();
+    let partition = topic(&node, "t", &[]);
+    write(&node, &partition, (0..50).chain(40..50));
+    seal(&node, &partition);
+    await_compaction(&node, &disk);
+    set(&node, (TOPIC, "t"), ("cleanup.policy", Some("delete")));
+    (0..100).for_each(|_| node.pass(100));
+    assert_eq!(records(&partition), 60);
+    assert!(!disk.tree().iter().any(|name| name.ends_with(".cleaned")));
+}

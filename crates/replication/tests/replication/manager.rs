@@ -268,3 +268,18 @@ fn a_switch_with_held_flushes_starts_the_flush_that_its_caller_submits() {
     partition.release_flushes();
     assert!(!partition.request_flush(), "two flushes would run at once");
 }
+
+#[test]
+fn a_checkpointed_or_fetched_high_watermark_stays_within_the_log() {
+    let fixture = Fixture::with_lagging_follower();
+    fixture.become_follower();
+    let partition = &fixture.partition;
+    fixture
+        .respond(fixture.take_fetch().0, PartitionData { high_watermark: 9, ..Default::default() });
+    assert_eq!(partition.high_watermark(), Offset(1));
+    partition.update_log(|log, _| Ok(log.increase_log_start_offset(Offset(1)))).unwrap();
+    for checkpointed in [0, 9] {
+        partition.restore_high_watermark(Offset(checkpointed));
+        assert_eq!(partition.high_watermark(), Offset(1), "{checkpointed}");
+    }
+}

@@ -53,3 +53,23 @@ fn a_first_batch_that_hit_a_full_disk_is_not_overtaken() {
     append(&mut log, &first).unwrap();
     append(&mut log, &second).unwrap();
 }
+
+#[test]
+fn a_follower_appends_nothing_of_a_response_whose_offsets_decrease() {
+    let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &small(), clean()).unwrap();
+    log.append_as_follower(&[0, 2, 1].map(|offset| placed(offset, "v")).concat(), at(0))
+        .unwrap_err();
+    assert_eq!((log.log_end_offset(), log.size_bytes()), (Offset(0), 0));
+}
+
+#[test]
+fn a_message_of_an_old_format_counts_toward_the_preceding_leader_epoch() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+    let records = [placed(0, "v"), raw::legacy_message(1, 1, b"k", b"v")];
+    log.append_as_follower(&records.concat(), at(0)).unwrap();
+    let (recovered, _) = open(&disk.crash_keep_all(), &small(), unclean(Offset(0))).unwrap();
+    for log in [log, recovered] {
+        assert_eq!(log.end_offset_for_epoch(EPOCH), (EPOCH, Offset(2)));
+    }
+}

@@ -533,3 +533,16 @@ fn recovery_keeps_the_start_of_an_epoch_whose_first_batch_was_compacted() {
         assert_eq!(log.end_offset_for_epoch(old), (old, Offset(1)));
     }
 }
+
+#[test]
+fn a_producers_empty_batch_is_removed_once_the_producer_expires() {
+    let (_disk, mut log) = new_log();
+    append_at(&mut log, &build(idempotent(7, 0, 0), 0, &["old"]), 0);
+    put(&mut log, "k", Some("new"), 0);
+    seal(&mut log, 0);
+    for (now, batches) in [(0, 2), (small().producer_expiry_ms, 1)] {
+        log.expire_producers(at(now).wall);
+        clean(&mut log, now);
+        assert_eq!(headers(&log).len(), batches, "after {now} ms");
+    }
+}

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::common::*;
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::{Offset, ProducerId};
+use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerId};
 use ottla_storage::dirs::PartitionMetadata;
 use ottla_storage::{AppendError, Disk, Log, LogConfig, SharedFlush, StorageError, is_temporary};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng};
@@ -264,7 +264,9 @@ fn a_log_whose_directory_was_renamed_is_found_there_once_it_is_flushed() {
     shared.rename(&moving, Path::new(DIR)).unwrap();
     log.moved_to(Path::new(DIR), Offset(1));
     assert_eq!(log.flushed_offset(), Offset(1), "only what its predecessor had synced");
+    log.assign_epoch_start(LeaderEpoch(4));
     flush(&mut log);
+    assert_eq!(disk.get(format!("{DIR}/leader-epoch-checkpoint")).unwrap(), b"0\n2\n3 0\n4 2\n");
     assert_eq!(log.flushed_offset(), Offset(2));
     let (log, _) = open(&disk.crash_drop_all(), &config(), unclean(Offset(0))).unwrap();
     assert_eq!(read_all(&log, Offset(0)), [(0, "a".to_owned()), (1, "b".to_owned())]);

@@ -109,3 +109,47 @@ fn indexes_without_a_segment_are_deleted() {
     open(&disk, &small(), clean()).unwrap();
     assert_eq!(orphans.map(|path| disk.get(path)), [None, None, None]);
 }
+
+#[test]
+fn a_segment_split_by_kafka_is_replaced_only_if_all_its_parts_are_staged() {
+    for (suffix, bases) in [(".cleaned", &[0, 2][..]), (".swap", &[0, 1, 2])] {
+        let disk = MemDisk::with_dirs(&["/data", DIR]);
+        disk.put(segment_path(0), &[placed(0, "a"), placed(1, "b")].concat());
+        disk.put(segment_path(0) + suffix, &placed(0, "a"));
+        disk.put(segment_path(1) + ".swap", &placed(1, "b"));
+        disk.put(segment_path(2), &placed(2, "c"));
+        let (log, _) = open(&disk, &small(), unclean(Offset(0))).unwrap();
+        assert_eq!(log.segment_bases().map(|base| base.0).collect::<Vec<_>>(), bases, "{suffix}");
+        assert_eq!(read_all(&log, Offset(0)).len(), 3, "{suffix}");
+    }
+}
+
+#[test]
+fn recovery_sets_aside_the_batches_whose_relative_offsets_overflow() {
+    let (disk, far) = (MemDisk::with_dirs(&["/data", DIR]), placed(1 << 31, "far"));
+    disk.put(segment_path(0), &[placed(0, "near"), far.clone()].concat());
+    let (log, report) = open(&disk, &small(), unclean(Offset(0))).unwrap();
+    assert_eq!(log.log_end_offset(), Offset(1));
+    assert_eq!(disk.get(&report.cut.unwrap().kept[0]), Some(far));
+}
+
+#[test]
+fn checkpointed_leader_epochs_outside_the_log_are_dropped() {
+    for options in [clean(), unclean(Offset(6))] {
+        let disk = MemDisk::with_dirs(&["/data", DIR]);
+        disk.put(segment_path(5), &placed(5, "v"));
+        disk.put(format!("{DIR}/leader-epoch-checkpoint"), b"0\n3\n1 0\n3 4\n4 9\n");
+        let (log, _) = open(&disk, &small(), options).unwrap();
+        let epochs = log.epochs().iter().map(|entry| (entry.epoch, entry.start_offset));
+        assert_eq!(epochs.collect::<Vec<_>>(), [(EPOCH, Offset(5))], "{options:?}");
+    }
+}
+
+#[test]
+fn a_log_that_ends_below_its_checkpointed_start_restarts_there() {
+    let disk = MemDisk::with_dirs(&["/data", DIR]);
+    disk.put(segment_path(0), &placed(0, "deleted"));
+    let options = OpenLog { log_start_offset: Offset(5), ..unclean(Offset(0)) };
+    let (log, _) = open(&disk, &small(), options).unwrap();
+    assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(5), Offset(5)));
+}

@@ -2,7 +2,7 @@
 
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::BatchOptions;
-use ottla_storage::{Log, LogConfig};
+use ottla_storage::{Log, LogConfig, OpenLog};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 use crate::common::*;
@@ -11,6 +11,10 @@ fn new_log(config: &LogConfig) -> (MemDisk, Log) {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (log, _) = open(&disk, config, clean()).unwrap();
     (disk, log)
+}
+
+fn has_snapshot(disk: &MemDisk, offset: i64) -> bool {
+    disk.get(format!("{DIR}/{offset:020}.snapshot")).is_some()
 }
 
 fn sequenced(sequence: i32) -> Vec<u8> {
@@ -118,4 +122,47 @@ fn a_producer_with_an_open_transaction_does_not_expire() {
     }
     log.expire_producers(Timestamp(T0 + small().producer_expiry_ms));
     assert_eq!(log.producers().map(|state| state.producer_id.0).collect::<Vec<_>>(), [8]);
+}
+
+#[test]
+fn a_snapshot_beyond_the_recovered_log_end_is_deleted() {
+    let (disk, mut log) = new_log(&small());
+    log.append_as_follower(&[replicated(0), replicated(1)].concat(), at(0)).unwrap();
+    log.close(at(0)).unwrap();
+    assert!(has_snapshot(&disk, 2));
+    disk.put(segment_path(0), &replicated(0));
+    let (mut log, _) = open(&disk, &small(), unclean(Offset(0))).unwrap();
+    assert!(!has_snapshot(&disk, 2));
+    assert!(!append(&mut log, &sequenced(1)).unwrap().duplicate);
+}
+
+#[test]
+fn snapshots_do_not_outlast_their_segment_or_accumulate_with_restarts() {
+    let (disk, mut log) = new_log(&small());
+    for sequence in 0..8 {
+        append(&mut log, &sequenced(sequence)).unwrap();
+        if sequence < 2 {
+            log.roll(at(0)).unwrap();
+        }
+        log.close(at(0)).unwrap();
+        let options = OpenLog { recovery_point: log.log_end_offset(), ..clean() };
+        log = open(&disk, &small(), options).unwrap().0;
+    }
+    log.increase_log_start_offset(Offset(2));
+    let retired = log.enforce_retention(Offset(8), at(0)).unwrap().unwrap();
+    retired.names.run().unwrap();
+    retired.files.run().unwrap();
+    assert_eq!(
+        [1, 2, 3, 4, 5, 8].map(|offset| has_snapshot(&disk, offset)),
+        [false, true, false, false, false, true]
+    );
+}
+
+#[test]
+fn the_last_stable_offset_follows_a_log_start_offset_inside_an_open_transaction() {
+    let (_, mut log) = new_log(&small());
+    let options = BatchOptions { transactional: true, ..idempotent(7, 0, 0) };
+    append(&mut log, &build(options, 0, &["a", "b", "c"])).unwrap();
+    log.increase_log_start_offset(Offset(2));
+    assert_eq!(log.last_stable_offset(Offset(3)), Offset(2));
 }

@@ -103,3 +103,16 @@ fn the_size_limit_applies_again_after_recompression() {
     });
     assert_eq!(errors, [None, Some(ErrorCode::MessageTooLarge)]);
 }
+
+#[test]
+fn retention_spares_a_running_read_and_an_empty_active_segment() {
+    let config = LogConfig { retention_ms: 1, retention_bytes: 0, ..small() };
+    let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &config, clean()).unwrap();
+    let records = placed(0, &"v".repeat(300_000));
+    log.append_as_follower(&records, at(0)).unwrap();
+    log.roll(at(0)).unwrap();
+    let slice = log.read(Offset(0), 1, Offset(1), true).unwrap();
+    log.enforce_retention(Offset(1), at(1000)).unwrap().unwrap().names.run().unwrap();
+    assert!(slice.read().unwrap() == records && slice.is_intact());
+    assert!(log.enforce_retention(Offset(1), at(2000)).unwrap().is_none());
+}
