@@ -293,8 +293,9 @@ impl Moves {
         }
         let budget = (rate / STEPS_PER_SECOND).clamp(STEP_BYTES_MIN, CHUNK_BYTES.into());
         let copied = future.copy_chunk(partition, budget as u32, now)?;
-        let Some(bytes) = copied.filter(|_| future.end() < end) else { return Ok(None) };
-        Ok(Some(self.ctx.millis_until(self.throttle.charge(worker, bytes, now.monotonic))))
+        let due = copied.map(|bytes| self.throttle.charge(worker, bytes, now.monotonic));
+        // The worker's next move waits for the last chunk of this one.
+        Ok(due.filter(|_| future.end() < end).map(|due| self.ctx.millis_until(due)))
     }
 
     /// Whether the metadata assigns the replica to `target`. True if `metadata.version` has no directories.

@@ -184,6 +184,29 @@ fn throttled_moves_end_one_by_one_although_their_producers_together_exceed_the_l
 }
 
 #[test]
+fn the_rate_limit_applies_to_logs_that_fit_into_one_step() {
+    let (_, node) = node_with_topic(&[]);
+    set_rate(&node, &mut node.connect());
+    let move_small = |number| {
+        let topic = format!("small{number}");
+        create(&node, &mut node.connect(), &topic, &[]);
+        let replica = replica_of(&node, &topic);
+        append(&node.broker, &replica, 16_000);
+        let target = if replica.directory().path == Path::new(DIR) { MORE } else { DIR };
+        assert_eq!(try_move_to(&node, &mut node.connect(), target, &topic), ErrorCode::None);
+        move || replica.directory().path == Path::new(target)
+    };
+    let moves: Vec<_> = (0..20).map(move_small).collect();
+    let moved_after = |millis: i32| {
+        (0..millis / 10).for_each(|_| node.pass(10));
+        moves.iter().filter(|has_moved| has_moved()).count()
+    };
+    // The limit allows ten logs per second, and each of the two workers pays after its copy.
+    assert!(moved_after(1000) <= 12);
+    assert_eq!(moved_after(2000), 20);
+}
+
+#[test]
 fn a_move_that_backs_off_does_not_delay_another() {
     let disk = formatted_with(&[DIR, MORE]);
     let node =
