@@ -74,6 +74,19 @@ async fn a_half_closed_connection_gets_the_response_to_a_parked_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_half_closed_connection_is_idle_although_its_request_is_parked() {
+    let settings = Settings { idle: Some(Duration::from_millis(200)), ..Settings::default() };
+    let (running, log) = start_scripted(settings, MemoryBudget::unlimited(), |c| {
+        c.frames_max = 2;
+        c.on_frame = |c, now| c.deadline = Some(now + Duration::from_hours(1));
+    });
+    let mut stream = connect(running.address).await;
+    send(&mut stream, &framed(b"fetch")).await;
+    stream.shutdown().await.unwrap();
+    assert_eq!(log.wait_closed(1).await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_protocol_side_closes_after_its_last_answer() {
     let (running, log) = start_scripted(Settings::default(), MemoryBudget::unlimited(), |c| {
         c.frames_max = 2;
