@@ -7,8 +7,11 @@
 
 use std::collections::BTreeMap;
 
+#[doc(hidden)]
+pub use crate::checkers::deadlines::Operation;
 use crate::driver::Simulation;
 pub use crate::faults::schedule::FaultKind;
+pub use crate::load::FIRST_BUSY_SEED;
 use crate::model::{Counts, Coverage, TieredCounts};
 pub use crate::mutation::ClusterMutation as Mutation;
 use crate::profile::Profile;
@@ -77,6 +80,9 @@ pub struct Report {
     /// The rare states that the run reached.
     #[doc(hidden)]
     pub coverage: Coverage,
+    /// The number of operations of each kind that ended under load.
+    #[doc(hidden)]
+    pub operations: BTreeMap<Operation, u64>,
 }
 
 /// Whether the seed begins with a fault that fast failover must judge. This does not run the seed.
@@ -124,6 +130,7 @@ pub fn simulate(seed: u64, options: &Options) -> Report {
     let lost_metadata = u64::from(simulation.has_lost_remote_metadata());
     Report {
         result,
+        operations: simulation.deadlines.finished,
         coverage: simulation.model.coverage,
         tiered: TieredCounts { lost_metadata, ..simulation.model.archive.counts },
         faults: simulation.faults.injected,

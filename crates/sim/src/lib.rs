@@ -15,7 +15,8 @@
 //!   fsync before they acknowledge, so exactly-once semantics must hold under every fault.
 //! - [`cluster::run`] simulates several nodes on a network that delays, resets and partitions connections.
 //!   With [`cluster::Options::is_tiered`], the nodes share an object store that is slow, fails and loses
-//!   responses.
+//!   responses. The seeds from [`cluster::FIRST_BUSY_SEED`] on add a steady `load`, jobs that interleave, and
+//!   deadlines.
 //!
 //! The library uses no threads, clocks or files. The binary runs many seeds in parallel.
 
@@ -32,6 +33,7 @@ mod clients;
 pub mod cluster;
 mod driver;
 mod faults;
+mod load;
 mod model;
 mod mutation;
 mod profile;

@@ -6,14 +6,14 @@ use std::ops::Range;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use ottla_sim::cluster::{self, FaultKind};
+use ottla_sim::cluster::{self, FIRST_BUSY_SEED, FaultKind, Operation};
 use ottla_sim::{Counterexample, Options, TieredCounts, ViolationKind};
 use parking_lot::Mutex;
 
 const USAGE: &str = "\
 usage: ottla-sim [--cluster | --cluster-3.9 | --tiered] --seed N [--trace]
        ottla-sim [--cluster | --cluster-3.9 | --tiered] (--seeds A..B | --random --minutes N)
-                 [--threads N] [--fail-fast]
+                 [--busy] [--threads N] [--fail-fast]
 
   --cluster      simulate a cluster instead of a single node
   --cluster-3.9  simulate a cluster at the feature levels of Kafka 3.9
@@ -21,7 +21,8 @@ usage: ottla-sim [--cluster | --cluster-3.9 | --tiered] --seed N [--trace]
   --seed N       run one seed and print its outcome
   --seeds A..B   run the seeds from A up to, but not including, B
   --trace        print every event and the brokers' logs
-  --random       choose random seeds
+  --random       choose random seeds; one in eight of a cluster is busy
+  --busy         simulate a cluster under steady load: the seeds from 2000000000000 on
   --minutes N    stop starting new seeds after N minutes (may be fractional)
   --threads N    run N seeds in parallel (default: one per core)
   --fail-fast    stop at the first violation";
@@ -33,6 +34,7 @@ struct Arguments {
     is_tiered: bool,
     seeds: Option<Range<u64>>,
     is_random: bool,
+    is_busy: bool,
     duration: Option<Duration>,
     threads: Option<std::num::NonZero<usize>>,
     fail_fast: bool,
@@ -44,6 +46,7 @@ struct Summary {
     seeds: u64,
     violations: BTreeMap<ViolationKind, u64>,
     faults: BTreeMap<FaultKind, u64>,
+    operations: BTreeMap<Operation, u64>,
     triggered_faults: u64,
     healing_moves: u64,
     fast_failovers: u64,
@@ -60,6 +63,7 @@ impl Arguments {
                 "--cluster" => parsed.is_cluster = true,
                 "--cluster-3.9" => (parsed.is_cluster, parsed.is_3_9) = (true, true),
                 "--tiered" => (parsed.is_cluster, parsed.is_tiered) = (true, true),
+                "--busy" => (parsed.is_cluster, parsed.is_busy) = (true, true),
                 "--random" => parsed.is_random = true,
                 "--fail-fast" => parsed.fail_fast = true,
                 "--threads" => parsed.threads = Some(words.next()?.parse().ok()?),
@@ -81,8 +85,11 @@ impl Arguments {
         }
         let is_bounded = parsed.seeds.is_some() || parsed.duration.is_some();
         let has_one_profile = !(parsed.is_3_9 && parsed.is_tiered);
-        (is_bounded && has_one_profile && parsed.is_random != parsed.seeds.is_some())
-            .then_some(parsed)
+        let has_gentle_seeds =
+            parsed.seeds.as_ref().is_some_and(|seeds| seeds.start < FIRST_BUSY_SEED);
+        let has_valid_seeds =
+            parsed.is_random != parsed.seeds.is_some() && !(parsed.is_busy && has_gentle_seeds);
+        (is_bounded && has_one_profile && has_valid_seeds).then_some(parsed)
     }
 
     fn single_seed(&self) -> Option<u64> {
@@ -106,6 +113,9 @@ impl Arguments {
         for (kind, count) in report.faults {
             *summary.faults.entry(kind).or_default() += count;
         }
+        for (operation, count) in report.operations {
+            *summary.operations.entry(operation).or_default() += count;
+        }
         summary.triggered_faults += report.triggered_faults;
         summary.healing_moves += report.healing_moves;
         summary.fast_failovers += report.fast_failovers;
@@ -120,6 +130,9 @@ impl Summary {
     fn print(&self) {
         for (kind, count) in &self.faults {
             println!("fault {kind:?}: {count}");
+        }
+        for (operation, count) in &self.operations {
+            println!("operation {operation:?}: {count}");
         }
         if self.healing_moves > 0 {
             println!("partitions reassigned by self-healing: {}", self.healing_moves);
@@ -192,8 +205,10 @@ fn many(arguments: &Arguments) -> ExitCode {
         let is_over = arguments.duration.is_some_and(|limit| started.elapsed() >= limit)
             || (arguments.fail_fast && !summary.lock().violations.is_empty());
         let number = numbers.lock().next().filter(|_| !is_over)?;
+        let is_busy = arguments.is_busy || (arguments.is_cluster && number % 8 == 7);
+        let first = if is_busy { FIRST_BUSY_SEED } else { 0 };
         // Keep 40 bits of a random seed, so that it is short enough to read.
-        Some(if arguments.is_random { random.hash_one(number) >> 24 } else { number })
+        Some(if arguments.is_random { first + (random.hash_one(number) >> 24) } else { number })
     };
     let work = || {
         while let Some(seed) = next_seed() {

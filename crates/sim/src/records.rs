@@ -54,6 +54,9 @@ const SHARED_KEYS: u64 = 4;
 /// The header in which a tombstone carries what would be its value.
 const TOMBSTONE_HEADER: &str = "value";
 
+/// The header that enlarges a record with zeros.
+const PADDING_HEADER: &str = "padding";
+
 /// The smallest segment size that a run configures. Every generated batch fits into such a segment.
 pub(crate) const SEGMENT_BYTES_MIN: &str = "8000";
 
@@ -74,7 +77,7 @@ pub(crate) const fn key(id: RecordId) -> u64 {
     }
 }
 
-/// Whether compaction can never remove the record. No run lasts until tombstones expire.
+/// Whether no other record replaces this one in a compacted log.
 pub(crate) const fn has_unique_key(id: RecordId) -> bool {
     key(id) >= SHARED_KEYS
 }
@@ -85,7 +88,7 @@ pub(crate) fn latest_by_key(log: &[(i64, Entry)]) -> BTreeMap<u64, (i64, RecordI
     records.map(|(offset, id)| (key(id), (offset, id))).collect()
 }
 
-const fn is_tombstone(id: RecordId) -> bool {
+pub(crate) const fn is_tombstone(id: RecordId) -> bool {
     id % 16 == 15
 }
 
@@ -120,6 +123,17 @@ pub(crate) fn batch(
     producer: Option<ProducerFields>,
     compression: Compression,
 ) -> Bytes {
+    padded_batch(ids, timestamp, producer, compression, 0)
+}
+
+/// Like [`batch`], with `padding` more bytes in the first record.
+pub(crate) fn padded_batch(
+    ids: &[RecordId],
+    timestamp: i64,
+    producer: Option<ProducerFields>,
+    compression: Compression,
+    mut padding: usize,
+) -> Bytes {
     let mut options = BatchOptions { compression, ..BatchOptions::default() };
     if let Some(producer) = producer {
         options.producer_id = ProducerId(producer.id);
@@ -135,6 +149,13 @@ pub(crate) fn batch(
             headers.push(RecordHeader {
                 key: TOMBSTONE_HEADER.as_bytes().into(),
                 value: value.take(),
+            });
+        }
+        if padding > 0 {
+            let zeros = vec![0; std::mem::take(&mut padding)];
+            headers.push(RecordHeader {
+                key: PADDING_HEADER.as_bytes().into(),
+                value: Some(zeros.into()),
             });
         }
         let (offset, timestamp) = (builder.next_offset(), Timestamp(timestamp));
@@ -164,7 +185,11 @@ pub(crate) fn open_all(bytes: &[u8]) -> Result<Vec<(i64, Entry)>, String> {
 
 fn verify(record: &reader::Record<'_>) -> Result<RecordId, String> {
     let offset = record.offset;
-    let got = match (record.value, &record.headers[..]) {
+    let headers = match &record.headers[..] {
+        [others @ .., (name, _)] if *name == PADDING_HEADER.as_bytes() => others,
+        all => all,
+    };
+    let got = match (record.value, headers) {
         (Some(value), []) => value,
         (None, &[(name, Some(value))]) if name == TOMBSTONE_HEADER.as_bytes() => value,
         _ => &[],

@@ -166,6 +166,6 @@ fn enabled(is_copy_disabled: bool, local: Retention) -> Vec<Setting> {
     ]
 }
 
-fn setting(name: &'static str, value: impl ToString) -> Setting {
+pub(crate) fn setting(name: &'static str, value: impl ToString) -> Setting {
     (name, value.to_string())
 }

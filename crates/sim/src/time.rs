@@ -3,6 +3,7 @@
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 use ottla_testkit::Rng;
 
+pub(crate) const MILLISECOND: u64 = 1_000;
 pub(crate) const SECOND: u64 = 1_000_000;
 /// The wall clock at virtual time zero, in milliseconds.
 pub(crate) const EPOCH_MS: i64 = 1_700_000_000_000;

@@ -10,9 +10,11 @@ use ottla_testkit::Rng;
 
 use crate::driver::network::Address;
 use crate::driver::startup;
+use crate::load::{FIRST_BUSY_SEED, Load};
+use crate::model::{JOURNAL, TOPIC};
 use crate::profile::Profile;
 use crate::time::SECOND;
-use crate::traffic::Traffic;
+use crate::traffic::{CleanupPolicy, Traffic};
 
 /// The id of a node and of its machine, starting at 1.
 pub(crate) type NodeId = usize;
@@ -127,6 +129,8 @@ pub(crate) struct Topology {
     /// Whether unclean recovery stops waiting for absent replicas, which may have the last copy of a record.
     pub(crate) has_recovery_timeout: bool,
     pub(crate) traffic: Traffic,
+    /// The rates of a busy run.
+    pub(crate) load: Option<Load>,
     cleaner_threads: u64,
     /// `num.replica.alter.log.dirs.threads`; 0 for its default.
     mover_threads: u64,
@@ -138,7 +142,9 @@ impl Topology {
     /// Returns the topology of a seed, and the generator for the rest of its run.
     pub(crate) fn of_seed(seed: u64, profile: Profile) -> (Self, Rng) {
         let mut rng = Rng::new(seed ^ 0x636c_7573_7465_7273);
-        (Self::new(profile, &mut rng).with_operations(profile, &mut Rng::new(seed)), rng)
+        let topology = Self::new(profile, &mut rng).with_operations(profile, &mut Rng::new(seed));
+        let is_busy = seed >= FIRST_BUSY_SEED && !profile.is_single_node();
+        (if is_busy { topology.with_load(profile, &mut rng) } else { topology }, rng)
     }
 
     fn new(profile: Profile, rng: &mut Rng) -> Self {
@@ -177,6 +183,7 @@ impl Topology {
             has_correlated_fault: false,
             has_recovery_timeout: false,
             traffic: Traffic::default(),
+            load: None,
             cleaner_threads: 1,
             mover_threads: 0,
             fetchers: 1,
@@ -219,6 +226,7 @@ impl Topology {
             has_correlated_fault: false,
             has_recovery_timeout: false,
             traffic: Traffic::default(),
+            load: None,
             cleaner_threads: 1,
             mover_threads: 0,
             fetchers: 1,
@@ -279,6 +287,31 @@ impl Topology {
             has_correlated_fault: is_plain_cluster && self.brokers > 1 && rng.chance(1, 5),
             has_recovery_timeout: is_plain_cluster && rng.chance(1, 5),
             ..drawn
+        }
+    }
+
+    /// Makes the run busy. Busy runs are few, so more of them have the options that operators use.
+    fn with_load(self, profile: Profile, rng: &mut Rng) -> Self {
+        Self {
+            load: Some(Load::new(profile, self.partitions, rng)),
+            log_dirs: rng.between(1, 3) as usize,
+            has_recovery_timeout: profile.tiering().is_none() && rng.chance(1, 2),
+            tests_fast_failover: false,
+            tests_frozen_leader: false,
+            ..self
+        }
+    }
+
+    /// The `cleanup.policy` of a topic that a cluster's clients write to.
+    pub(crate) fn cleanup(&self, topic: &str) -> CleanupPolicy {
+        match (topic, &self.load) {
+            (TOPIC, _) => self.traffic.cleanup,
+            (JOURNAL, Some(load)) if load.compacts_transactions => CleanupPolicy::Compact,
+            (_, load) => load
+                .as_ref()
+                .and_then(|load| load.competitor(topic))
+                .map(|it| it.cleanup)
+                .unwrap_or_default(),
         }
     }
 
@@ -358,8 +391,13 @@ impl Topology {
             BrokerConfig::load(None, &overrides)
         } else {
             let settings = profile.tiering().map(|tiering| tiering.broker_settings(self));
-            let overrides: Vec<_> =
-                settings.iter().flatten().map(|(name, value)| (*name, value.as_str())).collect();
+            let settings = [self.load.map(|load| load.broker_settings()), settings];
+            let overrides: Vec<_> = settings
+                .iter()
+                .flatten()
+                .flatten()
+                .map(|(name, value)| (*name, value.as_str()))
+                .collect();
             BrokerConfig::load(Some(&lines.join("\n")), &overrides)
         };
         loaded.expect("a valid configuration").0

@@ -24,7 +24,7 @@ pub(crate) struct Traffic {
     producer_codec: Compression,
     /// `compression.type` of all topics that clients write to.
     topic_codec: &'static str,
-    /// The policy of the non-transactional topics. The checks of transactions need every record.
+    /// The policy of a single node's non-transactional topics, and of a cluster's main topic.
     pub(crate) cleanup: CleanupPolicy,
     partition_limits: [i32; 3],
     response_limits: [i32; 3],

@@ -83,6 +83,8 @@ pub enum ViolationKind {
     LastCopyDeleted,
     /// Copying, local retention, a follower's rebuild or the deletion of objects did not finish.
     TieringStalled,
+    /// An operation on healthy, busy nodes did not end in the time that their rates allow.
+    DeadlineMissed,
 }
 
 /// The details of a violation.

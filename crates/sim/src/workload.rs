@@ -6,6 +6,7 @@ use crate::clients::Client;
 use crate::clients::admin::deletion::{RecordDeleter, TopicRecreator};
 use crate::clients::admin::operations::OperationsAdmin;
 use crate::clients::admin::reassignments::ReassignmentAdmin;
+use crate::clients::admin::settings::SettingsAdmin;
 use crate::clients::admin::tiering::TieringAdmin;
 use crate::clients::admin::topics::TopicAdmin;
 use crate::clients::consumer::Consumer;
@@ -13,15 +14,17 @@ use crate::clients::groups::classic_member::ClassicMember;
 use crate::clients::groups::member::{GroupMember, Protocol};
 use crate::clients::groups::offset_committer::OffsetCommitter;
 use crate::clients::groups::share_consumer::ShareConsumer;
-use crate::clients::producer::Producer;
+use crate::clients::producer::{Library, Producer};
 use crate::clients::remote_consumer::RemoteConsumer;
 use crate::clients::route::Route;
 use crate::clients::router::Router;
 use crate::clients::transactions::TxnWorkload;
 use crate::clients::transactions::sole_producer::SoleTxnProducer;
 use crate::clients::transactions::verifier::TxnVerifier;
+use crate::load::Load;
 use crate::model::{
-    GROUPS, JOURNAL, RECREATED, SHARE_STATES, STABLE, TOPIC, TRANSACTIONAL, TRANSACTIONS,
+    DEAD_LETTERS, GROUPS, JOURNAL, RECREATED, SHARE_STATES, STABLE, TOPIC, TRANSACTIONAL,
+    TRANSACTIONS,
 };
 use crate::mutation::ClusterMutation;
 use crate::profile::Profile;
@@ -49,6 +52,15 @@ pub(crate) enum Activity {
     RemoteReads,
     /// Changes of `remote.log.copy.disable` and `remote.storage.enable`.
     TieringChanges,
+}
+
+impl Activity {
+    /// The groups whose coordinator computes the assignment.
+    pub(crate) const GROUPS: [(Self, Protocol); 3] = [
+        (Self::ConsumerGroup, Protocol::Consumer),
+        (Self::StreamsGroup, Protocol::Streams),
+        (Self::ShareGroup, Protocol::Share),
+    ];
 }
 
 #[derive(Debug)]
@@ -87,6 +99,8 @@ impl Workload {
         activities.retain(|_| rng.chance(1, 3));
         activities.retain(|it| *it != A::DeleteRecords || topology.traffic.cleanup.deletes());
         activities.extend(rng.chance(2, 3).then_some(A::StickyProducers));
+        activities
+            .extend((topology.load.is_some() && rng.chance(2, 3)).then_some(A::Reassignments));
         let mut transactions = rng.chance(1, 3).then(|| TxnWorkload::new(rng));
         if let Some(transactions) = &mut transactions {
             transactions.scale_timeouts(TIMEOUT_FACTOR);
@@ -148,13 +162,17 @@ impl Workload {
     }
 
     /// The topics that must exist before the clients start.
-    pub(crate) fn topics(&self) -> Vec<&'static str> {
+    pub(crate) fn topics(&self, topology: Topology) -> Vec<&'static str> {
         let mut topics = vec![GROUPS, TOPIC];
         topics.extend(self.has(Activity::ClassicGroup).then_some(STABLE));
         topics.extend(self.has(Activity::ShareGroup).then_some(SHARE_STATES));
         if self.transactions.is_some() {
             topics.push(TRANSACTIONS);
             topics.extend(TRANSACTIONAL);
+        }
+        if let Some(load) = topology.load {
+            topics.extend(load.competitors().map(|topic| topic.name));
+            topics.extend(self.has(Activity::ShareGroup).then_some(DEAD_LETTERS));
         }
         topics
     }
@@ -172,6 +190,9 @@ impl Workload {
             Box::new(Producer::new(0, Router::new(main()), mutation, rng)),
             Box::new(Consumer::new(0, Router::new(main().chain(recreated())), mutation, rng)),
         ];
+        if let Some(load) = &topology.load {
+            all.extend(busy_clients(topology, load, mutation, rng));
+        }
         if self.has(Activity::StickyProducers) {
             all.push(Box::new(Producer::new(1, Router::new(main()).sticky(), mutation, rng)));
         }
@@ -219,11 +240,7 @@ impl Workload {
             all.push(Box::new(OffsetCommitter::new(0)));
             all.extend((0..2).map(|index| Box::new(ClassicMember::new(index)) as _));
         }
-        for (activity, protocol) in [
-            (Activity::ConsumerGroup, Protocol::Consumer),
-            (Activity::StreamsGroup, Protocol::Streams),
-            (Activity::ShareGroup, Protocol::Share),
-        ] {
+        for (activity, protocol) in Activity::GROUPS {
             if self.has(activity) {
                 all.extend((0..2).map(|index| Box::new(GroupMember::new(protocol, index)) as _));
             }
@@ -235,4 +252,34 @@ impl Workload {
         }
         all
     }
+}
+
+/// The clients that a busy run adds.
+fn busy_clients(
+    topology: Topology,
+    load: &Load,
+    mutation: ClusterMutation,
+    rng: &mut Rng,
+) -> Vec<Box<dyn Client>> {
+    let router = |takes_padded: bool| {
+        let topics = load.competitors().filter(|topic| takes_padded || topic.padding == 0);
+        let topics = topics
+            .map(|topic| (topic.name, topic.partitions))
+            .chain([(TOPIC, topology.partitions)]);
+        Router::new(
+            topics.flat_map(|(name, count)| (0..count).map(move |index| Route::new(name, index))),
+        )
+    };
+    vec![
+        Box::new(Producer::steady(Library::Java, load.interval, router(true), mutation, rng)),
+        Box::new(Producer::steady(
+            Library::Librdkafka,
+            3 * load.interval,
+            router(false),
+            mutation,
+            rng,
+        )),
+        Box::new(Consumer::new(2, router(true), mutation, rng)),
+        Box::new(SettingsAdmin::new(topology)),
+    ]
 }

@@ -77,6 +77,13 @@ impl AvailabilityChecker {
         self.has_quorum && self.conditions.iter().all(|is| *is == Condition::Healthy)
     }
 
+    /// Since when no node's condition has changed, if the quorum and these nodes are healthy.
+    pub(super) fn healthy_since(&self, nodes: &[BrokerId]) -> Option<u64> {
+        let is_healthy =
+            self.has_quorum && nodes.iter().all(|id| self.of(*id) == Condition::Healthy);
+        is_healthy.then_some(self.changed_at)
+    }
+
     fn of(&self, id: BrokerId) -> Condition {
         self.conditions[id.0 as usize - 1]
     }
@@ -117,6 +124,11 @@ impl Simulation {
         } else {
             Condition::Stopped
         }
+    }
+
+    /// Whether a fault other than the exit of its process affects the machine.
+    pub(super) fn has_fault(&self, machine: &Machine) -> bool {
+        matches!(self.condition(machine), Condition::Failed | Condition::Degraded)
     }
 
     /// Whether a majority of the voters is healthy in the view of every running controller.

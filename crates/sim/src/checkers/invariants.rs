@@ -143,6 +143,7 @@ impl Simulation {
             }
         }
         if !machine.storage.has_sync_error
+            && machine.failed().is_none()
             && !matches!(machine.storage.fault(), Some(DiskFault::Failed(_)))
             && let Some(reason) = broker.directories().iter().find_map(|dir| dir.offline())
         {

@@ -1,6 +1,8 @@
 //! Checkers that inspect the nodes. What clients observe is checked in [`crate::model`].
 
 pub(crate) mod availability;
+pub(crate) mod deadlines;
+pub(crate) mod expiry;
 pub(crate) mod failover;
 mod healing;
 pub(crate) mod invariants;

@@ -17,7 +17,7 @@ use super::tiered::view_of;
 use crate::driver::Simulation;
 use crate::driver::machine::Machine;
 use crate::driver::storage::{BatchKey, Storage};
-use crate::model::{Audit, PartitionId, RECREATED, SHARE_STATES, Survival, TOPIC};
+use crate::model::{Audit, COMPETING, PartitionId, RECREATED, SHARE_STATES, Survival, TOPIC};
 use crate::mutation::ClusterMutation;
 use crate::records::{self, Entry};
 use crate::time::SECOND;
@@ -111,7 +111,8 @@ impl Simulation {
         }
         for (key, bytes) in lost {
             let partition_id = (image.topic(&key.topic).expect("it exists").id, key.index);
-            let is_plain = [TOPIC, RECREATED].contains(&key.topic.as_str());
+            let is_plain =
+                [TOPIC, RECREATED].iter().chain(&COMPETING).any(|name| *name == key.topic);
             if is_plain {
                 let entries = entries(&[bytes]).unwrap_or_default().into_iter();
                 let records = entries.filter_map(|(offset, entry)| Some((offset, entry.record()?)));
@@ -254,7 +255,7 @@ impl Simulation {
             self.compare_replicas(partition_id, &log, &copy)
                 .map_err(|violation| violation.context(format_args!("broker {id}")))?;
         }
-        let Some(expected) = self.model.ledger.partitions.get_mut(&partition_id) else {
+        let Some(expected) = self.model.ledger.partitions.get(&partition_id) else {
             return Ok(());
         };
         if expected.is_transactional && self.clients.has_lost_history {
@@ -263,6 +264,13 @@ impl Simulation {
         let log_start = view_of(&leader).map_or(0, |view| view.bounds.log_start);
         let mut records = entries(&log)?;
         records.retain(|(offset, _)| *offset >= log_start);
+        if expected.tombstones.is_some() {
+            let expired = expected.removed_from(&records).filter(|id| records::is_tombstone(*id));
+            self.model.coverage.expired_tombstones += expired.count() as u64;
+        }
+        if expected.is_transactional && expected.cleanup.compacts() {
+            self.model.keep_committed(partition_id, &mut records);
+        }
         let audit = Audit {
             log_start,
             high_watermark: leader.log_end_offset().0,
@@ -271,7 +279,7 @@ impl Simulation {
             partition_id,
             retention: false,
         };
-        expected.audited(&audit, &self.model.sent)
+        self.model.ledger.of(partition_id).audited(&audit, &self.model.sent)
     }
 
     /// Compares the leader's `log` with a follower's `copy`.
@@ -285,6 +293,14 @@ impl Simulation {
             self.model.ledger.partitions.get(&partition_id).map_or(0, |it| it.start_max());
         if self.model.cleanup(partition_id).compacts() {
             let (mut log, mut copy) = (entries(log)?, entries(copy)?);
+            if let Some(history) = self.model.ledger.partitions.get(&partition_id) {
+                let must_remain = |&(offset, entry): &(i64, Entry)| match history.is_transactional {
+                    true => self.model.is_committed(entry) && !self.clients.has_lost_history,
+                    false => !history.may_expire(offset, entry),
+                };
+                log.retain(must_remain);
+                copy.retain(must_remain);
+            }
             if self.invariants.lossy.contains(&partition_id) {
                 // As in Kafka, a replica may have compacted a record in favor of one that it later truncated.
                 let offsets = |entries: &[(i64, Entry)]| {

@@ -172,7 +172,8 @@ fn audit(
     model: &mut Model,
     survival: Survival,
 ) -> Result<(), String> {
-    let connection = wire::accept(broker, env, u64::MAX, Address::broker(NODE));
+    let connection =
+        wire::accept(broker, env, u64::MAX, Address::broker(NODE), ottla_broker::ANONYMOUS);
     let mut auditor = Auditor { env: Arc::clone(env), connection };
     let metadata = MetadataRequest { topics: None, ..MetadataRequest::default() };
     let metadata = auditor.send(METADATA, &metadata)?;

@@ -5,12 +5,11 @@ use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use ottla_protocol::messages::{CreateTopicsRequest, MetadataRequest};
 
 use super::{Client, Connections, Context, LateDelivery};
-use crate::model::{ANY, Durability, Model, PendingTopic, TOPIC};
+use crate::model::{ANY, DEAD_LETTERS, Durability, Model, PendingTopic, TOPIC};
 use crate::records::SEGMENT_BYTES_MIN;
 use crate::tiering::Tiering;
 use crate::time::SECOND;
 use crate::topology::Topology;
-use crate::traffic::CleanupPolicy;
 
 const METADATA: i16 = 12;
 pub(crate) const CREATE: i16 = 7;
@@ -38,7 +37,7 @@ pub(crate) fn creatable(
     let min_isr = topology.min_isr.to_string();
     let mut settings = vec![("min.insync.replicas", min_isr.as_str())];
     settings.extend(topology.is_synced.then_some(("flush.messages", "1")));
-    let cleanup = cleanup_policy(name, topology);
+    let cleanup = topology.cleanup(name);
     if name.starts_with("__") {
         settings.push(("cleanup.policy", "compact"));
     } else {
@@ -54,6 +53,9 @@ pub(crate) fn creatable(
         );
     }
     settings.extend(tiered.iter().flatten().map(|(name, value)| (*name, value.as_str())));
+    let overrides = topology.load.map(|load| load.topic_settings(name)).unwrap_or_default();
+    settings.retain(|(name, _)| overrides.iter().all(|(other, _)| name != other));
+    settings.extend(overrides.iter().map(|(name, value)| (*name, value.as_str())));
     let config = |(name, value): (&str, &str)| CreatableTopicConfig {
         name: name.into(),
         value: Some(value.into()),
@@ -66,10 +68,6 @@ pub(crate) fn creatable(
         configs: settings.into_iter().map(config).collect(),
         ..Default::default()
     }
-}
-
-fn cleanup_policy(name: &str, topology: Topology) -> CleanupPolicy {
-    if name == TOPIC { topology.traffic.cleanup } else { CleanupPolicy::Delete }
 }
 
 impl MetadataClient {
@@ -86,19 +84,21 @@ impl MetadataClient {
     fn create(&mut self, cx: &mut Context<'_>) {
         let mut topics = Vec::new();
         for &name in &self.topics {
+            let competitor = cx.load.and_then(|load| load.competitor(name));
+            let retention = competitor.is_some_and(|topic| topic.cleanup.deletes());
             let count = match name {
                 _ if !cx.model.partitions_of(name).is_empty() => continue,
-                _ if name.starts_with("__") => 1,
+                _ if name.starts_with("__") || name == DEAD_LETTERS => 1,
                 TOPIC => self.topology.partitions,
-                _ => cx.rng.between(1, 2) as i32,
+                _ => {
+                    competitor.map_or_else(|| cx.rng.between(1, 2) as i32, |topic| topic.partitions)
+                }
             };
-            let (cleanup, durability) =
-                (cleanup_policy(name, self.topology), Durability::Replicated);
+            let (cleanup, durability) = (self.topology.cleanup(name), Durability::Replicated);
             // Reuse the partition count of an earlier request, which may have succeeded without a response.
             let requested = cx.model.creating.entry(name.to_owned());
-            let count = requested
-                .or_insert(PendingTopic { cleanup, count, durability, retention: false })
-                .count;
+            let count =
+                requested.or_insert(PendingTopic { cleanup, count, durability, retention }).count;
             topics.push(creatable(name, count, self.topology, cx.tiering));
         }
         let request = CreateTopicsRequest { topics, timeout_ms: 2000, ..Default::default() };

@@ -22,6 +22,7 @@ use ottla_protocol::codec::Request;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_testkit::Rng;
 
+use crate::load::Load;
 use crate::model::{BrokerNumber, Model};
 use crate::mutation::Mutation;
 use crate::tiering::Tiering;
@@ -40,6 +41,10 @@ pub(crate) trait Client {
     fn pending(&self, _model: &Model) -> Option<String> {
         None
     }
+    /// Whether the client keeps its pace throughout a busy run. The others slow down between faults.
+    fn is_steady(&self) -> bool {
+        false
+    }
     /// The client's name in traces. Changing it changes the trace hashes.
     fn name(&self) -> String;
 }
@@ -54,6 +59,7 @@ pub(crate) struct Context<'a> {
     pub(crate) mutation: Mutation,
     pub(crate) tiering: Option<Tiering>,
     pub(crate) traffic: Traffic,
+    pub(crate) load: Option<&'a Load>,
     pub(crate) next_connection: &'a mut u64,
     /// The connection on which the response or the disconnect arrived.
     pub(crate) connection: u64,

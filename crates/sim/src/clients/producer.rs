@@ -1,6 +1,8 @@
 //! A producer that writes to many partitions with up to five batches in flight for each. If it is idempotent,
 //! it retries batches in order and with their original sequence numbers, also on a new leader.
 
+mod steady;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
@@ -10,6 +12,8 @@ use ottla_protocol::messages::{InitProducerIdRequest, ProduceRequest};
 use ottla_protocol::records::Compression;
 use ottla_protocol::{ErrorCode, Records};
 
+pub(crate) use self::steady::Library;
+use self::steady::Steady;
 use super::router::Router;
 use super::{Client, Connections, Context, LateDelivery, check_retriable};
 use crate::model::{BrokerNumber, Model, PartitionId, Sent};
@@ -29,6 +33,7 @@ pub(crate) struct Producer {
     connections: Connections,
     router: Router,
     mutation: ClusterMutation,
+    steady: Option<Steady>,
     last_error: i16,
     acks: i16,
     idempotent: bool,
@@ -77,6 +82,8 @@ struct Batch {
     newer: usize,
     /// Whether all earlier batches were acknowledged when this one was created.
     is_next: bool,
+    /// Whether a later batch was acknowledged, which librdkafka takes for an acknowledgement of this one.
+    is_implied: bool,
     /// The broker that received the first try.
     first_broker: Option<BrokerNumber>,
 }
@@ -116,6 +123,7 @@ impl Producer {
             connections: Connections::default(),
             router,
             mutation,
+            steady: None,
             last_error: 0,
             acks,
             idempotent,
@@ -147,11 +155,11 @@ impl Producer {
         }
         let burst = if cx.rng.chance(1, 16) { IN_FLIGHT_MAX } else { 1 };
         for partition_id in partition_ids {
-            (0..burst).for_each(|_| self.fill(cx, partition_id));
+            (0..burst).for_each(|_| self.fill(cx, partition_id, 0));
         }
     }
 
-    fn fill(&mut self, cx: &mut Context<'_>, partition_id: PartitionId) {
+    fn fill(&mut self, cx: &mut Context<'_>, partition_id: PartitionId, padding: usize) {
         let queue = self.queues.entry(partition_id).or_default();
         if queue.rewind || queue.batches.iter().any(|batch| batch.newer + 1 >= IN_FLIGHT_MAX) {
             return;
@@ -168,7 +176,10 @@ impl Producer {
         let sequence = queue.next_sequence;
         queue.next_sequence += ids.len() as i32;
         let identity = self.identity.map(|session| session.at(sequence));
-        let bytes = records::batch(&ids, cx.wall, identity, cx.traffic.codec(cx.rng));
+        // Compressing all of a steady load would take most of a run's CPU time.
+        let is_compressed = padding == 0 && (self.steady.is_none() || cx.rng.chance(1, 8));
+        let codec = if is_compressed { cx.traffic.codec(cx.rng) } else { Compression::None };
+        let bytes = records::padded_batch(&ids, cx.wall, identity, codec, padding);
         let first_sent_at = cx.now;
         queue.batches.iter_mut().for_each(|batch| batch.newer += 1);
         queue.batches.push_back(Batch {
@@ -181,6 +192,7 @@ impl Producer {
             tries: 0,
             newer: 0,
             is_next: queue.batches.is_empty(),
+            is_implied: false,
             first_broker: None,
         });
     }
@@ -242,7 +254,8 @@ impl Producer {
     ) {
         // In a cluster, stay below the timeout after which a client closes its connection.
         let longest_ms = if self.router.is_cluster() { 3000 } else { 30_000 };
-        let timeout_ms = *cx.rng.pick(&[100, 1500, longest_ms]);
+        let timeout_ms =
+            if self.steady.is_some() { longest_ms } else { *cx.rng.pick(&[100, 1500, longest_ms]) };
         let request =
             ProduceRequest { acks: self.acks, timeout_ms, topic_data: data, ..Default::default() };
         let expects_response = self.acks != 0;
@@ -277,6 +290,7 @@ impl Producer {
         let Some(position) = found else { return };
         if response.error_code == 0 {
             let Some(batch) = queue.batches.remove(position) else { return };
+            queue.batches.iter_mut().take(position).for_each(|batch| batch.is_implied = true);
             cx.model.counts.acknowledged += batch.ids.len() as u64;
             cx.model.coverage.pipelined_failovers += u64::from(
                 batch.newer + 1 == IN_FLIGHT_MAX && batch.first_broker != Some(request.broker),
@@ -293,7 +307,10 @@ impl Producer {
         if !(self.router.is_sticky && response.error_code == ErrorCode::RequestTimedOut.code()) {
             self.router.forget_leader(partition_id);
         }
-        match self.action(cx, request, partition_id, position, response.error_code) {
+        let action = self.librdkafka_action(cx, partition_id, position, response.error_code);
+        match action.unwrap_or_else(|| {
+            self.action(cx, request, partition_id, position, response.error_code)
+        }) {
             ErrorAction::Retry if self.idempotent => self.on_retry(),
             ErrorAction::Retry => drop(self.queues.remove(&partition_id)),
             ErrorAction::Drop if !self.idempotent => drop(self.queues.remove(&partition_id)),
@@ -398,7 +415,7 @@ impl Producer {
     }
 }
 
-/// Implements [`Mutation::NewSequenceOnRetry`] and [`ClusterMutation::NewProducerOnRetry`].
+/// Encodes a batch again with the next sequence number of `session`.
 fn renumber(batch: &mut Batch, session: Option<ProducerSession>, next: &mut i32, wall: i64) {
     let Some(session) = session else { return };
     batch.sequence = *next;
@@ -410,6 +427,9 @@ fn renumber(batch: &mut Batch, session: Option<ProducerSession>, next: &mut i32,
 impl Client for Producer {
     fn on_timer(&mut self, cx: &mut Context<'_>) {
         self.router.refresh(cx);
+        if self.steady.is_some() {
+            return self.on_steady_timer(cx);
+        }
         // Sometimes restart, so that logs contain the last batches of former producers.
         if !self.is_busy() && !cx.model.stopping && cx.rng.chance(1, 40) {
             self.reset();
@@ -480,6 +500,10 @@ impl Client for Producer {
             "records {:?}, error {}, {:?}",
             batch.ids, self.last_error, self.router.routes
         ))
+    }
+
+    fn is_steady(&self) -> bool {
+        self.steady.is_some()
     }
 
     fn name(&self) -> String {

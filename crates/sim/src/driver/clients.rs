@@ -10,7 +10,8 @@ use crate::clients::admin::voters::VoterAdmin;
 use crate::clients::metadata::MetadataClient;
 use crate::clients::transactions::verifier::TxnVerifier;
 use crate::clients::{Client, Command, Context, LateDelivery};
-use crate::model::{ANY, Model};
+use crate::load::Load;
+use crate::model::{ANY, Model, Tombstones};
 use crate::mutation::ClusterMutation;
 use crate::time::{EPOCH_MS, SECOND, jitter, now_at};
 use crate::topology::NodeId;
@@ -88,7 +89,10 @@ impl Simulation {
         }
         let mut topology = self.topology;
         topology.allows_unclean |= self.mutation == ClusterMutation::AllowUnclean;
-        self.add_client(Box::new(MetadataClient::new(self.workload.topics(), topology)), false);
+        self.add_client(
+            Box::new(MetadataClient::new(self.workload.topics(topology), topology)),
+            false,
+        );
     }
 
     /// Starts a cluster's workload clients, once the metadata client has created their topics.
@@ -98,6 +102,13 @@ impl Simulation {
         }
         self.clients.has_workload = true;
         self.clients.run_at_full_speed(self.now + 2 * SECOND);
+        for topic in
+            self.topology.load.iter().flat_map(Load::competitors).filter(|it| it.expires_tombstones)
+        {
+            for partition_id in self.model.partitions_of(topic.name) {
+                self.model.ledger.of(partition_id).tombstones = Some(Tombstones::default());
+            }
+        }
         for client in self.workload.plain_clients(self.topology, self.mutation, &mut self.rng) {
             self.add_client(client, false);
         }
@@ -145,6 +156,7 @@ impl Simulation {
             mutation: self.mutation.common(),
             tiering: self.profile.tiering(),
             traffic: self.topology.traffic,
+            load: self.topology.load.as_ref(),
             round_trip_max: self.network.round_trip_max(),
             next_connection: &mut self.network.next_connection,
             connection,
@@ -158,6 +170,7 @@ impl Simulation {
     }
 
     fn perform(&mut self, index: usize, command: Command) {
+        let is_steady = self.topology.load.is_some() && self.clients.all[index].client.is_steady();
         match command {
             Command::Open { connection, node } => {
                 let node = match node {
@@ -191,7 +204,7 @@ impl Simulation {
                 self.send_request(connection, frame);
             }
             Command::Close { connection, late } => self.close_client_connection(connection, late),
-            Command::SetTimer(at) if self.now < self.clients.full_speed_until => {
+            Command::SetTimer(at) if is_steady || self.now < self.clients.full_speed_until => {
                 self.at(at, Event::ClientTimer(index))
             }
             Command::SetTimer(at) => {

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::jobs::JobSequence;
-use ottla_broker::observability::health::{Cause, HealthIssue};
 use ottla_broker::{Env, Stage};
 use ottla_protocol::ErrorCode;
 
@@ -19,6 +17,8 @@ use crate::violation::ViolationKind;
 
 /// How long a controlled shutdown waits for other brokers to take over.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same in a busy run, where a deadline checks the shutdown. This is the server's value.
+const BUSY_SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(5);
 /// The longest extra delay of a job on a slow machine.
 const SLOW: u64 = SECOND / 2;
 
@@ -42,6 +42,8 @@ pub(crate) enum Timer {
 pub(crate) enum Task {
     Tick(Timer),
     Job(JobQueueKey),
+    /// Continues the suspended job of this queue, if it is due.
+    Resume(JobQueueKey),
     Poll(ConnectionId),
     /// Times out the request to this peer that has this sequence number, if it is still in flight.
     Timeout(PeerKey, u64),
@@ -92,6 +94,7 @@ impl Simulation {
             }
             Task::Tick(timer) => self.tick(id, timer),
             Task::Job(key) => self.run_job(id, key),
+            Task::Resume(key) => self.resume_job(id, key),
             Task::Poll(connection) if !self.serve(id, connection) => return,
             Task::Timeout(key, number) if !self.time_out_call(id, key, number) => return,
             Task::Poll(_) | Task::Timeout(..) => {}
@@ -101,13 +104,25 @@ impl Simulation {
             Task::ShutDown => self.shut_down(id),
         }
         self.apply_effects(id);
+        self.check_after(id, task);
+    }
+
+    fn check_after(&mut self, id: NodeId, task: Task) {
+        // The checkers take locks, which would end the suspension of a job that holds one.
+        if let (Task::Job(key) | Task::Resume(key), Some(process)) =
+            (task, &self.machines[id].process)
+            && process.running_jobs.contains(&key)
+            && self.profile.tiering().is_none()
+        {
+            return;
+        }
         // Checks are costly, so skip them after a tick, which acts only through jobs and requests. Also skip
         // them on a single node, which handles far more requests and is checked periodically.
-        if !matches!(task, Task::Tick(_))
-            && !self.profile.is_single_node()
-            && let Err(violation) =
-                self.check_node(id).and_then(|()| self.check_tiered_replicas(id))
-        {
+        if matches!(task, Task::Tick(_)) || self.profile.is_single_node() {
+            return;
+        }
+        self.follow_retention(id);
+        if let Err(violation) = self.check_node(id).and_then(|()| self.check_tiered_replicas(id)) {
             self.model.violate(violation);
         }
     }
@@ -132,29 +147,7 @@ impl Simulation {
         }
     }
 
-    fn run_job(&mut self, id: NodeId, key: JobQueueKey) {
-        let process = self.machines[id].running();
-        let queue = process.job_queues.entry(key).or_default();
-        let Some(job) = queue.pop_front() else { return };
-        self.trace.note(self.now, format_args!("node {id}: {job:?}"));
-        let may_scrub = matches!(job.sequence(), JobSequence::Cleanup(_));
-        process.broker.run(job);
-        if may_scrub && process.broker.scrub_status().corrupt_batches > 0 {
-            // Faults make reads fail, but none changes the bytes of a recovered log.
-            let mut issues = process.broker.health_issues().into_iter();
-            let is_false = |issue: &HealthIssue| {
-                issue.cause == Cause::CorruptBatch && !issue.sentence.contains("failed to read it")
-            };
-            if let Some(issue) = issues.find(is_false) {
-                self.model.violate(ViolationKind::RecordCorrupt.with(issue.sentence));
-            }
-        }
-        if !queue.is_empty() {
-            self.run_soon(id, Task::Job(key));
-        }
-    }
-
-    fn run_soon(&mut self, id: NodeId, task: Task) {
+    pub(super) fn run_soon(&mut self, id: NodeId, task: Task) {
         let extra = if self.now < self.machines[id].slow_until { SLOW } else { 0 };
         let at = self.now + self.rng.below(self.job_delay_max + extra + 1);
         self.schedule(at, id, task);
@@ -183,12 +176,7 @@ impl Simulation {
             }
         }
         for job in effects.jobs {
-            let key = JobQueueKey::of(&job);
-            let queue = self.machines[id].running().job_queues.entry(key).or_default();
-            queue.push_back(job);
-            if queue.len() == 1 {
-                self.run_soon(id, Task::Job(key));
-            }
+            self.queue_job(id, job);
         }
         effects.woken.sort_unstable();
         for connection in effects.woken {
@@ -277,12 +265,18 @@ impl Simulation {
         process.phase = Phase::Leaving;
         let broker = &process.broker;
         if !broker.quorum.is_alone() || broker.image().has_active_broker_besides(broker.node_id()) {
-            broker.begin_controlled_shutdown(CONTROLLED_SHUTDOWN_TIMEOUT);
+            let is_busy = self.topology.load.is_some();
+            broker.begin_controlled_shutdown(if is_busy {
+                BUSY_SHUTDOWN_TIMEOUT
+            } else {
+                CONTROLLED_SHUTDOWN_TIMEOUT
+            });
         }
         self.update_health();
     }
 
     pub(crate) fn shut_down(&mut self, id: NodeId) {
+        self.finish_jobs(id);
         self.machines[id].running().shut_down();
         if self.machines[id].failed().is_none() {
             let logs = self.machines[id].logs();
@@ -337,6 +331,9 @@ impl Simulation {
             machine.storage.disk.kill();
             machine.pending_crash = None;
         }
+        // The disk is dead and the effects are dropped, so the rest of a suspended job changes nothing.
+        self.finish_jobs(id);
+        let machine = &mut self.machines[id];
         machine.incarnation += 1;
         machine.paused_until = 0;
         machine.stalled_queues.clear();

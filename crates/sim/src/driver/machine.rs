@@ -1,6 +1,6 @@
 //! A simulated machine: its disks and its broker process.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
 use std::path::Path;
 use std::sync::Arc;
@@ -85,6 +85,8 @@ pub(crate) struct Process {
     pub(crate) broker: Arc<Broker>,
     pub(crate) phase: Phase,
     pub(crate) job_queues: BTreeMap<JobQueueKey, VecDeque<Job>>,
+    /// The queues that have a suspended job.
+    pub(crate) running_jobs: BTreeSet<JobQueueKey>,
     /// When each timer fires next.
     pub(crate) tick_at: [Option<u64>; 2],
     pub(crate) connections: BTreeMap<ConnectionId, Accepted>,
@@ -194,7 +196,13 @@ impl Machine {
     ) -> Result<(), String> {
         let now = self.clock(now);
         let env = SimEnv::new(now, rng.fork());
-        let (broker, mut tasks) = startup::open(&self.storage.disk, &self.config, &env, rng)?;
+        let (broker, mut tasks) = startup::open(
+            &self.storage.disk,
+            self.topology.load.map(|load| load.disk),
+            &self.config,
+            &env,
+            rng,
+        )?;
         let is_alone = broker.quorum.is_alone();
         if !is_alone {
             ottla_broker::Env::schedule_control(&*env, now.monotonic);
@@ -206,6 +214,7 @@ impl Machine {
             broker,
             phase,
             job_queues,
+            running_jobs: BTreeSet::new(),
             tick_at: [None; 2],
             connections,
             peers,

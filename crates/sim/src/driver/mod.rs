@@ -2,13 +2,16 @@
 
 mod clients;
 pub(crate) mod env;
+mod jobs;
 pub(crate) mod lifecycle;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod object_store;
 mod peers;
+mod slow_disk;
 pub(crate) mod startup;
 pub(crate) mod storage;
+mod threads;
 mod transport;
 pub(crate) mod wire;
 
@@ -25,7 +28,10 @@ use self::machine::{Machine, Machines};
 use self::network::{ConnectionId, Direction, Network, NetworkPartition};
 use self::object_store::{Arrival, Bucket};
 use self::storage::Storage;
+use self::threads::Threads;
 use crate::checkers::availability::AvailabilityChecker;
+use crate::checkers::deadlines::DeadlineChecker;
+use crate::checkers::expiry::RecordAges;
 use crate::checkers::failover::FailoverChecker;
 use crate::checkers::invariants::InvariantChecker;
 use crate::checkers::quorum::QuorumChecker;
@@ -103,17 +109,21 @@ pub(crate) struct Simulation {
     pub(crate) availability: AvailabilityChecker,
     pub(crate) failover: FailoverChecker,
     pub(crate) tiered: TieredChecker,
+    pub(crate) deadlines: DeadlineChecker,
+    pub(crate) record_ages: RecordAges,
     /// Audits a single node after each restart. `None` in a cluster, whose logs are audited once at the end.
     pub(crate) restarts: Option<RestartChecker>,
     pub(crate) trace: Trace,
     pub(crate) crashes: u32,
     is_done: bool,
     /// The longest time that a job waits in its queue without a fault.
-    job_delay_max: u64,
+    pub(crate) job_delay_max: u64,
     /// The longest time between the wake-up of a connection and its poll.
     wake_delay_max: u64,
     /// Whether a mutation has already corrupted or dropped a response, which it does only once per run.
     has_mutated_response: bool,
+    /// The threads of a busy run. They must be dropped after the machines, whose disks refer to them.
+    threads: Option<Threads>,
 }
 
 impl Simulation {
@@ -146,10 +156,6 @@ impl Simulation {
             }
         }
         let network = Network::new(profile, topology, &mut rng);
-        let mut model = Model::default();
-        model.leaders.is_cluster = !is_single_node;
-        model.leaders.is_tiered = profile.tiering().is_some();
-        model.generations.may_recur = !is_single_node;
         Self {
             seed,
             profile,
@@ -166,12 +172,14 @@ impl Simulation {
             clients: Clients::default(),
             faults: Faults::default(),
             disaster: Disaster::of_seed(seed, profile, topology),
-            model,
+            model: Model::new(profile),
             invariants: InvariantChecker::new(mutation),
             quorum: QuorumChecker::new(topology, mutation),
             availability: AvailabilityChecker::new(topology),
             failover: FailoverChecker::default(),
             tiered: TieredChecker::default(),
+            deadlines: DeadlineChecker::default(),
+            record_ages: RecordAges::default(),
             restarts: is_single_node.then(RestartChecker::new),
             trace,
             crashes: 0,
@@ -179,13 +187,18 @@ impl Simulation {
             job_delay_max: *rng.pick(&[10, 1_000, if is_single_node { 50_000 } else { 20_000 }]),
             wake_delay_max: if is_single_node { 100 } else { 0 },
             has_mutated_response: false,
+            threads: topology.load.map(|_| Threads::new(rng.fork())),
             rng,
         }
     }
 
     /// Runs to the end or to the first violation. A panic counts as a violation.
     pub(crate) fn run(&mut self) -> Result<(), Counterexample> {
-        let result = catch_unwind(AssertUnwindSafe(|| self.run_events()));
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            let result = self.run_events();
+            (1..=self.topology.nodes()).for_each(|id| self.finish_jobs(id));
+            result
+        }));
         let result = result.unwrap_or_else(|panic| Err(Violation::from_panic(&*panic)));
         for process in self.machines.all().iter().filter_map(|machine| machine.process.as_ref()) {
             // Drop the pending effects: their requests hold references that would leak the broker.
@@ -220,7 +233,9 @@ impl Simulation {
                     .with(format!("{STEPS_MAX} steps in {CHECK_INTERVAL} us")));
             }
             self.now = at;
+            self.threads.iter().for_each(|threads| threads.set_now(at));
             self.step(event)?;
+            self.schedule_suspended_jobs();
             if let Some(violation) = self.model.violation() {
                 return Err(violation.clone());
             }
@@ -264,6 +279,7 @@ impl Simulation {
             self.tiered.impaired_at = Some(self.now);
         }
         self.start_workload();
+        self.age_tombstones();
         self.advance_disaster()?;
         if self.profile.is_single_node() {
             self.is_done = self.check_single_node()?;
@@ -274,9 +290,15 @@ impl Simulation {
             return Ok(());
         }
         if self.now >= self.workload.end.unwrap_or(self.faults.until) {
-            self.stop();
-            return Ok(());
+            self.model.is_settling = true;
+            self.network.flakiness = None;
+            self.bucket.flakiness = None;
+            if self.topology.load.is_none() || !self.awaits_operations() {
+                self.stop();
+                return Ok(());
+            }
         }
+        self.check_deadlines()?;
         self.check_repair()?;
         self.check_fast_failover()?;
         self.check_correlated()?;
@@ -287,8 +309,10 @@ impl Simulation {
         self.trace.note(self.now, format_args!("the faults are over, clients stop"));
         self.model.stopping = true;
         self.clients.run_at_full_speed(self.now + 4 * SECOND);
-        self.network.flakiness = None;
-        self.bucket.flakiness = None;
+        if self.topology.load.is_some() {
+            // The time for the recovery begins with the end of the load.
+            self.faults.until = self.now;
+        }
         let victims = match self.mutation {
             ClusterMutation::CutForGood => vec![self.topology.brokers],
             ClusterMutation::NoQuorum => self.topology.controllers().skip(1).collect(),

@@ -10,6 +10,7 @@ use ottla_protocol::messages::VoteRequest;
 use ottla_testkit::Rng;
 
 use super::peers::PeerKey;
+use crate::load::Load;
 use crate::profile::Profile;
 use crate::time::{SECOND, jitter};
 use crate::topology::{NodeId, Topology};
@@ -152,6 +153,24 @@ impl Socket {
         }
     }
 
+    /// Draws when a packet that is sent at `now` arrives in a busy run.
+    pub(crate) fn arrival(
+        &mut self,
+        direction: Direction,
+        packet: &Packet,
+        load: &Load,
+        now: u64,
+        rng: &mut Rng,
+    ) -> u64 {
+        let link = match self.origin {
+            Origin::Node(node, _) => Some([node, self.to.node]),
+            Origin::Client(_) => None,
+        };
+        let bytes = if let Packet::Frame(frame) = packet { frame.len() as u64 } else { 0 };
+        let previous = self.pipe(direction).back().map_or(0, |(at, _)| *at);
+        previous.max(now + load.draw_latency(link, rng)) + bytes * SECOND / load.bandwidth
+    }
+
     pub(crate) const fn pipe(&mut self, direction: Direction) -> &mut VecDeque<(u64, Packet)> {
         &mut self.pipes[direction as usize]
     }
@@ -186,7 +205,7 @@ impl Network {
             };
         }
         let latency_max = *rng.pick(&[0, 100, 2_000, 2_000, 20_000, 20_000, 100_000]);
-        Self {
+        let network = Self {
             latency_min: latency_max / 4,
             latency_max,
             flakiness: *rng.pick(&[None, None, None, None, Some(1000), Some(150)]),
@@ -195,6 +214,14 @@ impl Network {
                 .filter(|_| topology.is_3_9 && rng.chance(1, 2))
                 .collect(),
             ..Self::default()
+        };
+        let Some(load) = topology.load else { return network };
+        Self {
+            latency_max: load.latency,
+            // A busy run has many more packets.
+            flakiness: rng.chance(1, 8).then_some(3000),
+            reads_in_bursts: true,
+            ..network
         }
     }
 

@@ -15,12 +15,16 @@ use ottla_storage::{Disk, OpenFiles};
 use ottla_testkit::{MemDisk, Rng};
 
 use super::env::SimEnv;
+use super::slow_disk::Slow;
+use crate::load::DiskSpeed;
 
 pub(crate) const CLUSTER_ID: &str = "c2ltdWxhdGlvbnNpbXVsYQ";
 
 /// Each process draws one of these limits. With the lowest, files are constantly closed and reopened, but a Fetch
 /// response has records of only one partition and never waits for more.
 const OPEN_FILES_LIMITS: [usize; 4] = [3, 3, 16, 1_000];
+/// The limits of a busy run, whose followers must fetch many partitions at once.
+const BUSY_OPEN_FILES_LIMITS: [usize; 2] = [40, 1_000];
 
 /// The bootstrap snapshot of a cluster. `voters` is `None` for a static quorum.
 pub(crate) fn bootstrap(voters: Option<&VoterSet>, features: &[(&str, i16)]) -> Vec<u8> {
@@ -45,6 +49,7 @@ pub(crate) fn bootstrap(voters: Option<&VoterSet>, features: &[(&str, i16)]) -> 
 /// Opens a node on a formatted disk. The error is the broker's message.
 pub(crate) fn open(
     disk: &MemDisk,
+    speed: Option<DiskSpeed>,
     config: &Arc<BrokerConfig>,
     env: &Arc<SimEnv>,
     rng: &mut Rng,
@@ -54,7 +59,10 @@ pub(crate) fn open(
     if !paths.contains(&metadata_dir) {
         paths.push(metadata_dir);
     }
-    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+    let (shared, limits): (Arc<dyn Disk>, &[usize]) = match speed {
+        Some(speed) => (Arc::new(Slow { inner: disk.clone(), speed }), &BUSY_OPEN_FILES_LIMITS),
+        None => (Arc::new(disk.clone()), &OPEN_FILES_LIMITS),
+    };
     let plan = OpenDirs {
         paths: &paths,
         metadata_dir: Path::new(config.metadata_log_dir()),
@@ -66,7 +74,7 @@ pub(crate) fn open(
     let start = StartBroker {
         env: Arc::clone(env) as Arc<dyn ottla_broker::Env>,
         disk: shared,
-        open_files: OpenFiles::new(*rng.pick(&OPEN_FILES_LIMITS)),
+        open_files: OpenFiles::new(*rng.pick(limits)),
         config: Arc::clone(config),
         dirs,
         advertised: config.advertised_listeners().to_vec(),

@@ -12,7 +12,6 @@ use ottla_storage::dirs::{FormatParams, MetadataDir, format_dirs};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng};
 
 use super::startup::CLUSTER_ID;
-use crate::model::TOPIC;
 use crate::mutation::Mutation;
 use crate::topology::{NodeId, Topology};
 
@@ -227,7 +226,16 @@ impl Storage {
         &self,
         remote: RemoteBatches<'_>,
     ) -> BTreeMap<BatchKey, Vec<u8>> {
-        self.scan(|name| name.split_once('.').map_or(name, |(partition, _)| partition), remote)
+        self.scan(
+            |name| {
+                let is_removed =
+                    ["-delete", "-stray", "-future"].iter().any(|suffix| name.ends_with(suffix));
+                name.rsplit_once('.')
+                    .filter(|_| is_removed)
+                    .map_or(name, |(partition, _)| partition)
+            },
+            remote,
+        )
     }
 
     fn scan(
@@ -257,8 +265,7 @@ impl Storage {
                 base
             });
             // Compaction leaves gaps only inside segments. Its output overlaps the segments that it replaces.
-            let is_compacted =
-                topic == TOPIC && self.topology.traffic.cleanup.compacts() && base <= *end;
+            let is_compacted = self.topology.cleanup(topic).compacts() && base <= *end;
             let mut next = if is_compacted { base } else { *end };
             let bytes = self.disk.get(path).unwrap_or_default();
             for batch in batches(&bytes).map_while(Result::ok) {

@@ -3,13 +3,14 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use ottla_broker::Response;
+use ottla_broker::{ANONYMOUS, Response};
 
 use super::lifecycle::Task;
 use super::machine::{Accepted, CrashKind, Process};
 use super::network::{ConnectionId, Direction, Origin, Packet, api_of, correlation_of};
 use super::{Event, RETRY, Simulation, wire};
 use crate::faults::schedule::Trigger;
+use crate::load::NODE_PRINCIPAL;
 use crate::mutation::Mutation;
 use crate::time::SECOND;
 use crate::topology::NodeId;
@@ -20,7 +21,13 @@ const RETRANSMIT_MAX: u64 = 2 * SECOND;
 
 impl Simulation {
     pub(crate) fn transmit(&mut self, id: ConnectionId, direction: Direction, packet: Packet) {
-        let at = self.now + self.network.latency(&mut self.rng) + self.network.delay(&mut self.rng);
+        let arrival = match self.topology.load.as_ref().zip(self.network.sockets.get_mut(&id)) {
+            Some((load, socket)) => {
+                socket.arrival(direction, &packet, load, self.now, &mut self.rng)
+            }
+            None => self.now + self.network.latency(&mut self.rng),
+        };
+        let at = arrival + self.network.delay(&mut self.rng);
         let Some(socket) = self.network.sockets.get_mut(&id) else { return };
         let pipe = socket.pipe(direction);
         pipe.push_back((at, packet));
@@ -152,8 +159,10 @@ impl Simulation {
             if matches!(socket.origin, Origin::Node(_, key) if key.is_probe()) {
                 return self.transmit(id, Direction::ToClient, Packet::Frame(Bytes::new()));
             }
+            let is_node = matches!(socket.origin, Origin::Node(..)) && self.topology.load.is_some();
+            let principal = if is_node { NODE_PRINCIPAL } else { ANONYMOUS };
             let accepted = Accepted {
-                connection: wire::accept(&process.broker, &process.env, id, to),
+                connection: wire::accept(&process.broker, &process.env, id, to, principal),
                 kind: to.kind,
                 unread: VecDeque::new(),
                 in_progress: VecDeque::new(),

@@ -23,7 +23,13 @@ pub(crate) enum WriteError {
 }
 
 /// Creates the broker's end of a new connection to a listener.
-pub(crate) fn accept(broker: &Arc<Broker>, env: &Arc<SimEnv>, id: u64, to: Address) -> Connection {
+pub(crate) fn accept(
+    broker: &Arc<Broker>,
+    env: &Arc<SimEnv>,
+    id: u64,
+    to: Address,
+    principal: &'static str,
+) -> Connection {
     let (kind, port) = (to.kind, to.port());
     let name = match kind {
         ListenerKind::Broker => "PLAINTEXT",
@@ -37,7 +43,7 @@ pub(crate) fn accept(broker: &Arc<Broker>, env: &Arc<SimEnv>, id: u64, to: Addre
         peer: address(2, 10_000 + (id % 50_000) as u16),
         local: address(1, port),
         listener: Arc::new(listener),
-        principal: ottla_broker::ANONYMOUS.into(),
+        principal: principal.into(),
         is_by_token: false,
         software: Default::default(),
         broker: Default::default(),

@@ -52,7 +52,7 @@ pub(super) fn add(faults: &mut Vec<(u64, Fault)>, topology: Topology, rng: &mut 
         *start += if is_alone { at + duration + SECOND } else { 3 * SECOND };
     }
     let node = rng.between(1, topology.brokers as u64) as NodeId;
-    let fault = Fault { kind, node, peer: None, duration, triggers: Vec::new(), variant: None };
+    let fault = Fault::new(kind, node, duration);
     if correlated == Correlated::CrashWithOneDown {
         let duration = duration + 3 * SECOND;
         faults

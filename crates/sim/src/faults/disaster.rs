@@ -58,7 +58,9 @@ pub(crate) enum Fate {
 impl Disaster {
     /// A separate generator keeps this draw from changing a seed's others.
     pub(crate) fn of_seed(seed: u64, profile: Profile, topology: Topology) -> Self {
-        let is_possible = matches!(profile, Profile::Cluster { .. }) && !topology.is_changing;
+        let is_possible = matches!(profile, Profile::Cluster { .. })
+            && !topology.is_changing
+            && topology.load.is_none();
         if is_possible && Rng::new(seed ^ 0x0072_6563_6f76_6572).chance(1, 6) {
             Self::Planned
         } else {
@@ -100,7 +102,7 @@ impl Simulation {
 
     fn begin_disaster(&mut self) {
         // The model cannot forget the workload's topics, so every snapshot must have them.
-        let topics = self.workload.topics();
+        let topics = self.workload.topics(self.topology);
         let knows_topics = |machine: &Machine| {
             machine.broker().is_some_and(|broker| {
                 topics.iter().all(|name| broker.image().topic(name).is_some())

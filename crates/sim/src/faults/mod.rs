@@ -1,5 +1,6 @@
 //! Injects faults and ends them.
 
+mod busy;
 mod correlated;
 pub(crate) mod disaster;
 mod file_damage;
@@ -81,7 +82,7 @@ impl Simulation {
 
     /// Starts the first armed fault that has this trigger, on the sender or the receiver of the message.
     pub(crate) fn trigger(&mut self, connection: ConnectionId, trigger: Trigger) {
-        if !self.model.stopping
+        if !self.model.is_settling
             && let Some(index) =
                 self.faults.armed.iter().position(|f| f.triggers.contains(&trigger))
             && let Some(socket) = self.network.sockets.get(&connection)

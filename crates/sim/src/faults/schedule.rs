@@ -108,6 +108,12 @@ pub(crate) struct Fault {
     pub(crate) variant: Option<Variant>,
 }
 
+impl Fault {
+    pub(crate) const fn new(kind: FaultKind, node: NodeId, duration: u64) -> Self {
+        Self { kind, node, peer: None, duration, triggers: Vec::new(), variant: None }
+    }
+}
+
 /// A special form of a fault kind. Unlike the default disk faults, variants can overlap.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Variant {
@@ -132,6 +138,9 @@ pub(crate) enum Variant {
 
 /// The faults of a run with their start times.
 pub(crate) fn draw(topology: Topology, workload: &Workload, rng: &mut Rng) -> Vec<(u64, Fault)> {
+    if topology.load.is_some() {
+        return super::busy::draw(topology, rng);
+    }
     let Some(end) = workload.end else { return cluster_faults(topology, rng) };
     let is_transactional = workload.transactions.is_some();
     let count = rng.between(1, 6);
@@ -167,7 +176,7 @@ fn single_node_fault(is_transactional: bool, rng: &mut Rng) -> Fault {
     Fault { kind, node: 1, peer: None, duration, triggers: Vec::new(), variant }
 }
 
-fn cluster_faults(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
+pub(super) fn cluster_faults(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
     if topology.tests_frozen_leader {
         return frozen_leader_faults(topology, rng);
     }
@@ -196,8 +205,7 @@ fn cluster_faults(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
             4 => rng.between(SECOND, 12 * SECOND),
             _ => rng.between(SECOND / 2, 5 * SECOND),
         };
-        let mut fault =
-            Fault { kind, node, peer: None, duration, triggers: Vec::new(), variant: None };
+        let mut fault = Fault::new(kind, node, duration);
         if has_triggers && rng.chance(1, 2) {
             add_triggers(&mut fault, topology, rng);
         }

@@ -112,7 +112,7 @@ impl Simulation {
         time: std::ops::Range<u64>,
     ) {
         let duration = time.end - time.start;
-        let fault = Fault { kind, node, peer: None, duration, triggers: Vec::new(), variant: None };
+        let fault = Fault::new(kind, node, duration);
         self.faults.until = self.faults.until.max(time.start + AFTERMATH);
         self.at(time.start, Event::Fault(fault));
     }

@@ -1,6 +1,6 @@
-//! The expected state of groups: committed offsets, generations and assignments.
+//! The expected state of groups: committed offsets, generations, assignments and dead letters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::violation::{Violation, ViolationKind};
 
@@ -151,6 +151,8 @@ pub(crate) struct Assignments {
     current: BTreeMap<&'static str, BTreeMap<usize, Vec<i32>>>,
     /// The owning member, by group, member epoch and partition.
     owners: BTreeMap<(&'static str, i32, i32), usize>,
+    /// How often a member has left or paused on purpose.
+    pub(crate) disruptions: u64,
 }
 
 impl Assignments {
@@ -180,5 +182,20 @@ impl Assignments {
     pub(crate) fn owner_count(&self, group: &str, partition: i32) -> usize {
         let members = self.current.get(group).into_iter().flat_map(BTreeMap::values);
         members.filter(|owned| owned.contains(&partition)).count()
+    }
+}
+
+/// The share group's rejected records and their dead letters, by source partition and offset.
+#[derive(Default)]
+pub(crate) struct DeadLetters {
+    /// Whether all brokers know the group's dead-letter topic.
+    pub(crate) is_enabled: bool,
+    pub(crate) rejected: BTreeSet<(i32, i64)>,
+    pub(crate) written: BTreeSet<(i32, i64)>,
+}
+
+impl DeadLetters {
+    pub(crate) fn missing(&self) -> impl Iterator<Item = &(i32, i64)> {
+        self.rejected.difference(&self.written)
     }
 }

@@ -6,6 +6,7 @@ mod groups;
 mod leaders;
 mod ledger;
 mod partition;
+mod tombstones;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -14,16 +15,18 @@ use ottla_protocol::Uuid;
 
 pub use self::archive::TieredCounts;
 pub(crate) use self::archive::{Archive, Batch, Bounds, Branches, Lineage, View};
-pub(crate) use self::groups::{Assignments, Commits, Generations};
+pub(crate) use self::groups::{Assignments, Commits, DeadLetters, Generations};
 pub(crate) use self::leaders::{
     ANY, BrokerNumber, GROUPS, LeaderCache, SHARE_STATES, TRANSACTIONS,
 };
 pub(crate) use self::ledger::Ledger;
 pub(crate) use self::partition::{Audit, Durability, Partition, Survival};
+pub(crate) use self::tombstones::Tombstones;
 pub(crate) use self::transactions::{
     ACCOUNTS, Content, FinalState, Instance, OPENING_BALANCE, Transactions, TxnNumber, check_total,
     content,
 };
+use crate::profile::Profile;
 use crate::records::{Entry, RecordId};
 use crate::traffic::CleanupPolicy;
 use crate::violation::{Violation, ViolationKind};
@@ -34,6 +37,10 @@ pub(crate) const TOPIC: &str = "t";
 pub(crate) const RECREATED: &str = "recreated";
 /// The topic for which offsets are committed. It is never deleted.
 pub(crate) const STABLE: &str = "stable";
+/// The further non-transactional topics of a busy run.
+pub(crate) const COMPETING: [&str; 5] = ["bulk", "busy1", "busy2", "busy3", "busy4"];
+/// The share group's dead-letter topic, which only brokers write to.
+pub(crate) const DEAD_LETTERS: &str = "dlq.rejected";
 
 /// The topics that only transactional clients write to: arbitrary records, bank balances, and the input and
 /// output of the processors.
@@ -115,6 +122,7 @@ pub(crate) struct Model {
     pub(crate) transactions: Transactions,
     pub(crate) leaders: LeaderCache,
     pub(crate) assignments: Assignments,
+    pub(crate) dead_letters: DeadLetters,
     pub(crate) ledger: Ledger,
     pub(crate) archive: Archive,
     /// Describes what the transaction verifier still waits for. It must be `None` when the run ends.
@@ -123,6 +131,8 @@ pub(crate) struct Model {
     pub(crate) incarnation: u64,
     /// Whether a single node has or recently had a disk fault, so that storage errors are expected.
     pub(crate) disk_fault: bool,
+    /// Whether the faults are over, so that operators start nothing new. The load of a busy run continues.
+    pub(crate) is_settling: bool,
     /// Whether the run is ending, so that clients must finish their work and start nothing new.
     pub(crate) stopping: bool,
     pub(crate) counts: Counts,
@@ -173,6 +183,10 @@ pub struct Coverage {
     pub frozen_leaders_fenced: u64,
     /// Offline recoveries after a restore of all nodes or the loss of the quorum.
     pub recoveries: u64,
+    /// Tombstones that had expired by the end of the run.
+    pub expired_tombstones: u64,
+    /// Records of aborted transactions that compaction had removed by then.
+    pub compacted_aborts: u64,
 }
 
 impl std::ops::AddAssign for Counts {
@@ -205,6 +219,14 @@ impl std::ops::AddAssign for Counts {
 }
 
 impl Model {
+    pub(crate) fn new(profile: Profile) -> Self {
+        let mut model = Self::default();
+        model.leaders.is_cluster = !profile.is_single_node();
+        model.leaders.is_tiered = profile.tiering().is_some();
+        model.generations.may_recur = !profile.is_single_node();
+        model
+    }
+
     /// Records a violation. Only the first is kept.
     pub(crate) fn violate(&mut self, violation: Violation) {
         self.violation.get_or_insert(violation);
@@ -216,8 +238,40 @@ impl Model {
 
     /// Registers a record and returns its id.
     pub(crate) fn new_record(&mut self, sent: Sent) -> RecordId {
-        self.sent.push(sent);
-        self.sent.len() as u64 - 1
+        let mut tombstones = self
+            .ledger
+            .partitions
+            .get_mut(&sent.partition_id)
+            .and_then(|it| it.tombstones.as_mut());
+        loop {
+            let id = self.sent.len() as u64;
+            self.sent.push(sent);
+            if tombstones.as_mut().is_none_or(|tombstones| tombstones.admit(id)) {
+                return id;
+            }
+        }
+    }
+
+    /// Whether the entry is a record of a transaction that is known to be committed.
+    pub(crate) fn is_committed(&self, entry: Entry) -> bool {
+        let number = entry.record().and_then(|id| self.sent.get(id as usize)?.transaction);
+        number.is_some_and(|number| self.transactions.is_committed(number))
+    }
+
+    /// Reduces a compacted, transactional `log` and its model to the committed records, because only those must be
+    /// retained and may replace others.
+    pub(crate) fn keep_committed(
+        &mut self,
+        partition_id: PartitionId,
+        log: &mut Vec<(i64, Entry)>,
+    ) {
+        let mut partition = std::mem::take(self.ledger.of(partition_id));
+        let removed =
+            partition.removed_from(log).filter(|id| !self.is_committed(Entry::Record(*id)));
+        self.coverage.compacted_aborts += removed.count() as u64;
+        partition.retain(|entry| self.is_committed(entry));
+        log.retain(|(_, entry)| self.is_committed(*entry));
+        *self.ledger.of(partition_id) = partition;
     }
 
     /// Checks that a newly allocated producer id is unique.
@@ -320,7 +374,7 @@ impl Model {
                 ViolationKind::MetadataDiverged.with(format!("two topics have the id {id}")),
             );
         }
-        if !name.starts_with("__") {
+        if !name.starts_with("__") && name != DEAD_LETTERS {
             self.partitions_added(id, count);
         }
     }

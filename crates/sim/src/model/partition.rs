@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::{PartitionId, Sent, Topic};
+use super::{PartitionId, Sent, Tombstones, Topic};
 use crate::records::{self, Entry, RecordId};
 use crate::traffic::CleanupPolicy;
 use crate::violation::{Violation, ViolationKind};
@@ -50,6 +50,8 @@ pub(crate) struct Audit {
 pub(crate) struct Partition {
     pub(crate) cleanup: CleanupPolicy,
     pub(crate) is_transactional: bool,
+    /// `None` if no tombstone expires during the run.
+    pub(crate) tombstones: Option<Tombstones>,
     /// The offset of each acknowledged record.
     pub(crate) acknowledged: BTreeMap<RecordId, i64>,
     /// The acknowledged or fetched entries, by offset.
@@ -66,7 +68,7 @@ pub(crate) struct Partition {
     pub(crate) delete_requested: i64,
     /// The highest log start offset that DeleteRecords has acknowledged.
     pub(crate) deleted: i64,
-    /// The highest log start offset of a tiered replica. The checks of tiered storage have accepted it.
+    /// The highest log start offset of a replica with tiered storage or a retention limit.
     pub(crate) expired: i64,
     /// The offset and id of each record whose last copy a fault destroyed.
     pub(crate) destroyed: BTreeSet<(i64, RecordId)>,
@@ -98,6 +100,31 @@ impl Partition {
         if self.durability != Durability::Synced {
             self.durability = Durability::SyncedSince(now);
         }
+    }
+
+    /// The entry that is known to be at `offset`.
+    pub(crate) fn entry(&self, offset: i64) -> Option<Entry> {
+        self.at.get(&offset).copied()
+    }
+
+    /// The known records with unique keys that `log` lacks, other than by retention.
+    pub(crate) fn removed_from(&self, log: &[(i64, Entry)]) -> impl Iterator<Item = RecordId> {
+        let removed = self
+            .at
+            .range(self.start_max()..)
+            .filter(|(offset, _)| entry_at(log, **offset).is_none());
+        removed.filter_map(|(_, entry)| entry.record()).filter(|id| records::has_unique_key(*id))
+    }
+
+    /// Forgets the entries for which `keep` returns false.
+    pub(super) fn retain(&mut self, keep: impl Fn(Entry) -> bool) {
+        self.at.retain(|_, entry| keep(*entry));
+    }
+
+    /// Whether the expiry of a tombstone may have removed the entry.
+    pub(crate) fn may_expire(&self, offset: i64, entry: Entry) -> bool {
+        let record = self.tombstones.as_ref().zip(entry.record());
+        record.is_some_and(|(tombstones, id)| tombstones.may_remove(offset, id, &self.offset_of))
     }
 
     /// The offset after the last known record.
@@ -220,18 +247,22 @@ impl Partition {
     }
 
     /// Checks that a Fetch of `offsets` from a compacted log skipped no record with a unique key. The audit
-    /// checks shared keys, because their latest record may still be unknown.
+    /// checks shared keys and transactions, because their latest record or their outcome may still be unknown.
     pub(crate) fn check_skipped(
         &self,
         offsets: Range<i64>,
         entries: &[(i64, Entry)],
     ) -> Result<(), Violation> {
-        if !self.cleanup.compacts() || self.may_end_before(offsets.start + 1) {
+        if !self.cleanup.compacts()
+            || self.is_transactional
+            || self.may_end_before(offsets.start + 1)
+        {
             return Ok(());
         }
         let skipped = self.at.range(offsets).find(|(offset, entry)| {
             entry.record().is_some_and(records::has_unique_key)
                 && entry_at(entries, **offset).is_none()
+                && !self.may_expire(**offset, **entry)
         });
         skipped.map_or(Ok(()), |(offset, entry)| {
             Err(ViolationKind::RecordLost
@@ -285,6 +316,11 @@ impl Partition {
         }
         check_order(audit, self, sent)?;
         self.check_retained(audit, must_end.max(high_watermark))?;
+        if let Some(tombstones) =
+            self.tombstones.as_ref().filter(|_| !self.may_end_before(i64::MAX))
+        {
+            tombstones.check_deleted(&audit.records, &self.offset_of)?;
+        }
         // Forget the offsets of records that are no longer in the log. Deleting a record may also delete its
         // producer's state, so a retry may write the record again.
         self.offset_of.retain(|_, offset| (log_start..high_watermark).contains(offset));
@@ -310,7 +346,7 @@ impl Partition {
                 |id| latest.get(&records::key(id)).is_some_and(|(at, _)| *at > offset);
             let is_retained = match entry_at(&audit.records, offset) {
                 Some(found) => found == entry,
-                None => entry.record().is_some_and(is_replaced),
+                None => entry.record().is_some_and(is_replaced) || self.may_expire(offset, entry),
             };
             if !is_retained && !self.may_lose(offset, entry) {
                 let message = format!("{entry} is no longer at offset {offset}");

@@ -178,6 +178,12 @@ impl Transactions {
         self.check(number)
     }
 
+    /// Whether the commit was acknowledged, or a consumer has seen the transaction as committed.
+    pub(crate) fn is_committed(&self, number: TxnNumber) -> bool {
+        self.all[number].commit_state == CommitState::Committed
+            || self.all[number].seen == Some(true)
+    }
+
     fn check(&self, number: TxnNumber) -> Result<(), Violation> {
         let Transaction { owner, commit_state, seen, .. } = &self.all[number];
         match (commit_state, seen) {

@@ -3,6 +3,7 @@
 pub(crate) mod deletion;
 pub(crate) mod operations;
 pub(crate) mod reassignments;
+pub(crate) mod settings;
 pub(crate) mod tiering;
 pub(crate) mod topics;
 pub(crate) mod voters;

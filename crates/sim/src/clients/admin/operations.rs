@@ -122,7 +122,12 @@ impl OperationsAdmin {
         };
         let resources = vec![
             resource(TOPIC_RESOURCE, TOPIC, "replicas", "*"),
-            resource(BROKER_RESOURCE, "", "rate", "100000"),
+            resource(
+                BROKER_RESOURCE,
+                "",
+                "rate",
+                &cx.load.map_or(100_000, |load| load.bandwidth).to_string(),
+            ),
         ];
         self.send(cx, &m::IncrementalAlterConfigsRequest { resources, ..Default::default() });
     }
@@ -132,7 +137,7 @@ impl Client for OperationsAdmin {
     fn on_timer(&mut self, cx: &mut Context<'_>) {
         self.connections.to(ANY);
         match cx.rng.below(8) {
-            _ if cx.model.stopping => return,
+            _ if cx.model.is_settling => return,
             _ if self.is_waiting => {}
             0 => self.inspect_transactions(cx),
             1 => self.describe_quorum(cx),

@@ -65,14 +65,19 @@ impl ReassignmentAdmin {
         self.is_waiting = true;
     }
 
-    fn move_replica(&mut self, cx: &mut Context<'_>, (topic, index): &Partition) {
-        let topic = AlterReplicaLogDirTopic {
-            name: topic.as_str().into(),
-            partitions: vec![*index],
-            ..Default::default()
-        };
+    /// Moves one replica of a broker to a log directory. In a busy run, often moves all, so that they compete.
+    fn move_replicas(&mut self, cx: &mut Context<'_>, partition: Partition) {
+        let moves_all = cx.load.is_some() && cx.rng.chance(1, 2);
+        let partitions = if moves_all { cx.model.leaders.partitions() } else { vec![partition] };
+        let topics =
+            partitions.chunk_by(|a, b| a.0 == b.0).map(|of_topic| AlterReplicaLogDirTopic {
+                name: of_topic[0].0.as_str().into(),
+                partitions: of_topic.iter().map(|(_, index)| *index).collect(),
+                ..Default::default()
+            });
         let path = (*cx.rng.pick(self.topology.log_dirs())).into();
-        let dirs = vec![AlterReplicaLogDir { path, topics: vec![topic], ..Default::default() }];
+        let dirs =
+            vec![AlterReplicaLogDir { path, topics: topics.collect(), ..Default::default() }];
         self.connections.send(cx, MOVE, &AlterReplicaLogDirsRequest { dirs, ..Default::default() });
         self.is_waiting = true;
     }
@@ -84,7 +89,7 @@ impl ReassignmentAdmin {
         match cx.rng.below(8) {
             0 | 1 => self.elect(cx),
             2 => self.reassign(cx, &partition, 0),
-            3 | 4 if self.topology.log_dirs().len() > 1 => self.move_replica(cx, &partition),
+            3 | 4 if self.topology.log_dirs().len() > 1 => self.move_replicas(cx, partition),
             _ => {
                 let count = cx.rng.between(min_isr as u64, brokers.min(replicas + 1) as u64);
                 self.reassign(cx, &partition, count);
@@ -95,7 +100,7 @@ impl ReassignmentAdmin {
 
 impl Client for ReassignmentAdmin {
     fn on_timer(&mut self, cx: &mut Context<'_>) {
-        if cx.model.stopping {
+        if cx.model.is_settling {
             return;
         }
         if !self.is_waiting {
@@ -111,6 +116,10 @@ impl Client for ReassignmentAdmin {
     fn on_disconnect(&mut self, cx: &mut Context<'_>) {
         self.connections.lost(cx);
         self.is_waiting = false;
+    }
+
+    fn is_steady(&self) -> bool {
+        true
     }
 
     fn name(&self) -> String {

@@ -56,6 +56,14 @@ impl Protocol {
         }
     }
 
+    /// Whether each partition has one owner in the group, or several if it is a share group.
+    pub(crate) fn has_assigned_all(self, model: &Model) -> bool {
+        model.partitions_of(TOPIC).iter().all(|(_, index)| {
+            let owners = model.assignments.owner_count(self.group(), *index);
+            owners == 1 || (owners > 1 && self == Self::Share)
+        })
+    }
+
     fn decode(self, cx: &mut Context<'_>, frame: Bytes) -> Option<Heartbeat> {
         let (error_code, epoch, assignment) = match self {
             Self::Consumer => {
@@ -186,7 +194,8 @@ impl GroupMember {
 
 impl Client for GroupMember {
     fn on_timer(&mut self, cx: &mut Context<'_>) {
-        let is_erratic = !cx.model.stopping && cx.rng.chance(1, 15);
+        let is_erratic = !cx.model.is_settling && cx.rng.chance(1, 15);
+        cx.model.assignments.disruptions += u64::from(is_erratic);
         if !std::mem::replace(&mut self.is_waiting, true) {
             if is_erratic && self.epoch > JOIN_EPOCH && cx.rng.chance(1, 2) {
                 self.rejoin(cx);
@@ -219,11 +228,7 @@ impl Client for GroupMember {
     }
 
     fn pending(&self, model: &Model) -> Option<String> {
-        let is_assigned = model.partitions_of(TOPIC).iter().all(|(_, index)| {
-            let owners = model.assignments.owner_count(self.protocol.group(), *index);
-            owners == 1 || (owners > 1 && self.protocol == Protocol::Share)
-        });
-        (!self.has_recovered || !is_assigned).then(|| {
+        (!self.has_recovered || !self.protocol.has_assigned_all(model)).then(|| {
             format!("a complete assignment; it owns {:?} in epoch {}", self.owned, self.epoch)
         })
     }

@@ -1,5 +1,5 @@
 //! Consumes one partition for the share group. From the first accepted offset on, every record must be
-//! delivered. No record may be delivered again after the broker has confirmed its acceptance.
+//! delivered. No record may be delivered again after the broker has confirmed its acceptance or rejection.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +23,7 @@ const VERSION: i16 = 1;
 const GROUP: &str = Protocol::Share.group();
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
 
 pub(crate) struct ShareConsumer {
     connections: Connections,
@@ -82,7 +83,11 @@ impl ShareConsumer {
                 share_session_epoch,
                 max_wait_ms: 500,
                 min_bytes: 1,
-                max_bytes: cx.traffic.response_limit(cx.rng),
+                max_bytes: if cx.load.is_some() {
+                    1 << 20
+                } else {
+                    cx.traffic.response_limit(cx.rng)
+                },
                 max_records: 100,
                 batch_size: 100,
                 topics: vec![FetchTopic { topic_id, partitions, ..Default::default() }],
@@ -91,14 +96,20 @@ impl ShareConsumer {
             self.connections.to(self.leader).send(cx, VERSION, &request);
             return Request::Fetch;
         }
-        let kind = if cx.rng.chance(1, 8) { RELEASE } else { ACCEPT };
+        let kind = match cx.model.dead_letters.is_enabled {
+            true if !cx.model.is_settling && cx.rng.chance(1, 2) => REJECT,
+            _ if cx.rng.chance(1, 8) => RELEASE,
+            _ => ACCEPT,
+        };
+        // Reject one record at a time, which causes the most writes of dead letters.
+        let ranges = if kind == REJECT { &self.acquired[..1] } else { &self.acquired };
         let batch = |range: &AcquiredRecords| AcknowledgementBatch {
             first_offset: range.first_offset,
-            last_offset: range.last_offset,
+            last_offset: if kind == REJECT { range.first_offset } else { range.last_offset },
             acknowledge_types: vec![kind],
             ..Default::default()
         };
-        let acknowledgement_batches = self.acquired.iter().map(batch).collect();
+        let acknowledgement_batches = ranges.iter().map(batch).collect();
         let partitions = vec![AcknowledgePartition {
             partition_index,
             acknowledgement_batches,
@@ -146,10 +157,19 @@ impl ShareConsumer {
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         match data.map_or(response.error_code, |data| data.error_code) {
             0 if kind == ACCEPT => self.accepted.extend(offsets(&self.acquired)),
+            0 if kind == REJECT => return self.on_rejected(cx),
             0 => {}
             code => return self.on_error(cx, code),
         }
         self.acquired.clear();
+    }
+
+    fn on_rejected(&mut self, cx: &mut Context<'_>) {
+        let offset = self.acquired[0].first_offset;
+        self.accepted.insert(offset);
+        cx.model.dead_letters.rejected.insert((self.index, offset));
+        self.acquired[0].first_offset += 1;
+        self.acquired.retain(|range| range.first_offset <= range.last_offset);
     }
 
     /// Handles an error. Session, record state and leader errors reset the share session. After other
@@ -221,6 +241,10 @@ impl Client for ShareConsumer {
         let missing =
             offsets.find(|offset| **offset >= first && !self.delivered.contains(offset))?;
         Some(format!("the delivery of offset {missing}"))
+    }
+
+    fn is_steady(&self) -> bool {
+        true
     }
 
     fn name(&self) -> String {

@@ -243,7 +243,10 @@ impl TxnSession {
                 content,
             };
             let id = cx.model.new_record(sent);
-            cx.model.transactions.add(self.open.number, id);
+            // Compaction may replace a record with a shared key, so the audit of the log checks that one.
+            if records::has_unique_key(id) || !cx.model.cleanup(partition_id).compacts() {
+                cx.model.transactions.add(self.open.number, id);
+            }
             ids.push(id);
         }
         let next = self.sequences.entry(partition_id).or_default();

@@ -1,0 +1,98 @@
+//! The producers of a busy run. They write at a fixed rate, and pause only while five batches are unacknowledged.
+
+use ottla_protocol::ErrorCode;
+use ottla_testkit::Rng;
+
+use super::{ErrorAction, Producer, Queue, renumber};
+use crate::clients::Context;
+use crate::clients::router::Router;
+use crate::model::PartitionId;
+use crate::mutation::ClusterMutation;
+
+/// The client library whose reaction to OUT_OF_ORDER_SEQUENCE_NUMBER a producer imitates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Library {
+    /// Retries a batch that follows a failed one.
+    Java,
+    /// Awaits all responses, bumps its epoch, and sends the unacknowledged batches of all partitions with new
+    /// sequence numbers. That duplicates those that a broker has appended.
+    Librdkafka,
+}
+
+pub(super) struct Steady {
+    library: Library,
+    interval: u64,
+    round: u64,
+    is_bumping_epoch: bool,
+}
+
+impl Producer {
+    /// Creates an idempotent producer that sends a round of batches every `interval` microseconds.
+    pub(crate) fn steady(
+        library: Library,
+        interval: u64,
+        router: Router,
+        mutation: ClusterMutation,
+        rng: &mut Rng,
+    ) -> Self {
+        let steady = Some(Steady { library, interval, round: 0, is_bumping_epoch: false });
+        Self { steady, idempotent: true, ..Self::new(10 + library as usize, router, mutation, rng) }
+    }
+
+    pub(super) fn on_steady_timer(&mut self, cx: &mut Context<'_>) {
+        let (Some(steady), Some(load)) = (&mut self.steady, cx.load) else { return };
+        cx.set_timer(steady.interval, steady.interval);
+        steady.round += 1;
+        if steady.is_bumping_epoch && !self.requests.is_empty() {
+            return;
+        }
+        let round = steady.round;
+        if std::mem::take(&mut steady.is_bumping_epoch) {
+            self.bump_epoch(cx);
+        }
+        if self.identity.is_none() {
+            return self.initialize(cx);
+        }
+        for partition_id in self.router.partitions(cx.model) {
+            let topic = load.competitor(&self.router.topic(cx.model, partition_id));
+            if !cx.model.stopping && topic.is_none_or(|topic| round % topic.period == 0) {
+                self.fill(cx, partition_id, topic.map_or(0, |topic| topic.padding as usize));
+            }
+        }
+        self.send_pending(cx);
+    }
+
+    /// Returns librdkafka's reaction to an error, where it differs from Java's.
+    pub(super) fn librdkafka_action(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition_id: PartitionId,
+        position: usize,
+        code: i16,
+    ) -> Option<ErrorAction> {
+        let steady = self.steady.as_mut().filter(|it| it.library == Library::Librdkafka)?;
+        if code != ErrorCode::OutOfOrderSequenceNumber.code() {
+            return None;
+        }
+        if !cx.model.survives(partition_id) {
+            return Some(ErrorAction::Renew);
+        }
+        if position == 0 && !self.queues[&partition_id].batches[0].is_implied {
+            cx.unexpected("Produce of librdkafka's oldest batch", code);
+        }
+        steady.is_bumping_epoch = true;
+        Some(ErrorAction::Retry)
+    }
+
+    fn bump_epoch(&mut self, cx: &mut Context<'_>) {
+        let Some(identity) = &mut self.identity else { return };
+        identity.epoch += 1;
+        for Queue { batches, next_sequence, .. } in self.queues.values_mut() {
+            *next_sequence = 0;
+            batches.retain(|batch| !batch.is_implied);
+            batches
+                .iter_mut()
+                .for_each(|batch| renumber(batch, self.identity, next_sequence, cx.wall));
+        }
+    }
+}

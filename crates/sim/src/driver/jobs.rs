@@ -1,0 +1,78 @@
+//! Runs the job queues. A job is one step of the simulation, except in a busy run, which has [`super::threads`].
+
+use std::sync::Arc;
+
+use ottla_broker::jobs::{Job, JobSequence};
+use ottla_broker::observability::health::{Cause, HealthIssue};
+
+use super::Simulation;
+use super::lifecycle::Task;
+use super::machine::JobQueueKey;
+use super::threads::Threads;
+use crate::topology::NodeId;
+use crate::violation::ViolationKind;
+
+impl Simulation {
+    pub(super) fn queue_job(&mut self, id: NodeId, job: Job) {
+        let (key, process) = (JobQueueKey::of(&job), self.machines[id].running());
+        let queue = process.job_queues.entry(key).or_default();
+        queue.push_back(job);
+        if queue.len() == 1 && !process.running_jobs.contains(&key) {
+            self.run_soon(id, Task::Job(key));
+        }
+    }
+
+    pub(super) fn run_job(&mut self, id: NodeId, key: JobQueueKey) {
+        let process = self.machines[id].running();
+        let Some(job) = process.job_queues.entry(key).or_default().pop_front() else { return };
+        self.trace.note(self.now, format_args!("node {id}: {job:?}"));
+        let Some(threads) = &self.threads else {
+            process.broker.run(job);
+            return self.end_job(id, key);
+        };
+        let broker = Arc::clone(&process.broker);
+        threads.spawn((id, key), move || broker.run(job));
+        process.running_jobs.insert(key);
+        self.resume_job(id, key);
+    }
+
+    pub(super) fn resume_job(&mut self, id: NodeId, key: JobQueueKey) {
+        if self.threads.as_ref().is_some_and(|threads| threads.poll((id, key)))
+            && self.machines[id].running().running_jobs.remove(&key)
+        {
+            self.end_job(id, key);
+        }
+    }
+
+    pub(super) fn schedule_suspended_jobs(&mut self) {
+        for (at, (id, key)) in self.threads.as_ref().map(Threads::take_wakeups).unwrap_or_default()
+        {
+            if self.machines[id].process.is_some() {
+                self.schedule(at, id, Task::Resume(key));
+            }
+        }
+    }
+
+    /// Runs a node's suspended jobs to their end.
+    pub(super) fn finish_jobs(&self, id: NodeId) {
+        self.threads.iter().for_each(|threads| threads.finish(id));
+    }
+
+    fn end_job(&mut self, id: NodeId, key: JobQueueKey) {
+        let process = self.machines[id].running();
+        let may_scrub = matches!(key.1, JobSequence::Cleanup(_));
+        if may_scrub && process.broker.scrub_status().corrupt_batches > 0 {
+            // Faults make reads fail, but none changes the bytes of a recovered log.
+            let mut issues = process.broker.health_issues().into_iter();
+            let is_false = |issue: &HealthIssue| {
+                issue.cause == Cause::CorruptBatch && !issue.sentence.contains("failed to read it")
+            };
+            if let Some(issue) = issues.find(is_false) {
+                self.model.violate(ViolationKind::RecordCorrupt.with(issue.sentence));
+            }
+        }
+        if process.job_queues.get(&key).is_some_and(|queue| !queue.is_empty()) {
+            self.run_soon(id, Task::Job(key));
+        }
+    }
+}
