@@ -420,12 +420,9 @@ impl Log {
         paths
     }
 
+    /// Returns the files that a segment may have. A truncation can leave it an empty transaction index.
     pub(crate) fn segment_files(&self, segment: &Segment) -> Vec<PathBuf> {
-        ext::SEGMENT
-            .into_iter()
-            .filter(|ext| *ext != ext::TXN_INDEX || segment.txn_len > 0)
-            .map(|ext| self.loc.path(segment.base, ext))
-            .collect()
+        ext::SEGMENT.into_iter().map(|ext| self.loc.path(segment.base, ext)).collect()
     }
 
     /// Deletes a producer snapshot. The next flush makes the deletion durable, so that a crash

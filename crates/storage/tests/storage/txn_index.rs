@@ -35,6 +35,19 @@ fn entries_do_not_depend_on_the_high_watermark() {
 }
 
 #[test]
+fn an_index_that_a_truncation_has_emptied_is_deleted_with_its_segment() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+    let mut model = Model::default();
+    model.transactional(&mut log, 0, 0);
+    let marker = log.log_end_offset();
+    model.end(&mut log, 0, false);
+    log.truncate_to(marker).unwrap();
+    log.truncate_fully_and_start_at(Offset(100), Timestamp(0)).unwrap();
+    assert!(disk.tree().iter().all(|name| !name.ends_with(".txnindex")), "{:?}", disk.tree());
+}
+
+#[test]
 fn deleted_indexes_are_rebuilt_even_if_the_rebuild_crashes() {
     let (original, log) = with_aborts();
     // The second pattern leaves the earlier segments intact, so the replay starts at a snapshot.
