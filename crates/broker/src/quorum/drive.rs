@@ -447,7 +447,7 @@ impl State {
     /// Returns the earliest deadline of Raft and the controller.
     fn next_step(&self) -> Monotonic {
         let raft = if self.tick_queued { Monotonic::NEVER } else { self.raft.next_deadline() };
-        if !self.controller.is_active() {
+        if !self.runs_controller() {
             return raft;
         }
         let controller = self.controller.next_deadline().min(self.controller.next_election_check());
@@ -458,8 +458,14 @@ impl State {
         raft.min(controller.max(self.backoff_until)).min(self.sessions.next_sample())
     }
 
+    /// Whether the controller's timers apply. A deposed leader's controller stays active while `quorum-state` is
+    /// written, but rejects all commands, so its timers would fire in a loop.
+    fn runs_controller(&self) -> bool {
+        self.controller.is_active() && self.raft.active_epoch().is_some()
+    }
+
     fn due_commands(&mut self, now: Now) -> Vec<Command> {
-        if !self.controller.is_active() {
+        if !self.runs_controller() {
             return Vec::new();
         }
         let uncommitted_since = self.pending.front().map(|batch| batch.appended);
