@@ -203,7 +203,7 @@ impl Competitor {
             name,
             partitions: if is_bulky { 1 } else { *rng.pick(&[1, 1, 2, 4]) },
             period: if is_bulky { 1 } else { *rng.pick(&[2, 5, 20]) },
-            padding: if is_bulky { *rng.pick(&[5_000, 100_000]) } else { 0 },
+            padding: if is_bulky { *rng.pick(&[5_000, 100_000, 100_000]) } else { 0 },
             cleanup,
             expires_tombstones: cleanup.compacts() && rng.chance(2, 3),
             is_limited_by_size: rng.chance(1, 2),

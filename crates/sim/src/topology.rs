@@ -295,7 +295,8 @@ impl Topology {
         Self {
             load: Some(Load::new(profile, self.partitions, rng)),
             log_dirs: rng.between(1, 3) as usize,
-            has_recovery_timeout: profile.tiering().is_none() && rng.chance(1, 2),
+            has_recovery_timeout: profile.tiering().is_none() && rng.chance(3, 4),
+            has_dedicated_controllers: self.has_dedicated_controllers || rng.chance(1, 3),
             tests_fast_failover: false,
             tests_frozen_leader: false,
             ..self

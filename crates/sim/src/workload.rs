@@ -261,8 +261,9 @@ fn busy_clients(
     mutation: ClusterMutation,
     rng: &mut Rng,
 ) -> Vec<Box<dyn Client>> {
-    let router = |takes_padded: bool| {
-        let topics = load.competitors().filter(|topic| takes_padded || topic.padding == 0);
+    // Retention can delete a producer's state, which would excuse the errors that librdkafka reacts to.
+    let router = |takes_all: bool| {
+        let topics = load.competitors().filter(|topic| takes_all || !topic.cleanup.deletes());
         let topics = topics
             .map(|topic| (topic.name, topic.partitions))
             .chain([(TOPIC, topology.partitions)]);

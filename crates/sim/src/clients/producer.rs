@@ -161,7 +161,8 @@ impl Producer {
 
     fn fill(&mut self, cx: &mut Context<'_>, partition_id: PartitionId, padding: usize) {
         let queue = self.queues.entry(partition_id).or_default();
-        if queue.rewind || queue.batches.iter().any(|batch| batch.newer + 1 >= IN_FLIGHT_MAX) {
+        let is_paused = queue.rewind && self.steady.is_none();
+        if is_paused || queue.batches.iter().any(|batch| batch.newer + 1 >= IN_FLIGHT_MAX) {
             return;
         }
         let session = self.identity.map(|session| session.number);

@@ -217,6 +217,7 @@ impl Network {
         };
         let Some(load) = topology.load else { return network };
         Self {
+            latency_min: 0,
             latency_max: load.latency,
             // A busy run has many more packets.
             flakiness: rng.chance(1, 8).then_some(3000),

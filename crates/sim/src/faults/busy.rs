@@ -6,7 +6,7 @@ use super::schedule::{Fault, FaultKind, cluster_faults};
 use crate::time::SECOND;
 use crate::topology::{NodeId, Topology};
 
-/// The load runs for this long before most faults, so that the logs have several segments.
+/// The load runs for this long before the faults, so that the logs have several segments.
 const WARM_UP: u64 = 4 * SECOND;
 /// Most runs shorten their faults to this, because every second of load costs CPU time.
 const DURATION_MAX: u64 = 26 * SECOND;
@@ -14,21 +14,31 @@ const DURATION_MAX: u64 = 26 * SECOND;
 /// The faults of a busy run with their start times.
 pub(super) fn draw(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
     use FaultKind as K;
-    let mut faults = match rng.below(4) {
-        0 => rolling_restart(topology, rng),
-        1 => {
-            let kinds: [&[K]; 3] =
-                [&[K::Kill, K::PowerLoss, K::Restart], &[*rng.pick(K::ALL)], K::ALL];
-            cascade(topology, rng.pick::<&[K]>(&kinds), rng)
-        }
-        _ => cluster_faults(topology, rng),
+    let mut faults = match rng.below(10) {
+        0 | 1 => rolling_restart(topology, rng),
+        2 | 3 => cascade(topology, &[K::Kill, K::Kill, K::PowerLoss, K::Restart], rng),
+        // Equal disks under an equal load fill and wear out together.
+        4 => cascade(
+            topology,
+            &[K::FullDisk, *rng.pick(&[K::FullDisk, K::HungDisk, K::FailedDisk])],
+            rng,
+        ),
+        5 => cascade(topology, K::ALL, rng),
+        // The checks of a correlated fault rely on its duration.
+        _ if topology.has_correlated_fault || rng.chance(1, 8) => cluster_faults(topology, rng),
+        _ => shorten(cluster_faults(topology, rng)),
     };
-    let duration_max = if rng.chance(1, 8) { u64::MAX } else { DURATION_MAX };
+    faults.iter_mut().for_each(|(at, _)| *at += WARM_UP);
+    faults
+}
+
+/// Limits the faults, and the gaps between their starts, to [`DURATION_MAX`].
+fn shorten(mut faults: Vec<(u64, Fault)>) -> Vec<(u64, Fault)> {
     let mut previous = 0;
     faults.sort_by_key(|(at, _)| *at);
-    for (at, fault) in faults.iter_mut().filter(|_| !topology.has_correlated_fault) {
-        previous = (*at).min(duration_max.saturating_add(previous));
-        (*at, fault.duration) = (WARM_UP + previous, fault.duration.min(duration_max));
+    for (at, fault) in &mut faults {
+        previous = (*at).min(previous + DURATION_MAX);
+        (*at, fault.duration) = (previous, fault.duration.min(DURATION_MAX));
     }
     faults
 }
@@ -42,10 +52,13 @@ fn rolling_restart(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
     (0..topology.nodes().min(3) as u64).map(restart).collect()
 }
 
-/// Fails all brokers one after the other. They return in any order.
+/// Fails all brokers one after the other. They are repaired in two waves.
 fn cascade(topology: Topology, kinds: &[FaultKind], rng: &mut Rng) -> Vec<(u64, Fault)> {
+    let waves = [12 * SECOND, rng.between(14 * SECOND, DURATION_MAX)];
     let fail = |node| {
-        let (start, end) = (rng.below(8 * SECOND), rng.between(8 * SECOND, DURATION_MAX));
+        let start = rng.below(waves[0]);
+        // A broker that fails early tends to be repaired early.
+        let end = waves[usize::from(rng.chance(start, waves[0]))] + rng.below(SECOND);
         (start, Fault::new(*rng.pick(kinds), node, end - start))
     };
     (1..=topology.brokers).map(fail).collect()

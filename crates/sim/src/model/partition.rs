@@ -166,6 +166,7 @@ impl Partition {
         };
         self.had_unclean_election
             || self.may_reuse(offset)
+            || (!self.destroyed.is_empty() && self.may_expire(offset, entry))
             || entry.record().is_some_and(is_destroyed)
     }
 

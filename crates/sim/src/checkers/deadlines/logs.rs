@@ -208,7 +208,7 @@ impl<'a> Sample<'a> {
         text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok()).map(Offset)
     }
 
-    /// Adds the files that are named after an offset below the first segment, or renamed for deletion.
+    /// Adds the files that belong to no segment.
     fn leftovers(&self, add: &mut impl FnMut(Operation, String)) {
         let path = self.path();
         for file in self.machine.storage.disk.list(Path::new(&path)).unwrap_or_default() {
@@ -216,6 +216,10 @@ impl<'a> Sample<'a> {
             else {
                 continue;
             };
+            // Recovery keeps these for the operator.
+            if file.name.ends_with(".corrupt") {
+                continue;
+            }
             // Each compaction deletes files with the same names, so those count only when their segment is gone.
             let is_gone = self.segments.iter().all(|segment| segment.base != base);
             if base < self.segments[0].base || (is_gone && !file.name.contains(".snapshot")) {
