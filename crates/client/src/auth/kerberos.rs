@@ -192,7 +192,7 @@ impl TicketSource {
                 })?
             }
         };
-        let mut route = Route::new(granting, service.clone());
+        let mut route = Route::new(granting, service.clone()).configured_by(realms);
         loop {
             let request = route.request((now_s, &random_text()?)).map_err(failed)?;
             if let Some(ticket) = route.advance(call_kdc(realms, request).await?).map_err(failed)? {

@@ -41,6 +41,29 @@ impl EncryptionType {
         Self::ALL.into_iter().find(|kind| kind.number() == number)
     }
 
+    /// Parses a list of `krb5.conf`, in which a minus sign removes a type. Skips unsupported types.
+    pub(super) fn parse_list(list: &str) -> Vec<Self> {
+        let mut kinds = Vec::new();
+        for word in list.to_lowercase().split([' ', '\t', ',']) {
+            let named: &[Self] = match word.trim_start_matches(['+', '-']) {
+                "default" | "aes" => &Self::ALL,
+                "aes128-cts-hmac-sha1-96" | "aes128-cts" | "aes128-sha1" => &[Self::Aes128Sha1],
+                "aes256-cts-hmac-sha1-96" | "aes256-cts" | "aes256-sha1" => &[Self::Aes256Sha1],
+                "aes128-cts-hmac-sha256-128" | "aes128-sha2" => &[Self::Aes128Sha256],
+                "aes256-cts-hmac-sha384-192" | "aes256-sha2" => &[Self::Aes256Sha384],
+                _ => &[],
+            };
+            for kind in named {
+                if word.starts_with('-') {
+                    kinds.retain(|other| other != kind);
+                } else if !kinds.contains(kind) {
+                    kinds.push(*kind);
+                }
+            }
+        }
+        kinds
+    }
+
     pub(super) const fn number(self) -> i32 {
         match self {
             Self::Aes128Sha1 => 17,

@@ -139,6 +139,13 @@ impl Route {
         Self(granting)
     }
 
+    /// Applies the encryption types of `krb5.conf`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn configured_by(self, _realms: &Realms) -> Self {
+        self
+    }
+
     /// The next request.
     pub fn request(&self, _time_and_seed: (i64, &str)) -> Result<Ask, KerberosError> {
         match self.0.never {}

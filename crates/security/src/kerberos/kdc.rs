@@ -72,7 +72,7 @@ impl Ask {
             return Err(KerberosError::Refused(why));
         };
         let rng = SeededRandom::new(seed);
-        let timestamp = PaEncTsEnc { patimestamp: time(now_s), pausec: Some(0.into()) };
+        let timestamp = PaEncTsEnc { patimestamp: time(now_s), pausec: Some(microseconds(&rng)) };
         let proof = key.encrypt(USAGE_TIMESTAMP, rng.bytes("timestamp"), &encode(&timestamp)?);
         let etype = key.kind().number();
         let proof = EncryptedData { etype, kvno: None, cipher: proof.into() };
@@ -97,9 +97,19 @@ impl Ask {
         service: &Principal,
         (now_s, seed): (i64, &str),
     ) -> Result<Self, KerberosError> {
+        Self::ticket_with(granting, service, &EncryptionType::ALL, (now_s, seed))
+    }
+
+    /// Like [`Ask::ticket`], for a session key of one of these `kinds`.
+    pub(super) fn ticket_with(
+        granting: &Ticket,
+        service: &Principal,
+        kinds: &[EncryptionType],
+        (now_s, seed): (i64, &str),
+    ) -> Result<Self, KerberosError> {
         let rng = SeededRandom::new(seed);
         let nonce = rng.number("nonce");
-        let mut body = body(service, &EncryptionType::ALL, now_s, nonce);
+        let mut body = body(service, kinds, now_s, nonce);
         if service.grants_for().is_none() {
             body.kdc_options.0.set(CANONICALIZE, true);
             body.sname = Some(PrincipalName { r#type: HOST_BASED, ..service.name() });
@@ -107,7 +117,7 @@ impl Ask {
         let key = &granting.key;
         let sum = key.checksum(USAGE_TGS_SUM, &[&encode(&body)?]);
         let sum = Checksum { r#type: key.kind().checksum_number(), checksum: sum.into() };
-        let mut authenticator = granting.authenticator(now_s);
+        let mut authenticator = granting.authenticator(now_s, &rng);
         authenticator.cksum = Some(sum);
         let ap_req = granting.ap_req(&authenticator, USAGE_TGS_AUTHENTICATOR, &rng)?;
         let ap_req = PaData { r#type: PA_TGS_REQ, value: encode(&ap_req)?.into() };
@@ -186,6 +196,12 @@ impl Ask {
     }
 }
 
+/// Draws the microseconds of a timestamp, by which a replay cache tells the requests of one second apart
+/// (RFC 4120, section 3.2.3).
+fn microseconds(rng: &SeededRandom) -> Integer {
+    (rng.number("microseconds") % 1_000_000).into()
+}
+
 fn request(kind: i32, data: PaData, req_body: KdcReqBody) -> KdcReq {
     KdcReq { pvno: VERSION.into(), msg_type: kind.into(), padata: Some(vec![data]), req_body }
 }
@@ -213,13 +229,13 @@ impl Ticket {
         self.service.grants_for().unwrap_or(&self.service.realm)
     }
 
-    fn authenticator(&self, now_s: i64) -> Authenticator {
+    fn authenticator(&self, now_s: i64, rng: &SeededRandom) -> Authenticator {
         Authenticator {
             authenticator_vno: VERSION.into(),
             crealm: self.client.realm(),
             cname: self.client.name(),
             cksum: None,
-            cusec: Integer::from(0),
+            cusec: microseconds(rng),
             ctime: time(now_s),
             subkey: None,
             seq_number: None,
@@ -261,7 +277,7 @@ impl Ticket {
         // The little-endian layout is the length 16, 16 bytes of unused channel bindings, and the
         // flags.
         (gss_checksum[0], gss_checksum[20]) = (16, FLAGS);
-        let mut authenticator = self.authenticator(now_s);
+        let mut authenticator = self.authenticator(now_s, &rng);
         authenticator.cksum =
             Some(Checksum { r#type: GSS_CHECKSUM, checksum: gss_checksum.into() });
         let value = subkey.reveal().into();

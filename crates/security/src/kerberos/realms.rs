@@ -1,4 +1,4 @@
-//! Reads the default realm, the KDC addresses and the host-to-realm mapping from `krb5.conf`.
+//! Reads the default realm, the KDC addresses, the host-to-realm mapping and the encryption types from `krb5.conf`.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +13,8 @@ pub struct Realms {
     kdcs: BTreeMap<String, Vec<String>>,
     /// The section `[domain_realm]`: maps a `host` or `.domain` to its realm.
     domains: BTreeMap<String, String>,
+    default_tgs_enctypes: Option<String>,
+    permitted_enctypes: Option<String>,
 }
 
 impl Realms {
@@ -38,6 +40,12 @@ impl Realms {
                 ("libdefaults", _) if name == "default_realm" => {
                     realms.default.get_or_insert_with(|| value.to_owned());
                 }
+                ("libdefaults", _) if name == "default_tgs_enctypes" => {
+                    realms.default_tgs_enctypes.get_or_insert_with(|| value.to_owned());
+                }
+                ("libdefaults", _) if name == "permitted_enctypes" => {
+                    realms.permitted_enctypes.get_or_insert_with(|| value.to_owned());
+                }
                 ("realms", None) if value.starts_with('{') => realm = Some(name.to_owned()),
                 ("realms", Some(realm)) if name == "kdc" => {
                     realms.kdcs.entry(realm.clone()).or_default().push(value.to_owned());
@@ -49,6 +57,16 @@ impl Realms {
             }
         }
         realms
+    }
+
+    /// The list of encryption types for a service ticket's session key; empty if none is set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn session_key_types(&self) -> &str {
+        self.default_tgs_enctypes
+            .as_deref()
+            .or(self.permitted_enctypes.as_deref())
+            .unwrap_or_default()
     }
 
     /// The realm that `[domain_realm]` assigns to a host, if any.

@@ -1,7 +1,8 @@
 //! The path from a client's realm to that of a service: RFC 4120, section 3.3.1, and the referrals of RFC 6806.
 
+use super::crypto::EncryptionType;
 use super::kdc::{Ask, Ticket};
-use super::{KerberosError, Principal};
+use super::{KerberosError, Principal, Realms};
 
 /// The most realms on a path, including the client's.
 const REALMS_MAX: usize = 10;
@@ -12,13 +13,28 @@ pub struct Route {
     granting: Ticket,
     service: Principal,
     visited: Vec<String>,
+    session_key_types: Vec<EncryptionType>,
 }
 
 impl Route {
     /// Starts at the realm of `granting`.
     #[must_use]
     pub fn new(granting: Ticket, service: Principal) -> Self {
-        Self { visited: vec![granting.kdc_realm().to_owned()], granting, service }
+        Self {
+            visited: vec![granting.kdc_realm().to_owned()],
+            granting,
+            service,
+            session_key_types: EncryptionType::ALL.to_vec(),
+        }
+    }
+
+    /// Requests only the encryption types that `krb5.conf` lists, if it lists a supported one. Some KDCs reject a
+    /// request that has a type unknown to them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn configured_by(self, realms: &Realms) -> Self {
+        let listed = EncryptionType::parse_list(realms.session_key_types());
+        if listed.is_empty() { self } else { Self { session_key_types: listed, ..self } }
     }
 
     /// Builds the next TGS-REQ. `seed` must be unpredictable.
@@ -26,7 +42,7 @@ impl Route {
     /// # Errors
     /// The message cannot be encoded.
     pub fn request(&self, (now_s, seed): (i64, &str)) -> Result<Ask, KerberosError> {
-        Ask::ticket(&self.granting, &self.target(), (now_s, seed))
+        Ask::ticket_with(&self.granting, &self.target(), &self.session_key_types, (now_s, seed))
     }
 
     /// Handles a ticket from the KDC. Returns it if it is the service ticket, and `None` if another
@@ -69,7 +85,7 @@ impl Route {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kerberos::messages::TgsReq;
+    use crate::kerberos::messages::{ApReq, Authenticator, TgsReq};
     use crate::kerberos::{decode, sample};
 
     fn ticket(service: &str) -> Ticket {
@@ -100,6 +116,41 @@ mod tests {
         assert_eq!(configured, ["A: krbtgt/C@A", "B: krbtgt/C@B", "C: kafka/h@C"]);
         let referred = follow("kafka/h@A", &responses).unwrap();
         assert_eq!(referred, ["A: kafka/h@A", "B: kafka/h@B", "C: kafka/h@C"]);
+    }
+
+    #[test]
+    fn requests_within_one_second_have_different_timestamps() {
+        let granting = ticket("krbtgt/A@A");
+        let [first, second] = ["first", "second"].map(|seed| {
+            let ask =
+                Ask::ticket(&granting, &Principal::parse("kafka/h@A", ""), (sample::NOW_S, seed));
+            let data = decode::<TgsReq>(&ask.unwrap().request, "").unwrap().0.padata.unwrap();
+            let encrypted = decode::<ApReq>(&data[0].value, "").unwrap().authenticator;
+            decode::<Authenticator>(&granting.key.decrypt(7, &encrypted.cipher).unwrap(), "")
+                .unwrap()
+                .cusec
+        });
+        assert_ne!(first, second);
+    }
+
+    #[test]
+    fn a_request_offers_the_encryption_types_of_krb5_conf() {
+        for (settings, expected) in [
+            ("", &[20, 19, 18, 17][..]),
+            ("default_tgs_enctypes = aes128-cts-hmac-sha1-96\npermitted_enctypes = aes", &[17]),
+            ("permitted_enctypes = rc4-hmac, AES256-CTS aes128-sha2", &[18, 19]),
+            ("default_tgs_enctypes = DEFAULT -aes256-sha2 +aes128-sha1", &[19, 18, 17]),
+            ("default_tgs_enctypes = rc4-hmac", &[20, 19, 18, 17]),
+        ] {
+            let realms = Realms::parse(&format!("[libdefaults]\n{settings}"));
+            let route = Route::new(ticket("krbtgt/A@A"), Principal::parse("kafka/h@A", ""));
+            let ask = route.configured_by(&realms).request((sample::NOW_S, "seed")).unwrap();
+            assert_eq!(
+                decode::<TgsReq>(&ask.request, "").unwrap().0.req_body.etype,
+                expected,
+                "{settings}"
+            );
+        }
     }
 
     #[test]
