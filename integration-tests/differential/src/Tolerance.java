@@ -117,12 +117,14 @@ enum Tolerance {
     ABORTABLE_VERSION("Write to a partition that is not in the transaction, beside clients of other versions", false, (d, run) ->
         d.involves("TRANSACTION_ABORTABLE") && d.involves("INVALID_TXN_STATE") && d.step().is("Produce", "TxnOffsetCommit")
             && d.are(".*", d.step().version() >= (d.step().is("Produce") ? 11 : 4) ? "TRANSACTION_ABORTABLE" : "INVALID_TXN_STATE")),
+    FOREIGN_LAST_MARKER("WriteTxnMarkers whose last marker has no local partition", true, (d, run) ->
+        d.step().is("WriteTxnMarkers") && d.in("timedOut") && d.kafka().asBoolean() && hasForeignLastMarker(d)),
     REJECTED_BATCH_ADDS("Transactional batch to an internal topic or a non-leader, or with invalid `acks`", true, (d, run) ->
         d.step().is("DescribeTransactions") && run.failedWith("NOT_LEADER_OR_FOLLOWER")
             && d.in("topics", "transactionState", "transactionStartTimeMs")),
 
     UNSTORED_GROUP("Rejected commit to a new group; rejected JoinGroup to an empty group of another type", true, (d, run) ->
-        Stream.of("~g", "~h", "~unknown").anyMatch(group -> run.uncertainty.has(group, Cause.UNSTORED_GROUP)
+        World.ALL_GROUPS.stream().anyMatch(group -> run.uncertainty.has(group, Cause.UNSTORED_GROUP)
             && (group.equals(d.step().group()) || d.in("[" + group + "]")))),
     STATIC_REJOIN("Static member that rejoins with its own member id", true, (d, run) -> d.are("UNRELEASED_INSTANCE_ID", ".*")
         && d.sibling("errorMessage").asText().matches("Static member (\\S+) .* \\1 .*")),
@@ -256,7 +258,7 @@ enum Tolerance {
                     && Json.first(d.step().body(), "topicPartitions", "activeTasks").isTextual()
                 || d.involves("REBALANCE_IN_PROGRESS") || d.involves("ILLEGAL_GENERATION") && inGroup(d, run, Cause.DOWNGRADE))
             || inGroup(d, run, Cause.ASSIGNMENT_TIME) && d.involves("GROUP_SUBSCRIBED_TO_TOPIC")),
-    LISTED_STATE("Requests that depend on such an assignment", false, (d, run) -> d.step().is("ListGroups") && World.GROUPS.stream()
+    LISTED_STATE("Requests that depend on such an assignment", false, (d, run) -> d.step().is("ListGroups") && World.ALL_GROUPS.stream()
         .anyMatch(group -> d.in("[" + group + "]") && run.uncertainty.has(group, Cause.ASSIGNMENT, Cause.ASSIGNMENT_TIME))),
     MIXED_FACTOR("Replication factor of added partitions, if the topic's partitions differ in it", true, (d, run) ->
         d.step().is("CreatePartitions") && d.involves("INVALID_REPLICA_ASSIGNMENT") && d.involves("NONE")
@@ -287,6 +289,16 @@ enum Tolerance {
                 throw new IllegalStateException("kafka-differences.md has no row \"" + tolerance.row + "\"; add it or remove " + tolerance);
             }
         }
+    }
+
+    /** Whether the request has several markers, and Ottla reports each partition of the last one as not local. */
+    private static boolean hasForeignLastMarker(Difference d) {
+        JsonNode markers = d.step().body().path("markers");
+        return markers.size() > 1 && stream(markers.get(markers.size() - 1).path("topics")).allMatch(topic -> {
+            JsonNode results = d.ottlaResponse().findPath("[" + topic.path("name").asText() + "]").path("partitions");
+            return stream(topic.path("partitionIndexes")).map(index -> results.path("[" + index + "]").path("errorCode").asText())
+                .allMatch("UNKNOWN_TOPIC_OR_PARTITION"::equals);
+        });
     }
 
     private static boolean inGroup(Difference d, Execution run, Cause... any) {

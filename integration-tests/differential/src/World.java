@@ -20,6 +20,8 @@ import org.apache.kafka.common.TopicPartition;
 final class World {
     static final List<String> TOPICS = List.of("~a", "~b", "~c");
     static final List<String> GROUPS = List.of("~g", "~h");
+    /** Includes the group that a request usually names by mistake, but that a heartbeat creates. */
+    static final List<String> ALL_GROUPS = List.of("~g", "~h", "~unknown");
     /** A timeout that does not expire during a history. */
     static final int LONG_MS = 600_000;
     /** A timeout that a history waits for. */
