@@ -107,10 +107,11 @@ system:         ## the other integration suites
 	cd integration-tests && python3 -m unittest --quiet harness.test_ports
 	integration-tests/run --tier system
 
-sim:            ## a hundred thousand seeds of groups, transactions and one broker, and 130 minutes of random clusters; takes hours
+sim:            ## a hundred thousand seeds of groups, transactions and one broker, and 190 minutes of random clusters; takes hours
 	GROUP_SEEDS=100000 $(CARGO) test --release -p ottla-coordinator --test coordinator
 	$(CARGO) run --release -p ottla-sim -- --seeds 0..100000
 	$(CARGO) run --release -p ottla-sim -- --cluster --random --minutes 60
+	$(CARGO) run --release -p ottla-sim -- --busy --random --minutes 60
 	$(CARGO) run --release -p ottla-sim -- --cluster-3.9 --random --minutes 10
 	$(CARGO) run --release -p ottla-sim -- --tiered --random --minutes 60
 
@@ -162,7 +163,7 @@ kill-cluster:   ## kills the nodes of a mixed Ottla and Kafka cluster in turn
 	integration-tests/kill-cluster --controller ottla --controllers 3
 	integration-tests/kill-cluster --controller ottla,kafka,ottla
 
-soak-cluster:   ## 30 minutes of mixed faults on five brokers and three controllers, under exactly-once applications; needs root
+soak-cluster:   ## 30 minutes of mixed faults and maintenance on eight busy nodes; ARGS='--kind kafka' for Kafka; needs root
 	integration-tests/soak-cluster --minutes 30 $(ARGS)
 
 soak-overload:  ## 30 minutes of saturated CPU, slow disks and 80 ms between nodes: no broker is fenced, memory is flat; needs root

@@ -35,6 +35,8 @@ def slow_disk(node: Node, sync_ms: float, write_ms: float) -> None:
     """Delays the node's syncs and file writes from its next start on. Other system calls run at full speed."""
     install.need("strace")
     delays = {"fsync,fdatasync,syncfs": sync_ms, "pwrite64,pwritev,pwritev2": write_ms}
+    if not (delays := {calls: millis for calls, millis in delays.items() if millis}):
+        return
     # With --daemonize the node keeps the process id, and strace ends with it.
     node.inside += ["strace", "--daemonize", "--seccomp-bpf", "-fqq", "-o", "/dev/null", "-e", f"trace={','.join(delays)}"]
     for calls, millis in delays.items():

@@ -2,7 +2,9 @@
 
 import re
 import subprocess
+from pathlib import Path
 
+from harness.broker import Broker
 from harness.tools import command, run_tool
 
 # Bytes of logs that are looked at in a process of their own.
@@ -15,9 +17,18 @@ MARKER = re.compile(r"\| offset: \d+ .*endTxnMarker: (\w+)")
 PRODUCER = re.compile(r"baseOffset: .* producerId: (-?\d+) .*isTransactional: (\w+) isControl: (\w+)")
 
 
+def log_dirs(node: Broker) -> list[Path]:
+    return [Path(directory) for directory in node.properties()["log.dirs"].split(",")]
+
+
+def replica_dirs(node: Broker, topic: str, partition: int) -> list[Path]:
+    """The directories that the node has for a partition: none or one, unless a move is ending."""
+    return [path for directory in log_dirs(node) if (path := directory / f"{topic}-{partition}").exists()]
+
+
 def dump(node, topic, partition, *options):
     """The lines that the tool prints of one replica."""
-    files = sorted((node.data / f"{topic}-{partition}").glob("*.log"))
+    files = sorted(file for directory in replica_dirs(node, topic, partition) for file in directory.glob("*.log"))
     options = ["--files", ",".join(map(str, files)), *options]
     if sum(path.stat().st_size for path in files) < LARGE:
         yield from run_tool("", "kafka-dump-log", *options).splitlines()
@@ -71,7 +82,7 @@ def differences(cluster, topics):
                     yield f"{topic}-{partition}: " + (difference_of_values if is_compacted else difference_of_batches)(
                         (nodes[0].id, first), (node.id, other))
             for node in cluster.brokers:
-                if node.id not in replicas and (node.data / f"{topic}-{partition}").exists():
+                if node.id not in replicas and replica_dirs(node, topic, partition):
                     yield f"{topic}-{partition}: broker {node.id} has files of it and is no replica"
 
 

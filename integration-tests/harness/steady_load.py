@@ -1,0 +1,72 @@
+"""Idempotent Java and librdkafka producers that never pause."""
+
+import json
+import subprocess
+import threading
+from pathlib import Path
+
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from harness import accounted, clients
+
+COMPACTED, EXPIRING = "steady-compacted", "steady-expiring"
+ROLL_SECONDS = 5
+INTERVAL_SECONDS = 0.025
+# The topic of each client. With one in-sync replica, a leader keeps acknowledging while its followers catch up.
+TOPICS = {"java": "steady-java", "confluent": "steady-confluent"}
+TOPIC_SETTINGS = {
+    TOPICS["java"]: {},
+    TOPICS["confluent"]: {"min.insync.replicas": "1"},
+    COMPACTED: {"segment.ms": str(1000 * ROLL_SECONDS), "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.1"},
+    EXPIRING: {"segment.ms": str(1000 * ROLL_SECONDS), "retention.ms": str(1000 * ROLL_SECONDS)},
+}
+CLIENT_SETTINGS = ["enable.idempotence=true", "acks=all", "linger.ms=1", "delivery.timeout.ms=600000"]
+
+
+def create_topics(address: str) -> None:
+    admin = AdminClient({"bootstrap.servers": address})
+    for created in admin.create_topics([NewTopic(name, 1, 3, config=config) for name, config in TOPIC_SETTINGS.items()]).values():
+        created.result(60)
+
+
+class SteadyProducer:
+    """Writes numbered records to its client's topic, and every tenth also to the compacted and the expiring topic."""
+
+    def __init__(self, client: str, address: str, logs: Path) -> None:
+        self.topic, self.address, self.sent = TOPICS[client], address, 0
+        self.acks, self.stopping = logs / f"{self.topic}.acks", threading.Event()
+        command = [*clients.COMMANDS[client], "produce", address, *CLIENT_SETTINGS]
+        with open(logs / f"{self.topic}.log", "wb") as log, open(self.acks, "wb") as acks:
+            self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=acks, stderr=log, text=True)
+        self.thread = threading.Thread(target=self.run, daemon=True)
+        self.thread.start()
+
+    def run(self) -> None:
+        while not self.stopping.wait(INTERVAL_SECONDS):
+            record = {"partition": 0, "timestamp": None, "key": f"{self.sent % 7:02x}", "value": f"0:{self.sent}:".encode().hex()}
+            for topic in [self.topic, COMPACTED, EXPIRING] if self.sent % 10 == 0 else [self.topic]:
+                print(json.dumps({**record, "topic": topic}), file=self.process.stdin, flush=True)
+            self.sent += 1
+
+    def progress(self) -> int:
+        """A number that grows with each acknowledgement."""
+        return self.acks.stat().st_size
+
+    def finish(self) -> list[str]:
+        """Stops the producer, and returns the problems with its records."""
+        self.stopping.set()
+        self.thread.join(60)
+        self.process.communicate(timeout=120)
+        problems = [line for line in self.acks.read_text().splitlines() if "error" in line][:3]
+        if self.process.returncode != 0:
+            problems.append(f"the producer exited with {self.process.returncode}")
+        found = [sequence for *_, sequence in accounted.read_all(self.address, self.topic, 1)[0]]
+        if found != list(range(self.sent)):
+            problems.append(f"{self.sent} records sent, {len(found)} stored, {len(set(found))} distinct, "
+                            f"{'in' if found == sorted(found) else 'out of'} order")
+        return [f"{self.topic}: {problem}" for problem in problems]
+
+    def kill(self) -> None:
+        self.stopping.set()
+        self.process.kill()
+        self.process.wait()
