@@ -149,7 +149,9 @@ impl Log {
                 Stage::Switched => drop(self.rename_swap()),
                 Stage::Renamed => {
                     self.loc.set_swapping(None);
-                    self.swap = None;
+                    // The compaction gets no `DeleteWork` for a swap that it does not end itself.
+                    let replaced = self.swap.take().map(|swap| swap.replaced).unwrap_or_default();
+                    replaced.iter().try_for_each(|path| self.loc.remove(path))?;
                 }
             }
         }

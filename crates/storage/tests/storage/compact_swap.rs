@@ -188,6 +188,8 @@ fn modifying_the_log_resolves_a_swap_with_pending_renames() {
             late.unwrap().run().unwrap();
             assert_eq!(disk.tree(), names, "{context}");
             assert!(!names.iter().any(|name| name.ends_with(".swap")), "{context}: {names:?}");
+            // The compaction never learns of the replaced files, so nobody else would delete them.
+            assert!(!names.iter().any(|name| name.ends_with(".deleted")), "{context}: {names:?}");
             let before = raw_from(&log, start);
             drop(log);
             let (log, _) = open(&disk, &small_compacted(), unclean(start)).unwrap();
