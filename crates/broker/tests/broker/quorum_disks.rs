@@ -190,3 +190,31 @@ fn a_disconnected_voter_finds_its_idle_leader_between_two_pre_votes() {
         assert_eq!(controllers.leader_known_to(follower), leader);
     }
 }
+
+#[test]
+fn a_deposed_leader_has_no_due_timer_while_it_writes_its_quorum_state() {
+    let mut controllers = Controllers::start();
+    let leader = controllers.leader_known_to(0);
+    let node = &controllers.nodes[leader];
+    node.run_jobs();
+    let partitions = vec![m::vote_request::PartitionData {
+        replica_epoch: 50,
+        replica_id: (leader as i32 + 1) % 3,
+        ..Default::default()
+    }];
+    let topic_name = "__cluster_metadata".into();
+    let topics = vec![m::vote_request::TopicData { topic_name, partitions, ..Default::default() }];
+    let vote =
+        encode_request(0, 1, None, &m::VoteRequest { topics, ..Default::default() }).unwrap();
+    let mut candidate = node.connect_controller();
+    candidate.connection.frame(vote.bytes.slice(4..), node.broker.env().now());
+    let is_due = Arc::new(OnceLock::new());
+    let (broker, world, found) =
+        (Arc::clone(&node.broker), Arc::clone(&node.world), Arc::clone(&is_due));
+    controllers.disks[leader].during_next_sync(move || {
+        world.advance(600);
+        found.get_or_init(|| broker.tick_quorum() <= broker.env().now().monotonic);
+    });
+    controllers.run_millis(10);
+    assert_eq!(is_due.get(), Some(&false));
+}
