@@ -113,7 +113,7 @@ impl Arguments {
         for (kind, count) in report.faults {
             *summary.faults.entry(kind).or_default() += count;
         }
-        for (operation, count) in report.operations {
+        for (&operation, count) in &report.operations {
             *summary.operations.entry(operation).or_default() += count;
         }
         summary.triggered_faults += report.triggered_faults;
@@ -122,7 +122,11 @@ impl Arguments {
         summary.seeds_with_destroyed_records += u64::from(report.has_destroyed_records);
         summary.tiered += report.tiered;
         let tiered = if is_tiered { format!("\n{:?}", report.tiered) } else { String::new() };
-        Ok(format!("{:?}{tiered}", report.result?))
+        let busy = match seed >= FIRST_BUSY_SEED {
+            true => format!("\n{:?}\n{:?}", report.operations, report.coverage),
+            false => String::new(),
+        };
+        Ok(format!("{:?}{tiered}{busy}", report.result?))
     }
 }
 

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ottla_sim::cluster::{
-    FaultKind, Mutation, Options, Outcome, run, simulate, tests_fast_failover, tests_frozen_leader,
+    FIRST_BUSY_SEED, FaultKind, Mutation, Operation, Options, Outcome, run, simulate,
+    tests_fast_failover, tests_frozen_leader,
 };
 use ottla_sim::{Counts, Coverage, Mutation as Defect, TieredCounts, ViolationKind as Kind};
 
@@ -144,6 +145,34 @@ fn clusters_with_tiered_storage_pass() {
             && 4 * all.lost_metadata <= runs.len() as u64
     });
     assert!(is_covered, "{all:?}, {runs:?}");
+}
+
+#[test]
+fn busy_clusters_meet_the_deadline_of_every_operation() {
+    let (mut operations, mut expired_tombstones, mut compacted_aborts) = (BTreeSet::new(), 0, 0);
+    // A check that is never reached proves nothing, so run five seeds and then more until each was reached.
+    let is_covered = (1..40).any(|number| {
+        let options = Options { is_tiered: number % 8 == 1, ..Options::default() };
+        let report = simulate(FIRST_BUSY_SEED + number, &options);
+        assert_eq!(report.result.err().map(|found| found.to_string()), None);
+        operations.extend(report.operations.into_keys());
+        expired_tombstones += report.coverage.expired_tombstones;
+        compacted_aborts += report.coverage.compacted_aborts;
+        number >= 5
+            && operations.iter().eq(Operation::ALL)
+            && expired_tombstones > 0
+            && compacted_aborts > 0
+    });
+    assert!(
+        is_covered,
+        "{operations:?}, {expired_tombstones} tombstones, {compacted_aborts} aborted records"
+    );
+}
+
+#[test]
+fn a_busy_seed_interleaves_its_jobs_in_the_same_way_again() {
+    let [first, again] = [(); 2].map(|()| run(FIRST_BUSY_SEED + 13, &Options::default()));
+    assert_eq!(first.unwrap(), again.unwrap());
 }
 
 fn assert_tiered_seed_passes(seed: u64) {
