@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use ottla_net::client::{Client, ClientOptions};
 use ottla_security::jaas::Module;
 use ottla_security::kerberos::kdc::{Ask, Ticket};
@@ -179,8 +180,9 @@ impl TicketSource {
         let granting = match self {
             Self::Keytab(keytab, client) => {
                 let seed = random_text()?;
-                call_kdc(realms, Ask::log_in(client, keytab, (now_s, &seed)).map_err(failed)?)
-                    .await?
+                let request = Ask::log_in(client, keytab, (now_s, &seed)).map_err(failed)?;
+                let response = call_kdc(realms, &request).await?;
+                request.read(&response).map_err(failed)?
             }
             Self::Cache(cache) => {
                 if let Some(ticket) = cache.ticket(service, now_s) {
@@ -195,7 +197,13 @@ impl TicketSource {
         let mut route = Route::new(granting, service.clone()).configured_by(realms);
         loop {
             let request = route.request((now_s, &random_text()?)).map_err(failed)?;
-            if let Some(ticket) = route.advance(call_kdc(realms, request).await?).map_err(failed)? {
+            let response = call_kdc(realms, &request).await?;
+            if route.falls_back_after(&response) {
+                continue;
+            }
+            if let Some(ticket) =
+                route.advance(request.read(&response).map_err(failed)?).map_err(failed)?
+            {
                 return Ok(ticket);
             }
         }
@@ -203,7 +211,7 @@ impl TicketSource {
 }
 
 /// Sends a request to each KDC of the realm in turn, until one responds.
-async fn call_kdc(realms: &Realms, request: Ask) -> Result<Ticket, String> {
+async fn call_kdc(realms: &Realms, request: &Ask) -> Result<Bytes, String> {
     let mut failure = None;
     for (host, port) in realms.kdcs(&request.realm) {
         let options = ClientOptions {
@@ -217,7 +225,7 @@ async fn call_kdc(realms: &Realms, request: Ask) -> Result<Ticket, String> {
             Err(error) => Err(error),
         };
         match response {
-            Ok(response) => return request.read(&response).map_err(|error| error.to_string()),
+            Ok(response) => return Ok(response),
             Err(error) => failure = Some(error.to_string()),
         }
     }

@@ -146,6 +146,12 @@ impl Route {
         self
     }
 
+    /// Whether the request must be repeated with fewer options.
+    #[doc(hidden)]
+    pub fn falls_back_after(&mut self, _response: &[u8]) -> bool {
+        match self.0.never {}
+    }
+
     /// The next request.
     pub fn request(&self, _time_and_seed: (i64, &str)) -> Result<Ask, KerberosError> {
         match self.0.never {}

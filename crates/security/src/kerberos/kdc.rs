@@ -56,6 +56,19 @@ pub struct Ask {
     is_as_req: bool,
 }
 
+/// The parts of a TGS-REQ that not every KDC accepts.
+#[derive(Debug)]
+pub(super) struct TicketOptions {
+    pub(super) session_key_types: Vec<EncryptionType>,
+    pub(super) allows_referral: bool,
+}
+
+impl Default for TicketOptions {
+    fn default() -> Self {
+        Self { session_key_types: EncryptionType::ALL.to_vec(), allows_referral: true }
+    }
+}
+
 impl Ask {
     /// Builds an AS-REQ for a ticket-granting ticket. `seed` must be unpredictable.
     ///
@@ -97,20 +110,20 @@ impl Ask {
         service: &Principal,
         (now_s, seed): (i64, &str),
     ) -> Result<Self, KerberosError> {
-        Self::ticket_with(granting, service, &EncryptionType::ALL, (now_s, seed))
+        Self::ticket_with(granting, service, &TicketOptions::default(), (now_s, seed))
     }
 
-    /// Like [`Ask::ticket`], for a session key of one of these `kinds`.
+    /// Like [`Ask::ticket`], with other options.
     pub(super) fn ticket_with(
         granting: &Ticket,
         service: &Principal,
-        kinds: &[EncryptionType],
+        options: &TicketOptions,
         (now_s, seed): (i64, &str),
     ) -> Result<Self, KerberosError> {
         let rng = SeededRandom::new(seed);
         let nonce = rng.number("nonce");
-        let mut body = body(service, kinds, now_s, nonce);
-        if service.grants_for().is_none() {
+        let mut body = body(service, &options.session_key_types, now_s, nonce);
+        if options.allows_referral && service.grants_for().is_none() {
             body.kdc_options.0.set(CANONICALIZE, true);
             body.sname = Some(PrincipalName { r#type: HOST_BASED, ..service.name() });
         }

@@ -1,11 +1,13 @@
 //! The path from a client's realm to that of a service: RFC 4120, section 3.3.1, and the referrals of RFC 6806.
 
 use super::crypto::EncryptionType;
-use super::kdc::{Ask, Ticket};
+use super::kdc::{Ask, Ticket, TicketOptions};
+use super::messages::KrbError;
 use super::{KerberosError, Principal, Realms};
 
 /// The most realms on a path, including the client's.
 const REALMS_MAX: usize = 10;
+const KDC_ERR_BADOPTION: i32 = 13;
 
 /// The requests that lead from a ticket-granting ticket to a service ticket, one per step.
 #[derive(Debug)]
@@ -13,7 +15,7 @@ pub struct Route {
     granting: Ticket,
     service: Principal,
     visited: Vec<String>,
-    session_key_types: Vec<EncryptionType>,
+    options: TicketOptions,
 }
 
 impl Route {
@@ -24,7 +26,7 @@ impl Route {
             visited: vec![granting.kdc_realm().to_owned()],
             granting,
             service,
-            session_key_types: EncryptionType::ALL.to_vec(),
+            options: TicketOptions::default(),
         }
     }
 
@@ -32,9 +34,21 @@ impl Route {
     /// request that has a type unknown to them.
     #[doc(hidden)]
     #[must_use]
-    pub fn configured_by(self, realms: &Realms) -> Self {
+    pub fn configured_by(mut self, realms: &Realms) -> Self {
         let listed = EncryptionType::parse_list(realms.session_key_types());
-        if listed.is_empty() { self } else { Self { session_key_types: listed, ..self } }
+        if !listed.is_empty() {
+            self.options.session_key_types = listed;
+        }
+        self
+    }
+
+    /// Returns true if the request must be repeated without the option for referrals, which the KDC's `response`
+    /// rejects. That happens at most once.
+    #[doc(hidden)]
+    pub fn falls_back_after(&mut self, response: &[u8]) -> bool {
+        rasn::der::decode::<KrbError>(response)
+            .is_ok_and(|error| error.error_code == KDC_ERR_BADOPTION)
+            && std::mem::take(&mut self.options.allows_referral)
     }
 
     /// Builds the next TGS-REQ. `seed` must be unpredictable.
@@ -42,7 +56,7 @@ impl Route {
     /// # Errors
     /// The message cannot be encoded.
     pub fn request(&self, (now_s, seed): (i64, &str)) -> Result<Ask, KerberosError> {
-        Ask::ticket_with(&self.granting, &self.target(), &self.session_key_types, (now_s, seed))
+        Ask::ticket_with(&self.granting, &self.target(), &self.options, (now_s, seed))
     }
 
     /// Handles a ticket from the KDC. Returns it if it is the service ticket, and `None` if another
@@ -86,7 +100,7 @@ impl Route {
 mod tests {
     use super::*;
     use crate::kerberos::messages::{ApReq, Authenticator, TgsReq};
-    use crate::kerberos::{decode, sample};
+    use crate::kerberos::{decode, encode, sample, time};
 
     fn ticket(service: &str) -> Ticket {
         let ticket = sample::ticket(18, "alice@A", |_| {}).unwrap();
@@ -150,6 +164,41 @@ mod tests {
                 expected,
                 "{settings}"
             );
+        }
+    }
+
+    #[test]
+    fn a_kdc_without_referrals_gets_one_more_request_without_options() {
+        let service = Principal::parse("kafka/h@A", "");
+        let error = |error_code| {
+            let (ctime, cusec, crealm, cname, e_text, e_data) = Default::default();
+            let (stime, realm, sname) = (time(sample::NOW_S), service.realm(), service.name());
+            let [pvno, msg_type, susec] = [5, 30, 0].map(Into::into);
+            encode(&KrbError {
+                pvno,
+                msg_type,
+                ctime,
+                cusec,
+                stime,
+                susec,
+                error_code,
+                crealm,
+                cname,
+                realm,
+                sname,
+                e_text,
+                e_data,
+            })
+            .unwrap()
+        };
+        let mut route = Route::new(ticket("krbtgt/A@A"), service.clone());
+        for (code, falls_back, has_options) in
+            [(7, false, true), (13, true, false), (13, false, false)]
+        {
+            assert_eq!(route.falls_back_after(&error(code)), falls_back, "{code}");
+            let ask = route.request((sample::NOW_S, "seed")).unwrap();
+            let body = decode::<TgsReq>(&ask.request, "").unwrap().0.req_body;
+            assert_eq!(body.kdc_options.0.any(), has_options, "{code}");
         }
     }
 
