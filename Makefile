@@ -208,6 +208,10 @@ kafka-suites-short: ## a fixed selection of the cluster, Streams and Connect tes
 	cd integration-tests && python3 -m unittest --quiet kafka_suites.test_known_failures
 	integration-tests/kafka_suites/run --short $(ARGS)
 
+.PHONY: kafka-system-tests
+kafka-system-tests: ## Kafka's ducktape tests, from the source tree KAFKA_SOURCE; takes hours
+	integration-tests/system_tests/run $(KAFKA_SOURCE) $(ARGS)
+
 image:          ## the container images ottla:dev and ottla:dev-slim
 	docker/build
 

@@ -46,6 +46,10 @@ PROGRAMS = {
     "mmdebstrap": ["mmdebstrap"],
     "go": ["golang-go"],
     "strace": ["strace"],
+    "nc": ["netcat-openbsd"],
+    "iptables": ["iptables"],
+    "ping": ["iputils-ping"],
+    "iperf": ["iperf"],
     "aarch64-linux-gnu-gcc": ["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross"],
     "qemu-aarch64": ["qemu-user"],
 }

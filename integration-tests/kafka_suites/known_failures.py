@@ -23,12 +23,13 @@ class Entry:
 
 
 class KnownFailures:
-    def __init__(self, listing: str, compatibility: str) -> None:
+    def __init__(self, listing: str, compatibility: str, causes: tuple[str, ...] = CAUSES) -> None:
         """Raises ValueError for an invalid entry."""
+        self.causes = causes
         self.entries: dict[str, Entry] = {}
         for fields in tomllib.loads(listing).get("failure", []):
             entry = Entry(**fields)
-            if problem := invalid(entry, compatibility):
+            if problem := invalid(entry, compatibility, causes):
                 raise ValueError(f"the entry of {entry.tests[0]} {problem}")
             for test in entry.tests:
                 if test in self.entries:
@@ -50,9 +51,9 @@ class KnownFailures:
         return None
 
 
-def invalid(entry: Entry, compatibility: str) -> str | None:
-    if entry.cause not in CAUSES:
-        return f"has the cause {entry.cause}; use one of {', '.join(CAUSES)}"
+def invalid(entry: Entry, compatibility: str, causes: tuple[str, ...]) -> str | None:
+    if entry.cause not in causes:
+        return f"has the cause {entry.cause}; use one of {', '.join(causes)}"
     if entry.cause == "difference" and f"| {entry.row} |" not in compatibility:
         return f"names the row {entry.row!r}, which kafka-differences.md does not have"
     if entry.cause == "wording" and not entry.hides:

@@ -14,7 +14,7 @@ from pathlib import Path
 from harness import install
 
 from kafka_suites import client_suites, java_suites
-from kafka_suites.known_failures import CAUSES, KnownFailures
+from kafka_suites.known_failures import KnownFailures
 from kafka_suites.model import CACHE, HERE, ROOT, Result, Test
 from kafka_suites.results import Results
 from kafka_suites.sandbox import Worker
@@ -100,11 +100,12 @@ def report(tests: list[Test], results: Results, known: KnownFailures) -> list[st
         result = results.latest.get(test.id)
         if mismatch := known.mismatch(test.id, result):
             errors.append(f"{test.id} {mismatch[:500]}")
-            counts[test.suite]["unexpected"] += 1
+            counts[test.suite]["unexpected" if result else "not run"] += 1
         elif result:
             counts[test.suite][known.entries[test.id].cause if result.status == "fail" else result.status] += 1
+    keys = ("pass", "skip", *known.causes, "unexpected", "not run")
     for suite, count in counts.items():
-        print(f"{suite}: {count.total()} tests, " + ", ".join(f"{count[key]} {key}" for key in ("pass", "skip", *CAUSES, "unexpected")))
+        print(f"{suite}: {count.total()} tests, " + ", ".join(f"{count[key]} {key}" for key in keys))
         if count["skip"] == count.total():
             errors.append(f"{suite} skipped all its tests")
     return errors
