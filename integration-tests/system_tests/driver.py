@@ -16,7 +16,7 @@ from ducktape.tests.loader import TestLoader
 from ducktape.tests.session import SessionContext
 from kafka_suites.model import CRASH, Outcome
 
-from system_tests import nodes
+from system_tests import key_stores, nodes
 from system_tests.installation import Installation
 from system_tests.sampling import SUITES, Case
 
@@ -41,7 +41,9 @@ def run_case(case: Case, logs: Path) -> Outcome:
     if reason := case.skip_reason():
         return Outcome(test=case.name, status="skip", detail=reason)
     shutil.rmtree(logs, ignore_errors=True)
-    Path("cluster.json").write_text(json.dumps([asdict(node) for node in nodes.start(case.nodes)]))
+    cluster = nodes.start(case.nodes)
+    key_stores.generate_once([node.name for node in cluster])
+    Path("cluster.json").write_text(json.dumps([asdict(node) for node in cluster]))
     parameters = json.dumps(case.parameters)
     sys.argv = ["ducktape", f"{case.symbol}@{parameters}" if case.parameters else case.symbol, "--results-root", str(logs),
                 "--cluster", "system_tests.account.Cluster", "--cluster-file", "cluster.json"]
