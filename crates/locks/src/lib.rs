@@ -17,4 +17,12 @@ pub use monitor::Monitor;
 pub use parking_lot::{Mutex, MutexGuard, RwLock};
 #[cfg(feature = "scheduled")]
 #[doc(hidden)]
-pub use scheduled::{Mutex, MutexGuard, RwLock};
+pub use scheduled::{Mutex, MutexGuard, RwLock, lock_plain};
+
+/// Locks a mutex whose type a released interface names.
+#[cfg(not(feature = "scheduled"))]
+#[doc(hidden)]
+#[track_caller]
+pub fn lock_plain<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock()
+}

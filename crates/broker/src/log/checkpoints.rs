@@ -53,7 +53,7 @@ impl Checkpoints {
 
     /// Writes `replication-offset-checkpoint` if a high watermark changed.
     pub(super) fn checkpoint_high_watermarks(&self, directory: &Arc<Directory>) {
-        let _writing = directory.checkpoints.lock();
+        let _writing = directory.lock_checkpoints();
         self.write_high_watermarks(directory);
     }
 
@@ -73,7 +73,7 @@ impl Checkpoints {
     pub(super) fn checkpoint_log_starts(&self, directory: &Arc<Directory>) {
         // A hung write may hold the lock of an offline directory forever.
         if directory.offline().is_none() {
-            let _writing = directory.checkpoints.lock();
+            let _writing = directory.lock_checkpoints();
             self.write_log_starts(directory);
         }
     }
@@ -97,7 +97,7 @@ impl Checkpoints {
             // A hung write may hold the lock forever.
             return;
         }
-        let mut deleted = directory.checkpoints.lock();
+        let mut deleted = directory.lock_checkpoints();
         let is_written = self.write_log_offsets(state);
         if is_written && !deleted.is_empty() && self.write_high_watermarks(directory) {
             deleted.clear();
@@ -111,7 +111,7 @@ impl Checkpoints {
             // A hung write may hold the lock forever.
             return false;
         }
-        let _writing = directory.checkpoints.lock();
+        let _writing = directory.lock_checkpoints();
         self.write_log_offsets(state)
     }
 
@@ -140,19 +140,19 @@ impl Checkpoints {
     /// would apply the old log start offset to the new log and hide records. Returns true if no entry
     /// remains.
     pub(super) fn purge(&self, directory: &Directory, name: &LogName) -> bool {
-        if !directory.checkpoints.lock().contains(name) {
+        if !directory.lock_checkpoints().contains(name) {
             return true;
         }
         if let Some(state) = self.ctx.state_of(directory) {
             self.checkpoint_logs(state);
         }
-        !directory.checkpoints.lock().contains(name)
+        !directory.lock_checkpoints().contains(name)
     }
 
     /// Stops listing the log that a move has replaced in `directory`. Waits for a running checkpoint, which may
     /// have read the offsets of the replacement.
     pub(super) fn forget_replaced(&self, directory: &Directory, name: LogName) {
-        let mut deleted = directory.checkpoints.lock();
+        let mut deleted = directory.lock_checkpoints();
         if let Some(state) = self.ctx.state_of(directory) {
             state.replaced.lock().remove(&name);
         }

@@ -70,7 +70,7 @@ impl Deleter {
 
     fn delete_logs(&self, directory: &Directory, names: &[LogName]) {
         directory.changed.everything();
-        directory.checkpoints.lock().extend(names.iter().cloned());
+        directory.lock_checkpoints().extend(names.iter().cloned());
         let mut renamed = Vec::new();
         for (topic, index) in names {
             let from = dirs::log_dir_name(topic, *index);

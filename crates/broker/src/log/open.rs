@@ -236,7 +236,7 @@ impl LogManager {
                 return Err(OpenError::Starting);
             }
             directory.changed.everything();
-            directory.checkpoints.lock().insert(name.clone());
+            directory.lock_checkpoints().insert(name.clone());
             recovery.forget(&topic.name, index);
         }
         if !self.checkpoints.purge(directory, &name) {

@@ -91,7 +91,7 @@ impl LogManager {
         self.flusher.sync_recovered();
         // Recovery may have truncated a log below its cleaner offset, which appends would hide.
         for state in self.ctx.states.iter().filter(|state| state.directory.offline().is_none()) {
-            let _writing = state.directory.checkpoints.lock();
+            let _writing = state.directory.lock_checkpoints();
             self.checkpoints.write_cleaner_offsets(state);
         }
         Ok(())

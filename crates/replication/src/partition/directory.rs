@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::ops::DerefMut;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -41,7 +42,7 @@ pub struct Directory {
     pub(crate) unreported_log_starts: Mutex<BTreeSet<PartitionId>>,
     /// Locked while checkpoints are written. The set holds the deleted partitions that a checkpoint file may
     /// still list.
-    pub checkpoints: Mutex<BTreeSet<(ByteString, PartitionIndex)>>,
+    pub checkpoints: parking_lot::Mutex<BTreeSet<(ByteString, PartitionIndex)>>,
     /// The checkpoint files that are out of date.
     pub changed: DirtyFlags,
 }
@@ -164,7 +165,7 @@ impl Directory {
             deferred_flushes: Mutex::default(),
             unsynced: Mutex::default(),
             unreported_log_starts: Mutex::default(),
-            checkpoints: Mutex::default(),
+            checkpoints: parking_lot::Mutex::default(),
             changed: DirtyFlags::default(),
         })
     }
@@ -314,6 +315,14 @@ impl Directory {
             self.on_failure.get().inspect(|action| action());
             self.node.failed(&self.path, reason);
         }
+    }
+
+    /// Locks [`Directory::checkpoints`]. The broker must use this, so that the simulation can schedule the wait.
+    #[doc(hidden)]
+    pub fn lock_checkpoints(
+        &self,
+    ) -> impl DerefMut<Target = BTreeSet<(ByteString, PartitionIndex)>> {
+        ottla_locks::lock_plain(&self.checkpoints)
     }
 }
 

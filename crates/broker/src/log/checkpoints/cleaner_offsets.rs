@@ -44,7 +44,7 @@ impl Checkpoints {
             return;
         };
         // Lock first, so that a running checkpoint cannot write the offset unchecked.
-        let _writing = state.directory.checkpoints.lock();
+        let _writing = state.directory.lock_checkpoints();
         let mut offsets = state.cleaner_offsets.lock();
         offsets.progress.insert(id(log), progress);
         offsets.is_changed = true;
@@ -61,7 +61,7 @@ impl Checkpoints {
         if state.cleaner_offsets.lock().is_loaded {
             return true;
         }
-        let _reading = state.directory.checkpoints.lock();
+        let _reading = state.directory.lock_checkpoints();
         self.load_cleaner_offsets(state)
     }
 

@@ -60,7 +60,7 @@ impl Moves {
         // Until the new name is durable, a crash may restore either log, so both directories' checkpoints must
         // list the replica. The target writes none meanwhile. The source lists a `ReplacedLog` instead, so that
         // a hung target does not block it.
-        let mut checkpoints = target.checkpoints.lock();
+        let mut checkpoints = target.lock_checkpoints();
         // The target may be left with an entry for a log that it does not have.
         checkpoints.insert(log_name(partition));
         self.cleaner.forget_compaction(partition, claim);
