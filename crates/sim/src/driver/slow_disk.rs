@@ -19,7 +19,7 @@ pub(super) struct Slow<T> {
 }
 
 impl<T> Slow<T> {
-    fn fsync<R>(&self, operation: impl FnOnce() -> R) -> R {
+    fn synchronize<R>(&self, operation: impl FnOnce() -> R) -> R {
         threads::block_on(self.speed.fsync, operation)
     }
 
@@ -59,11 +59,11 @@ impl Disk for Slow<MemDisk> {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.fsync(|| self.inner.sync_dir(path))
+        self.synchronize(|| self.inner.sync_dir(path))
     }
 
     fn sync_tree(&self, path: &Path, syncs: usize) -> io::Result<bool> {
-        self.fsync(|| self.inner.sync_tree(path, syncs))
+        self.synchronize(|| self.inner.sync_tree(path, syncs))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -122,6 +122,6 @@ impl DiskFile for Slow<Arc<dyn DiskFile>> {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.fsync(|| self.inner.sync())
+        self.synchronize(|| self.inner.sync())
     }
 }
