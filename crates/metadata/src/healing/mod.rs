@@ -259,9 +259,10 @@ impl Healer {
         }
         self.planning.take_if(|planning| planning.goal != goal);
         let is_current = |(planned, until): &(Goal, Monotonic)| *planned == goal && now < *until;
+        let moves_max = step.moves_max(settings);
         if !self.planned.as_ref().is_some_and(is_current) {
             self.changes.clear();
-            if !step.has_slot(settings) {
+            if step.moves() >= moves_max {
                 return;
             }
             self.advance_planning(goal, step, now, result);
@@ -269,7 +270,7 @@ impl Healer {
         let mut has_skipped = false;
         for _ in 0..CHANGES_MAX {
             let has_slot =
-                |change: &mut Change| step.has_slot(settings) || change.adding().next().is_none();
+                |change: &mut Change| step.moves() < moves_max || change.adding().next().is_none();
             let Some(change) = self.changes.pop_front_if(has_slot) else { break };
             has_skipped |= !step.start(&change);
             if self.changes.is_empty() && (has_skipped || step.moves() == 0) {

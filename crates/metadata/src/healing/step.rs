@@ -66,16 +66,16 @@ impl<'a> Step<'a> {
         self.ledger.moves.len()
     }
 
-    /// Whether another move may start. The move of a partition without a leader copies nothing and
+    /// Returns how many moves may be open. The move of a partition without a leader copies nothing and
     /// may never end, so it takes no slot.
-    pub(super) fn has_slot(&self, settings: Settings) -> bool {
+    pub(super) fn moves_max(&self, settings: Settings) -> usize {
         let moving = self
             .ledger
             .moves
             .iter()
             .filter_map(|one| self.image.partition(one.topic, one.partition));
         let copying = moving.filter(|state| state.leader().is_some()).count();
-        copying < settings.moves_max && self.moves() < LEDGER_MOVES_MAX
+        (settings.moves_max + self.moves() - copying).min(LEDGER_MOVES_MAX)
     }
 
     /// Whether any ongoing reassignment was requested by a client, rather than started
