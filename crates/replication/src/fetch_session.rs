@@ -188,11 +188,10 @@ impl Fetcher {
                 self.forgotten.remove(&key);
             }
         }
-        if self.session_epoch == NEW_SESSION {
-            // The leader fills a full fetch in the order of the request, so the partitions take turns at the front.
-            partitions
-                .sort_by_cached_key(|(key, _)| self.partitions.get(key).map(|state| state.served));
-        }
+        // The leader serves the partitions that are new to a session in the order of the request, so they take turns
+        // at the front. A throttled partition is new after each pause.
+        partitions
+            .sort_by_cached_key(|(key, _)| self.partitions.get(key).map(|state| state.served));
         self.in_flight = true;
         let forgotten = std::mem::take(&mut self.forgotten).into_iter().collect();
         Some(FetchPlan {

@@ -265,3 +265,23 @@ fn a_partition_that_is_dropped_while_the_session_is_created_leaves_the_session()
     fetcher.taken_in();
     assert_eq!(fetcher.plan(at(1)).unwrap().forgotten, [key(0)]);
 }
+
+#[test]
+fn throttled_partitions_take_turns_in_a_session_that_another_keeps_open() {
+    let (mut fetcher, mut served) = (fetcher(4), Vec::new());
+    for round in 0..6 {
+        let (now, resumes) = (at(1000 * round), at(1000 * (round + 1)));
+        let plan = fetcher.plan(now).unwrap();
+        // The first partition fills the response.
+        let (first, offset) = listed(&plan)[0];
+        assert!(fetcher.answered(77, ErrorCode::None, now));
+        fetcher.moved(key(first), Offset(offset + 1), LeaderEpoch(3), Offset(0));
+        fetcher.taken_in();
+        served.push(first);
+        (0..3).for_each(|index| fetcher.delay(key(index), resumes));
+        assert_eq!(fetcher.plan(now).unwrap().forgotten.len(), 3);
+        assert!(fetcher.answered(77, ErrorCode::None, now));
+        fetcher.taken_in();
+    }
+    assert_eq!(served, [0, 1, 2, 0, 1, 2]);
+}
