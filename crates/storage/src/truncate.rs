@@ -308,6 +308,26 @@ impl Log {
         self.offline_if_fatal(done)
     }
 
+    /// Removes the sealed segments of a future log below `end`, its replica's local log start offset. A tiered log
+    /// must be flushed first.
+    ///
+    /// # Errors
+    /// An I/O error.
+    #[doc(hidden)]
+    pub fn retire_segments_below(
+        &mut self,
+        end: Offset,
+        now: Now,
+    ) -> Result<Option<Retired>, StorageError> {
+        self.begin_change()?;
+        let mut count = self.segment_at(end);
+        if self.is_tiered() {
+            count = self.restartable_without(count, Urgency::Normal);
+        }
+        let done = self.retire_oldest(count, now);
+        self.offline_if_fatal(done)
+    }
+
     fn try_retention(
         &mut self,
         high_watermark: Offset,
@@ -315,10 +335,18 @@ impl Log {
         urgency: Urgency,
     ) -> Result<Option<Retired>, StorageError> {
         self.remove_start_markers()?;
-        let mut count = match self.config.local_retention {
+        let count = match self.config.local_retention {
             Some(local) => self.begin_local_retention(local, high_watermark, now, urgency)?,
             None => self.deletable(Limits::total(&self.config), high_watermark, now)?,
         };
+        self.retire_oldest(count, now)
+    }
+
+    fn retire_oldest(
+        &mut self,
+        mut count: usize,
+        now: Now,
+    ) -> Result<Option<Retired>, StorageError> {
         if count == 0 {
             return Ok(None);
         }

@@ -216,6 +216,8 @@ impl Moves {
                 tracing::warn!(partition = %partition.name, "failed to move the replica: {error}; retrying");
                 (RETRY_BACKOFF_MS, 0)
             }
+            // The next step ends the move.
+            Err(MoveError::Source(_) | MoveError::SourceIo(_)) if partition.is_removed() => (0, 0),
             Err(stop) => {
                 self.abort_move(&partition, &target, future, &stop);
                 return 0;
@@ -257,6 +259,7 @@ impl Moves {
             return Ok(Step::Continue(0));
         }
         let now = self.ctx.runtime.now();
+        future.follow_retention(partition, now)?;
         if future.is_reported {
             // The future log now replaces a source that fails, so the rate limit must not let it fall behind.
             future.catch_up(partition, now)?;

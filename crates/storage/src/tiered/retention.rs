@@ -140,15 +140,20 @@ impl Log {
         if expired > sealed && self.expendable(expired) == sealed {
             self.roll_expired(now)?;
         }
-        let is_ready = |count: &usize| {
-            let first = self.segments.get(*count);
-            first.is_some_and(|first| self.missing_for(first, urgency).is_none())
-        };
-        let count = (1..=self.expendable(expired)).rfind(is_ready).unwrap_or(0);
+        let count = self.restartable_without(self.expendable(expired), urgency);
         if self.segments.get(count).is_some_and(|first| self.is_start_unsynced(first)) {
             self.mark_start(self.log_start)?;
         }
         Ok(count)
+    }
+
+    /// Returns how many of the `oldest` segments a restart does not need.
+    pub(crate) fn restartable_without(&self, oldest: usize, urgency: Urgency) -> usize {
+        let is_ready = |count: &usize| {
+            let first = self.segments.get(*count);
+            first.is_some_and(|first| self.missing_for(first, urgency).is_none())
+        };
+        (1..=oldest).rfind(is_ready).unwrap_or(0)
     }
 
     /// Returns the retention limits for local segments. As in Kafka, `local.retention.*` applies

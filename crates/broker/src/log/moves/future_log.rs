@@ -78,8 +78,8 @@ impl FutureLog {
         let Some(log) = self.log.as_mut() else { return Ok(None) };
         let end = log.log_end_offset();
         let (start, _, slice) = partition.read_to_copy(end, bytes_max)?;
-        if start > end {
-            // Retention or DeleteRecords has overtaken the copy.
+        if start > end || (start < log.log_start_offset() && !log.is_tiered()) {
+            // Retention or DeleteRecords has overtaken the copy, or a crash has undone it in the replica only.
             log.truncate_fully_and_start_at(start, now.wall)?;
             return Ok(Some(0));
         }
@@ -114,6 +114,21 @@ impl FutureLog {
             }
         }
         Ok(total)
+    }
+
+    /// Deletes the segments that the replica no longer has on disk. They have no readers, so nothing is delayed.
+    pub(super) fn follow_retention(&mut self, partition: &Partition, now: Now) -> MoveResult<()> {
+        let start = partition.with_replica(|source, _| source.local_log_start_offset())?;
+        let has_expired =
+            |log: &Log| log.segment_bases().nth(1).is_some_and(|second| second <= start);
+        if self.log.as_ref().is_some_and(|log| log.is_tiered() && has_expired(log)) {
+            self.sync(now)?;
+        }
+        let Some(log) = self.log.as_mut() else { return Ok(()) };
+        if let Some(retired) = log.retire_segments_below(start, now)? {
+            retired.files.run()?;
+        }
+        Ok(())
     }
 
     pub(super) fn sync(&mut self, now: Now) -> MoveResult<()> {

@@ -34,6 +34,8 @@ struct State {
 
 struct Move {
     partition: Arc<Partition>,
+    /// The replica that has replaced a removed `partition`. It moves once the old future log is deleted.
+    successor: Option<Arc<Partition>>,
     target: Arc<Directory>,
     /// Whether a worker is running a step of this move.
     is_taken: bool,
@@ -86,12 +88,17 @@ impl MoveTable {
         let mut state = self.state.lock();
         let is_in_place = partition.directory().id == target.id;
         match state.moves.get_mut(&id(partition)) {
-            Some(entry) => entry.target = Arc::clone(target),
+            Some(entry) => {
+                entry.target = Arc::clone(target);
+                entry.successor =
+                    (!Arc::ptr_eq(&entry.partition, partition)).then(|| Arc::clone(partition));
+            }
             None if is_in_place => return false,
             None => {
                 state.last_turn += 1;
                 let entry = Move {
                     partition: Arc::clone(partition),
+                    successor: None,
                     target: Arc::clone(target),
                     is_taken: false,
                     due: Monotonic(0),
@@ -174,11 +181,14 @@ impl MoveTable {
         }))
     }
 
-    /// Removes a move to `target` that has ended, unless it has been given another destination meanwhile.
+    /// Removes a move to `target` that has ended, unless it has been given another destination or replica.
     pub(super) fn finish(&self, id: PartitionId, target: &Directory) {
         let mut state = self.state.lock();
         match state.moves.get_mut(&id) {
-            Some(entry) if entry.target.id != target.id => {
+            Some(entry) if entry.target.id != target.id || entry.successor.is_some() => {
+                if let Some(successor) = entry.successor.take() {
+                    entry.partition = successor;
+                }
                 (entry.is_taken, entry.progress, entry.assigned) = (false, None, None);
             }
             _ => drop(state.moves.remove(&id)),

@@ -86,7 +86,7 @@ pub(super) fn run_jobs(fixture: &Fixture) {
 }
 
 /// Appends a record, and has local retention delete it as if it were copied.
-fn append_remote(fixture: &Fixture) {
+pub(super) fn append_remote(fixture: &Fixture) {
     fixture.append();
     fixture.deps.runtime.advance(6000);
     let copied = fixture.partition.update_log(|log, offsets| {
@@ -99,7 +99,7 @@ fn append_remote(fixture: &Fixture) {
 }
 
 /// Returns the log start offset, the local log start offset and the log end offset.
-fn offsets(fixture: &Fixture) -> [Offset; 3] {
+pub(super) fn offsets(fixture: &Fixture) -> [Offset; 3] {
     let read = fixture.partition.with_replica(|log, offsets| {
         [offsets.log_start, log.local_log_start_offset(), offsets.log_end]
     });
