@@ -188,6 +188,10 @@ impl Ask {
                 "the KDC of {realm} has no service principal {service}: the name is built from \
                  sasl.kerberos.service.name and the target host"
             ),
+            14 if !self.is_as_req => format!(
+                "the KDC of {realm} supports none of the requested encryption types for the service: check \
+                 its keys, and default_tgs_enctypes in krb5.conf"
+            ),
             14 => format!(
                 "the KDC of {realm} has no key for {client} with the keytab's encryption types"
             ),
