@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use ottla_protocol::ApiKey;
-use ottla_protocol::codec::Decoder;
+use ottla_protocol::codec::{Decoder, Message};
 use ottla_protocol::ids::Monotonic;
+use ottla_protocol::messages::EndTxnRequest;
 
 use crate::broker::Components;
 use crate::clients::Software;
@@ -14,11 +15,11 @@ use crate::request::context::RequestInfo;
 /// A producer counts as stuck if it sends no EndTxn within this time after AddOffsetsToTxn.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 
-/// Detects a stuck producer on one connection. Only the connection's first transaction and transactions soon
-/// after a broker was fenced are watched, so that a slow application is not disconnected repeatedly.
+/// Detects a stuck producer on one connection. Transactions are watched only until one commits, from the start
+/// of the connection and after a fencing, so that a slow application is not disconnected repeatedly.
 #[derive(Default)]
 pub(super) struct TransactionWatch {
-    /// When the producer last completed a watched transaction by sending EndTxn after AddOffsetsToTxn.
+    /// When the producer last committed a watched transaction with offsets.
     progressed_at: Option<Monotonic>,
     stuck_at: Option<Monotonic>,
     /// The transactional id of the watched producer.
@@ -44,13 +45,18 @@ impl TransactionWatch {
                 self.id = transactional_id(request, body);
             }
             ApiKey::EndTxn if is_librdkafka(software) => {
-                // Count EndTxn as progress only if AddOffsetsToTxn preceded it, either on this connection or
-                // on one that the broker closed to wake the producer.
-                let has_progressed = self.stuck_at.is_some()
+                let end = body.and_then(|body| {
+                    EndTxnRequest::decode(&mut body.clone(), request.version).ok()
+                });
+                let Some(end) = end else { return };
+                // AddOffsetsToTxn arrived either on this connection or on one that the broker closed to wake
+                // the producer.
+                let has_offsets = self.stuck_at.take().is_some()
                     || (self.progressed_at.is_none()
-                        && components.disconnected.remove(&transactional_id(request, body)));
-                if has_progressed {
-                    *self = Self { progressed_at: Some(now), ..Self::default() };
+                        && components.disconnected.remove(&end.transactional_id));
+                // A producer also aborts if it fails to reach its group coordinator.
+                if has_offsets && end.committed {
+                    self.progressed_at = Some(now);
                 }
             }
             _ => {}
@@ -75,7 +81,7 @@ impl TransactionWatch {
     }
 }
 
-/// Reads the transactional id, the first field of AddOffsetsToTxn and EndTxn (a compact string from v3).
+/// Reads the transactional id, the first field of AddOffsetsToTxn (a compact string from v3).
 fn transactional_id(request: &RequestInfo, body: Option<&Decoder>) -> String {
     let id =
         body.and_then(|body| body.clone().string(request.version >= 3, "TransactionalId").ok());

@@ -77,7 +77,11 @@ fn librdkafka_is_disconnected_when_it_stalls_in_a_transaction_after_a_fencing() 
         let mut cluster = Cluster::start(2);
         let mut client = connect(&cluster, software);
         client.call(cluster.node(1), 0, &m::AddOffsetsToTxnRequest::default());
-        client.call(cluster.node(1), 1, &m::EndTxnRequest::default());
+        client.call(
+            cluster.node(1),
+            1,
+            &m::EndTxnRequest { committed: true, ..Default::default() },
+        );
         if is_fenced {
             cluster.kill(2);
         }
@@ -96,7 +100,8 @@ fn a_transaction_without_offsets_shows_progress_only_after_a_forced_reconnect() 
     let mut cluster = Cluster::start(2);
     for (id, is_closed) in [("slow", true), ("slow", false), ("other", true)] {
         let mut client = connect(&cluster, "librdkafka");
-        let end = m::EndTxnRequest { transactional_id: id.into(), ..Default::default() };
+        let end =
+            m::EndTxnRequest { transactional_id: id.into(), committed: true, ..Default::default() };
         client.call(cluster.node(1), 3, &end);
         let add = m::AddOffsetsToTxnRequest { transactional_id: id.into(), ..Default::default() };
         client.call(cluster.node(1), 0, &add);
@@ -104,4 +109,25 @@ fn a_transaction_without_offsets_shows_progress_only_after_a_forced_reconnect() 
         client.settle(cluster.node(1));
         assert_eq!(client.connection.should_close().is_some(), is_closed, "{id}");
     }
+}
+
+#[test]
+fn an_abort_does_not_show_that_librdkafka_reaches_its_group_coordinator() {
+    let mut cluster = Cluster::start(2);
+    let mut client = connect(&cluster, "librdkafka");
+    let mut is_closed_after_a_pause = |has_aborted| {
+        client.call(cluster.node(1), 0, &m::AddOffsetsToTxnRequest::default());
+        if has_aborted {
+            client.call(
+                cluster.node(1),
+                1,
+                &m::EndTxnRequest { committed: false, ..Default::default() },
+            );
+        }
+        cluster.run_for(2100);
+        client.settle(cluster.node(1));
+        client.connection.should_close().is_some()
+    };
+    assert!(!is_closed_after_a_pause(true));
+    assert!(is_closed_after_a_pause(false));
 }
