@@ -171,7 +171,17 @@ impl Load {
 
     /// The settings with which a topic retains about this many segments.
     pub(crate) fn retention(&self, topic: &Competitor, segments: u64) -> [Setting; 2] {
-        let Retention { ms, bytes } = match topic.is_limited_by_size {
+        let Retention { ms, bytes } = self.limits(topic, segments);
+        [setting("retention.ms", ms.unwrap_or(-1)), setting("retention.bytes", bytes.unwrap_or(-1))]
+    }
+
+    /// The lowest retention that the operator sets.
+    pub(crate) fn retention_min(&self, topic: &Competitor) -> Retention {
+        self.limits(topic, 1)
+    }
+
+    fn limits(&self, topic: &Competitor, segments: u64) -> Retention {
+        match topic.is_limited_by_size {
             true => {
                 Retention { ms: None, bytes: Some((segments * self.segment_bytes(topic)) as i64) }
             }
@@ -179,8 +189,7 @@ impl Load {
                 ms: Some((segments * self.roll_period / MILLISECOND) as i64),
                 bytes: None,
             },
-        };
-        [setting("retention.ms", ms.unwrap_or(-1)), setting("retention.bytes", bytes.unwrap_or(-1))]
+        }
     }
 
     fn segment_bytes(&self, topic: &Competitor) -> u64 {

@@ -33,6 +33,8 @@ use crate::topology::Topology;
 
 /// Multiplies transaction timeouts in a cluster, so that some transactions outlast a failover.
 const TIMEOUT_FACTOR: i32 = 5;
+/// The size of each group in a cluster.
+pub(crate) const GROUP_MEMBERS: usize = 2;
 
 /// An optional part of a cluster's workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -238,11 +240,14 @@ impl Workload {
         }
         if self.has(Activity::ClassicGroup) {
             all.push(Box::new(OffsetCommitter::new(0)));
-            all.extend((0..2).map(|index| Box::new(ClassicMember::new(index)) as _));
+            all.extend((0..GROUP_MEMBERS).map(|index| Box::new(ClassicMember::new(index)) as _));
         }
         for (activity, protocol) in Activity::GROUPS {
             if self.has(activity) {
-                all.extend((0..2).map(|index| Box::new(GroupMember::new(protocol, index)) as _));
+                all.extend(
+                    (0..GROUP_MEMBERS)
+                        .map(|index| Box::new(GroupMember::new(protocol, index)) as _),
+                );
             }
         }
         if self.has(Activity::ShareGroup) {

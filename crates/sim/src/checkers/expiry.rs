@@ -1,49 +1,99 @@
-//! Tells the model which records of a busy run's competing topics may have expired.
+//! Checks what retention removes from a busy run's competing topics, and tells the model which records may be gone.
 
-use std::collections::VecDeque;
-
-use ottla_protocol::ids::PartitionIndex;
+use ottla_broker::Partition;
 
 use crate::driver::Simulation;
 use crate::faults::schedule::FaultKind;
 use crate::load::TOMBSTONE_RETENTION;
-use crate::records::RecordId;
-use crate::time::SECOND;
+use crate::records::{self, RecordId};
+use crate::tiering::Retention;
+use crate::time::{MILLISECOND, SECOND};
 use crate::topology::NodeId;
+use crate::violation::{Violation, ViolationKind};
 
-/// The next record id at each of the recent checks.
+/// The next record id at each check.
 #[derive(Default)]
-pub(crate) struct RecordAges(VecDeque<(u64, RecordId)>);
+pub(crate) struct RecordAges(Vec<(u64, RecordId)>);
 
 impl Simulation {
-    /// Accepts the log start offsets of a node's replicas that have a retention limit.
-    pub(crate) fn follow_retention(&mut self, id: NodeId) {
-        let Some(broker) = self.machines[id].broker() else { return };
-        for (topic_id, topic) in self.model.topics.iter().filter(|(_, topic)| topic.retention) {
-            for replica in
-                (0..topic.count).filter_map(|index| broker.partitions.get(*topic_id, index))
-            {
-                let history = self.model.ledger.of((*topic_id, replica.name.index.0));
-                history.expired =
-                    history.expired.max(replica.with_replica(|_, at| at.log_start.0).unwrap_or(0));
+    /// Checks and records the offsets of a node's replicas.
+    pub(crate) fn check_expiry(&mut self, id: NodeId) -> Result<(), Violation> {
+        let (Some(load), Some(broker)) = (self.topology.load, self.machines[id].broker()) else {
+            return Ok(());
+        };
+        for replica in broker.partitions.all() {
+            let name = &replica.name;
+            let Some(topic) =
+                load.competitor(&name.topic).filter(|topic| name.index.0 < topic.partitions)
+            else {
+                continue;
+            };
+            let Ok((offsets, bytes)) =
+                replica.with_replica(|log, offsets| (offsets, log.size_bytes()))
+            else {
+                continue;
+            };
+            let (partition_id, start) = ((name.topic_id, name.index.0), offsets.log_start.0);
+            let Some(history) = self.model.ledger.partitions.get_mut(&partition_id) else {
+                continue;
+            };
+            if let Some(tombstones) = &mut history.tombstones {
+                tombstones.note_log_end(offsets.log_end.0);
+            }
+            if topic.cleanup.deletes() && start > history.expired {
+                if let Some(reason) =
+                    self.premature(&replica, start, bytes, load.retention_min(topic))
+                {
+                    let message = format!("{name} on {id} starts at {start}, but {reason}");
+                    return Err(ViolationKind::RetentionExceeded.with(message));
+                }
+                self.model.ledger.of(partition_id).expired = start;
             }
         }
+        Ok(())
+    }
+
+    /// Explains why a replica that now has `bytes` must not have advanced its log start offset to `start`.
+    fn premature(
+        &self,
+        replica: &Partition,
+        start: i64,
+        bytes: u64,
+        retention: Retention,
+    ) -> Option<String> {
+        let history = &self.model.ledger.partitions[&(replica.name.topic_id, replica.name.index.0)];
+        let compacts = history.cleanup.compacts();
+        if let Some(limit) = retention.bytes {
+            // Compaction or a power loss may have shrunk the log after the deletion.
+            let is_too_small = (bytes as i64) < limit && !compacts && !history.has_damaged_replica;
+            return is_too_small.then(|| format!("keeps only {bytes} of {limit} bytes"));
+        }
+        let ms = retention.ms.filter(|_| !history.may_end_before(start))?;
+        let young = self.first_younger_than(ms as u64 * MILLISECOND);
+        let mut deleted =
+            (history.expired..start).filter_map(|offset| history.entry(offset)?.record());
+        let survives_compaction = |id| records::has_unique_key(id) && !records::is_tombstone(id);
+        let id = deleted.find(|&id| id >= young && (!compacts || survives_compaction(id)))?;
+        Some(format!("record {id} is younger than {ms} ms"))
+    }
+
+    /// The id from which all records are younger than `age` on every clock, until the next check.
+    fn first_younger_than(&self, age: u64) -> RecordId {
+        if self.faults.injected.contains_key(&FaultKind::ClockJump) {
+            return RecordId::MAX;
+        }
+        let old = self.record_ages.0.iter().rfind(|(at, _)| at + age <= self.now + SECOND / 2);
+        old.map_or(0, |(_, next)| *next)
     }
 
     /// Allows the removal of the tombstones that reach `delete.retention.ms` before the next check.
     pub(crate) fn age_tombstones(&mut self) {
-        let ages = &mut self.record_ages.0;
-        ages.push_back((self.now, self.model.sent.len() as u64));
-        let is_old =
-            |(at, _): &mut (u64, RecordId)| *at + TOMBSTONE_RETENTION <= self.now + SECOND / 2;
-        let Some((_, next)) = ages.pop_front_if(is_old) else { return };
-        let has_jumped = self.faults.injected.contains_key(&FaultKind::ClockJump);
-        for ((topic_id, index), history) in &mut self.model.ledger.partitions {
-            let Some(tombstones) = &mut history.tombstones else { continue };
-            tombstones.expired_below = if has_jumped { RecordId::MAX } else { next };
-            let state = self.invariants.image.partition(*topic_id, PartitionIndex(*index));
-            tombstones.may_be_missed |=
-                state.is_some_and(|state| state.isr.len() < state.replicas.len());
+        self.record_ages.0.push((self.now, self.model.sent.len() as u64));
+        let young = self.first_younger_than(TOMBSTONE_RETENTION);
+        for tombstones in
+            self.model.ledger.partitions.values_mut().filter_map(|it| it.tombstones.as_mut())
+        {
+            tombstones.expired_below = young;
         }
     }
 }

@@ -294,6 +294,7 @@ impl Simulation {
         if self.model.cleanup(partition_id).compacts() {
             let (mut log, mut copy) = (entries(log)?, entries(copy)?);
             if let Some(history) = self.model.ledger.partitions.get(&partition_id) {
+                history.check_deleted(&copy)?;
                 let must_remain = |&(offset, entry): &(i64, Entry)| match history.is_transactional {
                     true => self.model.is_committed(entry) && !self.clients.has_lost_history,
                     false => !history.may_expire(offset, entry),

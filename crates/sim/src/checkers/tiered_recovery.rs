@@ -114,7 +114,7 @@ impl Simulation {
     }
 
     /// Describes a replica's oldest segment, if it is below `copied_end` and past its local retention.
-    fn expired_segment(
+    pub(super) fn expired_segment(
         &self,
         id: BrokerId,
         partition_id: PartitionId,
@@ -133,9 +133,8 @@ impl Simulation {
         let age_ms = self.machines[id.0 as NodeId].clock(self.now).wall.0 - newest;
         let is_expired = retention.bytes.is_some_and(|bytes| other_bytes >= bytes)
             || retention.ms.is_some_and(|ms| age_ms > ms);
-        (is_expired && oldest.is_sealed && oldest.next.0 <= copied_end).then(|| {
-            format!("broker {id} keeps {oldest:?}, {age_ms} ms old, despite local {retention:?}")
-        })
+        (is_expired && oldest.is_sealed && oldest.next.0 <= copied_end)
+            .then(|| format!("broker {id} keeps {oldest:?} despite local {retention:?}"))
     }
 
     /// Describes an object of a topic that was deleted, or that has tiered storage disabled and is not reported.

@@ -121,8 +121,9 @@ impl Simulation {
         if matches!(task, Task::Tick(_)) || self.profile.is_single_node() {
             return;
         }
-        self.follow_retention(id);
-        if let Err(violation) = self.check_node(id).and_then(|()| self.check_tiered_replicas(id)) {
+        self.forget_interrupted_moves(id);
+        let checked = self.check_expiry(id).and_then(|()| self.check_node(id));
+        if let Err(violation) = checked.and_then(|()| self.check_tiered_replicas(id)) {
             self.model.violate(violation);
         }
     }

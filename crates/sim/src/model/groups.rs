@@ -151,8 +151,10 @@ pub(crate) struct Assignments {
     current: BTreeMap<&'static str, BTreeMap<usize, Vec<i32>>>,
     /// The owning member, by group, member epoch and partition.
     owners: BTreeMap<(&'static str, i32, i32), usize>,
-    /// How often a member has left or paused on purpose.
-    pub(crate) disruptions: u64,
+    /// How often a member of each group has left or paused on purpose.
+    pub(crate) disruptions: BTreeMap<&'static str, u64>,
+    /// The members of the classic group that await an assignment, with the time of their first JoinGroup request.
+    pub(crate) joining: BTreeMap<usize, u64>,
 }
 
 impl Assignments {
@@ -176,6 +178,13 @@ impl Assignments {
             }
         }
         Ok(())
+    }
+
+    /// Whether each member owns its share of this many partitions.
+    pub(crate) fn is_balanced(&self, group: &str, members: usize, partitions: usize) -> bool {
+        let owned =
+            |member| self.current.get(group).and_then(|all| all.get(&member)).map_or(0, Vec::len);
+        (0..members).all(|member| owned(member) >= partitions / members)
     }
 
     /// The number of members that own a partition now.

@@ -28,6 +28,7 @@ pub(crate) use self::transactions::{
 };
 use crate::profile::Profile;
 use crate::records::{Entry, RecordId};
+use crate::topology::NodeId;
 use crate::traffic::CleanupPolicy;
 use crate::violation::{Violation, ViolationKind};
 
@@ -110,6 +111,11 @@ impl Sent {
     }
 }
 
+pub(crate) struct DirectoryMove {
+    pub(crate) target: &'static str,
+    pub(crate) is_accepted: bool,
+}
+
 /// The expected state of the cluster, and the first violation of it.
 #[derive(Default)]
 pub(crate) struct Model {
@@ -123,6 +129,8 @@ pub(crate) struct Model {
     pub(crate) leaders: LeaderCache,
     pub(crate) assignments: Assignments,
     pub(crate) dead_letters: DeadLetters,
+    /// The latest move that a busy run has requested for each replica.
+    pub(crate) directory_moves: BTreeMap<(NodeId, PartitionId), DirectoryMove>,
     pub(crate) ledger: Ledger,
     pub(crate) archive: Archive,
     /// Describes what the transaction verifier still waits for. It must be `None` when the run ends.

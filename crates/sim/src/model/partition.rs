@@ -317,11 +317,7 @@ impl Partition {
         }
         check_order(audit, self, sent)?;
         self.check_retained(audit, must_end.max(high_watermark))?;
-        if let Some(tombstones) =
-            self.tombstones.as_ref().filter(|_| !self.may_end_before(i64::MAX))
-        {
-            tombstones.check_deleted(&audit.records, &self.offset_of)?;
-        }
+        self.check_deleted(&audit.records)?;
         // Forget the offsets of records that are no longer in the log. Deleting a record may also delete its
         // producer's state, so a retry may write the record again.
         self.offset_of.retain(|_, offset| (log_start..high_watermark).contains(offset));
@@ -336,6 +332,12 @@ impl Partition {
         // The whole log is durable now, because recovery syncs it before the broker serves it.
         self.durable_end = high_watermark;
         Ok(())
+    }
+
+    /// Checks that no key of a replica's whole `log` has outlived its tombstone.
+    pub(crate) fn check_deleted(&self, log: &[(i64, Entry)]) -> Result<(), Violation> {
+        let tombstones = self.tombstones.as_ref().filter(|_| !self.may_end_before(i64::MAX));
+        tombstones.map_or(Ok(()), |tombstones| tombstones.check_deleted(log, &self.offset_of))
     }
 
     /// Checks that each known entry below `end` is in the log, unless a later record with its key replaced it.

@@ -14,11 +14,21 @@ pub(crate) struct Tombstones {
     sent: BTreeMap<u64, BTreeSet<RecordId>>,
     /// The tombstones below this id are older than `delete.retention.ms`.
     pub(crate) expired_below: RecordId,
-    /// Whether a replica was out of sync. As in Kafka, it may then miss a tombstone and keep the key.
-    pub(crate) may_be_missed: bool,
+    /// The lowest log end offset of any replica, by the value that `expired_below` had at the time.
+    log_ends: BTreeMap<RecordId, i64>,
 }
 
 impl Tombstones {
+    pub(crate) fn note_log_end(&mut self, offset: i64) {
+        let lowest = self.log_ends.entry(self.expired_below).or_insert(offset);
+        *lowest = offset.min(*lowest);
+    }
+
+    /// Whether a replica lacked the tombstone when it could expire. As in Kafka, that replica may keep the key.
+    fn may_be_missed(&self, id: RecordId, offset: i64) -> bool {
+        self.log_ends.range(id + 1..).any(|(_, end)| *end <= offset)
+    }
+
     /// Registers a record that is about to be sent. Returns false if its key must stay deleted.
     pub(super) fn admit(&mut self, id: RecordId) -> bool {
         let key = records::key(id);
@@ -53,11 +63,11 @@ impl Tombstones {
         log: &[(i64, Entry)],
         offsets: &BTreeMap<RecordId, i64>,
     ) -> Result<(), Violation> {
-        for (key, (offset, id)) in
-            records::latest_by_key(if self.may_be_missed { &[] } else { log })
-        {
-            let tombstones = self.sent.get(&key).into_iter().flatten();
-            if let Some(at) = tombstones.filter_map(|id| offsets.get(id)).find(|at| **at > offset) {
+        for (key, (offset, id)) in records::latest_by_key(log) {
+            let sent = self.sent.get(&key).into_iter().flatten();
+            let mut received =
+                sent.filter_map(|id| offsets.get(id).filter(|at| !self.may_be_missed(*id, **at)));
+            if let Some(at) = received.find(|at| **at > offset) {
                 let message =
                     format!("record {id} at offset {offset} has outlived its tombstone at {at}");
                 return Err(ViolationKind::RecordLost.with(message));

@@ -11,7 +11,7 @@ use crate::model::{DEAD_LETTERS, TOPIC};
 use crate::reader;
 use crate::time::SECOND;
 use crate::violation::{Violation, ViolationKind};
-use crate::workload::Activity;
+use crate::workload::{Activity, GROUP_MEMBERS};
 
 /// The longest `transaction.timeout.ms` of a client, and the interval at which the coordinator checks it.
 const TRANSACTION_LIFETIME: u64 = 25 * SECOND;
@@ -52,14 +52,29 @@ impl Simulation {
                 ));
             }
         }
+        found.extend(
+            self.rebalances()
+                .into_iter()
+                .map(|it| Operation::Rebalance.of(it, &nodes, MEMBER_DELAY)),
+        );
+        found
+    }
+
+    fn rebalances(&self) -> Vec<String> {
+        let (assignments, partitions) =
+            (&self.model.assignments, self.model.partitions_of(TOPIC).len());
+        let joining = assignments.joining.iter();
+        let mut found: Vec<_> =
+            joining.map(|(member, at)| format!("classic member {member} since {at}")).collect();
         for (activity, protocol) in Activity::GROUPS {
-            if self.workload.has(activity) && !protocol.has_assigned_all(&self.model) {
-                let subject = format!(
-                    "{} after disruption {}",
-                    protocol.group(),
-                    self.model.assignments.disruptions
-                );
-                found.push(Operation::Rebalance.of(subject, &nodes, MEMBER_DELAY));
+            let group = protocol.group();
+            let is_done = protocol.has_assigned_all(&self.model)
+                && assignments.is_balanced(group, GROUP_MEMBERS, partitions);
+            if self.workload.has(activity) && !is_done {
+                found.push(format!(
+                    "{group} after disruption {}",
+                    assignments.disruptions.get(group).unwrap_or(&0)
+                ));
             }
         }
         found

@@ -3,14 +3,13 @@
 use std::path::Path;
 
 use ottla_broker::Partition;
-use ottla_protocol::ids::{BrokerId, Offset};
+use ottla_protocol::ids::Offset;
 use ottla_storage::{Disk, SegmentSummary};
 
 use super::{Operation, Unfinished};
 use crate::driver::Simulation;
 use crate::driver::machine::Machine;
 use crate::load::{CLEANUP_INTERVAL, Load};
-use crate::tiering::{COPY_DISABLE, STORAGE_ENABLE};
 use crate::time::{MILLISECOND, SECOND};
 
 /// An upper bound on the fsyncs with which a log is compacted or switched.
@@ -25,13 +24,21 @@ pub(super) struct Backlog {
     pub(super) segments_max: u64,
 }
 
+impl Backlog {
+    /// The time that background work may have to wait, while every log is read and written twice.
+    pub(super) const fn rewrite_time(&self, load: &Load) -> u64 {
+        CLEANUP_INTERVAL
+            + self.logs * FSYNCS_PER_LOG * load.disk.fsync
+            + 4 * self.bytes * SECOND / load.disk.bytes_per_second
+    }
+}
+
 /// The state of a replica's log.
 struct Sample<'a> {
     machine: &'a Machine,
     replica: &'a Partition,
     segments: Vec<SegmentSummary>,
     last_stable: Offset,
-    highest_remote: Option<Offset>,
     /// The end of the segments that must be deleted by now, according to their timestamps.
     expired_end: Offset,
     /// The same for `max.compaction.lag.ms`.
@@ -45,21 +52,9 @@ impl Simulation {
             self.machines.all().iter().filter(|it| it.serves() && it.storage.fault().is_none())
         {
             let Some(broker) = machine.broker() else { continue };
-            // An operation may have to wait while every other log is read and written twice.
-            let backlog = self.backlog_of(machine);
-            let queue = backlog.logs * FSYNCS_PER_LOG * load.disk.fsync
-                + 4 * backlog.bytes * SECOND / load.disk.bytes_per_second;
+            let (nodes, time) = ([broker.node_id()], self.backlog_of(machine).rewrite_time(load));
             let mut add = |operation: Operation, what: String| {
-                let nodes = match operation {
-                    Operation::Upload => self.all_nodes(),
-                    _ => vec![BrokerId(machine.id as i32)],
-                };
-                // Segments are uploaded one by one, each in at most the time in which one fills.
-                let uploads = u64::from(operation == Operation::Upload)
-                    * backlog.segments_max
-                    * load.roll_period;
-                let subject = format!("{what} on {}", machine.id);
-                found.push(operation.of(subject, &nodes, CLEANUP_INTERVAL + queue + uploads));
+                found.push(operation.of(format!("{what} on {}", machine.id), &nodes, time));
             };
             let moving = self.sample_directories(machine, &mut add);
             for replica in broker.partitions.all() {
@@ -69,11 +64,6 @@ impl Simulation {
                     add(Operation::LogDeletion, format!("{name} ({})", name.topic_id));
                 } else if let Some(sample) = Sample::new(machine, &replica, self.now) {
                     sample.leftovers(&mut add);
-                    if self.is_set(&name.topic, STORAGE_ENABLE)
-                        && !self.is_set(&name.topic, COPY_DISABLE)
-                    {
-                        sample.uploads(&mut add);
-                    }
                     sample.retention(&mut add);
                     // As in Kafka, a log is not compacted while it moves.
                     if !moving.contains(&name.to_string()) {
@@ -137,7 +127,6 @@ impl<'a> Sample<'a> {
                 replica,
                 segments: log.segment_summaries().collect(),
                 last_stable: offsets.last_stable,
-                highest_remote: log.highest_remote_offset(),
                 expired_end: end_of_older(log.config().retention_ms),
                 overdue_end: end_of_older(lag_ms),
             }
@@ -158,15 +147,7 @@ impl<'a> Sample<'a> {
         format!("{} ({}) from offset {offset}", self.path(), self.replica.name.topic_id)
     }
 
-    fn uploads(&self, add: &mut impl FnMut(Operation, String)) {
-        for segment in self.stable_segments().filter(|_| self.replica.is_leader()) {
-            if self.highest_remote < Some(segment.next.plus(-1)) {
-                add(Operation::Upload, self.describe(segment.base));
-            }
-        }
-    }
-
-    /// Adds the expired segments of a log without tiered storage, whose retention has checkers of its own.
+    /// Adds the expired segments of a log without tiered storage.
     fn retention(&self, add: &mut impl FnMut(Operation, String)) {
         let config = self.replica.log_config();
         let mut rest: i64 = self.segments.iter().map(|segment| i64::from(segment.size_bytes)).sum();
@@ -196,7 +177,7 @@ impl<'a> Sample<'a> {
             }
         }
         if is_overdue || dirty > total * config.min_cleanable_dirty_ratio {
-            add(Operation::Compaction, self.describe(first_dirty.max(self.segments[0].base)));
+            add(Operation::Compaction, self.describe(first_dirty));
         }
     }
 

@@ -5,7 +5,9 @@
 
 mod coordinators;
 mod logs;
+mod moves;
 mod partitions;
+mod tiered;
 
 use std::collections::BTreeMap;
 
@@ -56,6 +58,8 @@ pub enum Operation {
     LogDeletion,
     /// A file of no segment leaves the disk. Together with retention, this bounds the disk usage.
     FileDeletion,
+    /// An expired segment of a tiered log leaves the disk or the log.
+    TieredRetention,
 }
 
 #[derive(Default)]
@@ -72,7 +76,7 @@ pub(crate) struct DeadlineChecker {
 
 struct Progress {
     began: u64,
-    /// The longest time that any sample has allowed, because a log's size and settings change.
+    /// The longest time that any sample allowed until the time began to run. A stall must not extend it.
     allowed: u64,
 }
 
@@ -103,7 +107,12 @@ impl Operation {
         Self::Rebalance,
         Self::LogDeletion,
         Self::FileDeletion,
+        Self::TieredRetention,
     ];
+
+    const fn needs_requests(self) -> bool {
+        !matches!(self, Self::Compaction | Self::Retention | Self::FileDeletion)
+    }
 
     fn of(self, subject: String, nodes: &[BrokerId], extra: u64) -> Unfinished {
         Unfinished { operation: self, subject, nodes: nodes.to_vec(), extra }
@@ -127,15 +136,19 @@ impl Simulation {
         self.read_dead_letters()?;
         let mut found = self.partition_operations(&load);
         found.extend(self.log_operations(&load));
+        found.extend(self.move_operations(&load));
+        found.extend(self.tiered_operations(&load));
         found.extend(self.coordinator_operations());
         let mut before = std::mem::take(&mut self.deadlines.open);
         for Unfinished { operation, subject, nodes, extra } in found {
             let key = (operation, subject);
             let mut progress =
                 before.remove(&key).unwrap_or(Progress { began: self.now, allowed: 0 });
-            progress.allowed =
-                progress.allowed.max(BACKOFFS + STEPS * self.step_time(&load) + extra);
-            let since = self.calm_since(&nodes).map(|since| since.max(progress.began));
+            let since = self.calm_since(operation, &nodes).map(|since| since.max(progress.began));
+            if since.is_none_or(|since| self.now < since + SAMPLE_INTERVAL) {
+                progress.allowed =
+                    progress.allowed.max(BACKOFFS + STEPS * self.step_time(&load) + extra);
+            }
             if since.is_some_and(|since| self.now > since + progress.allowed) {
                 let (began, allowed) = (progress.began / 1000, progress.allowed / 1000);
                 return Err(ViolationKind::DeadlineMissed.with(format!(
@@ -161,17 +174,18 @@ impl Simulation {
     }
 
     /// The time from which nothing excuses a delay on these nodes.
-    fn calm_since(&self, nodes: &[BrokerId]) -> Option<u64> {
+    fn calm_since(&self, operation: Operation, nodes: &[BrokerId]) -> Option<u64> {
         let (healthy, disturbed) =
             (self.availability.healthy_since(nodes)?, self.deadlines.disturbed_at);
         // After a process exit, peers get errors at once. After other faults, they may wait for timeouts.
         let mut faults = self.faults.injected.keys();
-        if disturbed.is_none()
-            && faults.all(|kind| matches!(kind, FaultKind::Restart | FaultKind::Kill))
-        {
-            return Some(healthy);
-        }
-        Some(healthy.max(disturbed.unwrap_or(0)) + self.topology.failover_time())
+        let has_only_exits = disturbed.is_none()
+            && faults.all(|kind| matches!(kind, FaultKind::Restart | FaultKind::Kill));
+        let may_time_out = operation.needs_requests() && !has_only_exits;
+        Some(
+            healthy.max(disturbed.unwrap_or(0))
+                + if may_time_out { self.topology.failover_time() } else { 0 },
+        )
     }
 
     fn step_time(&self, load: &Load) -> u64 {

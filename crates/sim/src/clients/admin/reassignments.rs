@@ -13,9 +13,9 @@ use ottla_protocol::messages::{
 };
 
 use crate::clients::{Client, Connections, Context};
-use crate::model::ANY;
+use crate::model::{ANY, DirectoryMove, Model, PartitionId};
 use crate::time::SECOND;
-use crate::topology::Topology;
+use crate::topology::{NodeId, Topology};
 
 const ELECT: i16 = 2;
 const REASSIGN: i16 = 0;
@@ -27,11 +27,21 @@ pub(crate) struct ReassignmentAdmin {
     topology: Topology,
     connections: Connections,
     is_waiting: bool,
+    /// The broker whose response to a busy run's AlterReplicaLogDirs is awaited.
+    moving_on: Option<NodeId>,
+    /// The brokers that may still receive such a request after its timeout. It would override later moves.
+    in_doubt: Vec<NodeId>,
 }
 
 impl ReassignmentAdmin {
     pub(crate) fn new(topology: Topology) -> Self {
-        Self { topology, connections: Connections::default(), is_waiting: false }
+        Self {
+            topology,
+            connections: Connections::default(),
+            is_waiting: false,
+            moving_on: None,
+            in_doubt: Vec::new(),
+        }
     }
 
     fn elect(&mut self, cx: &mut Context<'_>) {
@@ -75,9 +85,24 @@ impl ReassignmentAdmin {
                 partitions: of_topic.iter().map(|(_, index)| *index).collect(),
                 ..Default::default()
             });
-        let path = (*cx.rng.pick(self.topology.log_dirs())).into();
-        let dirs =
-            vec![AlterReplicaLogDir { path, topics: topics.collect(), ..Default::default() }];
+        let target = *cx.rng.pick(self.topology.log_dirs());
+        if cx.load.is_some() {
+            let node = cx.rng.between(1, self.topology.brokers as u64) as NodeId;
+            self.connections.to(node as i32);
+            self.moving_on = Some(node).filter(|node| !self.in_doubt.contains(node));
+            for (topic, index) in &partitions {
+                if let Some(id) = id_of(cx.model, topic, *index) {
+                    cx.model
+                        .directory_moves
+                        .insert((node, id), DirectoryMove { target, is_accepted: false });
+                }
+            }
+        }
+        let dirs = vec![AlterReplicaLogDir {
+            path: target.into(),
+            topics: topics.collect(),
+            ..Default::default()
+        }];
         self.connections.send(cx, MOVE, &AlterReplicaLogDirsRequest { dirs, ..Default::default() });
         self.is_waiting = true;
     }
@@ -98,6 +123,10 @@ impl ReassignmentAdmin {
     }
 }
 
+fn id_of(model: &Model, topic: &str, index: i32) -> Option<PartitionId> {
+    model.partitions_of(topic).get(index as usize).copied()
+}
+
 impl Client for ReassignmentAdmin {
     fn on_timer(&mut self, cx: &mut Context<'_>) {
         if cx.model.is_settling {
@@ -109,12 +138,24 @@ impl Client for ReassignmentAdmin {
         cx.set_timer(SECOND / 10, 3 * SECOND);
     }
 
-    fn on_response(&mut self, _cx: &mut Context<'_>, _correlation: i32, _frame: Bytes) {
+    fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
         self.is_waiting = false;
+        let Some(node) = self.moving_on.take() else { return };
+        let Some(response) = cx.decode::<AlterReplicaLogDirsRequest>(frame, MOVE) else { return };
+        for topic in &response.results {
+            for result in &topic.partitions {
+                if let Some(id) = id_of(cx.model, &topic.topic_name, result.partition_index)
+                    && let Some(requested) = cx.model.directory_moves.get_mut(&(node, id))
+                {
+                    requested.is_accepted = result.error_code == 0;
+                }
+            }
+        }
     }
 
     fn on_disconnect(&mut self, cx: &mut Context<'_>) {
         self.connections.lost(cx);
+        self.in_doubt.extend(self.moving_on.take());
         self.is_waiting = false;
     }
 

@@ -79,8 +79,9 @@ impl SettingsAdmin {
         let min_isr =
             setting("min.insync.replicas", cx.rng.between(1, self.topology.min_isr as u64));
         let unclean = |is_allowed: bool| setting("unclean.leader.election.enable", is_allowed);
+        let allows_unclean = self.topology.allows_unclean && cx.rng.chance(1, 2);
         match cx.rng.below(6) {
-            0 => self.set(cx, TOPIC_RESOURCE, TOPIC, &[unclean(self.topology.allows_unclean)]),
+            0 => self.set(cx, TOPIC_RESOURCE, TOPIC, &[unclean(allows_unclean)]),
             1 => self.set(cx, BROKER_RESOURCE, "", &[unclean(false)]),
             2 | 3 => self.set(cx, TOPIC_RESOURCE, TOPIC, &[min_isr]),
             _ => self.set(cx, BROKER_RESOURCE, "", &[min_isr]),

@@ -69,6 +69,7 @@ impl ClassicMember {
     }
 
     fn join(&mut self, cx: &mut Context<'_>) {
+        cx.model.assignments.joining.entry(self.index).or_insert(cx.now);
         let protocol = JoinGroupRequestProtocol { name: "range".into(), ..Default::default() };
         let request = JoinGroupRequest {
             group_id: GROUP.into(),
@@ -191,6 +192,7 @@ impl ClassicMember {
             return self.failed(cx, "SyncGroup", response.error_code);
         }
         self.state = State::Stable;
+        cx.model.assignments.joining.remove(&self.index);
 
         if let Err(violation) =
             cx.model.generations.assigned(GROUP, self.generation, &self.id, &response.assignment)
@@ -276,6 +278,10 @@ impl Client for ClassicMember {
     fn on_disconnect(&mut self, cx: &mut Context<'_>) {
         self.connections.lost(cx);
         self.in_flight = None;
+    }
+
+    fn is_steady(&self) -> bool {
+        true
     }
 
     fn name(&self) -> String {

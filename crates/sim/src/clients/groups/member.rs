@@ -195,7 +195,8 @@ impl GroupMember {
 impl Client for GroupMember {
     fn on_timer(&mut self, cx: &mut Context<'_>) {
         let is_erratic = !cx.model.is_settling && cx.rng.chance(1, 15);
-        cx.model.assignments.disruptions += u64::from(is_erratic);
+        *cx.model.assignments.disruptions.entry(self.protocol.group()).or_default() +=
+            u64::from(is_erratic);
         if !std::mem::replace(&mut self.is_waiting, true) {
             if is_erratic && self.epoch > JOIN_EPOCH && cx.rng.chance(1, 2) {
                 self.rejoin(cx);
