@@ -3,6 +3,7 @@
 import json
 import tempfile
 import urllib.request
+from collections import Counter
 
 from harness import health
 from harness.admin import create_replicated
@@ -21,10 +22,15 @@ def add_admin_listeners(cluster):
 
 
 class Consoles:
-    """On every node, a user without ClusterAction sees all nodes, and writes and reads partitions that others lead."""
+    """On every node, a user without ClusterAction sees all nodes, and writes and reads partitions that others lead.
 
-    def __init__(self, cluster):
-        self.nodes, self.written = cluster.brokers, 0
+    The console of 6812379 takes a closed connection as proof that its peer runs Kafka, and then omits the peer's data. With
+    `is_6812379`, a node that is not yet upgraded may therefore list a restarted broker as a Kafka node. It must serve the rest.
+    """
+
+    def __init__(self, cluster, is_6812379: bool):
+        self.nodes, self.written = cluster.brokers, Counter[int]()
+        self.mistaken_binary = self.nodes[0].binary if is_6812379 else None
         self.failures: list[str] = []
         create_replicated(cluster.address, {"console": len(self.nodes)})
         for line in ("kafka-configs --alter --entity-type users --entity-name carol --add-config SCRAM-SHA-256=[password=secret]",
@@ -50,14 +56,28 @@ class Consoles:
             with browser.open(request, timeout=SECONDS) as response:
                 return json.load(response)
 
+        def is_mistaken(row: dict[str, object]) -> bool:
+            restarted = {peer.id for peer in self.nodes if peer.binary != node.binary}
+            return node.binary == self.mistaken_binary and row["id"] in restarted and row["is_ottla"] is False
+
+        def reporting_nodes() -> set[int]:
+            rows = call("nodes")["rows"]
+            is_complete = len(rows) == len(self.nodes) and all(row["directories"] or is_mistaken(row) for row in rows)
+            return {row["id"] for row in rows if row["directories"]} if is_complete else set()
+
         call("session", {"user": "carol", "password": "secret"})
-        until(f"the console of node {node.id} has every node's report",
-              lambda: [bool(row["directories"]) for row in call("nodes")["rows"]] == [True] * len(self.nodes), SECONDS)
-        for partition in range(len(self.nodes)):
+        reporting = until(f"the console of node {node.id} has every node's report", reporting_nodes, SECONDS)
+        partitions = [index for index, part in health.topics(node.address)["console"].items() if part.leader in reporting]
+        for partition in partitions:
             call("topics/console/messages", {"value": "v", "partition": partition})
-            self.written += 1
-        records = call("topics/console/messages?from=start&limit=1000")["records"]
-        expect(len(records), self.written, f"records in the console of node {node.id}")
+            self.written[partition] += 1
+        expected = {"": self.written.total()}
+        if len(reporting) < len(self.nodes):
+            print(f"as expected of 6812379, the console of node {node.id} reports only the nodes {sorted(reporting)}", flush=True)
+            expected = {f"&partition={partition}": self.written[partition] for partition in partitions}
+        for selection, count in expected.items():
+            records = call(f"topics/console/messages?from=start&limit=1000{selection}")["records"]
+            expect(len(records), count, f"records in the console of node {node.id}")
 
     def verify(self) -> None:
         self.advance()
