@@ -1,7 +1,7 @@
 """Checks of a whole cluster: in-sync replicas, voters, preferred leaders and identical logs."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, PartitionMetadata
@@ -46,13 +46,13 @@ def unbalanced(cluster: Cluster) -> list[str]:
     return _partitions_where(cluster, lambda part: part.leader != part.replicas[0])
 
 
-def stop_and_compare(cluster: Cluster) -> None:
+def stop_and_compare(cluster: Cluster, ignored_topics: Collection[str] = ()) -> None:
     """Stops a cluster whose clients have ended, and compares the replicas of every partition."""
     time.sleep(EXPIRY_SECONDS)
     wait_for(lambda: out_of_sync(cluster), 60)
     replicas = {
         name: ({number: part.replicas for number, part in parts.items()}, name in ("__consumer_offsets", "__transaction_state"))
-        for name, parts in topics(cluster.address).items()}
+        for name, parts in topics(cluster.address).items() if name not in ignored_topics}
     # All at once: a broker that outlived another could append what the other never fetches.
     for node in cluster.nodes:
         node.kill()

@@ -1,36 +1,46 @@
 """Operations on a healthy cluster under `steady_load`. Each fails if it misses its deadline."""
 
+import itertools
 import json
 import random
 from collections.abc import Callable
+from contextlib import ExitStack, closing
 from pathlib import Path
 
-from harness import health, steady_load
+from confluent_kafka import Consumer, IsolationLevel, KafkaException, TopicPartition
+from confluent_kafka.admin import AdminClient, OffsetSpec
+
+from harness import health, pipes, steady_load
 from harness.admin import create_replicated
 from harness.cluster import Cluster, Node
+from harness.dead_letters import DeadLetters
 from harness.replicas import log_dirs, replica_dirs
+from harness.report import expect, until
 from harness.workloads import tool
 
 BALANCE_SECONDS = 20
+# A record that was acquired during a fault is delivered again after this time.
+RECORD_LOCK_SECONDS = 30
 BROKER_SETTINGS = {
     "leader.imbalance.check.interval.seconds": str(BALANCE_SECONDS),
     "log.initial.task.delay.ms": "2000",
     "log.retention.check.interval.ms": "2000",
     "log.cleaner.backoff.ms": "2000",
     "log.segment.delete.delay.ms": "2000",
+    "remote.log.manager.task.interval.ms": "2000",
 }
 
 
 class Maintenance:
     """`step_seconds` is the time of a round trip and an fsync."""
 
-    def __init__(self, cluster: Cluster, step_seconds: float, seed: int) -> None:
-        self.cluster, self.rng = cluster, random.Random(seed)
+    def __init__(self, cluster: Cluster, rejected: DeadLetters, step_seconds: float, seed: int) -> None:
+        self.cluster, self.rejected, self.rng = cluster, rejected, random.Random(seed)
         # The constant part covers the brokers' backoffs, and an operation gets a hundred steps.
         self.deadline = 30 + 100 * step_seconds
         self.operations: list[Callable[[], None]] = [
-            self.reassignment, self.directory_move, self.compaction, self.retention, self.topic_deletion, self.graceful_restart,
-            self.leader_balance]
+            self.reassignment, self.upload, self.dead_letters, self.directory_move, self.compaction, self.transaction_markers,
+            self.retention, self.rebalance, self.topic_deletion, self.graceful_restart, self.leader_balance]
 
     def reassignment(self) -> None:
         """Moves a partition to one replica, and then to three."""
@@ -54,7 +64,45 @@ class Maintenance:
 
     def retention(self) -> None:
         """Every replica deletes what is now its active segment."""
-        self.await_progress(steady_load.EXPIRING, "first file", lambda log: min(offsets(log, "*.log*"), default=0))
+        self.await_progress(steady_load.EXPIRING, "first file", first_file)
+
+    def upload(self) -> None:
+        """Every replica deletes what is now its active segment, which the leader must upload first."""
+        self.await_progress(steady_load.TIERED, "first file", first_file)
+
+    def dead_letters(self) -> None:
+        """Every record up to the next one gets a dead letter. Kafka drops some during faults, so it is asked only for the next."""
+        end, = self.end_offsets(steady_load.REJECTED, 1, IsolationLevel.READ_UNCOMMITTED)
+        first = end if self.cluster.brokers[0].kind == "kafka" else 0
+        health.wait_for(lambda: self.rejected.missing(range(first, end + 1)), RECORD_LOCK_SECONDS + self.deadline)
+
+    def transaction_markers(self) -> None:
+        """The last stable offsets reach the current high watermarks."""
+        def problems() -> list[str]:
+            stable = self.end_offsets(pipes.OUTPUT, pipes.PARTITIONS, IsolationLevel.READ_COMMITTED)
+            return [f"{pipes.OUTPUT}-{index} is stable up to {stable[index]} of {end}"
+                    for index, end in enumerate(ends) if stable[index] < end]
+
+        ends = self.end_offsets(pipes.OUTPUT, pipes.PARTITIONS, IsolationLevel.READ_UNCOMMITTED)
+        health.wait_for(problems, self.deadline)
+
+    def rebalance(self) -> None:
+        """A consumer receives all partitions, and then shares them with a second one."""
+        def problems() -> list[str]:
+            for member in members:
+                member.consume(1000, 0)
+            assigned = [[part.partition for part in member.assignment()] for member in members]
+            is_complete = all(assigned) and sorted(itertools.chain(*assigned)) == list(range(pipes.PARTITIONS))
+            return [] if is_complete else [f"the members of the {protocol} group have the partitions {assigned}"]
+
+        protocol = self.rng.choice(["classic", "consumer"])
+        settings = {"bootstrap.servers": self.cluster.address, "group.id": f"rebalancing-{protocol}", "group.protocol": protocol}
+        members: list[Consumer] = []
+        with ExitStack() as stack:
+            for _ in range(2):
+                members.append(stack.enter_context(closing(Consumer(settings))))
+                members[-1].subscribe([pipes.OUTPUT])
+                health.wait_for(problems, self.deadline)
 
     def topic_deletion(self) -> None:
         def remaining() -> list[str]:
@@ -70,11 +118,26 @@ class Maintenance:
         """A broker completes its controlled shutdown, and joins all its ISRs after its start."""
         node = self.rng.choice(self.cluster.brokers)
         node.stop(self.deadline)
+        # A JVM exits with the signal's number.
+        expect(node.process and node.process.returncode, 143 if node.kind == "kafka" else 0, f"exit status of node {node.id}")
         node.start()
         health.wait_for(lambda: health.out_of_sync(self.cluster), self.deadline)
 
     def leader_balance(self) -> None:
         health.wait_for(lambda: health.unbalanced(self.cluster), BALANCE_SECONDS + self.deadline)
+
+    def end_offsets(self, topic: str, partitions: int, level: IsolationLevel) -> list[int]:
+        def attempt() -> list[int]:
+            admin = AdminClient({"bootstrap.servers": self.cluster.address})
+            wanted = {TopicPartition(topic, index): OffsetSpec.latest() for index in range(partitions)}
+            found = admin.list_offsets(wanted, isolation_level=level, request_timeout=10)
+            try:
+                return [found[partition].result().offset for partition in wanted]
+            except KafkaException:
+                # A leadership may be returning to its preferred replica.
+                return []
+
+        return list(until(f"the end offsets of {topic}", attempt, self.deadline))
 
     def logs(self, topic: str) -> dict[Node, Path]:
         """The logs of the topic's partition, in the order of its replicas."""
@@ -104,6 +167,10 @@ class Maintenance:
 
 def offsets(log: Path, pattern: str) -> list[int]:
     return [int(path.name.split(".")[0]) for path in log.glob(pattern) if path.suffix != ".corrupt"]
+
+
+def first_file(log: Path) -> int:
+    return min(offsets(log, "*.log*"), default=0)
 
 
 def cleaner_offset(log: Path) -> int:

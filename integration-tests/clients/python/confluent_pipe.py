@@ -3,6 +3,7 @@
 import itertools
 import random
 import sys
+import time
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
@@ -68,7 +69,7 @@ def copy(consumer, producer, messages, sink):
 def give_up(consumer, producer):
     """Aborts, and goes back to what the group committed."""
     retried(producer.abort_transaction, CALL_SECONDS)
-    for part in consumer.committed(consumer.assignment(), CALL_SECONDS):
+    for part in committed(consumer):
         if part.offset < 0:
             part.offset = OFFSET_BEGINNING
         try:
@@ -76,6 +77,18 @@ def give_up(consumer, producer):
         except KafkaException as error:  # The partition went to another member meanwhile.
             if error.args[0].code() not in (KafkaError._STATE, KafkaError._UNKNOWN_PARTITION):
                 raise
+
+
+def committed(consumer):
+    """librdkafka does not retry while the coordinator moves, for example to its preferred leader."""
+    for _ in range(10 * CALL_SECONDS):
+        try:
+            return consumer.committed(consumer.assignment(), CALL_SECONDS)
+        except KafkaException as error:
+            if error.args[0].code() not in (KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_LOAD_IN_PROGRESS):
+                raise
+            time.sleep(0.1)
+    return consumer.committed(consumer.assignment(), CALL_SECONDS)
 
 
 def retried(call, *arguments):
