@@ -242,6 +242,7 @@ impl Simulation {
             return self.at(at, Event::Start(id));
         }
         self.trace.note(self.now, format_args!("node {id} starts"));
+        self.forget_interrupted_moves(id);
         self.damage_files(id);
         if self.topology.deletes_quorum_state {
             self.delete_quorum_state(id);
