@@ -28,13 +28,20 @@ class ExitOnError(logging.Handler):
         sys.exit(record.getMessage())
 
 
-def list_cases() -> list[Case]:
+def list_cases(release: str) -> list[Case]:
     logger = logging.getLogger("loader")
     logger.addHandler(ExitOnError(logging.ERROR))
     loader = TestLoader(SessionContext(session_id="list", results_dir="."), logger)
     return [Case(suite, f"{Path(test.file).stem}.{test.function_name}", f"{test.file}::{test.cls_name}.{test.function_name}",
-                 test.injected_args or {}, test.cluster_use_metadata.get("num_nodes", 14), test.ignore)
+                 test.injected_args or {}, test.cluster_use_metadata.get("num_nodes", 14), test.ignore, release)
             for suite, directory in SUITES.items() for test in loader.load([f"tests/kafkatest/{directory}"])]
+
+
+def select_parameters(parameters: str) -> None:
+    """ducktape's own selection by JSON matches no parameter that is a tuple."""
+    discover = TestLoader.discover
+    TestLoader.discover = lambda *arguments, **options: [
+        test for test in discover(*arguments, **options) if json.dumps(test.injected_args or {}, default=str) == parameters]
 
 
 def run_case(case: Case, logs: Path) -> Outcome:
@@ -45,7 +52,8 @@ def run_case(case: Case, logs: Path) -> Outcome:
     key_stores.generate_once([node.name for node in cluster])
     Path("cluster.json").write_text(json.dumps([asdict(node) for node in cluster]))
     parameters = json.dumps(case.parameters)
-    sys.argv = ["ducktape", f"{case.symbol}@{parameters}" if case.parameters else case.symbol, "--results-root", str(logs),
+    select_parameters(parameters)
+    sys.argv = ["ducktape", case.symbol, "--results-root", str(logs),
                 "--cluster", "system_tests.account.Cluster", "--cluster-file", "cluster.json"]
     with contextlib.suppress(SystemExit):
         ducktape()
@@ -69,6 +77,8 @@ def main(source: str, logs: str | None = None) -> None:
     import kafkatest
     # A fork adds a suffix, which the jars do not have. The next import reads the version.
     kafkatest.__version__ = installation.release
+    from kafkatest import version
+    version.DEV_VERSION = version.KafkaVersion(installation.release)
     from kafkatest.directory_layout import kafka_path
     kafka_path.KAFKA_INSTALL_ROOT = str(nodes.KAFKA_HOME.parent)
     with os.fdopen(os.dup(1), "w") as output:
@@ -77,7 +87,7 @@ def main(source: str, logs: str | None = None) -> None:
             selector, = json.loads(input())
             print(json.dumps([run_case(Case(**json.loads(selector)), Path(logs))]), file=output)
         else:
-            print(json.dumps([asdict(case) for case in list_cases()], default=str), file=output)
+            print(json.dumps([asdict(case) for case in list_cases(installation.release)], default=str), file=output)
 
 
 if __name__ == "__main__":

@@ -16,6 +16,9 @@ CACHE: Path = install.CACHE / "system-tests"
 PYTHON = CACHE / "venv" / "bin" / "python"
 # The tests put these on the class path or the plugin path themselves.
 CONNECT_PLUGINS = ("file", "test-plugins")
+# The plugin discovery test migrates the file connectors of this release.
+OLD_RELEASE = "3.5.2"
+OLD_CONNECTORS = CACHE / f"connectors-{OLD_RELEASE}"
 # Tools whose classes go into the class data archive. They find no broker, and end on their own or after TRAINING_SECONDS.
 TRAINING = ["TopicCommand --describe", "VerifiableProducer --topic t", "consumer.ConsoleConsumer --topic t --timeout-ms 1"]
 TRAINING_SECONDS = 8
@@ -44,6 +47,7 @@ class Installation:
             install.need("java", "mvn", "nc", "iptables", "ping", "iperf")
             install.stamped(CACHE / "venv", HERE / "requirements.txt", build=install_ducktape)
             install.stamped(self.jars, HERE / "pom.xml", build=self.resolve_jars)
+            install.stamped(OLD_CONNECTORS, HERE / "pom.xml", build=install_old_connectors)
             install.stamped(self.archive.parent, HERE / "pom.xml", build=self.archive_classes)
 
     def resolve_jars(self) -> None:
@@ -72,6 +76,11 @@ class Installation:
             classes += [name.removesuffix(".class") for name in jar.namelist() if name.endswith(".class") and "/shaded/" not in name]
         listing.write_text("".join(f"{name}\n" for name in dict.fromkeys(classes)))
         install.run(*java, "-Xshare:dump", f"-XX:SharedClassListFile={listing}", f"-XX:SharedArchiveFile={self.archive}")
+
+
+def install_old_connectors() -> None:
+    install.run("mvn", "-q", "-B", f"-Dartifact=org.apache.kafka:connect-file:{OLD_RELEASE}", f"-DoutputDirectory={OLD_CONNECTORS}",
+                "dependency:copy", cwd=CACHE)
 
 
 def install_ducktape() -> None:

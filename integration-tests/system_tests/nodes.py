@@ -10,7 +10,7 @@ from pathlib import Path
 from harness.network import Network, address, run
 from kafka_suites.java_suites import JVM_OPTIONS
 
-from system_tests.installation import CONNECT_PLUGINS, HERE, Installation
+from system_tests.installation import CONNECT_PLUGINS, HERE, OLD_CONNECTORS, OLD_RELEASE, Installation
 
 KAFKA_HOME = Path("/run/kafka-dev")
 PROGRAMS = Path("/run/bin")
@@ -59,6 +59,8 @@ def deploy(installation: Installation, ottla: str | None) -> None:
     """Arranges scripts and jars like a built source tree, and sets the environment that all commands inherit."""
     for name in ("bin", "config", "tests"):
         shutil.copytree(installation.source / name, KAFKA_HOME / name)
+    if not os.environ.get("SYSTEM_TESTS_DEBUG"):
+        drop_debug_logging()
     PROGRAMS.mkdir()
     for script in (HERE / "bin").iterdir():
         shutil.copy(script, KAFKA_HOME / "bin" if script.name.startswith("kafka-") else PROGRAMS)
@@ -67,6 +69,7 @@ def deploy(installation: Installation, ottla: str | None) -> None:
     keytool.chmod(0o755)
     for plugin in CONNECT_PLUGINS:
         shutil.copytree(installation.jars / plugin, KAFKA_HOME / "connect" / plugin / "build" / "libs")
+    shutil.copytree(OLD_CONNECTORS, KAFKA_HOME.with_name(f"kafka-{OLD_RELEASE}") / "libs")
     # Tests read a client's version from the jar names in its command line.
     jar = f"kafka-clients-{installation.release}.jar"
     (KAFKA_HOME / "libs").mkdir()
@@ -80,6 +83,12 @@ def deploy(installation: Installation, ottla: str | None) -> None:
         PATH=path, HOME=str(HOME), LANG="C.UTF-8", CLASSPATH=f"{installation.jars}/*",
         KAFKA_JVM_PERFORMANCE_OPTS=" ".join([*JVM_OPTIONS, f"-XX:SharedArchiveFile={installation.archive}"]),
         KAFKA_JMX_OPTS="-Dcom.sun.management.jmxremote.authenticate=false -Dcom.sun.management.jmxremote.ssl=false")
+
+
+def drop_debug_logging() -> None:
+    """Most JVMs of the tests log each request, which a small machine cannot afford."""
+    for template in (KAFKA_HOME / "tests").rglob("templates/*log4j2*.yaml"):
+        template.write_text(template.read_text().replace("\nConfiguration:\n", "\nConfiguration:\n  ThresholdFilter: {level: INFO}\n"))
 
 
 def start(count: int) -> list[Node]:

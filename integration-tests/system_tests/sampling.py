@@ -20,6 +20,8 @@ class Case:
     parameters: dict[str, object]
     nodes: int
     ignored: bool
+    # The installed Kafka release.
+    release: str
 
     @property
     def id(self) -> str:
@@ -28,7 +30,8 @@ class Case:
     def skip_reason(self) -> str | None:
         if self.ignored:
             return "its authors disabled it"
-        if any("version" in key and re.fullmatch(r"\d+(\.\d+)+", str(value)) for key, value in self.parameters.items()):
+        versions = {str(value) for key, value in self.parameters.items() if "version" in key}
+        if any(re.fullmatch(r"\d+(\.\d+)+", version) for version in versions - {self.release}):
             return "it needs another Kafka release"
         return None
 
