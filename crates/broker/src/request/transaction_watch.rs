@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use ottla_protocol::ApiKey;
-use ottla_protocol::codec::{Decoder, Message};
+use ottla_protocol::codec::Decoder;
 use ottla_protocol::ids::Monotonic;
-use ottla_protocol::messages::EndTxnRequest;
 
 use crate::broker::Components;
 use crate::clients::Software;
@@ -45,17 +44,13 @@ impl TransactionWatch {
                 self.id = transactional_id(request, body);
             }
             ApiKey::EndTxn if is_librdkafka(software) => {
-                let end = body.and_then(|body| {
-                    EndTxnRequest::decode(&mut body.clone(), request.version).ok()
-                });
-                let Some(end) = end else { return };
                 // AddOffsetsToTxn arrived either on this connection or on one that the broker closed to wake
                 // the producer.
                 let has_offsets = self.stuck_at.take().is_some()
                     || (self.progressed_at.is_none()
-                        && components.disconnected.remove(&end.transactional_id));
+                        && components.disconnected.remove(&transactional_id(request, body)));
                 // A producer also aborts if it fails to reach its group coordinator.
-                if has_offsets && end.committed {
+                if has_offsets && is_commit(request, body) {
                     self.progressed_at = Some(now);
                 }
             }
@@ -81,9 +76,17 @@ impl TransactionWatch {
     }
 }
 
-/// Reads the transactional id, the first field of AddOffsetsToTxn (a compact string from v3).
+/// Reads the transactional id, the first field of AddOffsetsToTxn and EndTxn (a compact string from v3).
 fn transactional_id(request: &RequestInfo, body: Option<&Decoder>) -> String {
     let id =
         body.and_then(|body| body.clone().string(request.version >= 3, "TransactionalId").ok());
     id.flatten().map(|id| id.to_string()).unwrap_or_default()
+}
+
+/// Reads EndTxn's `Committed` field. It skips the tagged fields, because the request's limits do not apply yet.
+fn is_commit(request: &RequestInfo, body: Option<&Decoder>) -> bool {
+    let Some(mut body) = body.cloned() else { return false };
+    body.string(request.version >= 3, "TransactionalId").is_ok()
+        && body.array::<10>("ProducerId and ProducerEpoch").is_ok()
+        && body.array::<1>("Committed").is_ok_and(|committed| committed != [0])
 }
