@@ -19,18 +19,20 @@ final class ShareMember {
                 var records = consumer.poll(Duration.ofMillis(500));
                 if (records.isEmpty()) continue;
                 if (rejects) records.forEach(record -> consumer.acknowledge(record, AcknowledgeType.REJECT));
-                boolean acknowledged = commit(consumer, records.partitions().size());
+                boolean acknowledged = commit(consumer, records.partitions().size(), rejects);
                 records.forEach(record -> Client.emit("{\"partition\":%d,\"offset\":%d,\"acknowledged\":%b}"
                     .formatted(record.partition(), record.offset(), acknowledged)));
             }
         }
     }
 
-    private static boolean commit(KafkaShareConsumer<byte[], byte[]> consumer, int partitions) {
+    private static boolean commit(KafkaShareConsumer<byte[], byte[]> consumer, int partitions, boolean rejects) {
         try {
             var errors = consumer.commitSync(Duration.ofSeconds(10));
             return errors.size() == partitions && errors.values().stream().allMatch(Optional::isEmpty);
         } catch (TimeoutException e) {
+            // Only the soak, which rejects records, has faults that outlast the timeout.
+            if (!rejects) throw e;
             return false;
         }
     }
