@@ -25,7 +25,7 @@ use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{
     Attribute, AttributeValue, Attributes, BackoffConfig, GetOptions, GetRange, MultipartId,
-    PutMultipartOptions, PutOptions, PutPayload, RetryConfig,
+    PutMode, PutMultipartOptions, PutOptions, PutPayload, RetryConfig, UpdateVersion,
 };
 use ottla_config::{Backend, RemoteStorageConfig};
 use ottla_tiered::StoreErrorKind;
@@ -36,6 +36,7 @@ use self::incomplete::IncompleteUploads;
 use self::upload_search::UploadSearch;
 use crate::failure::{Failure, buffer_size};
 use crate::source::Source;
+use crate::update::{Replaced, Snapshot};
 
 /// The smallest part that S3 and Google Cloud Storage accept. Their limit of 10,000 parts then exceeds the
 /// largest segment.
@@ -139,8 +140,52 @@ impl Bucket {
         match self.within_deadline(self.download(&path(key)?, range)).await {
             // The range starts at or after the end of the object.
             Err(failure) if failure.status == Some(416) => Ok(Bytes::new()),
-            result => result,
+            result => result.map(|snapshot| snapshot.content),
         }
+    }
+
+    /// Returns an object's size without a billed retrieval; `None` if the store rejects the request. Only a
+    /// read shows why, because the response to a HEAD request has no error code.
+    pub(crate) async fn size(&self, key: &str) -> Result<Option<u64>, Failure> {
+        let options = GetOptions { head: true, ..GetOptions::default() };
+        match self.request(self.client.get_opts(&path(key)?, options)).await {
+            Ok(response) => Ok(Some(response.meta.size)),
+            Err(failure) => match (failure.kind, failure.status) {
+                (StoreErrorKind::Unavailable, None | Some(408 | 429 | 500 | 502..)) => Err(failure),
+                _ => Ok(None),
+            },
+        }
+    }
+
+    pub(crate) async fn snapshot(&self, key: &str) -> Result<Snapshot, Failure> {
+        self.within_deadline(self.download(&path(key)?, None)).await
+    }
+
+    /// Writes an object if it is still as `expected`.
+    pub(crate) async fn replace(
+        &self,
+        key: &str,
+        expected: Option<Snapshot>,
+        content: Bytes,
+    ) -> Result<Replaced, Failure> {
+        let path = path(key)?;
+        let write = |mode: PutMode| {
+            self.request(self.client.put_opts(&path, content.clone().into(), mode.into()))
+        };
+        if let Some(mode) =
+            expected.map_or(Some(PutMode::Create), |it| it.version.map(PutMode::Update))
+        {
+            let Err(failure) = write(mode).await else { return Ok(Replaced::Atomically) };
+            match (failure.status, failure.code.as_deref().unwrap_or_default()) {
+                (Some(501), _) | (_, "NotImplemented") => {}
+                // Google Cloud Storage responds with 429 to more than one write of an object per second.
+                (Some(304 | 412 | 429), _)
+                | (_, "ConditionalRequestConflict" | "OperationAborted" | "BlobAlreadyExists")
+                | (_, "NoSuchKey" | "BlobNotFound") => return Ok(Replaced::Conflict),
+                _ => return Err(failure),
+            }
+        }
+        write(PutMode::Overwrite).await.map(|_| Replaced::Unconditionally)
     }
 
     pub(crate) async fn delete(&self, keys: &[String]) -> Result<(), Failure> {
@@ -212,7 +257,7 @@ impl Bucket {
         self.request(self.client.complete_multipart(path, id, part_ids)).await.map(drop)
     }
 
-    async fn download(&self, path: &Path, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
+    async fn download(&self, path: &Path, range: Option<Range<u64>>) -> Result<Snapshot, Failure> {
         let is_ranged = range.is_some();
         let options = GetOptions { range: range.map(GetRange::Bounded), ..GetOptions::default() };
         let response =
@@ -221,6 +266,11 @@ impl Bucket {
         let wrong_length = || {
             Failure::unavailable(format!("the response does not have the expected {size} bytes"))
         };
+        let meta = &response.meta;
+        let version = meta
+            .e_tag
+            .is_some()
+            .then(|| UpdateVersion { e_tag: meta.e_tag.clone(), version: meta.version.clone() });
         let mut bytes = Vec::with_capacity(size);
         let mut chunks = response.into_stream();
         while let Some(chunk) = chunks.next().await {
@@ -230,7 +280,11 @@ impl Bucket {
             }
             bytes.extend_from_slice(&chunk);
         }
-        if bytes.len() == size { Ok(Bytes::from(bytes)) } else { Err(wrong_length()) }
+        if bytes.len() == size {
+            Ok(Snapshot { content: bytes.into(), version })
+        } else {
+            Err(wrong_length())
+        }
     }
 
     async fn request<T>(

@@ -3,6 +3,7 @@
 //! This does not use `object_store`'s `LocalFileSystem`, which recreates a missing root and reports the objects
 //! below one as missing. An unmounted volume would then look like an empty bucket.
 
+mod replace;
 mod staging;
 mod walk;
 
@@ -25,6 +26,7 @@ use crate::blocking::Blocking;
 use crate::failure::{Failure, buffer_size};
 use crate::listing::Page;
 use crate::source::Source;
+use crate::update::{Replaced, Snapshot};
 
 /// The most file operations that run at once.
 pub(crate) const THREADS_MAX: usize = 32;
@@ -77,6 +79,17 @@ impl Directory {
             Ok(Bytes::from(bytes))
         };
         self.disk.run(read).await
+    }
+
+    /// Writes an object if it is still as `expected`.
+    pub(crate) async fn replace(
+        &self,
+        key: &str,
+        expected: Option<Snapshot>,
+        content: Bytes,
+    ) -> Result<Replaced, Failure> {
+        let (path, expected) = (self.path(key)?, expected.map(|it| it.content));
+        self.run(move |root| replace::replace(root, &path, expected.as_deref(), &content)).await
     }
 
     pub(crate) async fn delete(&self, keys: &[String]) -> Result<(), Failure> {

@@ -17,6 +17,7 @@ mod source;
 mod store;
 #[cfg(test)]
 mod tests;
+mod update;
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -76,6 +77,19 @@ impl StoreHandle {
         visit: &mut dyn FnMut(ListedObject),
     ) -> Result<(), StoreError> {
         self.0.list(prefix, visit)
+    }
+
+    /// Changes a small object atomically with respect to other updates. It blocks as [`Self::list`] does.
+    ///
+    /// `change` gets the content, or `None` for a missing object, and returns the new content. It is called
+    /// again after each write, and must return `None` once its change is present. On a store without
+    /// conditional writes or locks, that second read is the only protection.
+    ///
+    /// # Errors
+    /// A read or a write fails, or other writers always win. The change may still have taken effect.
+    #[doc(hidden)]
+    pub fn update(&self, key: &str, change: &mut update::Change<'_>) -> Result<(), StoreError> {
+        self.0.update(key, change)
     }
 
     /// Cancels the operations without calling their callbacks, and ignores later ones. A directory does not

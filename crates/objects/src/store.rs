@@ -18,6 +18,7 @@ use crate::directory::{self, Directory};
 use crate::failure::Failure;
 use crate::listing::{ListedObject, Page};
 use crate::source::{UPLOADS_MAX, Uploads};
+use crate::update::{self, Change, Snapshot};
 
 /// The blocking threads for callbacks and DNS lookups, which no hung disk can occupy.
 const CALLBACK_THREADS: usize = 16;
@@ -115,19 +116,59 @@ impl Store {
     where
         Read: Future<Output = Result<Page<Cursor>, Failure>> + Send + 'static,
     {
-        let closed = |_| Failure::unavailable("the store is closed").into_error(action);
         let mut cursor = None;
         loop {
-            let (sender, receiver) = mpsc::channel();
-            let then = Box::new(move |page| drop(sender.send(page)));
-            self.submit(action.to_owned(), then, read(cursor));
-            let page = receiver.recv().map_err(closed)??;
+            let page = self.wait(action, read(cursor))?;
             page.objects.into_iter().for_each(&mut *visit);
             cursor = page.next;
             if cursor.is_none() {
                 return Ok(());
             }
         }
+    }
+
+    pub(crate) fn update(&self, key: &str, change: &mut Change<'_>) -> Result<(), StoreError> {
+        let action = format!("update {key} in {}", self.location);
+        let read = || {
+            let (target, key) = (self.target.clone(), key.to_owned());
+            self.wait(&action, async move {
+                match target {
+                    Target::Bucket(bucket) => bucket.snapshot(&key).await,
+                    Target::Directory(directory) => {
+                        Ok(Snapshot { content: directory.get(&key, None).await?, version: None })
+                    }
+                }
+            })
+        };
+        let replace = |expected, content| {
+            let (target, key) = (self.target.clone(), key.to_owned());
+            self.wait(&action, async move {
+                match target {
+                    Target::Bucket(bucket) => bucket.replace(&key, expected, content).await,
+                    Target::Directory(directory) => {
+                        directory.replace(&key, expected, content).await
+                    }
+                }
+            })
+        };
+        update::run(&action, change, read, replace)
+    }
+
+    /// Runs `operation` on the store's runtime, and blocks until it ends.
+    fn wait<T: Send + 'static>(
+        &self,
+        action: &str,
+        operation: impl Future<Output = Result<T, Failure>> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let (sender, receiver) = mpsc::channel();
+        self.submit(
+            action.to_owned(),
+            Box::new(move |result| drop(sender.send(result))),
+            operation,
+        );
+        receiver
+            .recv()
+            .map_err(|_| Failure::unavailable("the store is closed").into_error(action))?
     }
 
     /// Runs `operation`, and then `then` on the blocking pool. `action` is worded to follow "failed to".
@@ -174,6 +215,21 @@ impl ObjectStore for Store {
                 Target::Bucket(bucket) => bucket.get(&key, range).await,
                 Target::Directory(directory) => directory.get(&key, range).await,
             }
+        });
+    }
+
+    fn has_bytes(&self, key: String, size: u64, then: OnDone<bool>) {
+        let target = self.target.clone();
+        self.submit(format!("read {key} from {}", self.location), then, async move {
+            let last = Some(size.saturating_sub(1)..size);
+            let byte = match target {
+                Target::Bucket(bucket) => match bucket.size(&key).await? {
+                    Some(actual) => return Ok(actual >= size),
+                    None => bucket.get(&key, last).await?,
+                },
+                Target::Directory(directory) => directory.get(&key, last).await?,
+            };
+            Ok(!byte.is_empty())
         });
     }
 

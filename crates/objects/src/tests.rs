@@ -5,6 +5,7 @@ mod directory;
 mod listing;
 mod mock;
 mod multipart;
+mod update;
 
 use std::collections::VecDeque;
 use std::io;

@@ -23,6 +23,14 @@ pub trait ObjectStore: Send + Sync + 'static {
     fn check(&self, then: OnDone<()>);
     /// Returns the store's URL for messages, without credentials.
     fn location(&self) -> &str;
+
+    /// Checks whether an object has at least `size` bytes, which must not be 0. It fails as [`Self::get`] does,
+    /// also for a missing object.
+    #[doc(hidden)]
+    fn has_bytes(&self, key: String, size: u64, then: OnDone<bool>) {
+        let last = size.saturating_sub(1)..size;
+        self.get(key, Some(last), Box::new(move |read| then(read.map(|byte| !byte.is_empty()))));
+    }
 }
 
 /// The content of an upload, which the store reads piece by piece.

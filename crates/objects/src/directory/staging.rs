@@ -42,11 +42,18 @@ impl Staged {
 }
 
 pub(super) fn staging_paths(path: &Path) -> impl Iterator<Item = PathBuf> {
-    (0..STAGING_NAMES).map(move |number| {
-        let mut name = path.as_os_str().to_owned();
-        name.push(format!("#{number}"));
-        PathBuf::from(name)
-    })
+    (0..STAGING_NAMES).map(move |number| numbered(path, number))
+}
+
+/// Returns the lock file for updates of `path`. To readers of a listing, it is one more staging file.
+pub(super) fn lock_path(path: &Path) -> PathBuf {
+    numbered(path, STAGING_NAMES)
+}
+
+fn numbered(path: &Path, number: usize) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!("#{number}"));
+    PathBuf::from(name)
 }
 
 fn remove_if_abandoned(path: &Path) {

@@ -13,6 +13,8 @@ pub(super) struct Request {
     /// The header lines, in lower case.
     pub(super) headers: String,
     pub(super) body_bytes: u64,
+    /// The start of the body.
+    pub(super) body: String,
 }
 
 pub(super) struct Mock {
@@ -70,6 +72,9 @@ fn read_request(stream: &TcpStream) -> io::Result<Request> {
     let headers = headers.to_lowercase();
     let length = headers.lines().find_map(|header| header.strip_prefix("content-length: "));
     let length = length.map_or(0, |length| length.parse().unwrap());
-    let body_bytes = io::copy(&mut reader.take(length), &mut io::sink())?;
-    Ok(Request { line: line.replace(" HTTP/1.1\r\n", ""), headers, body_bytes })
+    let mut body = Vec::new();
+    let body_bytes = io::copy(&mut reader.take(length), &mut body)?;
+    body.truncate(4096);
+    let body = String::from_utf8_lossy(&body).into_owned();
+    Ok(Request { line: line.replace(" HTTP/1.1\r\n", ""), headers, body_bytes, body })
 }
