@@ -1,27 +1,31 @@
 //! A bucket of S3, Google Cloud Storage or Azure Blob Storage, through the `object_store` crate.
 
 pub(crate) mod azure;
+mod checksum;
 mod classify;
 mod credentials;
+mod environment;
 pub(crate) mod gcs;
 mod incomplete;
 mod list;
 mod rewrite;
 pub(crate) mod s3;
+mod temporary;
 mod transport;
+mod trial;
 mod upload_search;
 mod xml;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
 use futures_util::stream::{self, StreamExt};
 use object_store::list::PaginatedListStore;
-use object_store::multipart::MultipartStore;
+use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{
     Attribute, AttributeValue, Attributes, BackoffConfig, GetOptions, GetRange, MultipartId,
@@ -29,9 +33,11 @@ use object_store::{
 };
 use ottla_config::{Backend, RemoteStorageConfig};
 use ottla_tiered::StoreErrorKind;
+use ottla_tiered::layout::cluster;
 use reqwest::Url;
 
 use self::classify::classify;
+pub(crate) use self::environment::Environment;
 use self::incomplete::IncompleteUploads;
 use self::upload_search::UploadSearch;
 use crate::failure::{Failure, buffer_size};
@@ -51,6 +57,10 @@ const RETRIES_MAX: usize = 4;
 /// The client of one store.
 pub(crate) struct Client {
     api: Arc<dyn Api>,
+    /// For a bucket that requires checksums; `None` if a setting decides, or the store is not S3.
+    with_checksums: Option<Arc<dyn Api>>,
+    /// Whether neither a setting nor a variable names the source of the credentials.
+    has_default_identity: bool,
     /// `None` for Azure, which cannot abort an upload and discards its blocks after a week.
     upload_search: Option<UploadSearch>,
 }
@@ -60,14 +70,16 @@ trait Api: object_store::ObjectStore + MultipartStore + PaginatedListStore {}
 
 impl<T: object_store::ObjectStore + MultipartStore + PaginatedListStore> Api for T {}
 
-/// The environment variables that are not empty.
-#[derive(Default)]
-pub(crate) struct Environment(pub(crate) BTreeMap<String, String>);
-
 pub(crate) struct Bucket {
-    client: Arc<dyn Api>,
+    client: Arc<Client>,
+    needs_checksums: AtomicBool,
+    /// Whether the store has rejected a conditional write as not implemented.
+    lacks_conditions: AtomicBool,
     incomplete: Arc<IncompleteUploads>,
+    /// The storage class of segments.
     attributes: Attributes,
+    /// The start of the keys that get no storage class: it may bill each replaced catalog for months.
+    catalog_prefix: String,
     part_bytes: usize,
     /// The deadline of one request with its retries.
     timeout: Duration,
@@ -86,17 +98,11 @@ struct Parts<'a> {
     is_finished: bool,
 }
 
-impl Environment {
-    pub(crate) fn of_process() -> Self {
-        let variables = std::env::vars_os().filter(|(_, value)| !value.is_empty()).filter_map(
-            |(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)),
-        );
-        Self(variables.collect())
-    }
-
-    fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
-    }
+/// A multipart upload whose first part the store has accepted.
+struct Upload<'a> {
+    api: &'a dyn Api,
+    id: MultipartId,
+    first: PartId,
 }
 
 impl Bucket {
@@ -110,10 +116,14 @@ impl Bucket {
             require_printable("the storage class", class)?;
             attributes.insert(Attribute::StorageClass, AttributeValue::from(class.clone()));
         }
+        let client = Arc::new(client);
         Ok(Self {
-            client: Arc::clone(&client.api),
+            client: Arc::clone(&client),
+            needs_checksums: AtomicBool::new(false),
+            lacks_conditions: AtomicBool::new(false),
             incomplete: IncompleteUploads::new(client, config),
             attributes,
+            catalog_prefix: format!("{}{}", config.key_prefix, cluster::DIRECTORY),
             part_bytes: config.part_bytes.max(PART_BYTES_MIN),
             timeout: config.operation_timeout,
             probe,
@@ -148,7 +158,7 @@ impl Bucket {
     /// read shows why, because the response to a HEAD request has no error code.
     pub(crate) async fn size(&self, key: &str) -> Result<Option<u64>, Failure> {
         let options = GetOptions { head: true, ..GetOptions::default() };
-        match self.request(self.client.get_opts(&path(key)?, options)).await {
+        match self.request(self.client.api.get_opts(&path(key)?, options)).await {
             Ok(response) => Ok(Some(response.meta.size)),
             Err(failure) => match (failure.kind, failure.status) {
                 (StoreErrorKind::Unavailable, None | Some(408 | 429 | 500 | 502..)) => Err(failure),
@@ -168,24 +178,27 @@ impl Bucket {
         expected: Option<Snapshot>,
         content: Bytes,
     ) -> Result<Replaced, Failure> {
-        let path = path(key)?;
+        let (path, content) = (&path(key)?, &PutPayload::from(content));
         let write = |mode: PutMode| {
-            self.request(self.client.put_opts(&path, content.clone().into(), mode.into()))
+            self.write(move |api| {
+                self.request(api.put_opts(path, content.clone(), mode.clone().into()))
+            })
         };
-        if let Some(mode) =
-            expected.map_or(Some(PutMode::Create), |it| it.version.map(PutMode::Update))
-        {
-            let Err(failure) = write(mode).await else { return Ok(Replaced::Atomically) };
-            match (failure.status, failure.code.as_deref().unwrap_or_default()) {
-                (Some(501), _) | (_, "NotImplemented") => {}
-                // Google Cloud Storage responds with 429 to more than one write of an object per second.
-                (Some(304 | 412 | 429), _)
-                | (_, "ConditionalRequestConflict" | "OperationAborted" | "BlobAlreadyExists")
-                | (_, "NoSuchKey" | "BlobNotFound") => return Ok(Replaced::Conflict),
-                _ => return Err(failure),
-            }
+        let mode = expected.map_or(Some(PutMode::Create), |it| it.version.map(PutMode::Update));
+        let Some(mode) = mode.filter(|_| !self.lacks_conditions.load(Relaxed)) else {
+            return write(PutMode::Overwrite).await.map(|_| Replaced::Unconditionally);
+        };
+        let Err(failure) = write(mode).await else { return Ok(Replaced::Atomically) };
+        match (failure.status, failure.code.as_deref().unwrap_or_default()) {
+            // The retries have taken time, so the unconditional write needs a new read.
+            (Some(501), _) | (_, "NotImplemented") => self.lacks_conditions.store(true, Relaxed),
+            // Google Cloud Storage responds with 429 to more than one write of an object per second.
+            (Some(304 | 412 | 429), _)
+            | (_, "ConditionalRequestConflict" | "OperationAborted" | "BlobAlreadyExists")
+            | (_, "NoSuchKey" | "BlobNotFound") => {}
+            _ => return Err(failure),
         }
-        write(PutMode::Overwrite).await.map(|_| Replaced::Unconditionally)
+        Ok(Replaced::Conflict)
     }
 
     pub(crate) async fn delete(&self, keys: &[String]) -> Result<(), Failure> {
@@ -194,7 +207,7 @@ impl Bucket {
             for key in batch {
                 paths.push(Ok(path(key)?));
             }
-            let mut deletions = self.client.delete_stream(stream::iter(paths).boxed());
+            let mut deletions = self.client.api.delete_stream(stream::iter(paths).boxed());
             let delete = async move {
                 while let Some(result) = deletions.next().await {
                     match result.map_err(|error| classify(&error)) {
@@ -223,30 +236,57 @@ impl Bucket {
 
     async fn upload(&self, path: &Path, mut parts: Parts<'_>) -> Result<(), Failure> {
         let first = parts.next_part().await?;
-        let attributes = self.attributes.clone();
+        let is_catalog = path.as_ref().starts_with(&self.catalog_prefix);
+        let attributes = if is_catalog { Attributes::new() } else { self.attributes.clone() };
         if parts.is_finished {
-            let options = PutOptions { attributes, ..PutOptions::default() };
-            return self.request(self.client.put_opts(path, first, options)).await.map(drop);
+            let options = PutOptions::from(attributes);
+            let put =
+                self.write(|api| self.request(api.put_opts(path, first.clone(), options.clone())));
+            return put.await.map(drop);
         }
-        let options = PutMultipartOptions { attributes, ..PutMultipartOptions::default() };
-        let id = self.request(self.client.create_multipart_opts(path, options)).await?;
-        let result = self.send_parts(path, &id, first, parts).await;
+        let (upload, second) =
+            join(self.start_upload(path, &attributes, first), parts.next_part()).await;
+        let upload = upload?;
+        let result = async { self.send_parts(path, &upload, second?, parts).await }.await;
         if result.is_err() {
-            self.incomplete.abort(path.clone(), id).await;
+            self.incomplete.abort(path.clone(), upload.id).await;
         }
         result
     }
 
-    /// Sends each part while it reads the next, and completes the upload.
+    /// Only a part shows whether the bucket requires checksums, but an upload must declare them when it starts.
+    async fn start_upload(
+        &self,
+        path: &Path,
+        attributes: &Attributes,
+        first: PutPayload,
+    ) -> Result<Upload<'_>, Failure> {
+        let first = &first;
+        let start = self.write(|api| async move {
+            let options = PutMultipartOptions::from(attributes.clone());
+            let id = self.request(api.create_multipart_opts(path, options)).await?;
+            match self.request(api.put_part(path, &id, 0, first.clone())).await {
+                Ok(first) => Ok(Upload { api, id, first }),
+                Err(failure) => {
+                    self.incomplete.abort(path.clone(), id).await;
+                    Err(failure)
+                }
+            }
+        });
+        start.await
+    }
+
+    /// Sends each further part while it reads the next, and completes the upload.
     async fn send_parts(
         &self,
         path: &Path,
-        id: &MultipartId,
+        upload: &Upload<'_>,
         mut part: PutPayload,
         mut parts: Parts<'_>,
     ) -> Result<(), Failure> {
-        let send = |index, part| self.request(self.client.put_part(path, id, index, part));
-        let mut part_ids = Vec::new();
+        let Upload { api, id, first } = upload;
+        let send = |index, part| self.request(api.put_part(path, id, index, part));
+        let mut part_ids = vec![first.clone()];
         while !parts.is_finished {
             // Both must end before an abort, because a part in flight could outlive it.
             let (sent, next) = join(send(part_ids.len(), part), parts.next_part()).await;
@@ -254,14 +294,14 @@ impl Bucket {
             part = next?;
         }
         part_ids.push(send(part_ids.len(), part).await?);
-        self.request(self.client.complete_multipart(path, id, part_ids)).await.map(drop)
+        self.request(api.complete_multipart(path, id, part_ids)).await.map(drop)
     }
 
     async fn download(&self, path: &Path, range: Option<Range<u64>>) -> Result<Snapshot, Failure> {
         let is_ranged = range.is_some();
         let options = GetOptions { range: range.map(GetRange::Bounded), ..GetOptions::default() };
         let response =
-            self.client.get_opts(path, options).await.map_err(|error| classify(&error))?;
+            self.client.api.get_opts(path, options).await.map_err(|error| classify(&error))?;
         let size = buffer_size(response.range.end.saturating_sub(response.range.start), is_ranged)?;
         let wrong_length = || {
             Failure::unavailable(format!("the response does not have the expected {size} bytes"))

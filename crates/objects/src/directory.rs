@@ -23,6 +23,7 @@ use rustix::fs::Access;
 use self::staging::{Staged, staging_paths};
 use self::walk::Walk;
 use crate::blocking::Blocking;
+use crate::diagnosis::CONTENT;
 use crate::failure::{Failure, buffer_size};
 use crate::listing::Page;
 use crate::source::Source;
@@ -109,6 +110,30 @@ impl Directory {
             Ok(rustix::fs::access(root, Access::WRITE_OK | Access::EXEC_OK)?)
         };
         self.run(check).await
+    }
+
+    /// Writes, reads and removes a file in the innermost existing directory of `key`. It creates and removes no
+    /// directory, because the owner of one matters to the brokers.
+    pub(crate) async fn diagnose(&self, key: &str) -> Result<(), Failure> {
+        let path = self.path(key)?;
+        let trial = move |root: &Path| {
+            let directory =
+                parents(root, &path).into_iter().find(|it| !is_missing(it)).unwrap_or(root);
+            let path = directory.join(path.file_name().unwrap_or_default());
+            let staged = Staged::create(&path)?;
+            let read = (&staged.file)
+                .write_all(CONTENT)
+                .and_then(|()| publish(directory, &staged, &path))
+                .and_then(|()| fs::read(&path));
+            remove(directory, &[staged.path, path.clone()]).map_err(|error| {
+                io::Error::new(
+                    error.kind(),
+                    format!("failed to remove {}: {error}", path.display()),
+                )
+            })?;
+            read.map(drop)
+        };
+        self.run(trial).await
     }
 
     /// Returns the next page of `walk`, or the first one.

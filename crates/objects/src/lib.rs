@@ -10,6 +10,7 @@
 
 mod blocking;
 mod cloud;
+mod diagnosis;
 mod directory;
 mod failure;
 mod listing;
@@ -22,10 +23,12 @@ mod update;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use ottla_config::{Backend, RemoteStorageConfig};
+use ottla_config::{Backend, BrokerConfig, RemoteStorageConfig};
 use ottla_tiered::{ObjectStore, StoreError};
 
 use crate::cloud::Environment;
+#[doc(hidden)]
+pub use crate::diagnosis::Diagnosis;
 #[doc(hidden)]
 pub use crate::listing::ListedObject;
 use crate::store::Store;
@@ -47,8 +50,25 @@ impl StoreHandle {
     /// # Errors
     /// A setting or a credentials file is invalid, or threads cannot be started.
     pub fn open(config: &RemoteStorageConfig) -> Result<Self, OpenError> {
+        Self::open_in(config, &Environment::of_process())
+    }
+
+    /// Like [`Self::open`], but also applies the settings that `config` cannot hold: the AWS provider class, and
+    /// checksums that are explicitly off.
+    ///
+    /// # Errors
+    /// As for [`Self::open`].
+    #[doc(hidden)]
+    pub fn open_for(
+        config: &RemoteStorageConfig,
+        broker: &BrokerConfig,
+    ) -> Result<Self, OpenError> {
+        Self::open_in(config, &Environment::of_process().with_settings(broker))
+    }
+
+    fn open_in(config: &RemoteStorageConfig, environment: &Environment) -> Result<Self, OpenError> {
         let error = |cause| OpenError { location: config.backend.to_string(), cause };
-        let store = Store::new(config, &Environment::of_process()).map_err(error)?;
+        let store = Store::new(config, environment).map_err(error)?;
         if let Backend::Directory(root) = &config.backend
             && config.is_default_directory
         {
@@ -105,6 +125,26 @@ impl StoreHandle {
 /// A setting or a credentials file is invalid, or threads cannot be started.
 pub fn open(config: &RemoteStorageConfig) -> Result<Arc<dyn ObjectStore>, OpenError> {
     StoreHandle::open(config).map(|handle| handle.store())
+}
+
+/// Tries the operations that brokers need, with a small object that it deletes. This blocks for up to `timeout`
+/// per request.
+#[doc(hidden)]
+#[must_use]
+pub fn diagnose(
+    config: &RemoteStorageConfig,
+    broker: &BrokerConfig,
+    timeout: Duration,
+) -> Diagnosis {
+    let config = RemoteStorageConfig {
+        is_default_directory: false,
+        operation_timeout: timeout.min(config.operation_timeout),
+        ..config.clone()
+    };
+    match StoreHandle::open_for(&config, broker) {
+        Ok(handle) => handle.0.diagnose(&config),
+        Err(error) => Diagnosis::failed(error.to_string()),
+    }
 }
 
 /// Checks that the store exists and accepts the credentials, without changing anything.

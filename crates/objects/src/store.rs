@@ -14,6 +14,7 @@ use tracing::Dispatch;
 use tracing::instrument::WithSubscriber;
 
 use crate::cloud::{self, Bucket, Environment};
+use crate::diagnosis::{Diagnosis, test_key};
 use crate::directory::{self, Directory};
 use crate::failure::Failure;
 use crate::listing::{ListedObject, Page};
@@ -152,6 +153,20 @@ impl Store {
             })
         };
         update::run(&action, change, read, replace)
+    }
+
+    pub(crate) fn diagnose(&self, config: &RemoteStorageConfig) -> Diagnosis {
+        let (target, backend) = (self.target.clone(), config.backend.clone());
+        let key = test_key(&config.key_prefix);
+        let found = self.wait(&format!("check {}", self.location), async move {
+            match target {
+                Target::Bucket(bucket) => bucket.diagnose(&backend, &key).await,
+                Target::Directory(directory) => {
+                    directory.diagnose(&key).await.map(|()| Diagnosis::default())
+                }
+            }
+        });
+        found.unwrap_or_else(|error| Diagnosis::failed(format!("{error}; {}", error.remedy())))
     }
 
     /// Runs `operation` on the store's runtime, and blocks until it ends.

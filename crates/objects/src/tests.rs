@@ -1,6 +1,8 @@
 //! Tests of the stores through [`ObjectStore`], against directories and mock servers on loopback.
 
+mod buckets;
 mod cloud;
+mod credentials;
 mod directory;
 mod listing;
 mod mock;

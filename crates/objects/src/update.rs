@@ -33,7 +33,7 @@ pub(crate) enum Replaced {
     Atomically,
     /// The store has no conditions or locks.
     Unconditionally,
-    /// Nothing was written, because of another writer.
+    /// Nothing was written, and the object must be read again.
     Conflict,
 }
 

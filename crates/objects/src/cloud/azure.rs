@@ -24,6 +24,22 @@ const CHAIN_VARIABLES: [(&str, Key); 10] = [
     ("IDENTITY_ENDPOINT", Key::MsiEndpoint),
 ];
 
+/// The variables that are credentials by themselves.
+const KEYS: [&str; 3] =
+    ["AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_SAS_TOKEN"];
+
+/// The variables that authenticate an application.
+const SECRETS: [&str; 2] = ["AZURE_CLIENT_SECRET", "AZURE_FEDERATED_TOKEN_FILE"];
+
+/// The variables of the sources that are not implemented.
+const UNSUPPORTED: [&str; 5] = [
+    "AZURE_STORAGE_CONNECTION_STRING",
+    "AZURE_CLIENT_CERTIFICATE_PATH",
+    "AZURE_PASSWORD",
+    "IDENTITY_SERVER_THUMBPRINT",
+    "IMDS_ENDPOINT",
+];
+
 pub(crate) fn client(
     azure: &AzureConfig,
     config: &RemoteStorageConfig,
@@ -52,7 +68,39 @@ pub(crate) fn client(
         (None, None) => with_credential_chain(builder, azure, environment)?,
     };
     let client = builder.build().map_err(|error| error.to_string())?;
-    Ok(Client { api: Arc::new(client), upload_search: None })
+    let has_default_identity = !config.backend.has_static_credentials()
+        && environment.first_of(&KEYS).is_none()
+        && environment.first_of(&SECRETS).is_none()
+        && azure.metadata_endpoint.is_none();
+    Ok(Client {
+        api: Arc::new(client),
+        with_checksums: None,
+        has_default_identity,
+        upload_search: None,
+    })
+}
+
+/// Rejects an incomplete or unsupported source, for which `object_store` would use the managed identity.
+fn check_source(environment: &Environment) -> Result<(), String> {
+    const SELECTOR: &str = "AZURE_TOKEN_CREDENTIALS";
+    if environment.first_of(&KEYS).is_some() {
+        return Ok(());
+    }
+    if let Some(name) = environment.first_of(&SECRETS) {
+        return environment.require(name, &["AZURE_TENANT_ID", "AZURE_CLIENT_ID"]);
+    }
+    let selected = environment.get(SELECTOR).map(|value| value.trim().to_ascii_lowercase());
+    let is_managed =
+        matches!(selected.as_deref(), None | Some("prod" | "managedidentitycredential"));
+    if let Some(name) = environment.first_of(&UNSUPPORTED).or((!is_managed).then_some(SELECTOR)) {
+        return Err(format!(
+            "{name} selects credentials that are not supported; unset it to use the managed \
+             identity, or set a key, a SAS token, a client secret or a workload identity"
+        ));
+    }
+    environment
+        .first_of(&["MSI_ENDPOINT"])
+        .map_or(Ok(()), |name| environment.require(name, &["IDENTITY_ENDPOINT"]))
 }
 
 /// Returns the account that an endpoint names: in its path for an emulator, otherwise in its host name.
@@ -66,6 +114,7 @@ fn with_credential_chain(
     azure: &AzureConfig,
     environment: &Environment,
 ) -> Result<MicrosoftAzureBuilder, String> {
+    check_source(environment)?;
     let mut chain = builder.clone();
     for (name, key) in CHAIN_VARIABLES {
         if let Some(value) = environment.get(name) {

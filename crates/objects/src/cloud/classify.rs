@@ -1,7 +1,8 @@
 //! Classifies the errors of `object_store`.
 //!
 //! Their text is not reported: it contains URLs and response bodies, which can hold tokens and signatures. The
-//! crate exposes the status and the body only as text, so they are parsed from it.
+//! crate exposes the status and the body only as text, so they are parsed from it. Of the body, only the code
+//! and a filtered message are reported.
 
 use std::error::Error;
 
@@ -17,6 +18,16 @@ const STATUS_PREFIX: &str = "Server returned non-2xx status code: ";
 
 /// The most characters that are reported of a cause or an error code.
 const TEXT_CHARS_MAX: usize = 200;
+
+/// The most characters that are reported of a store's message.
+const MESSAGE_CHARS_MAX: usize = 400;
+
+/// The length of an access key id, the shortest credential that a request contains.
+const SECRET_CHARS_MIN: usize = 20;
+
+pub(super) fn classify_any(error: impl Error + Send + Sync + 'static) -> Failure {
+    classify(&object_store::Error::Generic { store: "request", source: Box::new(error) })
+}
 
 pub(super) fn classify(error: &object_store::Error) -> Failure {
     let outermost: &(dyn Error + 'static) = error;
@@ -64,12 +75,43 @@ pub(super) fn from_response(status: u16, body: &str, is_not_found: bool) -> Fail
     let named = code.map(|code| format!(" {code}")).unwrap_or_default();
     let region = element(body, "Region").filter(|_| code == Some("AuthorizationHeaderMalformed"));
     let region = region.map(|name| format!(" (the bucket's region is {name})")).unwrap_or_default();
+    // The message about invalid credentials may quote them, and the one about a missing object adds nothing.
+    let is_useful = kind == StoreErrorKind::Unavailable || code == Some("AccessDenied");
+    let message =
+        message(body).filter(|_| is_useful).map(|text| format!(" ({text})")).unwrap_or_default();
     Failure {
         kind,
-        cause: format!("HTTP {status}{named}{region}"),
+        cause: format!("HTTP {status}{named}{region}{message}"),
         status: Some(status),
         code: code.map(str::to_owned),
     }
+}
+
+/// Returns the first line of the store's message, up to the first word that may be or introduce a secret.
+fn message(body: &str) -> Option<String> {
+    // Google Cloud Storage has the specific text in `Details`.
+    let (_, rest) = body.split_once("<Details>").or_else(|| body.split_once("<Message>"))?;
+    let text = quick_xml::escape::unescape(rest.split_once('<')?.0).ok()?;
+    let mut shown = Vec::new();
+    let mut length = 0;
+    for word in text.trim().lines().next()?.split_whitespace() {
+        length += word.len() + 1;
+        if length > MESSAGE_CHARS_MAX || may_be_secret(word) {
+            shown.push("...");
+            break;
+        }
+        shown.push(word);
+    }
+    Some(shown.join(" "))
+}
+
+fn may_be_secret(word: &str) -> bool {
+    let lower = word.to_ascii_lowercase();
+    let markers = ["=", "bearer", "sharedkey", "authorization:", "token:", "signature:"];
+    let is_name = ["arn:", "\"arn:", "s3:", "kms:"].iter().any(|start| word.starts_with(start));
+    let mut runs = word.split(|it: char| !it.is_ascii_alphanumeric() && !"+/_%".contains(it));
+    markers.iter().any(|marker| lower.contains(marker))
+        || (!is_name && runs.any(|run| run.len() >= SECRET_CHARS_MIN))
 }
 
 /// Returns the text of an XML element, if it is a single word.
@@ -78,4 +120,25 @@ fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
     let (text, _) = rest.split_once('<')?;
     let is_word = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     (is_word && (1..=TEXT_CHARS_MAX).contains(&text.len())).then_some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_is_one_bounded_line_without_secrets() {
+        let shown = |text: &str| message(&format!("<Message>{text}</Message>")).unwrap();
+        for (text, expected) in [
+            ("it&apos;s bad&#10;RequestId:1", "it's bad"),
+            ("no s3:ListBucketMultipartUploads", "no s3:ListBucketMultipartUploads"),
+            ("GET /k?sig=secret", "GET ..."),
+            ("bad Bearer secret", "bad ..."),
+            ("bad x-amz-security-token: secret", "bad ..."),
+            ("key 'abcdefghij/0123456789' is bad", "key ..."),
+        ] {
+            assert_eq!(shown(text), expected);
+        }
+        assert_eq!(shown(&"a ".repeat(1000)).len(), MESSAGE_CHARS_MAX + 3);
+    }
 }

@@ -1,18 +1,24 @@
 //! The client of Google Cloud Storage, through its XML API.
 
-use std::path::Path;
+mod external;
+
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder};
 use ottla_config::{GcsConfig, RemoteStorageConfig};
 use serde_json::Value;
 
+use self::external::ExternalAccount;
 use crate::cloud::credentials::{Attributed, Provider, Reloading, read_file};
+use crate::cloud::temporary::{Renewing, parse_json};
 use crate::cloud::transport::Transport;
 use crate::cloud::upload_search::{Signer, UploadSearch};
 use crate::cloud::{Client, Environment, parse_endpoint, require_printable, retry_config};
 
 const DEFAULT_ENDPOINT: &str = "https://storage.googleapis.com";
+const CONFIGURED: &str = "the configured credentials";
+const FILE_VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
 
 pub(crate) fn client(
     gcs: &GcsConfig,
@@ -32,50 +38,105 @@ pub(crate) fn client(
         parse_endpoint(endpoint)?;
         builder = builder.with_base_url(endpoint);
     }
-    let credentials = credentials(builder.clone(), gcs, environment)?;
+    let credentials = credentials(builder.clone(), gcs, environment, &transport)?;
     let client =
         builder.with_credentials(credentials).build().map_err(|error| error.to_string())?;
     let signer = Signer::Gcs(Arc::clone(client.credentials()));
     let endpoint = gcs.endpoint.as_deref().unwrap_or(DEFAULT_ENDPOINT);
     let search = UploadSearch::new(endpoint, Some(&gcs.bucket), transport, signer)?;
-    Ok(Client { api: Arc::new(client), upload_search: Some(search) })
+    let has_default_identity = !config.backend.has_static_credentials()
+        && environment.get(FILE_VARIABLE).is_none()
+        && gcs.metadata_endpoint.is_none();
+    Ok(Client {
+        api: Arc::new(client),
+        with_checksums: None,
+        has_default_identity,
+        upload_search: Some(search),
+    })
 }
 
 fn credentials(
     builder: GoogleCloudStorageBuilder,
     gcs: &GcsConfig,
     environment: &Environment,
+    transport: &Transport,
 ) -> Result<Provider<GcpCredential>, String> {
-    let default_path = environment.get("GOOGLE_APPLICATION_CREDENTIALS").map(Path::new);
-    let mut origin = "the configured credentials";
-    let builder = if gcs.is_anonymous {
+    if gcs.is_anonymous {
         // An empty token sends no Authorization header.
-        builder.with_bearer_token("")
-    } else if let Some(json) = &gcs.credentials_json {
-        match parse_json(json.expose())?.get("type").and_then(Value::as_str) {
-            None => builder.with_bearer_token(parse_token(json.expose())?.bearer),
-            Some("service_account") => builder.with_service_account_key(json.expose()),
-            Some(_) => {
-                return Err("the credentials in the configuration must be a service account's \
-                            key or an access token; put a user's credentials in a file"
-                    .to_owned());
-            }
-        }
-    } else if let Some(path) = gcs.credentials_path.as_deref().or(default_path) {
-        if parse_json(&read_file(path)?)?.get("type").is_none() {
-            return Ok(Arc::new(Reloading::open(path, parse_token)?));
-        }
-        builder.with_application_credentials(path.display().to_string())
+        return built(builder.with_bearer_token(""), CONFIGURED);
+    }
+    if let Some(json) = &gcs.credentials_json {
+        return from_json(builder, json.expose(), None, transport);
+    }
+    let (name, path) = if let Some(path) = &gcs.credentials_path {
+        ("rsm.config.storage.gcs.credentials.path", path.clone())
+    } else if let Some(path) = environment.get(FILE_VARIABLE) {
+        (FILE_VARIABLE, path.into())
+    } else if let Some(path) = gcloud_file(environment) {
+        ("gcloud's application default credentials", path)
     } else {
-        origin = "none are configured, and the application default credentials failed";
-        builder
+        return built(
+            builder,
+            "none are configured, and the application default credentials failed",
+        );
     };
-    let client = builder.build().map_err(|error| error.to_string())?;
-    Ok(Arc::new(Attributed { origin, provider: Some(Arc::clone(client.credentials())) }))
+    read_file(&path)
+        .and_then(|text| from_json(builder, &text, Some(&path), transport))
+        .map_err(|cause| format!("{name}: {cause}"))
 }
 
-fn parse_json(text: &str) -> Result<Value, String> {
-    serde_json::from_str(text).map_err(|error| format!("the credentials are not JSON: {error}"))
+/// Returns gcloud's file. A missing one in `CLOUDSDK_CONFIG` counts if `object_store` would otherwise read the
+/// one in the home directory.
+fn gcloud_file(environment: &Environment) -> Option<PathBuf> {
+    const NAME: &str = "application_default_credentials.json";
+    let home =
+        environment.get("HOME").map(|home| Path::new(home).join(".config/gcloud").join(NAME));
+    let home = home.filter(|path| path.exists());
+    let named = environment.get("CLOUDSDK_CONFIG").map(|directory| Path::new(directory).join(NAME));
+    named.filter(|path| path.exists() || home.is_some()).or(home)
+}
+
+/// `path` is the file that `text` comes from.
+fn from_json(
+    builder: GoogleCloudStorageBuilder,
+    text: &str,
+    path: Option<&Path>,
+    transport: &Transport,
+) -> Result<Provider<GcpCredential>, String> {
+    let json = parse_json(text)?;
+    let builder = match (json.get("type").and_then(Value::as_str), path) {
+        (None, None) => builder.with_bearer_token(parse_token(text)?.bearer),
+        (None, Some(path)) => return Ok(Arc::new(Reloading::open(path, parse_token)?)),
+        (Some("service_account"), None) => builder.with_service_account_key(text),
+        (Some("service_account" | "authorized_user"), Some(path)) => {
+            builder.with_application_credentials(path.display().to_string())
+        }
+        (Some("authorized_user"), None) => {
+            return Err("credentials of the type authorized_user must be in a file".to_owned());
+        }
+        (Some("external_account"), _) => {
+            let account = Renewing::new(ExternalAccount::new(&json, transport.clone())?);
+            return Ok(Arc::new(Attributed {
+                origin: "the external account",
+                provider: Some(Arc::new(account)),
+            }));
+        }
+        (Some(other), _) => {
+            return Err(format!(
+                "the credential type {other:.40} is not supported; use service_account, \
+                 external_account or authorized_user"
+            ));
+        }
+    };
+    built(builder, CONFIGURED)
+}
+
+fn built(
+    builder: GoogleCloudStorageBuilder,
+    origin: &'static str,
+) -> Result<Provider<GcpCredential>, String> {
+    let client = builder.build().map_err(|error| error.to_string())?;
+    Ok(Arc::new(Attributed { origin, provider: Some(Arc::clone(client.credentials())) }))
 }
 
 fn parse_token(text: &str) -> Result<GcpCredential, String> {

@@ -36,7 +36,7 @@ const DELAY_MAX: Duration = Duration::from_secs(300);
 const SEARCH_PAUSE: Duration = Duration::from_secs(300);
 
 pub(super) struct IncompleteUploads {
-    client: Client,
+    client: Arc<Client>,
     location: String,
     timeout: Duration,
     waiting: Arc<Semaphore>,
@@ -53,7 +53,7 @@ struct Abort {
 }
 
 impl IncompleteUploads {
-    pub(super) fn new(client: Client, config: &RemoteStorageConfig) -> Arc<Self> {
+    pub(super) fn new(client: Arc<Client>, config: &RemoteStorageConfig) -> Arc<Self> {
         Arc::new(Self {
             client,
             location: config.backend.to_string(),

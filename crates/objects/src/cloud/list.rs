@@ -73,7 +73,7 @@ impl Bucket {
         let mut options = PaginatedListOptions { page_token: token.clone(), ..Default::default() };
         options.extensions.insert(Rewrite::Listing);
         let prefix = Some(prefix).filter(|prefix| !prefix.is_empty());
-        let response = self.request(self.client.list_paginated(prefix, options)).await?;
+        let response = self.request(self.client.api.list_paginated(prefix, options)).await?;
         let page = match response.result.extensions.get::<Document>() {
             Some(xml) if xml.has_root("ListBucketResult") => s3_page(xml.parse()?)?,
             Some(xml) if xml.has_root("EnumerationResults") => azure_page(xml.parse()?)?,

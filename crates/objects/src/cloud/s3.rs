@@ -1,29 +1,28 @@
 //! The client of Amazon S3 and compatible stores.
 
+mod chain;
+mod profile;
+
 use std::sync::Arc;
 
 use object_store::StaticCredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential, Checksum};
 use ottla_config::{RemoteStorageConfig, S3Config};
 
-use crate::cloud::credentials::{Attributed, Provider, Reloading};
+use self::chain::Source;
+use crate::cloud::credentials::{Provider, Reloading};
 use crate::cloud::transport::{Transport, ip_address};
 use crate::cloud::upload_search::{Signer, UploadSearch};
-use crate::cloud::{Client, Environment, parse_endpoint, require_printable, retry_config};
+use crate::cloud::{Api, Client, Environment, parse_endpoint, require_printable, retry_config};
 
-/// The variables of the standard credential chain.
-const CHAIN_VARIABLES: [(&str, Key); 11] = [
-    ("AWS_ACCESS_KEY_ID", Key::AccessKeyId),
-    ("AWS_SECRET_ACCESS_KEY", Key::SecretAccessKey),
-    ("AWS_SESSION_TOKEN", Key::Token),
-    ("AWS_WEB_IDENTITY_TOKEN_FILE", Key::WebIdentityTokenFile),
-    ("AWS_ROLE_ARN", Key::RoleArn),
-    ("AWS_ROLE_SESSION_NAME", Key::RoleSessionName),
-    ("AWS_ENDPOINT_URL_STS", Key::StsEndpoint),
-    ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", Key::ContainerCredentialsRelativeUri),
-    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", Key::ContainerCredentialsFullUri),
-    ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", Key::ContainerAuthorizationTokenFile),
-    ("AWS_EC2_METADATA_SERVICE_ENDPOINT", Key::MetadataEndpoint),
+/// The start of the regions' names and the domain, for the partitions outside `amazonaws.com`.
+const PARTITIONS: [(&str, &str); 6] = [
+    ("cn-", "amazonaws.com.cn"),
+    ("eusc-", "amazonaws.eu"),
+    ("us-iso-", "c2s.ic.gov"),
+    ("us-isob-", "sc2s.sgov.gov"),
+    ("us-isof-", "csp.hci.ic.gov"),
+    ("eu-isoe-", "cloud.adc-e.uk"),
 ];
 
 pub(crate) fn client(
@@ -46,6 +45,7 @@ pub(crate) fn client(
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(&s3.bucket)
         .with_region(region)
+        .with_config(Key::StsEndpoint, service_url("sts", region))
         // TLS already protects the body, and hashing it is most of an upload's CPU time.
         .with_unsigned_payload(url.starts_with("https://") && !s3.checksum)
         .with_endpoint(&url)
@@ -57,23 +57,42 @@ pub(crate) fn client(
     if s3.checksum {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
-    let credentials = match configured {
-        Some(provider) => provider,
-        None => credential_chain(builder.clone(), s3, environment)?,
+    let (credentials, is_instance) = if let Some(provider) = configured {
+        (provider, false)
+    } else {
+        let source = Source::select(environment)?;
+        (source.provider(builder.clone(), s3, environment, &transport)?, source == Source::Instance)
     };
-    let client =
-        builder.with_credentials(credentials).build().map_err(|error| error.to_string())?;
+    let builder = builder.with_credentials(credentials);
+    let client = builder.clone().build().map_err(|error| error.to_string())?;
+    let with_checksums: Option<Arc<dyn Api>> = if s3.checksum || environment.is_checksum_set {
+        None
+    } else {
+        let builder =
+            builder.with_unsigned_payload(false).with_checksum_algorithm(Checksum::SHA256);
+        Some(Arc::new(builder.build().map_err(|error| error.to_string())?))
+    };
     let signer =
         Signer::S3 { credentials: Arc::clone(client.credentials()), region: region.to_owned() };
     let bucket = (!is_virtual_hosted).then_some(s3.bucket.as_str());
     let search = UploadSearch::new(&url, bucket, transport, signer)?;
-    Ok(Client { api: Arc::new(client), upload_search: Some(search) })
+    Ok(Client {
+        api: Arc::new(client),
+        with_checksums,
+        has_default_identity: is_instance && s3.metadata_endpoint.is_none(),
+        upload_search: Some(search),
+    })
+}
+
+fn service_url(service: &str, region: &str) -> String {
+    let partition = PARTITIONS.iter().find(|(start, _)| region.starts_with(start));
+    let domain = partition.map_or("amazonaws.com", |(_, domain)| domain);
+    format!("https://{service}.{region}.{domain}")
 }
 
 /// Returns the URL that `object_store` expects, and whether its host name includes the bucket.
 fn address(s3: &S3Config, endpoint: Option<&str>, region: &str) -> Result<(String, bool), String> {
-    let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
-    let mut url = parse_endpoint(endpoint.unwrap_or(&format!("https://s3.{region}.{domain}")))?;
+    let mut url = parse_endpoint(endpoint.unwrap_or(&service_url("s3", region)))?;
     let host = url.host_str().unwrap_or_default().to_owned();
     // A wildcard certificate does not match a bucket whose name has a dot.
     let prefers_path = endpoint.is_some() || s3.bucket.contains('.');
@@ -115,46 +134,15 @@ fn credential(s3: &S3Config) -> Result<AwsCredential, String> {
     })
 }
 
-/// Returns the first available of: keys in the environment, a web identity, the container's credentials and the
-/// instance metadata service.
-fn credential_chain(
-    mut builder: AmazonS3Builder,
-    s3: &S3Config,
-    environment: &Environment,
-) -> Result<Provider<AwsCredential>, String> {
-    for (name, key) in CHAIN_VARIABLES {
-        if let Some(value) = environment.get(name) {
-            builder = builder.with_config(key, value.trim());
-        }
-    }
-    if let Some(endpoint) = &s3.metadata_endpoint {
-        parse_endpoint(endpoint)?;
-        builder = builder.with_metadata_endpoint(endpoint.trim_end_matches('/'));
-    }
-    let has = |key: Key| builder.get_config_value(&key).is_some();
-    let is_disabled = |value: &str| value.trim().eq_ignore_ascii_case("true");
-    let origin = if has(Key::AccessKeyId) || has(Key::SecretAccessKey) {
-        "the keys in the environment"
-    } else if has(Key::WebIdentityTokenFile) && has(Key::RoleArn) {
-        "the web identity of AWS_ROLE_ARN"
-    } else if has(Key::ContainerCredentialsRelativeUri)
-        || (has(Key::ContainerCredentialsFullUri) && has(Key::ContainerAuthorizationTokenFile))
-    {
-        "the container's credentials endpoint"
-    } else if environment.get("AWS_EC2_METADATA_DISABLED").is_some_and(is_disabled) {
-        // `object_store` ignores this variable.
-        let origin = "no keys are set, and AWS_EC2_METADATA_DISABLED is true";
-        return Ok(Arc::new(Attributed::<AwsCredential> { origin, provider: None }));
-    } else {
-        "no keys are set, and the instance metadata service failed"
-    };
-    let client = builder.build().map_err(|error| error.to_string())?;
-    Ok(Arc::new(Attributed { origin, provider: Some(Arc::clone(client.credentials())) }))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_service_is_in_the_domain_of_its_partition() {
+        assert_eq!(service_url("sts", "cn-north-1"), "https://sts.cn-north-1.amazonaws.com.cn");
+        assert_eq!(service_url("s3", "us-gov-west-1"), "https://s3.us-gov-west-1.amazonaws.com");
+    }
 
     #[test]
     fn the_bucket_is_in_the_host_name_only_where_that_works() {

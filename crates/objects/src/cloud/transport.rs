@@ -137,10 +137,13 @@ pub(super) fn ip_address(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()
 }
 
-fn is_local(host: &str) -> bool {
+pub(super) fn is_local(host: &str) -> bool {
     match ip_address(host) {
         Some(IpAddr::V4(address)) => address.is_loopback() || address.is_link_local(),
-        Some(IpAddr::V6(address)) => address.is_loopback(),
+        // The metadata services of AWS are in fd00:ec2::/32.
+        Some(IpAddr::V6(address)) => {
+            address.is_loopback() || matches!(address.segments(), [0xfd00, 0xec2, ..])
+        }
         None => matches!(host, "localhost" | "metadata.google.internal"),
     }
 }

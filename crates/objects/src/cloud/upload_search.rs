@@ -8,7 +8,7 @@ use reqwest::Url;
 use reqwest::header::AUTHORIZATION;
 use serde::Deserialize;
 
-use crate::cloud::classify::{classify, from_response};
+use crate::cloud::classify::{classify_any, from_response};
 use crate::cloud::credentials::Provider;
 use crate::cloud::parse_endpoint;
 use crate::cloud::transport::Transport;
@@ -61,10 +61,10 @@ impl UploadSearch {
         let mut url = self.bucket_url.clone();
         url.query_pairs_mut().append_key_only("uploads").append_pair("prefix", key);
         let mut request = HttpRequest::new(HttpRequestBody::empty());
-        *request.uri_mut() = url.as_str().parse().map_err(failure)?;
+        *request.uri_mut() = url.as_str().parse().map_err(classify_any)?;
         self.signer.sign(&mut request).await?;
-        let (head, body) = self.transport.call(request).await.map_err(failure)?.into_parts();
-        let document = Document::read(body).await.map_err(failure)?;
+        let (head, body) = self.transport.call(request).await.map_err(classify_any)?.into_parts();
+        let document = Document::read(body).await.map_err(classify_any)?;
         if !head.status.is_success() || !document.has_root("ListMultipartUploadsResult") {
             return Err(from_response(head.status.as_u16(), &document.0, false));
         }
@@ -77,22 +77,19 @@ impl Signer {
     async fn sign(&self, request: &mut HttpRequest) -> Result<(), Failure> {
         match self {
             Self::S3 { credentials, region } => {
-                let credential = credentials.get_credential().await.map_err(failure)?;
+                let credential = credentials.get_credential().await.map_err(classify_any)?;
                 let authorizer = AwsAuthorizer::new(&credential, "s3", region);
-                authorizer.try_authorize(request, None).map_err(failure)
+                authorizer.try_authorize(request, None).map_err(classify_any)
             }
             Self::Gcs(credentials) => {
-                let credential = credentials.get_credential().await.map_err(failure)?;
+                let credential = credentials.get_credential().await.map_err(classify_any)?;
                 if !credential.bearer.is_empty() {
-                    let value = format!("Bearer {}", credential.bearer).parse().map_err(failure)?;
+                    let value =
+                        format!("Bearer {}", credential.bearer).parse().map_err(classify_any)?;
                     request.headers_mut().insert(AUTHORIZATION, value);
                 }
                 Ok(())
             }
         }
     }
-}
-
-fn failure(error: impl std::error::Error + Send + Sync + 'static) -> Failure {
-    classify(&object_store::Error::Generic { store: "uploads", source: Box::new(error) })
 }

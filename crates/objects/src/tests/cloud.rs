@@ -25,7 +25,7 @@ pub(super) fn open(backend: Backend) -> Store {
     Store::new(&config(backend), &Environment::default()).unwrap()
 }
 
-fn s3_without_keys(mock: &Mock) -> S3Config {
+pub(super) fn s3_without_keys(mock: &Mock) -> S3Config {
     S3Config {
         bucket: "bucket".to_owned(),
         endpoint: Some(mock.url.clone()),
@@ -63,8 +63,9 @@ pub(super) fn azure(mock: &Mock) -> Backend {
     })
 }
 
-fn environment(variables: &[(&str, &str)]) -> Environment {
-    Environment(variables.iter().map(|&(name, value)| (name.into(), value.into())).collect())
+pub(super) fn environment(variables: &[(&str, &str)]) -> Environment {
+    let variables = variables.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+    Environment { variables, ..Environment::default() }
 }
 
 pub(super) fn multipart(request: &Request) -> Option<String> {
@@ -162,7 +163,7 @@ fn errors_are_classified_and_contain_no_credentials() {
         for error in errors(&open(Backend::S3(s3(&mock)))) {
             assert_eq!(error.kind, kind, "{error}");
             let cause = format!("s3://bucket: HTTP {status} {code}");
-            assert!(error.message.ends_with(&cause), "{error}");
+            assert!(error.message.contains(&cause) && !error.message.contains("hidden"), "{error}");
         }
     }
 }
