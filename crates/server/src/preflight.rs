@@ -1,7 +1,8 @@
 //! The checks that can reject a start. `run` is their only list: startup builds the node from its result,
 //! `ottla doctor` runs it on this machine, and `ottla migrate check` on the settings that a node describes.
 //!
-//! No check changes a file or leaves a thread running, so all of them also run beside a live node.
+//! No check changes a file or leaves a thread running, so all of them also run beside a live node. Only
+//! `ottla doctor` writes a test object to the remote storage.
 
 mod described;
 mod directories;
@@ -38,7 +39,8 @@ enum Scope<'a> {
     /// The node starts now. The checks stop at the first failure.
     Start,
     /// The node would start on this machine, possibly after a running node has stopped.
-    Local,
+    /// `may_write` allows a test object in the remote storage.
+    Local { may_write: bool },
     /// Only the node's settings are known, with these dynamic ones.
     Described { cluster: &'a Settings, broker: &'a Settings },
 }
@@ -56,8 +58,19 @@ pub(crate) struct Prepared {
 /// Runs the checks of startup on this machine, without starting the node.
 #[must_use]
 pub fn check_local(options: &Options) -> Vec<Check> {
+    check_in(options, Scope::Local { may_write: false })
+}
+
+/// Like [`check_local`], but also writes to the remote storage, as a broker would.
+#[doc(hidden)]
+#[must_use]
+pub fn diagnose_local(options: &Options) -> Vec<Check> {
+    check_in(options, Scope::Local { may_write: true })
+}
+
+fn check_in(options: &Options, scope: Scope<'_>) -> Vec<Check> {
     match options.load() {
-        Ok(loaded) => inspect(&loaded, Scope::Local).into_checks(),
+        Ok(loaded) => inspect(&loaded, scope).into_checks(),
         Err(error) => vec![Check::new("settings", Verdict::Failed, error.to_string())],
     }
 }
@@ -99,7 +112,7 @@ fn run(loaded: &Loaded, report: &mut Report<'_>) -> Option<Result<Prepared, Star
     // Plan before binding: the plan contacts the other controllers, and listens for them itself.
     let formats = loaded.formats && matches!(scope, Scope::Start) && !report.has_failed();
     let format = formats.then(|| auto_format::plan(loaded, FirstVoters::Configured));
-    let is_running = matches!(scope, Scope::Local) && directories::are_locked(config);
+    let is_running = matches!(scope, Scope::Local { .. }) && directories::are_locked(config);
     let sockets = report.check_machine("listeners", Some("listener addresses"), || {
         let all = config.broker_listeners().iter().chain(config.controller_listeners());
         let bound = all.map(|listener| unless_held(listeners::bind(config, listener), is_running));
@@ -119,8 +132,8 @@ fn run(loaded: &Loaded, report: &mut Report<'_>) -> Option<Result<Prepared, Star
     match scope {
         // The local metadata may be stale, so startup calls `check_image` once the node has caught up.
         Scope::Start => {}
-        Scope::Local if dirs.is_none() => return None,
-        Scope::Local => {
+        Scope::Local { .. } if dirs.is_none() => return None,
+        Scope::Local { .. } => {
             let found = report.check("metadata", None, || metadata::check_stored(config));
             report.add("metadata", Verdict::Passed, found.as_deref());
             return None;

@@ -19,10 +19,16 @@ pub(super) fn check(config: &BrokerConfig, report: &mut Report<'_>) {
         Scope::Start => {
             report.check(AREA, None, read);
         }
-        Scope::Local => {
+        Scope::Local { may_write } => {
             if let Some(Some(remote)) = report.check(AREA, None, read) {
-                let (verdict, message) = check_access(&remote);
-                report.add(AREA, verdict, Some(&config.redact(&message)));
+                let found = if may_write && !will_be_created(&remote) {
+                    diagnose(&remote, config)
+                } else {
+                    vec![check_access(&remote)]
+                };
+                for (verdict, message) in found {
+                    report.add(AREA, verdict, Some(&config.redact(&message)));
+                }
             }
         }
         // The check of the settings has already reported an unsupported class.
@@ -52,9 +58,31 @@ fn suspect(name: &str) -> Option<String> {
     Some(format!("{name} is set; Ottla does not start if {feature} is enabled"))
 }
 
+fn will_be_created(remote: &RemoteStorageConfig) -> bool {
+    remote.is_default_directory
+        && matches!(&remote.backend, Backend::Directory(root) if !root.exists())
+}
+
+#[cfg(feature = "object-storage")]
+fn diagnose(remote: &RemoteStorageConfig, config: &BrokerConfig) -> Vec<(Verdict, String)> {
+    let found = ottla_objects::diagnose(remote, config, std::time::Duration::from_secs(10));
+    if found.failures.is_empty() && found.warnings.is_empty() {
+        let message = format!("{} is accessible for uploads, reads and deletions", remote.backend);
+        return vec![(Verdict::Passed, message)];
+    }
+    let failures = found.failures.into_iter().map(|text| (Verdict::Failed, text));
+    failures.chain(found.warnings.into_iter().map(|text| (Verdict::Warning, text))).collect()
+}
+
+#[cfg(not(feature = "object-storage"))]
+fn diagnose(remote: &RemoteStorageConfig, _: &BrokerConfig) -> Vec<(Verdict, String)> {
+    vec![check_access(remote)]
+}
+
+/// Checks the store without changing it.
 fn check_access(remote: &RemoteStorageConfig) -> (Verdict, String) {
     let store = &remote.backend;
-    if remote.is_default_directory && matches!(store, Backend::Directory(root) if !root.exists()) {
+    if will_be_created(remote) {
         return (Verdict::Passed, format!("{store} will be created"));
     }
     // The credential chain may contact the instance metadata service, and depends on the service's environment.

@@ -25,6 +25,7 @@ open file limit, the clock and the log directories (from --config, --data-dir or
 write access, free disk space and fsync latency, for which it writes and removes a few small files.
 With --config, runs the checks of `ottla start`, also beside a running node: settings, key stores,
 login modules, listener addresses, log directories and stored metadata. Run it as the node's user.
+With tiered storage, it uploads, reads and deletes a small object in the store.
 Also reports the cluster's health issues, as `ottla cluster health` does, and the node's own from
 its admin listener (--admin or ottla.admin.listener). With several bootstrap servers, checks that
 they belong to one cluster.
