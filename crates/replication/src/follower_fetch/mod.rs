@@ -235,7 +235,8 @@ impl ReplicaManager {
         let mut state = self.fetchers.state.lock();
         self.check_directories(&mut state);
         self.report_log_starts(&mut state);
-        let Assignments { fetchers, followed, claimed, truncating, unopened, .. } = &mut *state;
+        let Assignments { fetchers, followed, claimed, truncating, unopened, rebuilds, .. } =
+            &mut *state;
         for (id, fetcher) in fetchers.range_mut(ids) {
             let plan = fetcher.plan(now, |key| {
                 if claimed.contains(&key) || truncating.contains(&key) {
@@ -257,7 +258,14 @@ impl ReplicaManager {
                 true
             });
             if let Some(plan) = plan {
-                requests.push((*id, self.build_request(fetcher, &plan, !unopened.is_empty(), now)));
+                let mut request = self.build_request(fetcher, &plan, !unopened.is_empty(), now);
+                if rebuilds
+                    .iter()
+                    .any(|(key, it)| it.is_running && fetcher.session.position(*key).is_some())
+                {
+                    request.max_wait_ms = request.max_wait_ms.min(remote_state::REBUILD_WAIT_MS);
+                }
+                requests.push((*id, request));
             }
             next = next.min(fetcher.next_deadline());
         }

@@ -43,6 +43,10 @@ const OFFSET_FOR_LEADER_EPOCH_VERSION: i16 = 4;
 /// The limit on OffsetForLeaderEpoch requests in one rebuild.
 const EPOCH_REQUESTS_MAX: u32 = 32;
 
+/// How long the fetches of other partitions wait during a rebuild. Its requests and its first fetch queue behind
+/// them, while the leader's local retention moves on. Kafka sends no fetch meanwhile.
+pub(super) const REBUILD_WAIT_MS: i32 = 25;
+
 /// The backoff starts at `replica.fetch.backoff.ms` and doubles up to this multiple of it.
 const BACKOFF_FACTOR_MAX: u32 = 8;
 

@@ -261,6 +261,16 @@ fn segments_of_a_discarded_branch_are_skipped() {
 }
 
 #[test]
+fn no_long_poll_delays_a_rebuild() {
+    let mut tiered = Tiered::new(&[], &[(19, 0)]);
+    tiered.moved();
+    assert_eq!(tiered.follower.request(0).max_wait_ms, 25);
+    tiered.download();
+    tiered.wait(0);
+    assert_eq!(tiered.follower.request(0).max_wait_ms, 500);
+}
+
+#[test]
 fn a_slow_download_is_not_started_twice() {
     let mut tiered = Tiered::new(&[], &[(19, 0)]);
     for _ in 0..3 {
