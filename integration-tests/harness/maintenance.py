@@ -95,6 +95,8 @@ class Maintenance:
             is_complete = all(assigned) and sorted(itertools.chain(*assigned)) == list(range(pipes.PARTITIONS))
             return [] if is_complete else [f"the members of the {protocol} group have the partitions {assigned}"]
 
+        # librdkafka does not repeat an OffsetFetch request after NOT_COORDINATOR, and then completes no rebalance.
+        self.leader_balance()
         protocol = self.rng.choice(["classic", "consumer"])
         settings = {"bootstrap.servers": self.cluster.address, "group.id": f"rebalancing-{protocol}", "group.protocol": protocol}
         members: list[Consumer] = []
