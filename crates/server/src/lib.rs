@@ -57,9 +57,9 @@ pub use ottla_broker::quorum::recovery;
 #[doc(hidden)]
 pub use process::run::run_fixture;
 pub use process::run::{Launch, run, run_loaded, run_with};
-#[doc(hidden)]
-pub use quorum_recovery::stopped_node;
 pub use quorum_recovery::{Standalone, stand_alone};
+#[doc(hidden)]
+pub use quorum_recovery::{restored_node, stopped_node};
 pub use random::random_uuid;
 pub use server::{Node, runtime};
 #[doc(hidden)]

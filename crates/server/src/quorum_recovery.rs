@@ -42,12 +42,7 @@ pub fn stand_alone(config: &BrokerConfig, execute: bool) -> Result<Standalone, S
         )));
     }
     // A failed log directory must not prevent the recovery of the quorum.
-    let mut paths = all_dirs(config);
-    paths.retain(|path| {
-        path == Path::new(config.metadata_log_dir())
-            || matches!(MetaProperties::read(&RealDisk::default(), path), Ok(Some(_)))
-    });
-    let stopped = open(config, &paths)?;
+    let stopped = open(config, node, &formatted_dirs(config))?;
     let report = stopped.report();
     let plan = Plan::standalone(report).map_err(start_error)?;
     if execute {
@@ -63,13 +58,34 @@ pub fn stand_alone(config: &BrokerConfig, execute: bool) -> Result<Standalone, S
 /// The node is running, or a directory is unformatted or unreadable.
 #[doc(hidden)]
 pub fn stopped_node(config: &BrokerConfig) -> Result<StoppedNode, StartError> {
-    open(config, &all_dirs(config))
+    open(config, BrokerId(config.node_id()), &all_dirs(config))
 }
 
-fn open(config: &BrokerConfig, paths: &[PathBuf]) -> Result<StoppedNode, StartError> {
+/// Locks and reads the directories that a backup of `node` was restored to. Those that it lacks are unformatted.
+///
+/// # Errors
+/// A directory is in use or unreadable.
+#[doc(hidden)]
+pub fn restored_node(config: &BrokerConfig, node: BrokerId) -> Result<StoppedNode, StartError> {
+    open(config, node, &formatted_dirs(config))
+}
+
+fn formatted_dirs(config: &BrokerConfig) -> Vec<PathBuf> {
+    let mut paths = all_dirs(config);
+    paths.retain(|path| {
+        path == Path::new(config.metadata_log_dir())
+            || matches!(MetaProperties::read(&RealDisk::default(), path), Ok(Some(_)))
+    });
+    paths
+}
+
+fn open(
+    config: &BrokerConfig,
+    node_id: BrokerId,
+    paths: &[PathBuf],
+) -> Result<StoppedNode, StartError> {
     let disk = Arc::new(RealDisk::default());
-    let (metadata_dir, node_id) =
-        (Path::new(config.metadata_log_dir()), BrokerId(config.node_id()));
+    let metadata_dir = Path::new(config.metadata_log_dir());
     let dirs = OpenDirs { paths, metadata_dir, node_id, cluster_id: None };
     let dirs = LogDirs::open(disk.clone(), &dirs, &mut random_uuid)?;
     let endpoints = config.advertised_controller_listeners().iter().map(|listener| Endpoint {
@@ -80,7 +96,8 @@ fn open(config: &BrokerConfig, paths: &[PathBuf]) -> Result<StoppedNode, StartEr
         },
         port: listener.server.port,
     });
-    StoppedNode::read(disk, dirs, config, endpoints.collect()).map_err(start_error)
+    let nonce = u128::from_be_bytes(random_uuid().0) as u64;
+    StoppedNode::read(disk, dirs, config, endpoints.collect(), nonce).map_err(start_error)
 }
 
 fn start_error(error: RecoveryError) -> StartError {

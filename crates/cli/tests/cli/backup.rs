@@ -59,6 +59,34 @@ fn a_running_node_is_copied_and_its_copy_is_a_node() {
 }
 
 #[test]
+fn each_restore_of_a_backup_continues_with_its_own_counters() {
+    let (original, work) = (start_on(scratch("original"), free_ports(1)[0]), scratch("restores"));
+    ok(&format!("topic create t -p 1 -b {}", original.address));
+    ok(&format!(
+        "storage backup --to {}/backup --data-dir {}",
+        work.display(),
+        original.dir.display()
+    ));
+    let counters = ["a", "b", "c"].map(|name| {
+        ok(&format!("storage restore --from {0}/backup --data-dir {0}/{name}", work.display()));
+        let restored = start_on(work.join(name), free_ports(1)[0]);
+        ok(&format!("topic produce t one -b {}", restored.address));
+        let log = fs::read(restored.dir.join("t-0").join(SEGMENT)).unwrap();
+        let batch = ottla_protocol::records::BatchHeader::parse(&log).unwrap();
+        (batch.partition_leader_epoch.0, batch.producer_id.0)
+    });
+    assert!(
+        counters.iter().all(|(epoch, id)| *epoch >= 100_000 && *id >= 1_000_000_000),
+        "{counters:?}"
+    );
+    // Two random epochs are equal once in 100,000 runs.
+    assert!(
+        counters.iter().any(|it| it.0 != counters[0].0 && it.1 != counters[0].1),
+        "{counters:?}"
+    );
+}
+
+#[test]
 fn a_tiered_topic_shows_its_tiers_and_no_backup_hides_its_remote_records() {
     let settings = [
         ("remote.log.storage.system.enable", "true"),

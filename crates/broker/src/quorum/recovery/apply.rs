@@ -20,7 +20,8 @@ use super::partitions::last_copies;
 use super::{Plan, RecoveryError, StoppedNode};
 use crate::quorum::{QuorumError, snapshot, state_file};
 
-const MARKER: &str = "recovery-incomplete";
+/// The file in the metadata log that keeps a node from starting until it has applied a plan.
+pub const MARKER: &str = "recovery-incomplete";
 
 impl StoppedNode {
     /// Checks that the plan has this node's current report, or that the node has not run since it applied the plan.
@@ -35,7 +36,7 @@ impl StoppedNode {
                 "the reports belong to cluster {}, but node {id} to cluster {}",
                 then.node.cluster_id, now.node.cluster_id
             ),
-            Some(then) if then.bytes() == now.bytes() || self.has_snapshot_of(plan) => {
+            Some(then) if then.has_state_of(now) || self.has_snapshot_of(plan) => {
                 return Ok(());
             }
             Some(_) => {
@@ -113,8 +114,7 @@ pub(in crate::quorum) fn check_complete(disk: &dyn Disk, dir: &Path) -> Result<(
     if files::read(disk, &dir.join(MARKER))?.is_none() {
         return Ok(());
     }
-    let what =
-        "`ottla storage recover` or `ottla storage standalone` was interrupted; run it again";
+    let what = "`ottla storage recover`, `restore` or `standalone` was interrupted; run it again";
     Err(DirsError::Malformed { path: dir.to_owned(), what: what.to_owned() })
 }
 

@@ -36,7 +36,7 @@ pub struct StoppedNode {
 }
 
 impl StoppedNode {
-    /// Reads the node's logs. `endpoints` are its advertised controller listeners.
+    /// Reads the node's logs. `endpoints` are its advertised controller listeners, and `nonce` is random.
     ///
     /// # Errors
     /// A directory or the metadata log is unreadable.
@@ -45,6 +45,7 @@ impl StoppedNode {
         dirs: LogDirs,
         config: &BrokerConfig,
         endpoints: Vec<Endpoint>,
+        nonce: u64,
     ) -> Result<Self, RecoveryError> {
         let (id, metadata_dir) = (dirs.node_id(), Path::new(config.metadata_log_dir()));
         let metadata_log = metadata_dir.join(METADATA_LOG);
@@ -82,6 +83,7 @@ impl StoppedNode {
             min_isr: config.get(keys::MIN_INSYNC_REPLICAS),
             replicas,
             removed,
+            nonce,
         };
         let report = Report::new(&node, image, stored.voters.as_ref())?;
         Ok(Self { disk, dirs, metadata_log, report })

@@ -11,6 +11,7 @@ mod plan;
 mod report;
 mod voters;
 
+pub use apply::MARKER as INCOMPLETE_MARKER;
 pub(super) use apply::check_complete;
 pub use collect::StoppedNode;
 pub use counters::Counters;

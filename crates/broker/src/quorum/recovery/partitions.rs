@@ -83,7 +83,7 @@ impl Risk {
             ),
             Self::Tiered => (
                 "tiered-topic",
-                "Tiered topics. Retention follows the chosen metadata; back up remote storage before you start a node",
+                "Tiered topics. Retention follows the chosen metadata unless the catalog has a longer one; back up remote storage before you start a node",
             ),
             Self::AbsentNode => (
                 "absent-node",

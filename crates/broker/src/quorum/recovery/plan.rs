@@ -41,8 +41,21 @@ impl Plan {
     pub fn new(mut reports: Vec<Report>) -> Result<Self, RecoveryError> {
         reports.sort_by_key(Report::node_id);
         check_one_cluster(&reports)?;
+        let voters = voters::participants(&reports, newest(&reports)?)?;
+        Self::with_voters(reports, voters)
+    }
+
+    /// Plans the recovery of a node without [peers](Report::peers). Its quorum stays, so the plan does not
+    /// depend on the configured listeners.
+    ///
+    /// # Errors
+    /// The node has no metadata.
+    pub fn single_node(report: &Report) -> Result<Self, RecoveryError> {
+        Self::with_voters(vec![report.clone()], report.voters.clone())
+    }
+
+    fn with_voters(reports: Vec<Report>, voters: Option<VoterSet>) -> Result<Self, RecoveryError> {
         let (id, source) = (plan_id("recover", &reports), newest(&reports)?);
-        let voters = voters::participants(&reports, source)?;
         let counters = Counters::past(&reports, id)?;
         let mut survey = Survey::new(&reports);
         let mut image = advance(&source.image, &counters, |topic, index, state| {
@@ -113,7 +126,7 @@ fn check_one_cluster(sorted: &[Report]) -> Result<(), RecoveryError> {
 
 /// Chooses the metadata log by epoch, then offset.
 fn newest(reports: &[Report]) -> Result<&Report, RecoveryError> {
-    let candidates = reports.iter().filter(|report| report.image.features().next().is_some());
+    let candidates = reports.iter().filter(|report| report.has_metadata());
     let newest = candidates
         .max_by_key(|it| (content_position(it), it.node.metadata_epoch, Reverse(it.node.id)));
     newest.ok_or_else(|| {

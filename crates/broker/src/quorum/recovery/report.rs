@@ -1,6 +1,8 @@
 //! A node's report, and its file format: a line with the version and a checksum of the rest, a line
 //! of JSON, and the node's metadata as a snapshot.
 
+use std::collections::BTreeSet;
+
 use ottla_metadata::Image;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_raft::{SnapshotKey, VoterSet};
@@ -22,7 +24,7 @@ pub struct Report {
     bytes: Vec<u8>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct NodeState {
     pub(super) cluster_id: String,
     pub(super) id: i32,
@@ -37,9 +39,12 @@ pub(super) struct NodeState {
     pub(super) replicas: Vec<Replica>,
     /// The logs that await deletion, with their directory names.
     pub(super) removed: Vec<(String, Replica)>,
+    /// A random number, so that two recoveries from one backup get different epochs.
+    #[serde(default)]
+    pub(super) nonce: u64,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct ControllerState {
     pub(super) directory_id: [u8; 16],
     /// The listener name, host and port of each advertised endpoint.
@@ -48,7 +53,7 @@ pub(super) struct ControllerState {
     pub(super) static_voters: Vec<i32>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Replica {
     pub(super) topic: String,
     pub(super) partition: i32,
@@ -109,6 +114,32 @@ impl Report {
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
+    }
+
+    /// Whether both reports describe the same state.
+    pub(super) fn has_state_of(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|it| split_line(split_line(&it.bytes).1).1);
+        own == others && other.node == NodeState { nonce: other.node.nonce, ..self.node.clone() }
+    }
+
+    /// Whether the node has a metadata log with records.
+    #[must_use]
+    pub fn has_metadata(&self) -> bool {
+        self.image.features().next().is_some()
+    }
+
+    /// The other brokers and controllers of the node's cluster.
+    #[must_use]
+    pub fn peers(&self) -> BTreeSet<BrokerId> {
+        let listed = self.node.controller.iter().flat_map(|it| &it.static_voters);
+        let mut peers: BTreeSet<_> = self.voter_ids().into_iter().collect();
+        if peers.is_empty() {
+            peers.extend(listed.copied().map(BrokerId));
+            peers.extend(self.image.controllers().map(|controller| controller.id));
+        }
+        peers.extend(self.image.brokers().map(|broker| broker.id));
+        peers.remove(&self.node_id());
+        peers
     }
 
     /// The node's id.

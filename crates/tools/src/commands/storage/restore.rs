@@ -1,4 +1,4 @@
-//! `ottla storage restore`: verifies a storage backup, and copies it to a node's log directories.
+//! `ottla storage restore`: verifies a storage backup, copies it to a node's log directories, and recovers the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -7,7 +7,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use ottla_config::BrokerConfig;
-use ottla_server::{RealDisk, all_dirs};
+use ottla_protocol::ids::BrokerId;
+use ottla_server::recovery::{INCOMPLETE_MARKER, Plan};
+use ottla_server::{RealDisk, all_dirs, restored_node};
 use ottla_storage::dirs::{META_PROPERTIES, METADATA_LOG, MetaProperties};
 use serde_json::json;
 
@@ -24,7 +26,8 @@ use crate::io::progress::Progress;
 
 pub(crate) const EXAMPLES: &str = "\
 The command verifies the whole backup before it writes anything. The log directories must be empty
-or absent. Existing data is never overwritten.
+or absent. Existing data is never overwritten. A single node continues with new leader epochs and
+producer IDs. The restored nodes of a cluster need `ottla storage recover` for that.
 
 Examples:
   ottla storage restore --from /backup/monday
@@ -107,6 +110,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     let disk = prepare(&targets, &dirs)?;
     let expected = Some(&manifest).filter(|_| defects.is_empty());
     write(&disk, &listing, &targets, expected)?;
+    recover(&disk, &config, BrokerId(*node), !skipped.is_empty())?;
     let names: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
     out.report(
         &json!({"node": node, "made": made, "directories": names, "skipped": skipped}),
@@ -120,6 +124,36 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
             format!("Restored node {node} as of {made} to {}. {next}{note}\n", names.join(", "))
         },
     )
+}
+
+/// Advances the epochs and producer ids, and lets the node start. An incomplete backup is restored even if that fails.
+fn recover(disk: &RealDisk, config: &BrokerConfig, node: BrokerId, is_incomplete: bool) -> Outcome {
+    let marker = Path::new(config.metadata_log_dir()).join(METADATA_LOG).join(INCOMPLETE_MARKER);
+    if !marker.exists() {
+        return Ok(());
+    }
+    let describe = |cause: &dyn std::fmt::Display| {
+        format!(
+            "the files were restored, but the leader epochs were not advanced: {cause}; fix the \
+             cause, and run `ottla storage recover` before you start the node"
+        )
+    };
+    match restored_node(config, node) {
+        Err(error) if is_incomplete => warn(&[describe(&error)]),
+        Err(error) => return Err(Failure::Failed(describe(&error))),
+        Ok(stopped) if !stopped.report().has_metadata() => {}
+        Ok(stopped) if !config.is_controller() || !stopped.report().peers().is_empty() => {
+            warn(&[format!(
+                "node {node} is one of several. Unless the others have their current data, run \
+                 `ottla storage recover` on all nodes before you start any"
+            )]);
+        }
+        Ok(stopped) => {
+            let applied = Plan::single_node(stopped.report()).and_then(|plan| stopped.apply(&plan));
+            return applied.map(drop).map_err(|error| Failure::Failed(describe(&error)));
+        }
+    }
+    ottla_storage::dirs::files::remove(disk, &marker).map(drop).map_err(failed)
 }
 
 /// Verifies a backup of an older release, whose manifest has counts but no checksums.
@@ -208,6 +242,10 @@ fn write(
         }
         for target in targets {
             target.copy(&listing.root, expected, &mut progress)?;
+            if target.entries().contains(METADATA_LOG) {
+                let marker = target.dir.join(METADATA_LOG).join(INCOMPLETE_MARKER);
+                fs::write(&marker, "").map_err(|error| file_error(&marker, &error))?;
+            }
             sync(disk, target.dir)?;
         }
         targets.iter().try_for_each(|target| target.finish(disk, &listing.root))
