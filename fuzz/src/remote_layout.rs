@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use ottla_tiered::layout::{CustomMetadata, Manifest};
-use ottla_tiered::restore::{Catalog, Chain, Examined, Expected, Inventory, Part};
+use ottla_tiered::restore::{Catalog, Chain, Examined, Expected, IndexedSegment, Inventory, Part};
 
 /// The binary form of the chunk sizes 118, 130, 111 and 112.
 const SIZES: &[u8] = b"\0\0\0\x04\0\0\0\x6f\x01\x07\x13\0\0\0\0\x70";
@@ -77,11 +77,13 @@ fn plan_restore(data: &[u8], manifest: &[u8], indexes: &[u8]) {
                         .feed(Bytes::copy_from_slice(data)),
                 );
                 head = contents.head(&Bytes::copy_from_slice(indexes)).ok();
+                let indexed = IndexedSegment::new(contents, &Bytes::copy_from_slice(indexes));
+                drop(indexed.scan(indexed.tail(0..3)).feed(Bytes::copy_from_slice(data)));
             }
             all.push(examined);
         }
         let expected = Expected::of(&topic, 0, &all);
-        let chain = Chain::plan(all, head, expected);
+        let chain = Chain::plan(all, head, &expected);
         assert!(
             (0..=chain.offsets.end).contains(&chain.offsets.start) && topic.partition_count() > 0
         );

@@ -5,86 +5,21 @@ import os
 import shutil
 import subprocess
 import time
-from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
+from confluent_kafka import KafkaError, KafkaException
 
 from harness import remote, tiering
-from harness.broker import Broker
+from harness.broker import CLUSTER_ID
 from harness.cluster import random_uuid
-from harness.object_store import Directory, Minio
+from harness.object_store import Minio
+from harness.remote_source import OWN, QUIET_SECONDS, await_catalog, commit, committed, located, member, ottla, plain, single, source
 from harness.report import expect, expect_in, run_scenarios, scenario, scenarios, until
 from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, SECONDS, Topic
 
 METADATA = "__remote_log_metadata"
-OWN = "--take-ownership"
-# Longer than the interval of the catalog, and than several task intervals.
-QUIET_SECONDS = 1.5
-
-
-@contextmanager
-def single(name: str, settings: Mapping[str, object]) -> Iterator[Broker]:
-    alone = {"min.insync.replicas": 1, "transaction.state.log.min.isr": 1}
-    with tiering.running(f"remote-restore-{name}", {**settings, **alone}, ["ottla"]) as cluster:
-        yield cluster.brokers[0]
-
-
-def located(store: Directory) -> dict[str, object]:
-    return {"ottla.remote.storage.url": store.root}
-
-
-@contextmanager
-def source(name: str, settings: Mapping[str, object] | None = None) -> Iterator[tuple[Broker, Directory, Topic]]:
-    """A node whose topic has the remote segments 0, 10, 20 and 30, five local records, and a group at offset 7."""
-    with TemporaryDirectory() as root, single(name, {**located(store := Directory(Path(root))), **(settings or {})}) as node:
-        topic = Topic([node], "ledger")
-        producer = topic.producer()
-        for _ in range(45):
-            topic.expect_records(topic.send(producer, 1))
-        topic.wait_until_tiered()
-        expect(topic.offset(EARLIEST_LOCAL), 40, "the local start")
-        commit(topic, "billing", [7])
-        await_catalog(store, topic, "billing")
-        yield node, store, topic
-
-
-def plain(start: int, end: int) -> remote.Records:
-    return [(0, offset, offset) for offset in range(start, end)]
-
-
-def member(topic: Topic, group: str) -> closing[Consumer]:
-    return closing(Consumer({**topic.client_config(), "group.id": group, "enable.auto.commit": False, "auto.offset.reset": "error"}))
-
-
-def commit(topic: Topic, group: str, offsets: list[int]) -> None:
-    with member(topic, group) as consumer:
-        consumer.committed([TopicPartition(topic.name, 0)], SECONDS)
-        consumer.commit(offsets=[TopicPartition(topic.name, *pair) for pair in enumerate(offsets)], asynchronous=False)
-
-
-def committed(topic: Topic, group: str) -> list[int]:
-    with member(topic, group) as consumer:
-        return [one.offset for one in consumer.committed([TopicPartition(topic.name, index) for index in topic.partitions], SECONDS)]
-
-
-def await_catalog(store: Minio | Directory, topic: Topic, *groups: str) -> None:
-    want = {(str(index), *(topic.offset(at, index) for at in (EARLIEST, EARLIEST_LOCAL, LATEST))) for index in topic.partitions}
-
-    def is_current() -> bool:
-        keys = [key for key in store.all_objects() if "/offsets-" in key and key.endswith(".json")]
-        found = [json.loads(store.call("GET", key) if isinstance(store, Minio) else (store.root / key).read_bytes()) for key in keys]
-        offsets = {(index, one["log_start"], one["copied_end"], one["high_watermark"])
-                   for catalog in found for partitions in catalog["partitions"].values() for index, one in partitions.items()}
-        return want <= offsets and all(f'"{group}"' in json.dumps(found) for group in groups)
-
-    until("the catalog is current", is_current, SECONDS)
-
-
-def ottla(node: Broker, *words: object) -> None:
-    subprocess.run([os.environ["OTTLA_BIN"], *map(str, words), "-b", node.address], stdout=subprocess.DEVNULL, check=True, timeout=SECONDS)
 
 
 def drill(store: Minio, original: Topic, records: remote.Records) -> None:
@@ -159,7 +94,7 @@ def three_nodes_lose_all_disks_twice() -> None:
             topic = remote.moved(topic, [node])
             remote.restore(node, "ledger", OWN, state="skipped", code=1, error="--replication-factor")
             remote.restore(node, "ledger", state="read-only")
-            remote.restore(node, "ledger", OWN, "--replication-factor", 1, state="restored")
+            remote.restore(node, "ledger", OWN, "--replication-factor", 1, "--deletion-delay", "1s", state="restored")
             remote.verify(topic, records)
             expect(committed(topic, "billing"), [8, 9], "the second cluster's offsets")
             topic.delete()
@@ -234,9 +169,10 @@ def an_interrupted_restore_continues_and_the_former_owner_stops() -> None:
         with member(Topic([node], "other", {"remote.storage.enable": "false"}), "billing") as consumer:
             consumer.subscribe(["other"])
             until("the member joins", lambda: (consumer.poll(0.1), consumer.assignment())[1])
+            command = remote.command(node, "restore", "ledger", OWN, "--fence-running-cluster", CLUSTER_ID)
             for attempt in range(30):
                 with suppress(subprocess.TimeoutExpired):
-                    subprocess.run(remote.command(node, "restore", "ledger", OWN), capture_output=True, timeout=0.01 * 1.15 ** attempt)
+                    subprocess.run(command, capture_output=True, timeout=0.01 * 1.15 ** attempt)
             remote.restore(node, "ledger", OWN, state="unfinished", code=1, error="group billing")
             remote.restore(node, "ledger", OWN, "--dry-run", state="planned", code=1, error="active members")
         remote.restore(node, "ledger", state="skipped", code=1, error=OWN)

@@ -1,6 +1,7 @@
 """Tiered storage after an operator's mistake or damage to local files: brokers delete only on evidence."""
 
 import os
+import re
 import shutil
 import subprocess
 import time
@@ -9,6 +10,7 @@ from itertools import product
 
 from harness import node_health, tiering
 from harness.damage import CHANGES, QUIET_SECONDS, Site, damage, expect_intact, flip_bit, grow, running
+from harness.remote_source import ottla
 from harness.report import expect, run_scenarios, scenario, scenarios, until
 from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, RECORD_BYTES, Topic
 
@@ -155,9 +157,11 @@ def metadata_older_than_tiering_can_be_corrected() -> None:
         expect_intact(topic)
 
 
-def await_retention(topic: Topic, retention_bytes: int) -> None:
-    setting = f" retention.bytes={retention_bytes}"
-    until(f"the topic has{setting}", lambda: setting in topic.tool("kafka-configs", "--describe", "--topic", topic.name))
+def await_suspension(site: Site, topic: Topic, retention_bytes: int) -> list[list[str]]:
+    """Returns the two commands that the health issue offers. The broker must not have changed the setting."""
+    commands = until("a suspension", lambda: re.findall(r"`ottla (config .*?)`", str(node_health.issues(site.first, "remote-storage"))))
+    assert f" retention.bytes={retention_bytes} " in topic.tool("kafka-configs", "--describe", "--topic", topic.name)
+    return [command.split() for command in commands]
 
 
 def await_catalog(site: Site, retention_bytes: int) -> None:
@@ -186,12 +190,26 @@ def older_retention(backup: str) -> None:
             if backup == "recovered":
                 recover = ["storage", "recover", "--config", node.directory / "ottla.properties", "--execute"]
                 subprocess.run([os.environ["OTTLA_BIN"], *recover], check=True, stdout=subprocess.DEVNULL)
-        await_retention(topic, long)
+        await_suspension(site, topic, short)
         with site.keeping_objects(topic), site.stopped():
             pass
+        with site.keeping_objects(topic), site.outage():
+            with site.stopped():
+                pass
+            if backup == "recovered":
+                # Local segments alone exceed the retention, for longer than a start waits for the catalog.
+                topic.write(12)
+                time.sleep(17)
         topic.verify(seconds=30)
-        topic.alter(f"retention.bytes={short}")
-        until("a later change applies", lambda: topic.offset(EARLIEST) > 0)
+        lengthen, confirm = await_suspension(site, topic, short)
+        if backup == "stopped":
+            with site.keeping_objects(topic):
+                ottla(site.first, *lengthen)
+                node_health.expect_resolved(site.first, "remote-storage")
+            topic.alter(f"retention.bytes={short}")
+        else:
+            ottla(site.first, *confirm)
+        until("the operator's decision applies", lambda: topic.offset(EARLIEST) > 0)
 
 
 @scenarios("older-metadata-keeps-local-records", ["untiered", "copy-disabled"])
@@ -209,7 +227,8 @@ def older_local_retention(before: str) -> None:
             with site.stopped() as node:
                 damage(node.data, CLUSTER_METADATA, "older", older)
             time.sleep(QUIET_SECONDS)
-        await_retention(topic, long)
+        await_suspension(site, topic, RECORD_BYTES)
+        time.sleep(QUIET_SECONDS)
         expect(topic.offset(EARLIEST), 0, "the log start offset")
 
 
@@ -306,6 +325,19 @@ def only_the_total_retention_deletes_during_an_outage() -> None:
         expect_intact(unlimited)
         limited.wait_until_tiered()
         limited.verify(limited.offset(EARLIEST))
+
+
+@scenario
+def records_expire_after_a_restart_during_an_outage() -> None:
+    with running("restart-in-outage") as site:
+        topic = site.tiered("events")
+        copied = topic.offset(EARLIEST_LOCAL)
+        with site.outage():
+            with site.stopped():
+                pass
+            topic.write(6)
+            topic.alter("retention.ms=1000")
+            until("local segments expire", lambda: min(topic.segments(site.first)) > copied, 40)
 
 
 @scenarios("the-snapshot-repairs-the-only-metadata-log", ["deleted", "older"])

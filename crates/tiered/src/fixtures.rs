@@ -4,7 +4,9 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Timestamp};
 use ottla_replication::PartitionKey;
 use ottla_storage::EpochEntry;
+use serde_json::json;
 
+use crate::layout::Manifest;
 use crate::{Lineage, RemoteLog, RemoteSegment, SegmentState};
 
 fn entries(epochs: &[(i32, i64)]) -> Vec<EpochEntry> {
@@ -44,4 +46,18 @@ pub(crate) fn finished(segments: impl IntoIterator<Item = RemoteSegment>) -> Rem
 pub(crate) fn lineage(epochs: &[(i32, i64)], offsets: [i64; 3]) -> Lineage {
     let [log_start, local_start, log_end] = offsets.map(Offset);
     Lineage { epochs: entries(epochs), log_start, local_start, log_end }
+}
+
+/// Returns the manifest of a segment whose indexes have eight bytes.
+pub(crate) fn manifest(segment: &RemoteSegment) -> Vec<u8> {
+    let (size, range) = (segment.size_bytes, json!({"position": 0, "size": 8}));
+    let bare = json!({
+        "version": "1",
+        "compression": false,
+        "chunkIndex": {"type": "fixed", "originalChunkSize": size, "originalFileSize": size,
+            "transformedChunkSize": size, "finalTransformedChunkSize": size},
+        "segmentIndexes": {"offset": range, "timestamp": range, "producerSnapshot": range,
+            "leaderEpoch": range, "transaction": null},
+    });
+    Manifest::parse(bare.to_string().as_bytes()).unwrap().to_json(segment).unwrap()
 }

@@ -90,6 +90,13 @@ impl StoreIdentity {
         );
     }
 
+    /// Starts to adopt the store, unless the cluster has an identity or an adoption is running.
+    pub(crate) fn establish(&self) {
+        if self.id().is_none() && self.state.lock().waiting.is_empty() {
+            self.adopt(None, Box::new(drop));
+        }
+    }
+
     fn recorded_id(&self) -> Option<Uuid> {
         self.cache.image().config_value(&ConfigResource::default_broker(), KEY)?.parse().ok()
     }

@@ -5,6 +5,7 @@
 //! - [`layout`]: the objects of a segment, in the format of Aiven's plug-in.
 //! - [`reader`]: serves Fetch and ListOffsets requests from a bounded cache of downloads.
 //! - [`RemoteLogManager`]: copies segments, applies remote retention and deletes the segments of deleted topics.
+//! - `scrub`: checks that the store still has the segments that are only remote.
 //! - `catalog`: stores topic definitions and offsets beside the segments, for a restore.
 //! - [`ObjectStore`]: the interface that the server and the simulation implement.
 
@@ -27,6 +28,7 @@ mod remote_log;
 #[doc(hidden)]
 pub mod restore;
 mod retention;
+mod scrub;
 mod segment;
 mod stats;
 mod store;

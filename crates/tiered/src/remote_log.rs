@@ -1,5 +1,6 @@
 //! The remote segments of one partition.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -108,6 +109,14 @@ impl RemoteLog {
         self.segments.range((offset, Uuid::ZERO)..).map(|(_, segment)| segment)
     }
 
+    /// Returns the segments in every state that precede an end offset and id, the last first.
+    pub(crate) fn segments_before(
+        &self,
+        bound: (Offset, Uuid),
+    ) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+        self.segments.range(..bound).rev().map(|(_, segment)| segment)
+    }
+
     /// Returns the readable segments that end at or above `offset`, by end offset.
     pub fn finished_from(&self, offset: Offset) -> impl Iterator<Item = &Arc<RemoteSegment>> {
         self.segments_from(offset).filter(|segment| segment.state == SegmentState::CopyFinished)
@@ -151,6 +160,24 @@ impl RemoteLog {
                 && other.start <= offset
                 && other.last_epoch() == segment.last_epoch()
         })
+    }
+
+    /// Whether later copies, with any boundaries, hold the `offsets` of `segment`. `held_end` returns the offset
+    /// after a copy's last one in the lineage.
+    pub(crate) fn is_replaced(
+        &self,
+        segment: &RemoteSegment,
+        offsets: Range<i64>,
+        held_end: impl Fn(&RemoteSegment) -> Option<i64>,
+    ) -> bool {
+        let ends = std::iter::successors(Some(offsets.start), |next| {
+            let later = self.holding(Offset(*next)).filter(|it| it.event_time > segment.event_time);
+            later
+                .filter_map(|it| held_end(it))
+                .max()
+                .filter(|end| end > next && *next < offsets.end)
+        });
+        ends.last() >= Some(offsets.end)
     }
 
     /// Returns the first local offset that is not in remote storage. Local retention may delete the offsets
@@ -229,6 +256,22 @@ mod tests {
     fn copying_resumes_at_a_gap() {
         let log = finished([(0, 9), (5, 14), (20, 29)].map(|(a, b)| segment(a, b, &[(0, a)])));
         assert_eq!(log.first_uncopied(&lineage(&[(0, 0)], [0, 3, 40])), Offset(15));
+    }
+
+    #[test]
+    fn only_later_copies_of_all_its_offsets_replace_a_segment() {
+        let copy = |start, end, time| RemoteSegment {
+            event_time: ottla_protocol::ids::Timestamp(time),
+            ..segment(start, end, &[(0, start)])
+        };
+        for (start, time, is_replaced) in [(15, 3, true), (16, 3, false), (15, 0, false)] {
+            let log = finished([copy(10, 19, 1), copy(8, 14, 2), copy(start, 22, time)]);
+            assert_eq!(
+                log.is_replaced(&copy(10, 19, 1), 10..20, |it| Some(it.end.0 + 1)),
+                is_replaced,
+                "{start} {time}"
+            );
+        }
     }
 
     #[test]

@@ -47,6 +47,8 @@ pub(crate) enum RetentionHold {
     All,
     /// The catalog cannot be read. Local segments still expire, so that the disks do not fill.
     Remote,
+    /// The catalog cannot be read after a known rollback. Only the topics that are not being copied expire.
+    Copied,
     /// The catalog has a longer retention for these topics, and for no others.
     Topics(BTreeSet<Uuid>),
 }
@@ -56,13 +58,18 @@ impl RetentionHold {
 
     pub(crate) fn covers_remote(&self, topic: Uuid) -> bool {
         match self {
-            Self::All | Self::Remote => true,
+            Self::All | Self::Remote | Self::Copied => true,
             Self::Topics(topics) => topics.contains(&topic),
         }
     }
 
     pub(crate) fn covers_local(&self, topic: Uuid) -> bool {
         *self != Self::Remote && self.covers_remote(topic)
+    }
+
+    /// Like [`Self::covers_local`], for a topic that is untiered or has its copying disabled.
+    pub(crate) fn covers_uncopied(&self, topic: Uuid) -> bool {
+        *self != Self::Copied && self.covers_local(topic)
     }
 }
 

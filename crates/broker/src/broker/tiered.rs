@@ -57,7 +57,7 @@ impl TieredStorage {
             peers,
             controller: quorum.clone(),
             partitions: partitions.clone(),
-            disk,
+            disk: disk.clone(),
             snapshot_directory: PathBuf::from(broker_config.metadata_log_dir()),
             topic: config.as_ref().map(|config| config.metadata_topic.clone()).unwrap_or_default(),
             is_only_voter: quorum.is_alone(),
@@ -93,8 +93,8 @@ impl TieredStorage {
             partitions,
             manager: manager.clone(),
             groups,
-            metadata_log: quorum.clone(),
-            controller: quorum,
+            metadata_log: quorum,
+            disk,
         };
         let catalog = CatalogWriter::new(catalog_deps, source);
         Ok(Self { metadata, manager: Some(manager), catalog: Some(catalog) })

@@ -326,6 +326,8 @@ handles! {
     OTTLA_SELF_HEALING_MOVES_MAX: i32 = "ottla.self.healing.moves.max";
     OTTLA_SELF_HEALING_STATE: Option<String> = "ottla.self.healing.state";
     OTTLA_RECOVERY_HISTORY: Option<String> = "ottla.recovery.history";
+    OTTLA_REMOTE_STORAGE_CHECK_INTERVAL_MS: i64 = "ottla.remote.storage.check.interval.ms";
+    OTTLA_REMOTE_STORAGE_RETENTION_CONFIRMED_AT: i64 = "ottla.remote.storage.retention.confirmed.at";
     OTTLA_REMOTE_STORAGE_ID: Option<String> = "ottla.remote.storage.id";
     OTTLA_REMOTE_STORAGE_TOMBSTONES: Option<String> = "ottla.remote.storage.tombstones";
 }

@@ -37,6 +37,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     )
     .valid(AtLeast(0))
     .read(),
+    KeyDef::long(
+        "ottla.remote.storage.check.interval.ms",
+        Is("600000"),
+        "How often a leader checks that the store has the segments that are only remote; 0 disables \
+         the check. A broker checks at most two segments per second, with three requests each.",
+    )
+    .valid(AtLeast(0))
+    .read(),
     KeyDef::boolean(
         "remote.log.storage.system.enable",
         Is("false"),
@@ -310,5 +318,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     .cluster_wide()
     .read(),
     KeyDef::string("ottla.remote.storage.id", Null, "The identity of the cluster's object store. The first broker that uses the store sets it.").cluster_wide().read(),
+    KeyDef::long(
+        "ottla.remote.storage.retention.confirmed.at",
+        Is("0"),
+        "Confirms the topics' retention after a rollback of the cluster metadata. Catalogs from up to \
+         this time, in milliseconds since 1970, no longer suspend it. The health issue names the value.",
+    )
+    .valid(AtLeast(0))
+    .cluster_wide()
+    .read(),
     KeyDef::string("ottla.remote.storage.tombstones", Null, "The tiered topics that were most recently deleted or had their tiering disabled.").cluster_wide().internal().read(),
 ];

@@ -97,6 +97,14 @@ impl Log {
         Ok(first.map_or(self.log_start, |first| first.base.max(self.log_start)))
     }
 
+    /// Whether `retention.*` has passed the oldest local segment. An unreadable one has not expired.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_expired_segment(&self, high_watermark: Offset, now: Now) -> bool {
+        self.deletable(Limits::total(&self.config), high_watermark, now)
+            .is_ok_and(|count| count > 0)
+    }
+
     /// Returns the end of the sealed segments that exceed the local retention, whether or not they were uploaded.
     ///
     /// # Errors

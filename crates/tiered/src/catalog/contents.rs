@@ -35,6 +35,8 @@ pub(super) struct Contents {
     unknown_topics: BTreeSet<String>,
     /// Whether the cluster has or had a tiered topic of its own.
     is_needed: bool,
+    /// Whether the stored objects describe lost metadata, until the first merge.
+    is_rolled_back: bool,
     last_successor: Option<BrokerId>,
 }
 
@@ -49,18 +51,35 @@ impl Object {
 
 impl Contents {
     /// Starts from the objects in the store.
-    pub(super) fn stored(topics: Option<Topics>, offsets: Option<Offsets>) -> Self {
+    pub(super) fn stored(
+        topics: Option<Topics>,
+        offsets: Option<Offsets>,
+        is_rolled_back: bool,
+    ) -> Self {
         let mut changed = BTreeSet::new();
         changed.extend(topics.is_none().then_some(Object::Topics));
         changed.extend(offsets.is_none().then_some(Object::Offsets));
         let is_needed = topics.is_some() || offsets.is_some();
         let (topics, offsets) = (topics.unwrap_or_default(), offsets.unwrap_or_default());
         let unknown_topics = tiered_ids(&topics);
-        Self { topics, offsets, changed, unknown_topics, is_needed, last_successor: None }
+        Self {
+            topics,
+            offsets,
+            changed,
+            unknown_topics,
+            is_needed,
+            is_rolled_back,
+            last_successor: None,
+        }
     }
 
     pub(super) fn merge(&mut self, current: Description) {
         self.merge_topics(current.topics);
+        if std::mem::take(&mut self.is_rolled_back) {
+            self.outdate_offsets();
+            // The next process must not take a later change for a loss.
+            self.mark_changed();
+        }
         let tiered = tiered_ids(&self.topics);
         self.is_needed |= !tiered.is_empty() || !self.topics.deleted_topics.is_empty();
         self.merge_offsets(current.offsets, &tiered);
@@ -113,6 +132,16 @@ impl Contents {
         self.changed.extend([Object::Topics, Object::Offsets]);
     }
 
+    /// Lets any new description replace those of a discarded history, which may have higher leader epochs.
+    fn outdate_offsets(&mut self) {
+        let known =
+            self.offsets.partitions.iter_mut().filter(|(id, _)| !self.unknown_topics.contains(*id));
+        for offsets in known.flat_map(|(_, partitions)| partitions.values_mut()) {
+            (offsets.leader_epoch, offsets.epochs) = (-1, Vec::new());
+        }
+        self.offsets.coordinators.values_mut().for_each(|it| it.leader_epoch = -1);
+    }
+
     fn merge_topics(&mut self, mut next: Topics) {
         self.unknown_topics = std::mem::take(&mut self.unknown_topics)
             .into_iter()
@@ -135,7 +164,7 @@ impl Contents {
         for (topic, previous) in retained {
             let partitions = next.partitions.entry(topic.clone()).or_default();
             for (index, offsets) in previous {
-                partitions.entry(*index).or_insert(*offsets);
+                partitions.entry(*index).or_insert_with(|| offsets.clone());
             }
         }
         for (index, previous) in &self.offsets.coordinators {

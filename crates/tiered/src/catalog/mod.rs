@@ -2,7 +2,7 @@
 //!
 //! - `source`: describes the broker's current state.
 //! - `contents`: merges that description into what the broker wrote before.
-//! - `rollback`: restores the retention settings that older cluster metadata lacks.
+//! - `rollback`: suspends a retention that older cluster metadata has shortened.
 //!
 //! A round is a chain of store operations that owns all state, so at most one operation is in flight. The
 //! store's identity is read before every upload.
@@ -27,6 +27,7 @@ use serde::de::DeserializeOwned;
 
 use self::contents::{Contents, Object};
 pub use self::rollback::MetadataLog;
+use self::rollback::Suspensions;
 use self::source::Source;
 pub use self::source::{CatalogSource, CommittedOffsets};
 use crate::layout::cluster::{self, IDENTITY, Topics};
@@ -80,8 +81,7 @@ struct State {
     /// Whether `contents` includes the objects of the previous process.
     is_loaded: bool,
     contents: Contents,
-    /// The stored topics, if they come from lost metadata, until their retention is restored.
-    rolled_back: Option<Topics>,
+    suspensions: Suspensions,
     failing_since: Option<Monotonic>,
     rewrite_at: Option<Monotonic>,
 }
@@ -104,7 +104,10 @@ impl CatalogWriter {
         self.deps.runtime.submit(self.job(|this| this.begin_round(State::default())));
         let release = self.job(|this| {
             if !this.has_compared.load(Ordering::Acquire) {
-                this.source.hold_retention(&RetentionHold::Remote);
+                this.source.hold_retention(&match this.source.has_unsettled_rollback() {
+                    true => RetentionHold::Copied,
+                    false => RetentionHold::Remote,
+                });
             }
         });
         self.deps.runtime.submit_after(LOCAL_HOLD_MS, release);
@@ -115,56 +118,75 @@ impl CatalogWriter {
         self.is_closed.store(true, Ordering::Release);
     }
 
-    fn begin_round(self: &Arc<Self>, state: State) {
+    fn begin_round(self: &Arc<Self>, mut state: State) {
         match self.source.store_id() {
             None => {
-                self.hold_only(BTreeSet::new());
+                self.hold_retention(&mut state);
                 self.succeed(state);
             }
-            Some(store_id) if store_id == state.store_id && state.is_loaded => self.repair(state),
+            Some(store_id) if store_id == state.store_id && state.is_loaded => self.update(state),
             Some(store_id) => {
-                self.check_identity(State { store_id, is_loaded: false, ..state }, Self::load);
+                let mut peers = self.source.brokers();
+                peers.retain(|id| *id != self.deps.broker);
+                let state = State { store_id, is_loaded: false, ..state };
+                self.check_identity(state, |this, state| this.load_peers(state, peers));
             }
         }
+    }
+
+    /// Reads the other brokers' topics. This broker may have been down when a retention was raised.
+    fn load_peers(self: &Arc<Self>, state: State, mut unread: Vec<BrokerId>) {
+        let Some(peer) = unread.pop() else { return self.load_own(state) };
+        self.read(
+            state,
+            Object::Topics.name(peer),
+            1,
+            |this, mut state, topics: Option<Topics>| {
+                topics.iter().for_each(|it| state.suspensions.add(it, &*this.source));
+                this.load_peers(state, unread);
+            },
+        );
     }
 
     /// Reads this broker's objects. Their absence counts only in a store that has the identity.
-    fn load(self: &Arc<Self>, state: State) {
-        self.read_own(state, Object::Topics, 1, |this, state, topics: Option<Topics>| {
-            this.read_own(state, Object::Offsets, 1, |this, state, offsets| {
-                this.check_identity(state, |this, state| {
-                    let rolled_back =
-                        topics.as_ref().filter(|it| this.source.is_rolled_back(it)).cloned();
-                    let contents = Contents::stored(topics, offsets);
-                    this.repair(State { contents, rolled_back, is_loaded: true, ..state });
-                });
-            });
-        });
+    fn load_own(self: &Arc<Self>, state: State) {
+        self.read(
+            state,
+            Object::Topics.name(self.deps.broker),
+            1,
+            |this, state, topics: Option<Topics>| {
+                this.read(
+                    state,
+                    Object::Offsets.name(this.deps.broker),
+                    1,
+                    |this, state, offsets| {
+                        this.check_identity(state, |this, mut state| {
+                            topics.iter().for_each(|it| state.suspensions.add(it, &*this.source));
+                            let is_rolled_back =
+                                topics.as_ref().is_some_and(|it| this.source.is_rolled_back(it));
+                            let contents = Contents::stored(topics, offsets, is_rolled_back);
+                            this.update(State { contents, is_loaded: true, ..state });
+                        });
+                    },
+                );
+            },
+        );
     }
 
-    /// Restores the retention that the metadata has lost. Until then the catalog stays, as the only record of it.
-    fn repair(self: &Arc<Self>, mut state: State) {
-        let stored = state.rolled_back.as_ref();
-        let lost = stored.map(|it| self.source.lost_retention(it)).unwrap_or_default();
-        self.hold_only(lost.keys().copied().collect());
-        if let Some(first) = lost.values().next() {
-            self.source.restore_retention(&lost, self.deps.runtime.now());
-            let cause = format!(
-                "it has a longer retention than the older cluster metadata; run \
-                 `ottla config set {first}`"
-            );
-            return self.fail(state, &cause);
+    /// Holds and reports the retention of the suspended topics, and resumes that of all others.
+    fn hold_retention(&self, state: &mut State) {
+        let mut held = BTreeSet::new();
+        for (id, message) in state.suspensions.review(&*self.source, self.deps.runtime.now().wall) {
+            let subject = format!("retention of {id}");
+            if let Some(message) = message {
+                held.extend(id.parse::<Uuid>());
+                self.deps.problems.report(ProblemKind::Store, &subject, || message);
+            } else {
+                self.deps.problems.resolve(ProblemKind::Store, &subject);
+            }
         }
-        if state.rolled_back.take().is_some() {
-            // The next process must not take a later change for a loss.
-            state.contents.mark_changed();
-        }
-        self.update(state);
-    }
-
-    fn hold_only(&self, topics: BTreeSet<Uuid>) {
         self.has_compared.store(true, Ordering::Release);
-        self.source.hold_retention(&RetentionHold::Topics(topics));
+        self.source.hold_retention(&RetentionHold::Topics(held));
     }
 
     fn may_write(&self, state: &State) -> bool {
@@ -173,10 +195,13 @@ impl CatalogWriter {
 
     /// Merges the current state, and drops what one of the new leaders has described since.
     fn update(self: &Arc<Self>, mut state: State) {
+        self.hold_retention(&mut state);
         if !self.may_write(&state) {
             return self.succeed(state);
         }
-        state.contents.merge(self.source.describe());
+        let mut current = self.source.describe();
+        state.suspensions.keep_in(&mut current.topics);
+        state.contents.merge(current);
         if state.rewrite_at.take_if(|at| *at <= self.deps.runtime.monotonic()).is_some() {
             state.contents.mark_changed();
         }
@@ -247,27 +272,26 @@ impl CatalogWriter {
         self.deps.store.get(key, None, then);
     }
 
-    /// Reads one of this broker's objects. `next` gets `None` if it is missing or corrupt.
-    fn read_own<T: DeserializeOwned>(
+    /// Reads a catalog object. `next` gets `None` if it is missing or corrupt.
+    fn read<T: DeserializeOwned>(
         self: &Arc<Self>,
         state: State,
-        object: Object,
+        name: String,
         attempt: u8,
         next: impl FnOnce(&Arc<Self>, State, Option<T>) + Send + 'static,
     ) {
-        let name = object.name(self.deps.broker);
         let key = self.key(&state, &name);
         let then = self.resume(move |this, result: Result<Bytes, _>| match result {
             Ok(json) => {
                 let parsed = serde_json::from_slice(&json).inspect_err(|error| {
-                    tracing::warn!("replacing the corrupt {name} in remote storage: {error}");
+                    tracing::warn!("ignoring the corrupt {name} in remote storage: {error}");
                 });
                 next(this, state, parsed.ok());
             }
             Err(error) => match error.kind {
                 StoreErrorKind::Denied if attempt < DENIED_READS_MAX => {
                     this.check_identity(state, move |this, state| {
-                        this.read_own(state, object, attempt + 1, next)
+                        this.read(state, name, attempt + 1, next)
                     });
                 }
                 StoreErrorKind::NotFound | StoreErrorKind::Denied => next(this, state, None),
@@ -294,8 +318,8 @@ impl CatalogWriter {
                 )
             });
         }
-        let holds_retention = !state.is_loaded || state.rolled_back.is_some();
-        let delay_ms = if holds_retention && !is_lasting { 0 } else { self.source.interval_ms() };
+        // All retention waits for the first load.
+        let delay_ms = if state.is_loaded || is_lasting { self.source.interval_ms() } else { 0 };
         self.schedule_round(state, delay_ms);
     }
 

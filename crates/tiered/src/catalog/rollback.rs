@@ -1,30 +1,33 @@
 //! Keeps cluster metadata from a backup from shortening a topic's retention.
 //!
 //! The catalog names the metadata record that it describes. If the metadata lacks that record, a shorter
-//! retention is no decision of an operator, so the broker sets the catalog's value again.
+//! retention is no decision of an operator, so the broker suspends it until one raises or confirms it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use ottla_config::{TopicConfig, enables_tiering};
-use ottla_metadata::{ConfigResource, Image, RecoveryHistory, TopicImage};
-use ottla_protocol::Uuid;
-use ottla_protocol::ids::Offset;
-use ottla_protocol::messages::IncrementalAlterConfigsRequest;
-use ottla_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
+use ottla_metadata::{Image, RecoveryHistory};
+use ottla_protocol::ids::{Offset, Timestamp};
 
+use super::source::Source;
 use crate::layout::cluster::{Topic, Topics};
 use crate::retention::Retention;
-
-/// The most topics in one request, far below the controller's limit of records per operation.
-const TOPICS_PER_REQUEST: usize = 1000;
 
 /// Reads the local metadata log.
 pub trait MetadataLog: Send + Sync {
     /// Returns the checksum of the batch that contains `offset`; `None` if the log does not have it.
     fn checksum_at(&self, offset: Offset) -> Option<u32>;
+}
+
+/// The topics whose `retention.*` is suspended, by id.
+#[derive(Default)]
+pub(super) struct Suspensions(BTreeMap<String, Suspension>);
+
+/// A topic as lost metadata defined it.
+pub(super) struct Suspension {
+    pub(super) topic: Topic,
+    /// When a broker wrote that definition.
+    pub(super) time_ms: i64,
 }
 
 /// The retention settings that a topic has lost.
@@ -34,10 +37,62 @@ pub(super) struct LostRetention {
     pub(super) settings: BTreeMap<&'static str, i64>,
 }
 
-impl std::fmt::Display for LostRetention {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "topic {}", self.topic)?;
-        self.settings.iter().try_for_each(|(name, value)| write!(f, " {name}={value}"))
+impl Suspensions {
+    /// Adds the topics that have lost a longer retention, according to one broker's catalog.
+    pub(super) fn add(&mut self, stored: &Topics, source: &dyn Source) {
+        let lost_at = source.is_rolled_back(stored).then_some(stored.time_ms);
+        for (id, topic) in stored.topics.iter().filter(|(_, it)| enables_tiering(&it.settings)) {
+            let Some(time_ms) = stored.unconfirmed_topics.get(id).copied().or(lost_at) else {
+                continue;
+            };
+            let suspension = Suspension { topic: topic.clone(), time_ms };
+            if self.0.get(id).is_none_or(|known| known.time_ms < time_ms)
+                && source.lost_retention(id, &suspension).is_some()
+            {
+                self.0.insert(id.clone(), suspension);
+            }
+        }
+    }
+
+    /// Ends the suspensions that the operator has settled. Returns a message for each of the others, and `None` for those.
+    pub(super) fn review(
+        &mut self,
+        source: &dyn Source,
+        now: Timestamp,
+    ) -> BTreeMap<String, Option<String>> {
+        let mut messages = BTreeMap::new();
+        self.0.retain(|id, suspension| {
+            let lost = source.lost_retention(id, suspension);
+            let confirmation = now.0.max(suspension.time_ms);
+            messages.insert(id.clone(), lost.as_ref().map(|it| it.message(confirmation)));
+            lost.is_some()
+        });
+        messages
+    }
+
+    /// Keeps the lost settings in the next catalog, which is their only record.
+    pub(super) fn keep_in(&self, next: &mut Topics) {
+        for (id, Suspension { topic: lost, time_ms }) in &self.0 {
+            if let Some(topic) = next.topics.get_mut(id) {
+                (topic.settings, topic.inherited) = (lost.settings.clone(), lost.inherited.clone());
+                next.unconfirmed_topics.insert(id.clone(), *time_ms);
+            }
+        }
+    }
+}
+
+impl LostRetention {
+    fn message(&self, confirmation: i64) -> String {
+        let settings: Vec<_> =
+            self.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        format!(
+            "the retention of topic {0} is suspended, because it was longer before the cluster metadata \
+             was rolled back. Run `ottla config set topic {0} {1}`, or confirm the current retention of \
+             all topics with `ottla config set broker default \
+             ottla.remote.storage.retention.confirmed.at={confirmation}`",
+            self.topic,
+            settings.join(" ")
+        )
     }
 }
 
@@ -53,27 +108,8 @@ pub(super) fn is_rolled_back(stored: &Topics, image: &Image, log: &dyn MetadataL
             .is_some_and(|(old, new)| old != new)
 }
 
-/// Returns the tiered topics of `stored` whose retention is shorter in any of their `current` configurations.
-pub(super) fn lost_retention(
-    stored: &Topics,
-    image: &Image,
-    defaults: &TopicConfig,
-    current: impl Fn(&TopicImage) -> Vec<Arc<TopicConfig>>,
-) -> BTreeMap<Uuid, LostRetention> {
-    let compare = |(id, topic): (&String, &Topic)| {
-        let id = id.parse().ok().filter(|_| enables_tiering(&topic.settings))?;
-        let live = image.topic_by_id(id)?;
-        let (config, _) = defaults.clone().with(&topic.inherited).0.with(&topic.settings);
-        let settings: BTreeMap<_, _> =
-            current(live).iter().flat_map(|now| extension(now, Retention::of(&config))).collect();
-        (!settings.is_empty())
-            .then(|| (id, LostRetention { topic: live.name.to_string(), settings }))
-    };
-    stored.topics.iter().filter_map(compare).collect()
-}
-
 /// Returns the settings that make `config` retain at least `wanted`.
-fn extension(config: &TopicConfig, wanted: Retention) -> Vec<(&'static str, i64)> {
+pub(super) fn extension(config: &TopicConfig, wanted: Retention) -> Vec<(&'static str, i64)> {
     let (now, mut settings) = (Retention::of(config), Vec::new());
     for (total, local, wanted, now) in [
         ("retention.ms", "local.retention.ms", wanted.ms, now.ms),
@@ -88,27 +124,4 @@ fn extension(config: &TopicConfig, wanted: Retention) -> Vec<(&'static str, i64)
         }
     }
     settings
-}
-
-/// Builds the request that sets the first of the `lost` settings again, and logs them.
-pub(super) fn repair_request(
-    lost: &BTreeMap<Uuid, LostRetention>,
-) -> IncrementalAlterConfigsRequest {
-    let config = |(name, value): (&&str, &i64)| AlterableConfig {
-        name: (*name).into(),
-        value: Some(value.to_string().into()),
-        ..Default::default()
-    };
-    let resources = lost.values().take(TOPICS_PER_REQUEST).map(|lost| {
-        tracing::warn!(
-            "restoring {lost} from remote storage, because the cluster metadata is older"
-        );
-        AlterConfigsResource {
-            resource_type: ConfigResource::TOPIC,
-            resource_name: lost.topic.as_str().into(),
-            configs: lost.settings.iter().map(config).collect(),
-            ..Default::default()
-        }
-    });
-    IncrementalAlterConfigsRequest { resources: resources.collect(), ..Default::default() }
 }

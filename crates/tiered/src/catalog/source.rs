@@ -1,6 +1,7 @@
 //! Describes the topics in a broker's metadata, the tiered partitions that it leads, and its groups' offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_config::keys::{self, Kind};
@@ -8,19 +9,25 @@ use ottla_config::{
     BrokerConfig, REMOTE_STORAGE_ID as STORE_ID, RestoreState, Settings, TopicConfig,
     describe_topic, enables_tiering, may_be_tiered,
 };
-use ottla_metadata::{Command, ConfigResource, Image, RemoteTombstone, TopicImage};
+use ottla_metadata::{ConfigResource, Image, PastRecovery, RemoteTombstone, TopicImage};
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::{BrokerId, Now, Offset, PartitionIndex};
+use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
 use ottla_replication::Partitions;
-use ottla_rpc::ControllerClient;
 use ottla_runtime::MetadataCache;
+use ottla_storage::Disk;
+use ottla_storage::dirs::files;
 
-use super::rollback::{self, LostRetention, MetadataLog};
+use super::rollback::{self, LostRetention, MetadataLog, Suspension};
 use crate::layout::cluster::{Coordinator, Offsets, PartitionOffsets, Topic, Topics};
-use crate::retention::RetentionHold;
+use crate::retention::{Retention, RetentionHold};
 use crate::{PartitionStatus, RemoteLogManager};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The file with the id of the last recovery that has shortened no unconfirmed retention, or with `SUSPENDED`.
+const CHECKED_FILE: &str = "ottla-retention-checked";
+const SUSPENDED: &str = "suspended";
+/// The most leader epochs that describe a partition's uncopied offsets.
+const EPOCHS_MAX: usize = 32;
 
 /// The settings whose defaults decide which records a topic retains.
 const INHERITED: [&str; 5] = [
@@ -50,8 +57,8 @@ pub struct CatalogSource {
     pub groups: Arc<dyn CommittedOffsets>,
     /// The local metadata log.
     pub metadata_log: Arc<dyn MetadataLog>,
-    /// The active controller.
-    pub controller: Arc<dyn ControllerClient>,
+    /// The disk of the metadata log directory.
+    pub disk: Arc<dyn Disk>,
 }
 
 /// A broker's current topics and offsets.
@@ -68,10 +75,12 @@ pub(super) trait Source: Send + Sync {
     /// False if the broker's metadata may be outdated.
     fn is_current(&self) -> bool;
     fn is_rolled_back(&self, stored: &Topics) -> bool;
-    /// Returns the topics that retain less than in `stored`.
-    fn lost_retention(&self, stored: &Topics) -> BTreeMap<Uuid, LostRetention>;
-    /// Asks the controller to set the `lost` settings, without waiting for its response.
-    fn restore_retention(&self, lost: &BTreeMap<Uuid, LostRetention>, now: Now);
+    /// Whether a recovery has not been compared with the catalog yet, or the last comparison suspended a topic.
+    fn has_unsettled_rollback(&self) -> bool;
+    /// Returns the registered brokers.
+    fn brokers(&self) -> Vec<BrokerId>;
+    /// Returns the settings that a topic needs to retain as much as `lost`, unless the operator has confirmed less.
+    fn lost_retention(&self, topic_id: &str, lost: &Suspension) -> Option<LostRetention>;
     fn hold_retention(&self, hold: &RetentionHold);
     fn describe(&self) -> Description;
     /// Returns the current leaders of the partitions and coordinators in `offsets`.
@@ -96,25 +105,48 @@ impl Source for CatalogSource {
         rollback::is_rolled_back(stored, &self.cache.image(), &*self.metadata_log)
     }
 
-    fn lost_retention(&self, stored: &Topics) -> BTreeMap<Uuid, LostRetention> {
-        let (image, defaults) = (self.cache.image(), TopicConfig::defaults(&self.cache.config()));
-        rollback::lost_retention(stored, &image, &defaults, |topic| {
-            let overrides = image.config(&ConfigResource::topic(&topic.name)).cloned();
-            let (config, _) = defaults.clone().with(&overrides.unwrap_or_default());
-            // A replica applies a change after the image has it.
-            let replicas =
-                topic.partitions().filter_map(|(index, _)| self.partitions.get(topic.id, index.0));
-            replicas.map(|it| it.topic_config()).chain([Arc::new(config)]).collect()
-        })
+    fn brokers(&self) -> Vec<BrokerId> {
+        self.cache.image().brokers().map(|broker| broker.id).collect()
     }
 
-    fn restore_retention(&self, lost: &BTreeMap<Uuid, LostRetention>, now: Now) {
-        let command = Command::IncrementalAlterConfigs(rollback::repair_request(lost));
-        drop(self.controller.send_command(now, command));
+    fn lost_retention(&self, topic_id: &str, lost: &Suspension) -> Option<LostRetention> {
+        let (broker, image) = (self.cache.config(), self.cache.image());
+        let (topic, defaults) =
+            (image.topic_by_id(topic_id.parse().ok()?)?, TopicConfig::defaults(&broker));
+        let overrides = image.config(&ConfigResource::topic(&topic.name)).cloned();
+        let (current, _) = defaults.clone().with(&overrides.unwrap_or_default());
+        let wanted =
+            match broker.get(keys::OTTLA_REMOTE_STORAGE_RETENTION_CONFIRMED_AT) >= lost.time_ms {
+                true => Retention::of(&current),
+                false => Retention::of(
+                    &defaults.with(&lost.topic.inherited).0.with(&lost.topic.settings).0,
+                ),
+            };
+        // A replica applies a change after the image has it.
+        let replicas =
+            topic.partitions().filter_map(|(index, _)| self.partitions.get(topic.id, index.0));
+        let configs = replicas.map(|it| it.topic_config()).chain([Arc::new(current)]);
+        let settings: BTreeMap<_, _> =
+            configs.flat_map(|it| rollback::extension(&it, wanted)).collect();
+        (!settings.is_empty()).then(|| LostRetention { topic: topic.name.to_string(), settings })
     }
 
     fn hold_retention(&self, hold: &RetentionHold) {
-        self.manager.hold_retention(hold);
+        let (true, RetentionHold::Topics(held)) = (self.manager.hold_retention(hold), hold) else {
+            return;
+        };
+        let state = if held.is_empty() { self.last_recovery() } else { SUSPENDED.to_owned() };
+        if !self.has_stored(&state)
+            && let Err(error) = files::replace(&*self.disk, &self.checked_path(), state.as_bytes())
+        {
+            tracing::warn!(
+                "failed to record the comparison with the catalog: {error}; check the disk"
+            );
+        }
+    }
+
+    fn has_unsettled_rollback(&self) -> bool {
+        !self.has_stored(&self.last_recovery())
     }
 
     fn describe(&self) -> Description {
@@ -154,19 +186,40 @@ impl Source for CatalogSource {
 }
 
 impl CatalogSource {
+    fn last_recovery(&self) -> String {
+        PastRecovery::latest(&self.cache.image())
+            .map(|it| format!("{:016x}", it.id))
+            .unwrap_or_default()
+    }
+
+    fn checked_path(&self) -> PathBuf {
+        Path::new(self.cache.static_config().metadata_log_dir()).join(CHECKED_FILE)
+    }
+
+    fn has_stored(&self, state: &str) -> bool {
+        files::read_text(&*self.disk, &self.checked_path())
+            .is_ok_and(|it| it.unwrap_or_default() == state)
+    }
+
     /// Returns `None` while a new leader's high watermark may be behind the previous leader's (KIP-207).
     fn leader_offsets(&self, status: &PartitionStatus) -> Option<PartitionOffsets> {
         let partition = self.partitions.get(status.name.topic_id, status.name.index.0)?;
         let leader_epoch = partition.leader_epoch();
-        let led =
-            partition.with_log(Some(leader_epoch), |log, offsets| (offsets, log.released_end()));
-        let (offsets, released_end) = led.ok().filter(|(offsets, _)| !offsets.is_young)?;
-        Some(PartitionOffsets {
-            leader_epoch: leader_epoch.0,
-            log_start: released_end.0,
-            copied_end: status.highest_remote.plus(1).max(offsets.log_start).0,
-            high_watermark: offsets.high_watermark.0,
-        })
+        let described = partition.with_log(Some(leader_epoch), |log, offsets| {
+            let (copied_end, all) =
+                (status.highest_remote.plus(1).max(offsets.log_start), log.epochs());
+            let first =
+                all.partition_point(|entry| entry.start_offset <= copied_end).saturating_sub(1);
+            let epochs = all.iter().skip(first.max(all.len().saturating_sub(EPOCHS_MAX)));
+            (!offsets.is_young).then(|| PartitionOffsets {
+                leader_epoch: leader_epoch.0,
+                log_start: log.released_end().0,
+                copied_end: copied_end.0,
+                high_watermark: offsets.high_watermark.0,
+                epochs: epochs.map(|entry| (entry.epoch.0, entry.start_offset.0)).collect(),
+            })
+        });
+        described.ok().flatten()
     }
 }
 
@@ -193,6 +246,8 @@ pub(super) fn topics_of(image: &Image, config: &BrokerConfig) -> Topics {
         next_producer_id: image.producer_id_block().map_or(0, |block| block.next),
         topics: topics.collect(),
         deleted_topics: deleted.map(|(id, _)| id.to_string()).collect(),
+        unconfirmed_topics: BTreeMap::new(),
+        interval_ms: config.get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS).try_into().ok(),
     }
 }
 

@@ -6,7 +6,7 @@ use ottla_metadata::{ConfigResource, Image};
 use ottla_protocol::MetadataRecord;
 use ottla_protocol::messages::TopicRecord;
 
-use super::rollback::LostRetention;
+use super::rollback::{LostRetention, Suspension};
 use super::source::{Description, topics_of};
 use super::*;
 use crate::layout::cluster::{Coordinator, Offsets, PartitionOffsets, Topic, Topics};
@@ -21,7 +21,7 @@ struct Broker {
     is_fenced: bool,
     current: Description,
     leaders: BTreeSet<BrokerId>,
-    lost: BTreeMap<Uuid, LostRetention>,
+    is_confirmed: bool,
     hold: Option<RetentionHold>,
 }
 
@@ -35,13 +35,19 @@ impl Source for Mutex<Broker> {
     fn is_current(&self) -> bool {
         !self.lock().is_fenced
     }
-    fn is_rolled_back(&self, _: &Topics) -> bool {
-        !self.lock().lost.is_empty()
+    fn is_rolled_back(&self, stored: &Topics) -> bool {
+        stored.metadata_offset > self.lock().current.topics.metadata_offset
     }
-    fn lost_retention(&self, _: &Topics) -> BTreeMap<Uuid, LostRetention> {
-        self.lock().lost.clone()
+    fn has_unsettled_rollback(&self) -> bool {
+        false
     }
-    fn restore_retention(&self, _: &BTreeMap<Uuid, LostRetention>, _: ottla_protocol::ids::Now) {}
+    fn brokers(&self) -> Vec<BrokerId> {
+        vec![BrokerId(1), BrokerId(2)]
+    }
+    fn lost_retention(&self, _: &str, lost: &Suspension) -> Option<LostRetention> {
+        (lost.topic.settings.contains_key("retention.ms") && !self.lock().is_confirmed)
+            .then(|| LostRetention { topic: "t".into(), settings: [("retention.ms", -1)].into() })
+    }
     fn hold_retention(&self, hold: &RetentionHold) {
         self.lock().hold = Some(hold.clone());
     }
@@ -307,23 +313,43 @@ fn only_own_topics_and_portable_settings_are_described() {
 }
 
 #[test]
-fn the_catalog_and_the_hold_stay_until_a_lost_retention_is_restored() {
+fn a_longer_retention_in_any_lost_catalog_is_kept_across_restarts_until_the_confirmation() {
+    for name in [TOPICS, "topics-2.json"] {
+        let (mut rig, id) = (Rig::new(), Uuid([7; 16]));
+        let topic = |text| (id.to_string(), Topic { settings: settings(text), ..Topic::default() });
+        let topics = [topic("remote.storage.enable=true retention.ms=-1")].into();
+        let lost = Topics { metadata_offset: 7, topics, ..Topics::default() };
+        rig.put(name, &serde_json::to_vec(&lost).unwrap());
+        rig.broker.lock().current.topics.topics.extend([topic("remote.storage.enable=true")]);
+        for epoch in 1..4 {
+            rig.broker.lock().current.offsets = offsets(epoch);
+            rig.restart();
+            rig.run(3);
+            assert_eq!(rig.broker.lock().hold, Some(RetentionHold::Topics([id].into())), "{name}");
+            assert_eq!(rig.offsets(), offsets(epoch), "{name}");
+            // The metadata log no longer shows the rollback.
+            rig.broker.lock().current.topics.metadata_offset = 9;
+        }
+        let problem = rig.problems.of(ProblemKind::Store).pop_first().unwrap().1;
+        assert!(problem.contains("`ottla config set topic t retention.ms=-1`"), "{problem}");
+        rig.broker.lock().is_confirmed = true;
+        rig.run(3);
+        assert_eq!(rig.broker.lock().hold, Some(RetentionHold::NONE));
+        assert_eq!(rig.read::<Topics>(TOPICS).topics, rig.broker.lock().current.topics.topics);
+        assert!(rig.problems.of(ProblemKind::Store).is_empty());
+    }
+}
+
+#[test]
+fn the_offsets_of_a_discarded_history_lose_to_any_others() {
     let mut rig = Rig::new();
-    rig.run(3);
-    let lost = LostRetention { topic: "t".into(), settings: [("retention.ms", -1)].into() };
-    rig.broker.lock().lost.insert(Uuid::ONE, lost);
     rig.broker.lock().current.topics.metadata_offset = 7;
-    rig.restart();
-    rig.run(20);
-    assert_eq!(rig.broker.lock().hold, Some(RetentionHold::Topics([Uuid::ONE].into())));
-    assert_eq!(rig.read::<Topics>(TOPICS).metadata_offset, 0);
-    let problem = &rig.problems.of(ProblemKind::Store)[SUBJECT];
-    assert!(problem.contains("`ottla config set topic t retention.ms=-1`"), "{problem}");
-    rig.broker.lock().lost.clear();
     rig.run(3);
-    assert_eq!(rig.broker.lock().hold, Some(RetentionHold::NONE));
-    assert_eq!(rig.read::<Topics>(TOPICS).metadata_offset, 7);
-    assert!(rig.problems.of(ProblemKind::Store).is_empty());
+    rig.broker.lock().current.topics.metadata_offset = 6;
+    rig.broker.lock().current.offsets = Offsets::default();
+    rig.restart();
+    rig.run(3);
+    assert_eq!(rig.offsets(), offsets(-1));
 }
 
 #[test]
@@ -334,21 +360,4 @@ fn local_segments_expire_although_the_store_never_responds() {
         rig.host.run_due();
         assert_eq!(rig.broker.lock().hold, hold);
     }
-}
-
-/// The request names its topic, so the catalog's name could change the retention of another one.
-#[test]
-fn a_lost_retention_goes_to_the_topic_with_the_same_id() {
-    let (id, mut image) = (Uuid([7; 16]), Image::default());
-    image
-        .apply(&TopicRecord { name: "t".into(), topic_id: id, ..Default::default() }.into())
-        .unwrap();
-    let settings = settings("remote.storage.enable=true retention.ms=-1");
-    let topic = Topic { name: "other".into(), settings, ..Topic::default() };
-    let stored = Topics { topics: [(id.to_string(), topic)].into(), ..Topics::default() };
-    let defaults = Arc::new(ottla_config::TopicConfig::defaults(
-        &BrokerConfig::load(None, &[("node.id", "1")]).unwrap().0,
-    ));
-    let lost = rollback::lost_retention(&stored, &image, &defaults, |_| vec![defaults.clone()]);
-    assert_eq!(lost[&id].to_string(), "topic t retention.ms=-1");
 }

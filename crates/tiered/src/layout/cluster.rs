@@ -53,6 +53,12 @@ pub struct Topics {
     pub topics: BTreeMap<String, Topic>,
     /// The ids of the tiered topics that were recently deleted.
     pub deleted_topics: BTreeSet<String>,
+    /// The topics whose settings here come from lost metadata with a longer retention, with the time of that catalog.
+    #[serde(default)]
+    pub unconfirmed_topics: BTreeMap<String, i64>,
+    /// How often the broker writes its changes.
+    #[serde(default)]
+    pub interval_ms: Option<u64>,
 }
 
 /// A topic's definition.
@@ -84,7 +90,7 @@ pub struct Offsets {
 }
 
 /// A leader's offsets.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionOffsets {
     /// The leader epoch. The description with the highest one is the newest.
     pub leader_epoch: i32,
@@ -94,6 +100,10 @@ pub struct PartitionOffsets {
     pub copied_end: i64,
     /// The high watermark.
     pub high_watermark: i64,
+    /// The last leader epochs of the uncopied offsets, with their start offsets. They expose the segments of a
+    /// discarded history before any other segment replaces those.
+    #[serde(default)]
+    pub epochs: Vec<(i32, i64)>,
 }
 
 /// The committed offsets for tiered topics in one partition of `__consumer_offsets`.

@@ -1,6 +1,7 @@
 //! The plug-in's custom metadata: a section of tagged fields, as in Kafka's flexible messages (KIP-482).
 
 use bytes::Bytes;
+use ottla_protocol::ids::Timestamp;
 
 use crate::RemoteSegment;
 
@@ -11,6 +12,7 @@ const PATH_TAG: u64 = 2;
 const FLAGS_TAG: u64 = 20_300;
 /// The path of a borrowed segment. The plug-in and earlier releases must not find it, or they could delete it.
 const BORROWED_PATH_TAG: u64 = 20_299;
+const KEPT_UNTIL_TAG: u64 = 20_301;
 
 /// Ottla's additions to a segment's custom metadata.
 #[doc(hidden)]
@@ -22,6 +24,8 @@ pub struct SegmentFlags {
     pub has_foreign_producers: bool,
     /// The leader's local segment is corrupt, so a follower must copy these offsets.
     pub needs_follower: bool,
+    /// Until when the objects outlast the segment's deletion, because the takeover of its topic may be a mistake.
+    pub kept_until: Option<Timestamp>,
 }
 
 impl SegmentFlags {
@@ -33,11 +37,18 @@ impl SegmentFlags {
         decoded.map(|(_, flags)| flags).unwrap_or_default()
     }
 
-    const fn from_bits(bits: u8) -> Self {
+    /// Whether the objects must not be deleted yet.
+    #[must_use]
+    pub fn is_kept(self, now: Timestamp) -> bool {
+        self.kept_until > Some(now)
+    }
+
+    const fn with_bits(self, bits: u8) -> Self {
         Self {
             is_borrowed: bits & 1 != 0,
             has_foreign_producers: bits & 2 != 0,
             needs_follower: bits & 4 != 0,
+            ..self
         }
     }
 
@@ -86,6 +97,7 @@ impl CustomMetadata {
             }
         }
         fields.extend((flags.bits() != 0).then(|| (FLAGS_TAG, vec![flags.bits()])));
+        fields.extend(flags.kept_until.map(|at| (KEPT_UNTIL_TAG, at.0.to_be_bytes().to_vec())));
         let mut out = Vec::new();
         put_varint(&mut out, fields.len() as u64);
         for (tag, value) in &fields {
@@ -118,7 +130,10 @@ impl CustomMetadata {
                 }
                 PREFIX_TAG => fields.prefix = Some(compact_string(value)?),
                 PATH_TAG | BORROWED_PATH_TAG => fields.path = Some(compact_string(value)?),
-                FLAGS_TAG => flags = SegmentFlags::from_bits(*value.first()?),
+                FLAGS_TAG => flags = flags.with_bits(*value.first()?),
+                KEPT_UNTIL_TAG => {
+                    flags.kept_until = Some(Timestamp(i64::from_be_bytes(*value.first_chunk()?)))
+                }
                 _ => {}
             }
         }

@@ -23,6 +23,8 @@ pub use chunks::ChunkIndex;
 pub use custom::{CustomMetadata, SegmentFlags};
 pub(crate) use manifest::{IndexKind, MANIFEST_BYTES_MAX};
 pub use manifest::{Manifest, ManifestError};
+#[doc(hidden)]
+pub use probe::Probe;
 pub(crate) use upload::Corruption;
 #[cfg(test)]
 pub(crate) use upload::Source;

@@ -301,11 +301,9 @@ impl RemoteLogManager {
         self.identity.verify(self.callback(
             move |this, found: Result<Identity, String>| match found {
                 Ok(identity) if identity.owns(attempt.name.topic_id) => next(this, attempt),
-                Ok(_) => this.attempt_failed(
-                    attempt,
-                    "another cluster has taken ownership of the topic; delete it here, \
-                     which keeps its objects",
-                ),
+                Ok(_) => {
+                    this.attempt_failed(attempt, "another cluster has taken ownership of the topic")
+                }
                 Err(cause) => this.attempt_failed(attempt, &cause),
             },
         ));

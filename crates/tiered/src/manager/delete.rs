@@ -1,7 +1,7 @@
 //! Deletes remote segments: DELETE_SEGMENT_STARTED, the objects, then DELETE_SEGMENT_FINISHED.
 //!
 //! The keys come from the metadata alone. After a failure or a crash, the segments are still named there, and
-//! the next round selects them again.
+//! the next round selects them again. So it does with those that a takeover keeps, which stay marked until then.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -79,7 +79,13 @@ impl Deletions {
 
 impl RemoteLogManager {
     /// Replaces the segments that a partition has yet to delete.
-    pub(super) fn request_deletion(&self, key: PartitionKey, segments: Segments, reason: Reason) {
+    pub(super) fn request_deletion(
+        &self,
+        key: PartitionKey,
+        mut segments: Segments,
+        reason: Reason,
+    ) {
+        segments.retain(|it| it.state != SegmentState::DeleteStarted || !self.is_kept(it));
         let mut deletions = self.deletions.lock();
         if segments.is_empty() {
             deletions.pending.remove(&key);
@@ -157,7 +163,16 @@ impl RemoteLogManager {
         self.deps.metadata.write(events, then);
     }
 
-    fn delete_marked(&self, key: PartitionKey, segments: Segments, reason: Reason) {
+    fn is_kept(&self, segment: &RemoteSegment) -> bool {
+        SegmentFlags::of(segment).is_kept(self.deps.runtime.now().wall)
+    }
+
+    fn delete_marked(&self, key: PartitionKey, mut segments: Segments, reason: Reason) {
+        for segment in segments.extract_if(.., |it| self.is_kept(it)) {
+            tracing::info!(
+                "keeping the objects of remote {segment} until the deletion delay of its takeover ends"
+            );
+        }
         let Some(first) = segments.first() else { return self.end_deletion(key, true) };
         self.stats.topic(&first.topic).delete_requests.add(segments.len() as u64);
         self.delete_from_store(segments.clone(), reason.text(), move |this, result| match result {
@@ -173,7 +188,7 @@ impl RemoteLogManager {
         reason: &'static str,
         then: impl FnOnce(&Self, Result<(), String>) + Send + 'static,
     ) {
-        segments.retain(|segment| !SegmentFlags::of(segment).is_borrowed);
+        segments.retain(|segment| !SegmentFlags::of(segment).is_borrowed && !self.is_kept(segment));
         if segments.is_empty() {
             return then(self, Ok(()));
         }

@@ -54,6 +54,7 @@ use crate::metadata::RemoteLogMetadata;
 use crate::quota::ByteQuota;
 use crate::reader::{ReaderDeps, RemoteReader};
 use crate::retention::RetentionHold;
+use crate::scrub::{Scrub, ScrubDeps};
 use crate::{
     MetadataEvent, ObjectStore, PartitionStatus, ProblemKind, Problems, RemoteJob, RemoteLog,
     RemoteSegment, RemoteStats, SegmentState,
@@ -113,6 +114,7 @@ pub struct RemoteLogManager {
     outages: Mutex<Outages>,
     retention_hold: Mutex<RetentionHold>,
     identity: Arc<StoreIdentity>,
+    scrub: Arc<Scrub>,
     /// The segments that no leader's log includes, as problems of the kind [`ProblemKind::Object`].
     discarded: Problems,
     /// When the store is checked next; never while a check runs.
@@ -135,8 +137,17 @@ impl RemoteLogManager {
             stats: stats.clone(),
             problems: deps.problems.clone(),
         });
-
+        let judge = reader.clone();
+        let scrub = Scrub::new(ScrubDeps {
+            runtime: deps.runtime.clone(),
+            store: deps.store.clone(),
+            layout: Layout::new(&deps.config),
+            problems: deps.problems.clone(),
+            interval_ms: deps.cache.config().get(keys::OTTLA_REMOTE_STORAGE_CHECK_INTERVAL_MS),
+            is_lost: Box::new(move |segment, since| judge.is_lost(segment, since)),
+        });
         Arc::new_cyclic(|this| Self {
+            scrub,
             this: this.clone(),
             layout: Layout::new(&deps.config),
             identity: StoreIdentity::new(&deps),
@@ -182,6 +193,7 @@ impl RemoteLogManager {
     /// Cancels the uploads and writes the metadata snapshots. The next leader repeats what was interrupted.
     pub fn close(&self) {
         self.is_running.store(false, Ordering::Release);
+        self.scrub.close();
         self.deps.metadata.close();
     }
 
@@ -252,6 +264,7 @@ impl RemoteLogManager {
         self.expire_presence();
         self.expire_deletion_failure();
         self.reader.expire(self.deps.runtime.monotonic());
+        self.scrub.suspect(self.reader.failing_segments());
         let image = self.deps.cache.image();
         self.stats.retain(|topic| image.topic(topic).is_some());
         let next = self.job("run the tiered storage tasks", None, Self::run_round);

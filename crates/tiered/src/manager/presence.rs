@@ -12,12 +12,15 @@ use ottla_replication::PartitionKey;
 
 use super::RemoteLogManager;
 use super::slots::Slots;
+use crate::layout::Probe;
 use crate::{Lineage, ProblemKind, RemoteLog, RemoteSegment, StoreError, StoreErrorKind};
 
 /// The most reads that run at once.
 const READS_MAX: i32 = 10;
 /// How long a read must fail before it counts. The metadata may lag behind the deletion of an object.
 const CONFIRM_DELAY_MS: i64 = 5000;
+/// How many copies of a segment may be denied before the permissions count as the cause.
+const DENIED_COPIES_MAX: usize = 3;
 
 /// The checks of all replicas.
 #[derive(Default)]
@@ -188,14 +191,30 @@ impl RemoteLogManager {
             return self.start_reads();
         };
         drop(presence);
-        let id = segment.id;
-        let then = self.callback(move |this, result: Result<(), StoreError>| {
+        let (id, end) = (segment.id, segment.end);
+        let record = self.callback(move |this, error: Option<StoreError>| {
             if let Some(checks) = this.presence.lock().replicas.get_mut(&key) {
-                checks.record(id, result.err(), this.deps.runtime.monotonic());
+                checks.record(id, error, this.deps.runtime.monotonic());
             }
             this.read_next(key);
         });
-        self.layout.probe(&self.deps.store, &segment, then);
+        let then = self.callback(move |this, result: Result<(), StoreError>| {
+            let copies =
+                || this.remote_log(key).finished_from(end).take_while(|it| it.end == end).count();
+            match result {
+                // S3 denies the read of a missing object unless the user may list the bucket.
+                Err(error)
+                    if error.kind == StoreErrorKind::Denied && copies() < DENIED_COPIES_MAX =>
+                {
+                    this.identity.verify(Box::new(move |identity| {
+                        let kind = identity.map_or(error.kind, |_| StoreErrorKind::NotFound);
+                        record(Some(StoreError { kind, ..error }));
+                    }));
+                }
+                result => record(result.err()),
+            }
+        });
+        self.layout.probe(&self.deps.store, &segment, Probe::LastByte, then);
     }
 
     fn describe_failure(&self, segment: &RemoteSegment, error: &StoreError) -> String {

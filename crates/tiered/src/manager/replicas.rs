@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_config::REMOTE_LOG_METADATA_TOPIC;
+use ottla_config::{REMOTE_LOG_METADATA_TOPIC, RestoreState};
 use ottla_metadata::RemoteTombstone;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
@@ -117,15 +117,16 @@ impl RemoteLogManager {
     #[doc(hidden)]
     #[must_use]
     pub fn holds_retention(&self, topic: Uuid) -> bool {
-        self.retention_hold.lock().covers_local(topic)
+        self.retention_hold.lock().covers_uncopied(topic)
     }
 
-    /// Suspends `retention.*` to the extent of `hold`, and resumes it elsewhere.
-    pub(crate) fn hold_retention(&self, hold: &RetentionHold) {
+    /// Suspends `retention.*` to the extent of `hold`, and resumes it elsewhere. Returns whether that is a change.
+    pub(crate) fn hold_retention(&self, hold: &RetentionHold) -> bool {
         let previous = std::mem::replace(&mut *self.retention_hold.lock(), hold.clone());
         if previous != *hold {
             self.check_replicas();
         }
+        previous != *hold
     }
 
     pub(super) fn check_replicas(&self) {
@@ -161,6 +162,10 @@ impl RemoteLogManager {
             self.stop_leading(key, &partition.name);
             return self.queue_check(key, LOADING_RETRY_MS.min(self.task_interval_ms()));
         };
+        if partition.restore_state() == Some(RestoreState::Pending) {
+            // A later takeover can fence only a cluster that has an identity.
+            self.identity.establish();
+        }
         if !self.repair(key, &partition, &remote) {
             return self.stop_leading(key, &partition.name);
         }
@@ -183,7 +188,7 @@ impl RemoteLogManager {
 
     /// Applies the total retention to a leader's local segments, so that a failing copy does not fill the disks.
     fn expire_local_records(&self, partition: &Arc<Partition>) {
-        if self.holds_retention(partition.name.topic_id) {
+        if self.retention_hold.lock().covers_local(partition.name.topic_id) {
             return;
         }
         let (epoch, now) = (partition.leader_epoch(), self.deps.runtime.now());
@@ -249,7 +254,13 @@ impl RemoteLogManager {
         let Some(listed) = self.loaded_log(key) else { return };
         let remote = self.presence.lock().without_missing(key, listed.clone());
         let now = self.deps.runtime.now();
-        let is_held = self.retention_hold.lock().covers_remote(key.topic_id);
+        let mut is_held = self.retention_hold.lock().covers_remote(key.topic_id);
+        if is_held && !self.retention_hold.lock().covers_local(key.topic_id) {
+            // A local segment can only expire together with all older records.
+            let expired = partition
+                .with_replica(|log, _| log.has_expired_segment(leader.high_watermark, now));
+            is_held = !expired.unwrap_or(false);
+        }
         let limits =
             if is_held { Retention::UNLIMITED } else { Retention::of(&partition.topic_config()) };
         let mut plan = retention::plan(&remote, leader, limits, now.wall);
@@ -266,6 +277,7 @@ impl RemoteLogManager {
             replica.repairs.is_lineage_whole &= plan.gap.is_none();
         }
         self.report_gap(&partition.name, plan.gap);
+        self.scrub.track(key, listed, leader.lineage.clone());
         self.report_discarded(&partition.name, &remote, leader);
         if self.advance_log_start(partition, &leader.lineage, plan.log_start) {
             self.request_deletion(key, plan.obsolete, Reason::Retention);
@@ -333,6 +345,7 @@ impl RemoteLogManager {
             replica.status = None;
         }
         self.cancel_retention(key);
+        self.scrub.untrack(key);
         self.discarded.resolve(ProblemKind::Object, &name.to_string());
         self.report_gap(name, None);
     }

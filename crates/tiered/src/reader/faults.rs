@@ -98,6 +98,12 @@ impl Faults {
         self.faults.range(keys_of(id)).any(|(_, fault)| fault.is_confirmed)
     }
 
+    /// Returns the segment of each transient fault.
+    pub(super) fn transient(&self) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+        let failures = self.faults.values().map(|fault| &fault.latest);
+        failures.filter(|it| it.kind == FaultKind::Transient).map(|it| &it.segment)
+    }
+
     /// Returns the message of one of a segment's faults.
     pub(super) fn message(&self, id: Uuid) -> Option<String> {
         self.faults.range(keys_of(id)).next().map(|(_, fault)| fault.latest.message.clone())

@@ -100,6 +100,7 @@ pub struct RemoteReader {
     cache: Arc<MetadataCache>,
     metadata: Arc<RemoteLogMetadata>,
     downloads: Arc<Downloads>,
+    missing: Arc<MissingObjects>,
     streams: Streams,
     searches: Searches,
     quota: ByteQuota,
@@ -110,6 +111,7 @@ impl RemoteReader {
     #[must_use]
     pub fn new(deps: ReaderDeps) -> Arc<Self> {
         let missing = MissingObjects::new(&deps);
+        let judge = Arc::clone(&missing);
         let ReaderDeps { runtime, cache, store, config, metadata, stats, problems } = deps;
         let cache_bytes = config.cache_bytes.min(runtime.memory().request_bytes() as u64);
         let (settings, read_ahead_bytes) = (Arc::clone(&cache), config.read_ahead_bytes);
@@ -118,7 +120,7 @@ impl RemoteReader {
             store,
             layout: Layout::new(&config),
             limits: Box::new(move || limits(&settings, cache_bytes, read_ahead_bytes)),
-            is_lost: Box::new(move |segment, since| missing.is_lost(segment, since)),
+            is_lost: Box::new(move |segment, since| judge.is_lost(segment, since)),
             stats,
             problems,
         });
@@ -126,6 +128,7 @@ impl RemoteReader {
             cache,
             metadata,
             downloads,
+            missing,
             streams: Streams::default(),
             searches: Searches::default(),
             quota: ByteQuota::default(),
@@ -236,6 +239,16 @@ impl RemoteReader {
             let log = self.metadata.log(segment.partition);
             log.get(segment.id).is_some_and(|known| known.state == SegmentState::CopyFinished)
         });
+    }
+
+    /// Whether an object of `segment` that has been missing `since` then is lost. Starts a check if that is unknown.
+    pub(crate) fn is_lost(&self, segment: &RemoteSegment, since: Monotonic) -> bool {
+        self.missing.is_lost(segment, since)
+    }
+
+    /// Returns the segments whose downloads fail for an unknown reason.
+    pub(crate) fn failing_segments(&self) -> Vec<Arc<RemoteSegment>> {
+        self.downloads.inspect(|_, faults| faults.transient().cloned().collect())
     }
 
     /// Returns the number of downloads that have not started.

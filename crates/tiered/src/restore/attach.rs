@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::Uuid;
+use ottla_protocol::ids::Timestamp;
 
 use super::chain::Chain;
 use super::examine::Examined;
@@ -29,6 +30,8 @@ pub struct Attachment<'a> {
     pub topic_id: Uuid,
     /// The key prefix of the segments, unless it is known to be that of the brokers.
     pub prefix: Option<&'a str>,
+    /// Until when the brokers must not delete the objects.
+    pub kept_until: Option<Timestamp>,
 }
 
 impl Replay {
@@ -104,7 +107,12 @@ impl Attachment<'_> {
             prefix: self.prefix.map(str::to_owned),
             path: is_borrowed.then(|| examined.stored.path().to_owned()),
         };
-        let flags = SegmentFlags { is_borrowed, has_foreign_producers, ..SegmentFlags::default() };
+        let flags = SegmentFlags {
+            is_borrowed,
+            has_foreign_producers,
+            needs_follower: false,
+            kept_until: self.kept_until,
+        };
         segment.custom_metadata = custom.encode_with_flags(flags);
         Some(segment)
     }

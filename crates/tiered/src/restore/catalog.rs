@@ -6,7 +6,11 @@ use ottla_config::enables_tiering;
 use ottla_protocol::Uuid;
 
 use super::inventory::{ClusterObject, Inventory, Kind, StoredTopic};
+use crate::RemoteSegment;
 use crate::layout::cluster::{Coordinator, Identity, Offsets, PartitionOffsets, Topic, Topics};
+
+/// The default of `remote.log.manager.task.interval.ms`, for catalogs that do not state theirs.
+const DEFAULT_INTERVAL_MS: u64 = 30_000;
 
 /// The newest statements of each cluster that has used the store.
 #[derive(Debug, Default)]
@@ -45,6 +49,9 @@ pub struct TopicRecord<'a> {
 
 #[derive(Debug, Default)]
 struct ClusterCatalog {
+    store_id: Uuid,
+    /// When each catalog object was written, by key.
+    written_ms: BTreeMap<String, i64>,
     identity: Option<Identity>,
     topics: Topics,
     partitions: BTreeMap<String, BTreeMap<i32, Dated<PartitionOffsets>>>,
@@ -66,13 +73,19 @@ impl Catalog {
     pub fn add(&mut self, object: &ClusterObject, json: &[u8]) -> Result<(), String> {
         let corrupt = |error| format!("{} is corrupt: {error}", object.key);
         let cluster = self.clusters.entry(object.store_id).or_default();
+        cluster.store_id = object.store_id;
         match object.kind {
             Kind::Identity => {
                 cluster.identity = Some(serde_json::from_slice(json).map_err(corrupt)?)
             }
-            Kind::Offsets => cluster.add_offsets(serde_json::from_slice(json).map_err(corrupt)?),
+            Kind::Offsets => {
+                let offsets: Offsets = serde_json::from_slice(json).map_err(corrupt)?;
+                cluster.written_ms.insert(object.key.clone(), offsets.time_ms);
+                cluster.add_offsets(offsets);
+            }
             Kind::Topics => {
                 let topics: Topics = serde_json::from_slice(json).map_err(corrupt)?;
+                cluster.written_ms.insert(object.key.clone(), topics.time_ms);
                 let age = |topics: &Topics| (topics.metadata_offset, topics.time_ms);
                 if age(&topics) >= age(&cluster.topics) {
                     cluster.topics = topics;
@@ -85,6 +98,28 @@ impl Catalog {
     /// Returns the readable identities with their store ids.
     pub fn identities(&self) -> impl Iterator<Item = (Uuid, &Identity)> {
         self.clusters.iter().filter_map(|(id, cluster)| Some((*id, cluster.identity.as_ref()?)))
+    }
+
+    /// Returns the name by which an operator selects a cluster: its cluster id or, if that is ambiguous, its store id.
+    pub fn name_of(&self, store_id: Uuid) -> String {
+        let own = self.identities().find(|(id, _)| *id == store_id).map(|(_, it)| &it.cluster_id);
+        let is_unique = |name: &&String| {
+            self.identities().filter(|(_, it)| it.cluster_id == **name).count() == 1
+        };
+        own.filter(is_unique).cloned().unwrap_or_else(|| store_id.to_string())
+    }
+
+    /// Whether `name` is a cluster's store id or cluster id.
+    pub fn is_named(&self, store_id: Uuid, name: &str) -> bool {
+        name == store_id.to_string()
+            || self.identities().any(|(id, it)| id == store_id && it.cluster_id == name)
+    }
+
+    /// Whether a cluster has written its catalog after `earlier` was read.
+    pub fn has_changed_since(&self, earlier: &Self, store_id: Uuid) -> bool {
+        let [now, then] =
+            [self, earlier].map(|it| it.clusters.get(&store_id).map(|it| &it.written_ms));
+        now != then
     }
 
     /// Returns the store ids of the clusters that list a topic as existing, even if they have transferred it.
@@ -115,7 +150,8 @@ impl Catalog {
         topics
     }
 
-    fn topic<'a>(&'a self, id: Uuid, inventory: &'a Inventory) -> Option<TopicRecord<'a>> {
+    /// Returns one of [`Self::topics`].
+    pub fn topic<'a>(&'a self, id: Uuid, inventory: &'a Inventory) -> Option<TopicRecord<'a>> {
         let text = id.to_string();
         let mentioning = self.clusters.values().filter(|cluster| cluster.mentions(&text));
         let owner = mentioning.max_by_key(|cluster| {
@@ -177,8 +213,79 @@ impl<'a> TopicRecord<'a> {
     }
 
     /// Returns the offsets that a partition's latest leader reported.
-    pub fn offsets(&self, index: i32) -> Option<PartitionOffsets> {
-        self.partitions()?.get(&index).map(|dated| dated.value)
+    pub fn offsets(&self, index: i32) -> Option<&'a PartitionOffsets> {
+        self.partitions()?.get(&index).map(|dated| &dated.value)
+    }
+
+    /// Returns the store id of the cluster whose catalog describes the topic.
+    pub fn describer(&self) -> Option<Uuid> {
+        self.owner.map(|cluster| cluster.store_id)
+    }
+
+    /// Like [`Self::describer`], unless that cluster is fenced and its successor has written no catalog yet.
+    pub fn owner(&self) -> Option<Uuid> {
+        self.owner.filter(|it| !it.has_transferred(&self.id.to_string())).map(|it| it.store_id)
+    }
+
+    /// Returns how often the owner writes its catalog.
+    pub fn interval_ms(&self) -> Option<u64> {
+        self.owner?.topics.interval_ms
+    }
+
+    /// Whether a catalog from after the upload of `segment` describes a log that cannot have its last record.
+    pub fn has_discarded(&self, segment: &RemoteSegment) -> bool {
+        let (end, epoch) = (segment.end.0, segment.last_epoch().0);
+        let is_later = |time_ms| segment.event_time.0 < time_ms;
+        let defined =
+            self.definition.filter(|_| self.owner.is_some_and(|it| is_later(it.topics.time_ms)));
+        let leader = self.partitions().and_then(|it| it.get(&segment.partition.index.0));
+        let contradicts =
+            |log: &PartitionOffsets| match log.epochs.iter().rfind(|(_, start)| *start <= end) {
+                Some((own, _)) => epoch < *own || (epoch > *own && end < log.high_watermark),
+                None => log.epochs.first().is_some_and(|(first, _)| epoch > *first),
+            };
+        defined.is_some_and(|topic| epoch > topic.leader_epoch)
+            || leader.is_some_and(|it| is_later(it.time_ms) && contradicts(&it.value))
+    }
+
+    /// Returns those of a partition's `segments` that its leader did not count as copied long after their upload.
+    /// A single one may be a copy that the leader could not confirm.
+    pub fn unknown_to_leader<'b>(
+        &self,
+        segments: impl Iterator<Item = &'b RemoteSegment>,
+    ) -> BTreeSet<Uuid> {
+        let lag_ms = self.interval_ms().unwrap_or(DEFAULT_INTERVAL_MS).max(2500).saturating_mul(2);
+        let (mut unknown, mut are_several) = (BTreeSet::new(), false);
+        for segment in segments.filter(|it| !self.has_discarded(it)) {
+            if let Some(leader) =
+                self.partitions().and_then(|it| it.get(&segment.partition.index.0))
+                && segment.end.0 >= leader.value.copied_end
+                && segment.last_epoch().0 <= leader.leader_epoch
+                && segment.event_time.0.saturating_add_unsigned(lag_ms) < leader.time_ms
+            {
+                are_several |= segment.start.0 > leader.value.copied_end;
+                unknown.insert(segment.id);
+            }
+        }
+        if are_several { unknown } else { BTreeSet::new() }
+    }
+
+    /// Returns the last of a partition's `segments` in the history that was written most recently.
+    pub fn latest<'b>(
+        &self,
+        segments: impl Iterator<Item = &'b RemoteSegment> + Clone,
+    ) -> Option<&'b RemoteSegment> {
+        let (described_ms, unknown) =
+            (self.described_ms(), self.unknown_to_leader(segments.clone()));
+        segments.filter(|it| !self.has_discarded(it) && !unknown.contains(&it.id)).max_by_key(
+            |it| {
+                // The last upload may repeat a lost segment, or precede the restore of another backup.
+                let leader =
+                    self.offsets(it.partition.index.0).filter(|log| !log.epochs.is_empty());
+                let is_last = leader.is_none_or(|log| it.end.0 + 1 >= log.copied_end);
+                (is_last || Some(it.event_time.0) > described_ms, it.event_time, it.end)
+            },
+        )
     }
 
     /// Returns the committed offsets by group id and partition index.

@@ -13,6 +13,7 @@ use ottla_protocol::ids::{LeaderEpoch, Offset};
 use super::catalog::TopicRecord;
 use super::coverage::{Gaps, show};
 use super::examine::Examined;
+use super::history::Claim;
 use super::inventory::Part;
 use crate::layout::cluster::PartitionOffsets;
 use crate::{Lineage, RemoteSegment};
@@ -31,7 +32,7 @@ pub struct Head {
 }
 
 /// A partition's expected offsets, according to the catalog.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Expected {
     /// The latest leader's offsets.
     pub offsets: Option<PartitionOffsets>,
@@ -79,6 +80,16 @@ pub fn head_candidates<'a, 'b>(examined: &'b mut [Examined<'a>]) -> Vec<&'b mut 
     intact
 }
 
+impl Head {
+    /// Returns the offsets of `segment` from `log_start` on that have this head's leader epochs.
+    pub fn claim<'a>(&self, segment: &'a RemoteSegment, log_start: i64) -> Option<Claim<'a>> {
+        let start =
+            segment.start.max(self.lineage.log_start).0.max(log_start.min(self.segment.end.0));
+        let offsets = start..self.lineage.shared_end(segment)?.0 + 1;
+        (!offsets.is_empty()).then_some(Claim { segment, offsets })
+    }
+}
+
 impl Expected {
     /// Looks up a partition with the segments `examined`.
     pub fn of(topic: &TopicRecord<'_>, index: i32, examined: &[Examined<'_>]) -> Self {
@@ -94,13 +105,13 @@ impl Expected {
         let is_far = |value, limit: i64| limit < 0 || value < limit / 2;
         let keeps_everything =
             is_far(age_ms, limit("retention.ms")) && is_far(bytes, limit("retention.bytes"));
-        Self { offsets: topic.offsets(index), keeps_everything }
+        Self { offsets: topic.offsets(index).cloned(), keeps_everything }
     }
 }
 
 impl<'a> Chain<'a> {
     /// Plans a partition's log. `head` is one of `examined`.
-    pub fn plan(mut examined: Vec<Examined<'a>>, head: Option<Head>, expected: Expected) -> Self {
+    pub fn plan(mut examined: Vec<Examined<'a>>, head: Option<Head>, expected: &Expected) -> Self {
         examined.sort_by_key(|it| it.stored.start);
         let survey = Survey::new(&examined, head.as_ref(), expected);
         let mut findings = Findings::default();
@@ -118,7 +129,7 @@ impl<'a> Chain<'a> {
         let described = examined.iter().filter_map(|it| it.segment.as_ref()?.epochs.last());
         let epochs = described.map(|entry| entry.epoch.0);
         let leader_epoch_max =
-            epochs.chain(expected.offsets.map(|it| it.leader_epoch)).max().unwrap_or(0);
+            epochs.chain(expected.offsets.as_ref().map(|it| it.leader_epoch)).max().unwrap_or(0);
         examined.retain(|it| survey.attaches(it));
         examined.sort_by_key(|it| Reverse(it.segment.as_ref().map(rank)));
         let Survey { offsets, uncopied, .. } = survey;
@@ -130,7 +141,7 @@ impl<'a> Chain<'a> {
                 .notes
                 .push(format!("it has no usable segment, and restarts at offset {}", offsets.end));
         }
-        if let Some((head, leader)) = head.as_ref().zip(expected.offsets)
+        if let Some((head, leader)) = head.as_ref().zip(expected.offsets.as_ref())
             && leader.leader_epoch > head.segment.last_epoch().0
             && leader.high_watermark < offsets.end
         {
@@ -152,14 +163,15 @@ struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    fn new(examined: &[Examined<'_>], head: Option<&'a Head>, expected: Expected) -> Self {
-        let reported_start = expected.offsets.map_or(0, |it| it.log_start.max(0));
+    fn new(examined: &[Examined<'_>], head: Option<&'a Head>, expected: &Expected) -> Self {
+        let reported_start = expected.offsets.as_ref().map_or(0, |it| it.log_start.max(0));
         let (first, end) =
             head.map_or((0, reported_start), |it| (it.lineage.log_start.0, it.lineage.log_end.0));
         let log_start = first.max(reported_start);
         // A leader before the head's may have had records that an unclean election discarded.
         let epoch = head.map_or(-1, |head| head.segment.last_epoch().0);
-        let reported = expected.offsets.filter(|it| it.leader_epoch >= epoch).unwrap_or_default();
+        let reported =
+            expected.offsets.clone().filter(|it| it.leader_epoch >= epoch).unwrap_or_default();
         let copied_end = end.max(reported.copied_end);
         let held = examined.iter().filter_map(|it| shared(head?, it.intact()?));
         let gaps = Gaps::of(log_start..copied_end, held);

@@ -10,6 +10,7 @@ use ottla_protocol::ids::Offset;
 use super::chain::{Findings, extent, rank};
 use super::coverage::{Gaps, show};
 use super::examine::Examined;
+use super::history::Claim;
 use crate::{RemoteLog, RemoteSegment, SegmentState};
 
 /// A leader's log, as a client can see it.
@@ -71,12 +72,24 @@ impl<'a> LivePartition<'a> {
             Gaps::of(self.leader.log_start..self.leader.local_start, held)
         };
         let unknown = || self.examined.iter().filter(|it| state(it).is_none());
-        let mut added: Vec<_> = unknown().filter(|it| retained(it).is_some()).collect();
-        // Any other started copy is the leader's to finish or to delete.
+        let is_whole = |it: &Examined<'_>| {
+            retained(it).zip(it.intact()).is_some_and(|(held, it)| held.end > it.end.0)
+        };
+        // Beyond its end, the leader may yet append other records in the same epoch.
+        let is_settled = |it: &&Examined<'_>| {
+            self.leader.end == 0 || it.intact().is_some_and(|it| it.end.0 < self.leader.end)
+        };
+        let (mut added, partial): (Vec<_>, Vec<_>) =
+            unknown().filter(is_settled).partition(|it| is_whole(it));
+        // A started copy that fills no gap is the leader's to finish or to delete.
         let gaps = remote_gaps(&added);
         let started =
             self.examined.iter().filter(|it| state(it) == Some(SegmentState::CopyStarted));
-        added.extend(started.filter(|it| retained(it).is_some_and(|held| gaps.overlap(&held))));
+        added.extend(
+            started
+                .chain(partial)
+                .filter(|it| retained(it).is_some_and(|held| gaps.overlap(&held))),
+        );
         added.sort_by_key(|it| Reverse(it.intact().map(rank)));
 
         let (gaps, mut findings) = (remote_gaps(&added), Findings::default());
@@ -110,7 +123,29 @@ impl<'a> LivePartition<'a> {
     pub fn unconfirmed(&self) -> impl Iterator<Item = &RemoteSegment> {
         let complete = self.examined.iter().filter(|it| it.stored.is_complete());
         let complete: BTreeSet<_> = complete.map(|it| it.stored.id).collect();
-        self.finished().filter(move |it| !complete.contains(&it.id) && !self.leader.excludes(it))
+        self.served().filter(move |it| !complete.contains(&it.id))
+    }
+
+    /// Returns the segments from which the leader serves retained offsets, or will once it deletes its own.
+    pub fn served(&self) -> impl Iterator<Item = &RemoteSegment> {
+        self.finished().filter(|it| {
+            self.leader.retained(it).is_some_and(|held| {
+                !self.known.is_replaced(it, held, |later| Some(self.leader.retained(later)?.end))
+            })
+        })
+    }
+
+    /// Describes the offsets that are neither local nor in a segment that the metadata names.
+    pub fn unnamed_offsets(&self) -> Vec<String> {
+        let held = self.finished().filter_map(|segment| self.leader.retained(segment));
+        Gaps::of(self.leader.log_start..self.leader.local_start, held).0.iter().map(show).collect()
+    }
+
+    /// Returns the intact segments with offsets that have the leader's epochs.
+    pub fn claims(&self) -> impl Iterator<Item = Claim<'_>> {
+        let intact = self.examined.iter().filter_map(Examined::intact);
+        intact
+            .filter_map(|segment| Some(Claim { segment, offsets: self.leader.retained(segment)? }))
     }
 
     /// Returns the ids of the stored segments with retained offsets that no intact, finished segment holds.
@@ -147,7 +182,8 @@ impl<'a> LivePartition<'a> {
         earliest.any(|it| self.leader.excludes(it))
     }
 
-    fn finished(&self) -> impl Iterator<Item = &RemoteSegment> {
+    /// Returns the readable segments in the metadata that end at or above the log start offset.
+    pub fn finished(&self) -> impl Iterator<Item = &RemoteSegment> {
         self.known.finished_from(Offset(self.leader.log_start)).map(|segment| &**segment)
     }
 }

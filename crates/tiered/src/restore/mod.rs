@@ -3,6 +3,7 @@
 //! - [`Inventory`]: a listing, sorted into topics, partitions and segments.
 //! - [`Catalog`]: what the clusters have written about their topics.
 //! - [`Examined`], [`Contents`]: the checks of one segment's objects.
+//! - [`Histories`], [`Digest`]: the segments that contradict each other.
 //! - [`Chain`]: the segments that form a partition's log, and what that log lacks.
 //! - [`Attachment`], [`Replay`]: the records that `__remote_log_metadata` needs, and those that it has.
 //! - [`LivePartition`]: compares the store with a partition that a cluster serves.
@@ -11,7 +12,9 @@ mod attach;
 mod catalog;
 mod chain;
 mod coverage;
+mod digest;
 mod examine;
+mod history;
 mod inventory;
 mod live;
 #[cfg(test)]
@@ -20,6 +23,8 @@ mod tests;
 pub use attach::{Attachment, Replay};
 pub use catalog::{Catalog, TopicRecord, TopicStatus};
 pub use chain::{Chain, Expected, Findings, Head, head_candidates, rank};
+pub use digest::{Digest, DigestScan, IndexedSegment};
 pub use examine::{Contents, Examined};
+pub use history::{Agreement, Claim, Histories, Overlap, last_segments};
 pub use inventory::{ClusterObject, Inventory, Part, StoredSegment, StoredTopic};
 pub use live::{LeaderLog, LivePartition};

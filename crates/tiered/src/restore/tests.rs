@@ -4,18 +4,19 @@ use std::ops::Range;
 use bytes::Bytes;
 use ottla_config::RemoteStorageConfig;
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::Offset;
+use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_testkit::Rng;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fixtures::{finished, lineage, segment};
+use crate::fixtures::{finished, lineage, manifest, segment};
 use crate::layout::cluster::{self, PartitionOffsets};
-use crate::layout::{Layout, Manifest, SegmentFlags};
+use crate::layout::{Layout, SegmentFlags};
 use crate::{Lineage, MetadataEvent, RemoteSegment, SegmentState};
 
 const TOPIC_ID: Uuid = Uuid([7; 16]);
-const OWNER: Attachment<'_> = Attachment { name: "t", topic_id: TOPIC_ID, prefix: None };
+const OWNER: Attachment<'_> =
+    Attachment { name: "t", topic_id: TOPIC_ID, prefix: None, kept_until: None };
 
 /// A store with the segments of one partition.
 #[derive(Default)]
@@ -40,17 +41,7 @@ impl Store {
 
     /// `objects` has the initials of those that exist; a capital is a truncated one.
     fn add(&mut self, segment: &RemoteSegment, objects: &str) {
-        let (size, range) = (segment.size_bytes, json!({"position": 0, "size": 8}));
-        let bare = json!({
-            "version": "1",
-            "compression": false,
-            "chunkIndex": {"type": "fixed", "originalChunkSize": size, "originalFileSize": size,
-                "transformedChunkSize": size, "finalTransformedChunkSize": size},
-            "segmentIndexes": {"offset": range, "timestamp": range, "producerSnapshot": range,
-                "leaderEpoch": range, "transaction": null},
-        });
-        let mut json =
-            Manifest::parse(bare.to_string().as_bytes()).unwrap().to_json(segment).unwrap();
+        let (size, mut json) = (segment.size_bytes, manifest(segment));
         json.truncate(json.len() - usize::from(objects.contains('M')));
         for (key, (initial, bytes)) in keys(segment).iter().zip([('l', size), ('i', 8), ('m', 1)]) {
             if objects.to_lowercase().contains(initial) {
@@ -72,7 +63,7 @@ impl Store {
             .collect()
     }
 
-    fn plan(&self, epochs: &[(i32, i64)], expected: Expected) -> Chain<'_> {
+    fn plan(&self, epochs: &[(i32, i64)], expected: &Expected) -> Chain<'_> {
         let mut examined = self.examined();
         let head = head_candidates(&mut examined).first().map(|best| {
             let segment = best.segment.clone().unwrap();
@@ -85,8 +76,13 @@ impl Store {
 
 fn copied(offsets: Range<i64>) -> Expected {
     let Range { start: log_start, end } = offsets;
-    let offsets =
-        PartitionOffsets { leader_epoch: 99, log_start, copied_end: end, high_watermark: end + 5 };
+    let offsets = PartitionOffsets {
+        leader_epoch: 99,
+        log_start,
+        copied_end: end,
+        high_watermark: end + 5,
+        epochs: Vec::new(),
+    };
     Expected { offsets: Some(offsets), keeps_everything: true }
 }
 
@@ -144,24 +140,24 @@ fn leftovers_are_notes_and_lost_objects_are_damage() {
         ("lim lim", copied(15..20), 15..20, 1, ""),
         ("lim lim", copied(25..25), 20..20, 1, ""),
         ("m lim", copied(10..20), 10..20, 1, ""),
-        ("- lim", expiring, 10..20, 1, ""),
-        ("l lim", expiring, 10..20, 1, ""),
+        ("- lim", expiring.clone(), 10..20, 1, ""),
+        ("l lim", expiring.clone(), 10..20, 1, ""),
         ("lim li", copied(0..10), 0..10, 1, ""),
-        ("lim l", unknown, 0..10, 1, ""),
+        ("lim l", unknown.clone(), 0..10, 1, ""),
         ("-", copied(0..0), 0..0, 0, ""),
         ("-", copied(0..10), 0..0, 0, "0 to 9"),
         ("- lim", copied(0..20), 10..20, 1, "0 to 9"),
-        ("im lim", expiring, 10..20, 1, ".log is missing"),
-        ("lim li", unknown, 0..10, 1, ".rsm-manifest is missing"),
+        ("im lim", expiring.clone(), 10..20, 1, ".log is missing"),
+        ("lim li", unknown.clone(), 0..10, 1, ".rsm-manifest is missing"),
         ("lim li", copied(0..20), 0..10, 1, ".rsm-manifest is missing"),
         ("lim -", copied(0..20), 0..10, 1, "10 to 19"),
-        ("lim lIm", unknown, 0..10, 1, ".indexes is corrupt"),
+        ("lim lIm", unknown.clone(), 0..10, 1, ".indexes is corrupt"),
         ("lim liM", copied(0..10), 0..10, 1, ".rsm-manifest is unreadable"),
-        ("lim - lim", unknown, 0..30, 2, "seek to offset 20"),
-        ("lim Lim lim", unknown, 0..30, 3, ".log is corrupt"),
+        ("lim - lim", unknown.clone(), 0..30, 2, "seek to offset 20"),
+        ("lim Lim lim", unknown.clone(), 0..30, 3, ".log is corrupt"),
     ] {
         let store = Store::of(objects);
-        let chain = store.plan(&[(0, 0)], expected);
+        let chain = store.plan(&[(0, 0)], &expected);
         let found = chain.findings.damage.join("\n");
         assert!(
             found.contains(damage) && found.is_empty() == damage.is_empty(),
@@ -209,7 +205,7 @@ fn every_offset_of_a_random_history_is_either_readable_or_reported() {
         let (mut rng, mut store) = (Rng::new(seed), Store::default());
         let epochs = random_history(&mut rng, &mut store);
         let log_start = rng.below(10) as i64;
-        let chain = store.plan(&epochs, copied(log_start..0));
+        let chain = store.plan(&epochs, &copied(log_start..0));
         let head = chain.head.as_ref().unwrap();
         assert_eq!(chain.segments[0].stored.id, head.segment.id, "seed {seed}");
         let lineage = Lineage { log_start: Offset(chain.offsets.start), ..head.lineage.clone() };
@@ -236,7 +232,7 @@ fn every_offset_of_a_random_history_is_either_readable_or_reported() {
 #[test]
 fn an_interrupted_attachment_writes_only_the_rest_and_revives_nothing() {
     let store = Store::of("lim lim lim");
-    let chain = store.plan(&[(0, 0)], Expected::default());
+    let chain = store.plan(&[(0, 0)], &Expected::default());
     let missing = |replay: &Replay| -> Vec<_> {
         OWNER.restored(&chain).flat_map(|it| replay.missing_events(it)).collect()
     };
@@ -256,8 +252,9 @@ fn an_interrupted_attachment_writes_only_the_rest_and_revives_nothing() {
 #[test]
 fn a_borrowed_segment_has_its_own_id_and_the_original_keys() {
     let store = Store::of("lim lim");
-    let chain = store.plan(&[(0, 0)], Expected::default());
-    let drill = Attachment { name: "drill", topic_id: Uuid([9; 16]), prefix: Some("old/") };
+    let chain = store.plan(&[(0, 0)], &Expected::default());
+    let drill =
+        Attachment { name: "drill", topic_id: Uuid([9; 16]), prefix: Some("old/"), ..OWNER };
     for (borrowed, owned) in drill.restored(&chain).zip(OWNER.restored(&chain)) {
         assert_ne!(borrowed.id, owned.id);
         assert_eq!(keys(&borrowed)[0], format!("old/{}", keys(&owned)[0]));
@@ -351,5 +348,109 @@ fn a_namesake_is_current_only_if_it_may_be_newer_than_the_catalog() {
             count,
             "{time_ms} {is_deleted}"
         );
+    }
+}
+
+#[test]
+fn the_catalog_exposes_a_discarded_history_with_lower_or_higher_epochs() {
+    let (id, mut json) = (TOPIC_ID.to_string(), topics(TOPIC_ID, 1, 1));
+    (json["time_ms"], json["topics"][&id]["leader_epoch"]) = (100.into(), 500.into());
+    let epochs = vec![(1, 0), (500, 35)];
+    let leader = PartitionOffsets {
+        leader_epoch: 500,
+        log_start: 0,
+        copied_end: 30,
+        high_watermark: 45,
+        epochs,
+    };
+    let offsets = json!({"time_ms": 100, "partitions": {&id: {"0": leader}}, "coordinators": {}});
+    let (catalog, inventory) = (
+        catalog(&[(1, "topics-1.json", json), (1, "offsets-1.json", offsets)]),
+        Inventory::default(),
+    );
+    for (count, time, latest) in [(3, -100_000, 20), (2, -100_000, 30), (3, 50, 40)] {
+        let uploads = [(20, 1), (30, 500), (40, 500)].map(|(start, epoch)| RemoteSegment {
+            event_time: Timestamp(time),
+            ..segment(start, start + 9, &[(epoch, start)])
+        });
+        let found = catalog.topics(&inventory)[0].latest(uploads[..count].iter());
+        assert_eq!(found.unwrap().start.0, latest, "{count} uploads at {time}");
+    }
+    for (end, epoch, time, is_discarded) in [
+        (29, 1, 50, false),
+        (34, 1, 50, false),
+        (39, 500, 50, false),
+        (59, 500, 50, false),
+        (59, 501, 150, false),
+        (35, 1, 50, true),
+        (59, 1, 50, true),
+        (29, 300, 50, true),
+        (59, 900, 50, true),
+    ] {
+        let stored =
+            RemoteSegment { event_time: Timestamp(time), ..segment(20, end, &[(epoch, 20)]) };
+        assert_eq!(
+            catalog.topics(&inventory)[0].has_discarded(&stored),
+            is_discarded,
+            "{stored:?}"
+        );
+    }
+}
+
+#[test]
+fn a_segment_that_the_leader_could_still_contradict_is_not_attached() {
+    let store = Store::of("lim lim");
+    let leader = LeaderLog { log_start: 0, local_start: 10, end: 15, epoch_ends: [(0, 15)].into() };
+    let live = LivePartition { leader, known: finished([]), examined: store.examined() };
+    assert_eq!(Vec::from_iter(live.forgotten().0.iter().map(|it| it.stored.start)), [0]);
+}
+
+#[test]
+fn a_digest_covers_exactly_its_offsets_and_survives_corrupt_objects() {
+    let digest = |log: &[u8], index: &[u8], offsets| {
+        let segment = RemoteSegment { size_bytes: log.len() as u32, ..segment(0, 99, &[(0, 0)]) };
+        let contents = Contents {
+            manifest: crate::layout::Manifest::parse(&manifest(&segment)).unwrap(),
+            segment,
+        };
+        let indexed = IndexedSegment::new(contents, &Bytes::copy_from_slice(index));
+        assert!(!indexed.tail(0..100).is_empty());
+        let mut scan = indexed.scan(offsets);
+        while let Some(range) = scan.next_range() {
+            scan.feed(Bytes::copy_from_slice(&log[range.start as usize..range.end as usize]))?;
+        }
+        Ok::<_, String>(scan.digest)
+    };
+    for seed in 0..200 {
+        let (mut rng, mut log, mut index, mut positions) =
+            (Rng::new(seed), Vec::new(), Vec::new(), Vec::new());
+        for offset in 0..20_u32 {
+            // The second header of some logs crosses the end of the first download.
+            let size =
+                if offset == 0 && seed < 70 { (2 << 20) - seed } else { rng.between(61, 200) }
+                    as u32;
+            let at = log.len();
+            index.extend(
+                [offset, at as u32]
+                    .into_iter()
+                    .filter(|_| offset % 7 == 6)
+                    .flat_map(u32::to_be_bytes),
+            );
+            log.extend([0, offset, size - 12, 0, 2 << 24].into_iter().flat_map(u32::to_be_bytes));
+            log.resize(at + size as usize, 0);
+            positions.push(at);
+        }
+        let (offsets, changed) =
+            (rng.below(10) as i64..rng.between(10, 20) as i64, rng.below(20) as i64);
+        let before = digest(&log, &[], offsets.clone()).unwrap();
+        log[positions[changed as usize] + 18] = 1;
+        assert_eq!(
+            digest(&log, &index, offsets.clone()).unwrap() != before,
+            offsets.contains(&changed),
+            "seed {seed}"
+        );
+        log[rng.pick(&positions) + rng.below(27) as usize] = rng.next_u64() as u8;
+        index[rng.below(16) as usize] = rng.next_u64() as u8;
+        drop(digest(&log, &index, offsets));
     }
 }

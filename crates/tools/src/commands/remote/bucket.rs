@@ -1,15 +1,17 @@
 //! Opens and lists an object store, and reads its catalog.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use ottla_config::RemoteStorageConfig;
 use ottla_objects::StoreHandle;
 use ottla_protocol::Uuid;
 use ottla_tiered::layout::cluster::{self, IDENTITY, Identity};
+use ottla_tiered::layout::{Layout, Probe};
 use ottla_tiered::restore::{Catalog, Inventory};
-use ottla_tiered::{ObjectStore, OnDone, StoreError, StoreErrorKind};
+use ottla_tiered::{OnDone, RemoteSegment, StoreError, StoreErrorKind};
 use tokio::sync::oneshot;
 
 use crate::args::ConfigArgs;
@@ -36,11 +38,13 @@ pub(super) struct Bucket {
     pub(super) catalog: Catalog,
     /// The corrupt or missing identities and catalog objects.
     pub(super) damage: Vec<String>,
-    store: Arc<dyn ObjectStore>,
+    /// When the listing ended.
+    pub(super) listed_at: Instant,
+    handle: StoreHandle,
 }
 
 impl StoreArgs {
-    fn load(&self) -> Outcome<RemoteStorageConfig> {
+    fn open(&self) -> Outcome<(RemoteStorageConfig, StoreHandle)> {
         let mut options = self.config.options();
         options.overrides.extend(self.url.clone().map(|url| (URL.to_owned(), url)));
         let broker = options.load().map_err(failed)?.config;
@@ -52,35 +56,37 @@ impl StoreArgs {
                 )
             })?;
         // Opening the default directory would create it.
-        Ok(RemoteStorageConfig { is_default_directory: false, ..config })
+        let config = RemoteStorageConfig { is_default_directory: false, ..config };
+        StoreHandle::open_for(&config, &broker).map(|handle| (config, handle)).map_err(failed)
     }
 }
 
 impl Bucket {
     /// Reads the catalog, and then lists the segments, so that the listing has all that the catalog counts as copied.
     pub(super) async fn open(args: &StoreArgs) -> Outcome<Self> {
-        let config = args.load()?;
-        let handle = StoreHandle::open(&config).map_err(failed)?;
-        let prefix = config.key_prefix.clone();
-        let list = |directory: &str| {
-            let mut inventory = Inventory::default();
-            let listed = handle.list(&format!("{prefix}{directory}"), &mut |object| {
-                inventory.add(&prefix, &object.key, object.bytes, object.modified_ms);
-            });
-            listed.map(|()| inventory).map_err(store_failure)
-        };
+        let (config, handle) = args.open()?;
         let (inventory, catalog, damage) = Default::default();
-        let mut bucket = Self { config, inventory, catalog, damage, store: handle.store() };
-        for object in list(cluster::DIRECTORY)?.cluster_objects {
+        let mut bucket =
+            Self { config, inventory, catalog, damage, listed_at: Instant::now(), handle };
+        for object in bucket.list(cluster::DIRECTORY)?.cluster_objects {
             if let Some(json) =
                 bucket.get_whole(object.key.clone(), object.bytes, CATALOG_BYTES_MAX).await?
             {
                 bucket.damage.extend(bucket.catalog.add(&object, &json).err());
             }
         }
-        bucket.inventory = list("")?;
+        bucket.inventory = bucket.list("")?;
+        bucket.listed_at = Instant::now();
         bucket.damage.extend(bucket.inventory.missing_catalog_objects());
         Ok(bucket)
+    }
+
+    fn list(&self, directory: &str) -> Outcome<Inventory> {
+        let (prefix, mut inventory) = (&self.config.key_prefix, Inventory::default());
+        let listed = self.handle.list(&format!("{prefix}{directory}"), &mut |object| {
+            inventory.add(prefix, &object.key, object.bytes, object.modified_ms);
+        });
+        listed.map(|()| inventory).map_err(store_failure)
     }
 
     /// The store's URL with the key prefix.
@@ -97,7 +103,7 @@ impl Bucket {
         if range.is_empty() {
             return Ok(Some(Bytes::new()));
         }
-        match completion(|then| self.store.get(key, Some(range), then)).await? {
+        match completion(|then| self.handle.store().get(key, Some(range), then)).await? {
             Err(error) if error.kind == StoreErrorKind::NotFound => Ok(None),
             result => result.map(Some).map_err(store_failure),
         }
@@ -114,39 +120,46 @@ impl Bucket {
     }
 
     pub(super) async fn delete(&self, keys: Vec<String>) -> Outcome {
-        completion(|then| self.store.delete(keys, then)).await?.map_err(store_failure)
+        completion(|then| self.handle.store().delete(keys, then)).await?.map_err(store_failure)
     }
 
-    /// Forbids every cluster but the one with the store id `owner` to change a topic's objects.
-    pub(super) async fn transfer(&self, topic_id: Uuid, owner: Option<Uuid>) -> Outcome {
-        // This includes a cluster that has lost its identity: it would write one without the transfer.
-        let mut store_ids: Vec<_> =
-            self.inventory.cluster_objects.iter().map(|it| it.store_id).collect();
-        // The owner is last, so that an interruption never leaves two.
-        store_ids.sort_by_key(|id| (Some(*id) == owner, *id));
-        store_ids.dedup();
-        for store_id in store_ids {
-            let key = cluster::key(&self.config.key_prefix, store_id, IDENTITY);
-            let mut identity = match self.get(key.clone(), 0..CATALOG_BYTES_MAX).await? {
-                Some(json) => serde_json::from_slice(&json).map_err(|error| {
-                    failed(format_args!("{key} is corrupt: {error}; restore that object, or delete it if no topic was taken over from that cluster"))
-                })?,
-                None => Identity {
-                    cluster_id: "unknown".to_owned(),
-                    transferred_topics: <_>::default(),
-                },
-            };
-            let is_changed = match Some(store_id) == owner {
-                true => identity.transferred_topics.remove(&topic_id.to_string()),
-                false => identity.transferred_topics.insert(topic_id.to_string()),
-            };
-            if is_changed {
-                completion(|then| self.store.put(key, cluster::body(&identity), then))
-                    .await?
-                    .map_err(store_failure)?;
-            }
+    /// Describes a missing or truncated object of a segment, without relying on the listing.
+    pub(super) async fn probe(&self, segment: &RemoteSegment) -> Outcome<Option<String>> {
+        let (layout, store) = (Layout::new(&self.config), self.handle.store());
+        match completion(|then| layout.probe(&store, segment, Probe::Size, then)).await? {
+            Err(error) if error.kind == StoreErrorKind::NotFound => Ok(Some(error.message)),
+            result => result.map(|()| None).map_err(store_failure),
         }
-        Ok(())
+    }
+
+    /// Lists the clusters again. They include one that has lost its identity, and would write one without a fence.
+    pub(super) fn store_ids(&self) -> Outcome<BTreeSet<Uuid>> {
+        Ok(self.list(cluster::DIRECTORY)?.cluster_objects.iter().map(|it| it.store_id).collect())
+    }
+
+    /// Changes a cluster's identity atomically. `change` may run repeatedly, and returns whether it has changed anything.
+    pub(super) fn update_identity(
+        &self,
+        store_id: Uuid,
+        mut change: impl FnMut(&mut Identity) -> bool,
+    ) -> Outcome {
+        let (key, mut result) = (cluster::key(&self.config.key_prefix, store_id, IDENTITY), Ok(()));
+        let mut apply = |json: Option<&[u8]>| {
+            let lost =
+                Identity { cluster_id: "unknown".to_owned(), transferred_topics: BTreeSet::new() };
+            let mut identity = json.map_or(Ok(lost), serde_json::from_slice)?;
+            change(&mut identity)
+                .then(|| serde_json::to_vec(&identity).map(Bytes::from))
+                .transpose()
+        };
+        self.handle
+            .update(&key, &mut |json| {
+                apply(json).map_err(|error| result = Err(error)).ok().flatten()
+            })
+            .map_err(store_failure)?;
+        result.map_err(|error| {
+            failed(format_args!("{key} is corrupt: {error}; restore that object, or delete it if no topic was taken over from that cluster"))
+        })
     }
 }
 

@@ -1,14 +1,16 @@
-//! `ottla remote`: lists and restores the topics in an object store, and finds stray objects.
+//! `ottla remote`: lists, restores and verifies the topics in an object store, and finds stray objects.
 //!
 //! `ottla_tiered::restore` makes the decisions about segments; these modules reach the store and the cluster.
 
 mod bucket;
+mod compare;
 mod list;
 mod metadata;
 mod restore;
 mod scan;
 mod strays;
 mod target;
+mod verify;
 
 use std::time::{Duration, Instant};
 
@@ -39,6 +41,9 @@ enum Command {
     /// List the remote segments that a cluster does not use, and delete them
     #[command(after_help = strays::EXAMPLES)]
     Strays(strays::Args),
+    /// Check that remote storage has every segment that a cluster expects
+    #[command(after_help = verify::EXAMPLES)]
+    Verify(verify::Args),
 }
 
 pub(crate) fn run(args: &RemoteArgs) -> Outcome {
@@ -49,6 +54,9 @@ pub(crate) fn run(args: &RemoteArgs) -> Outcome {
         }
         Command::Restore(own) => {
             with_cluster(&args.common, async |cluster, out| restore::run(own, cluster, out).await)
+        }
+        Command::Verify(own) => {
+            with_cluster(&args.common, async |cluster, out| verify::run(own, cluster, out).await)
         }
         Command::Strays(own) => {
             with_cluster(&args.common, async |cluster, out| strays::run(own, cluster, out).await)

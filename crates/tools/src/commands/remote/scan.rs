@@ -22,9 +22,9 @@ const SEGMENTS_PER_LINE: u64 = 1000;
 
 /// The examination of one topic.
 pub(super) struct Scan<'a> {
-    bucket: &'a Bucket,
+    pub(super) bucket: &'a Bucket,
     topic_id: Uuid,
-    verifies: bool,
+    pub(super) verifies: bool,
     slots: Semaphore,
     name: &'a str,
     total: u64,
@@ -92,7 +92,8 @@ impl<'a> Scan<'a> {
         Ok(None)
     }
 
-    async fn manifest(
+    /// Reads a manifest; `None` if it was deleted after the listing.
+    pub(super) async fn manifest(
         &self,
         stored: &'a StoredSegment,
     ) -> Outcome<Option<(Examined<'a>, Option<Contents>)>> {

@@ -22,6 +22,8 @@ use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Outcome, check, failed, print_error};
 
 const TOMBSTONES: &str = "ottla.remote.storage.tombstones";
+/// A setting of the releases that delay deletions after a takeover.
+const CHECK_INTERVAL: &str = "ottla.remote.storage.check.interval.ms";
 const TASK_INTERVAL: &str = "remote.log.manager.task.interval.ms";
 const TASK_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// The timestamp with which ListOffsets finds the first local offset (KIP-405).
@@ -41,6 +43,10 @@ pub(super) struct Brokers {
     other_directory: Option<PathBuf>,
     /// A broker that runs Kafka or an earlier release.
     outdated: Option<i32>,
+    /// A broker whose release has no deletion delay.
+    pub(super) without_delay: Option<i32>,
+    /// Describes a broker that uses another bucket.
+    other_bucket: Option<String>,
 }
 
 /// A topic that the cluster has.
@@ -56,6 +62,16 @@ pub(super) struct LiveTopic {
 impl Brokers {
     /// Fails if a broker evidently cannot reach the objects of `bucket`.
     pub(super) async fn describe(cluster: &mut Cluster, bucket: &Bucket) -> Outcome<Self> {
+        let brokers = Self::describe_any(cluster, bucket).await?;
+        let Some(other) = &brokers.other_bucket else { return Ok(brokers) };
+        Err(failed(format_args!(
+            "{other}, so it cannot read {}; copy the objects there, or change {URL}",
+            bucket.location()
+        )))
+    }
+
+    /// Like [`Self::describe`], whichever store the brokers use.
+    pub(super) async fn describe_any(cluster: &mut Cluster, bucket: &Bucket) -> Outcome<Self> {
         let mut brokers = Self::default();
         for id in cluster.nodes.clone().into_keys() {
             let entries = cluster.describe_config(&ConfigResource::broker(id), false).await?;
@@ -71,6 +87,9 @@ impl Brokers {
             if entry(STORE_ID).is_none_or(|entry| entry.sensitive) {
                 brokers.outdated = Some(id);
             }
+            if entry(CHECK_INTERVAL).is_none_or(|entry| entry.sensitive) {
+                brokers.without_delay = Some(id);
+            }
             brokers.store_id = brokers.store_id.or(value(STORE_ID).parse().ok());
             brokers.tombstones.extend(RemoteTombstone::parse(value(TOMBSTONES)));
             let interval = Duration::from_millis(value(TASK_INTERVAL).parse().unwrap_or(0));
@@ -78,12 +97,12 @@ impl Brokers {
             brokers.has_hidden_prefix |= entries
                 .iter()
                 .any(|it| it.sensitive && (it.name == URL || it.name.ends_with("key.prefix")));
-            brokers.compare_store(id, value(URL), bucket)?;
+            brokers.compare_store(id, value(URL), bucket);
         }
         Ok(brokers)
     }
 
-    fn compare_store(&mut self, broker: i32, url: &str, bucket: &Bucket) -> Outcome {
+    fn compare_store(&mut self, broker: i32, url: &str, bucket: &Bucket) {
         let config = &bucket.config;
         let location = format!("{}/", url.trim_end_matches('/'));
         // A directory may be mounted elsewhere on this host.
@@ -103,15 +122,17 @@ impl Brokers {
                 ""
             }
             Some(prefix) => prefix,
-            None => {
-                return Err(failed(format_args!(
-                    "broker {broker} uses {url}, so it cannot read {}; copy the objects there, or change {URL}",
-                    bucket.location()
-                )));
-            }
+            None => return self.other_bucket = Some(format!("broker {broker} uses {url}")),
         };
         self.has_other_prefix |= prefix != config.key_prefix;
-        Ok(())
+    }
+
+    /// Describes a broker whose store has another address than the command's.
+    pub(super) fn other_store(&self) -> Option<String> {
+        let directory =
+            self.other_directory.as_ref().map(|path| format!("a broker uses {}", path.display()));
+        let prefix = self.use_other_prefix().then(|| "a broker uses another key prefix".to_owned());
+        self.other_bucket.clone().or(directory).or(prefix)
     }
 
     /// Fails if the brokers' directory is evidently not `bucket`, and warns if it may not be. A takeover that is

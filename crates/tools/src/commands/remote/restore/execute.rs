@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use ottla_config::RestoreState;
 use ottla_tiered::restore::Attachment;
 
-use super::super::target::Brokers;
 use super::super::wait_for;
 use super::plan::Plan;
 use super::report::{State, TopicReport};
-use super::{Restore, groups, topics};
+use super::{Restore, groups, ownership, topics};
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::{Cluster, TopicPartition, retry_until};
@@ -27,18 +26,14 @@ pub(super) async fn run(
         topics::delete(cluster, name, drill.id).await?;
     }
     if args.take_ownership {
-        // The cluster may have established its identity since the command began.
-        let owner = match restore.brokers.store_id {
-            None => Brokers::describe(cluster, bucket).await?.store_id,
-            known => known,
-        };
-        bucket.transfer(plan.source.id, owner).await?;
+        ownership::take(restore, cluster, plan.source.id).await?;
     }
     // The metadata precedes the topic, so that the first segment that a leader learns of is the head.
     let attachment = Attachment {
         name,
         topic_id: plan.definition.restored.id,
         prefix: restore.brokers.explicit_prefix(bucket),
+        kept_until: ownership::delay_end(args),
     };
     let segments = plan.chains.iter().flat_map(|chain| attachment.restored(chain));
     restore
@@ -55,6 +50,12 @@ pub(super) async fn run(
     if !args.take_ownership {
         report.state = State::ReadOnly;
     } else if report.problems.is_empty() || args.allow_incomplete {
+        if let Some(objection) =
+            ownership::confirm(restore, cluster, plan.source.id, report).await?
+        {
+            report.problems.push(format!("topic {name}: {objection}"));
+            return Ok(());
+        }
         let finish = AlterConfigOp::Delete(RestoreState::KEY.to_owned());
         cluster.incremental_alter_configs(&ConfigResource::topic(name), &[finish]).await?;
         report.state = State::Restored;

@@ -4,17 +4,23 @@
 //!
 //! - `select`: chooses the topic ids.
 //! - `plan`, `settings`: check a topic and define it, without changing anything.
+//! - `history`: chooses among the segments of several histories.
+//! - `ownership`: watches and fences the other clusters.
 //! - `execute`, `topics`, `groups`: create it.
 //! - `rebuild`: repairs the metadata of a topic that the cluster already has.
 
 mod execute;
 mod groups;
+mod history;
+mod ownership;
 mod plan;
 mod rebuild;
 mod report;
 mod select;
 mod settings;
 mod topics;
+
+use std::time::Duration;
 
 use ottla_config::RestoreState;
 use ottla_protocol::Uuid;
@@ -32,12 +38,13 @@ use crate::io::output::Out;
 use crate::runtime::until_signal;
 
 pub(super) const EXAMPLES: &str = "\
-Records keep their offsets, and no segment is downloaded. The cluster must use the same bucket. By
+Records keep their offsets, and segments stay in the store. The cluster must use the same bucket. By
 default the topics are read-only and no object changes, so a drill is safe beside the original
 cluster. With --take-ownership they accept records, and other clusters stop copying and deleting
-their segments. Retention is unlimited until you confirm it. For a topic that the cluster already
-has, the command rebuilds the missing entries of __remote_log_metadata. It can be repeated after an
-interruption. See docs/REMOTE-RESTORE.md.
+their segments; the command first watches the owner's objects for up to a minute, and fails if they
+change. Retention is unlimited until you confirm it. For a topic that the cluster already has, the
+command rebuilds the missing entries of __remote_log_metadata, and --take-ownership takes it back. It
+can be repeated after an interruption. See docs/REMOTE-RESTORE.md.
 
 Examples:
   ottla remote restore --all --config server.properties --dry-run --verify
@@ -57,9 +64,26 @@ pub(super) struct Args {
     /// Choose among topics of the same name; may be repeated
     #[arg(long = "topic-id", value_name = "ID", allow_hyphen_values = true)]
     topic_ids: Vec<Uuid>,
+    /// Restore only the topics of this cluster; --all requires it if several share the key prefix
+    #[arg(long, value_name = "CLUSTER_ID", allow_hyphen_values = true)]
+    source_cluster: Option<String>,
+    /// Resolve conflicting segments: `latest`, or the ID of a partition's last segment; may be repeated
+    #[arg(long = "history", value_name = "HISTORY", allow_hyphen_values = true)]
+    histories: Vec<history::Choice>,
     /// Let this cluster append to the topics and delete their objects, in place of the original one
     #[arg(long, conflicts_with = "name")]
     take_ownership: bool,
+    /// Take ownership from this cluster even if it is running, without watching it first
+    #[arg(
+        long,
+        value_name = "CLUSTER_ID",
+        requires = "take_ownership",
+        allow_hyphen_values = true
+    )]
+    fence_running_cluster: Option<String>,
+    /// How long after the takeover the restored objects outlast retention and topic deletion
+    #[arg(long, value_name = "DURATION", default_value = "3d", requires = "take_ownership", value_parser = crate::time::parse_timeout)]
+    deletion_delay: Duration,
     /// Restore a single topic read-only under this name; group offsets are not restored
     #[arg(long = "as", value_name = "NAME")]
     name: Option<String>,
@@ -89,6 +113,7 @@ struct Restore<'a> {
     bucket: &'a Bucket,
     brokers: Brokers,
     metadata: MetadataTopic,
+    watch: Option<ownership::Watch>,
 }
 
 pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -114,7 +139,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     if bucket.config.metadata_topic.retention_ms.is_none_or(|ms| ms <= 0) {
         metadata.check_complete()?;
     }
-    let mut restore = Restore { args, bucket, brokers, metadata };
+    let mut restore = Restore { args, bucket, brokers, metadata, watch: None };
     let done = until_signal(async {
         for source in selected {
             report
@@ -134,7 +159,8 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         print_error("ottla: the restore stopped; fix any error below, and run the command again");
         return done;
     }
-    let advice = match args.allow_incomplete {
+    let advice = match args.allow_incomplete || report.topics.iter().any(|topic| topic.is_rejected)
+    {
         true => "see docs/REMOTE-RESTORE.md for the remedies",
         false => {
             "fix the cause and run the command again, or add --allow-incomplete to accept a loss"
@@ -159,7 +185,7 @@ impl<'a> Restore<'a> {
                 topic.id
             )),
             Some((topic, None)) if topic.is_tiered => {
-                return rebuild::run(self, cluster, topic, report).await;
+                return rebuild::run(self, cluster, &source, topic, report).await;
             }
             Some((_, None)) => {
                 Some("it exists without tiered storage; restore with --as".to_owned())
@@ -178,6 +204,8 @@ impl<'a> Restore<'a> {
         };
         if !report.problems.is_empty() && !self.args.allow_incomplete {
             report.state = State::Skipped;
+        } else if let Some(objection) = ownership::running_owner(self, &plan).await? {
+            report.reject(objection);
         } else if self.args.dry_run {
             groups::check(cluster, report).await?;
             report.state = State::Planned;

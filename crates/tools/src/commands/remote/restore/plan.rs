@@ -3,22 +3,23 @@
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_config::RestoreState;
 use ottla_metadata::RestoredTopic;
-use ottla_protocol::ids::{LeaderEpoch, Offset};
+use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::{ErrorCode, Uuid};
-use ottla_tiered::restore::{Chain, Expected, Replay, TopicRecord, rank};
+use ottla_tiered::layout::SegmentFlags;
+use ottla_tiered::restore::{Chain, Replay, TopicRecord, rank};
 use ring::digest::{SHA256, digest};
 
 use super::super::scan::Scan;
 use super::super::target::LiveTopic;
 use super::report::TopicReport;
 use super::topics::Definition;
-use super::{Restore, groups, settings};
+use super::{Restore, groups, history, ownership, settings};
 use crate::client::Cluster;
 use crate::failure::{Failure, Outcome};
-use crate::time::show_millis;
+use crate::time::{now_millis, show_millis};
 
 /// Exceeds the elections after the last upload, whose epochs surviving clients remember.
-const LEADER_EPOCH_MARGIN: i32 = 1000;
+pub(super) const LEADER_EPOCH_MARGIN: i32 = 1000;
 /// Bounds the plan for a corrupt key or catalog. The controller's limit is lower.
 const PARTITIONS_MAX: i32 = 100_000;
 const CONCURRENT_PARTITIONS: usize = 8;
@@ -50,7 +51,19 @@ impl<'a> Plan<'a> {
             report.reject(format!("it cannot have {partitions} partition(s): the store has {known}, and the limit is {PARTITIONS_MAX}"));
             return Ok(None);
         }
-        let mut chains = chains(restore, &source, partitions, pending.is_some()).await?;
+        let planned = chains(restore, &source, partitions, pending.is_some()).await?;
+        let mut chains = Vec::new();
+        for (chain, index) in planned.into_iter().zip(0..) {
+            match chain {
+                Ok(chain) => chains.push(chain),
+                Err(conflict) => {
+                    report.reject(format_args!("conflict in partition {index}: {conflict}"))
+                }
+            }
+        }
+        if report.is_rejected {
+            return Ok(None);
+        }
         chains.iter_mut().zip(0..).for_each(|(chain, index)| report.add_chain(index, chain));
         let (state, id) = match args.take_ownership {
             true => (RestoreState::Pending, source.id),
@@ -90,6 +103,7 @@ impl<'a> Plan<'a> {
         }
         if restore.args.take_ownership {
             report.confirm_retention = settings::confirmation(&self.source);
+            report.notes.push(ownership::describe_delay(restore, name));
             report.notes.extend(restore.brokers.use_other_prefix().then(|| {
                 format!("topic {name}: new segments get another key prefix; a later restore needs all objects under one")
             }));
@@ -137,25 +151,29 @@ impl<'a> Plan<'a> {
     }
 }
 
+/// Returns each partition's log, or its conflict.
 async fn chains<'a>(
     restore: &Restore<'a>,
     source: &TopicRecord<'_>,
     partitions: i32,
     is_resumed: bool,
-) -> Outcome<Vec<Chain<'a>>> {
+) -> Outcome<Vec<Result<Chain<'a>, String>>> {
     let (scan, replay) =
         (Scan::new(restore.bucket, source.id, restore.args.verify), &restore.metadata.replay);
     let chains = stream::iter(0..partitions).map(async |index| {
-        let mut examined = scan.partition(index, replay).await?;
+        // A drill can still read what this cluster has deleted within the delay of its takeover.
+        let (known, now) = (replay.log(source.id, index), Timestamp(now_millis()));
+        let is_kept = |id| known.get(id).is_some_and(|it| SegmentFlags::of(it).is_kept(now));
+        let is_usable =
+            |id| !replay.is_deleted(id) || (is_kept(id) && !restore.args.take_ownership);
+        let stored = restore.bucket.inventory.segments(source.id, index);
+        let mut examined = scan.examine(stored.filter(|it| is_usable(it.id))).await?;
         if is_resumed {
             // The leader may have installed its head, so a later upload of the original cluster must not replace it.
-            let installed =
-                replay.log(source.id, index).finished_from(Offset::ZERO).map(|it| rank(it)).max();
+            let installed = known.finished_from(Offset::ZERO).map(|it| rank(it)).max();
             examined.retain(|it| it.intact().map(rank) <= installed);
         }
-        let head = scan.head(&mut examined).await?;
-        let expected = Expected::of(source, index, &examined);
-        Ok(Chain::plan(examined, head, expected))
+        history::plan(restore, &scan, source, index, examined).await
     });
     chains.buffered(CONCURRENT_PARTITIONS).try_collect().await
 }
@@ -178,8 +196,13 @@ fn drill_id(
     chains: &[Chain<'_>],
 ) -> Uuid {
     let (replay, prefix) = (&restore.metadata.replay, &restore.bucket.config.key_prefix);
+    // Another history must not continue it.
+    let histories: String = restore.args.histories.iter().map(ToString::to_string).collect();
     let mut ids = (0_u64..).map(|counter| {
-        let hash = digest(&SHA256, format!("{} {name} {counter} {prefix}", source.id).as_bytes());
+        let hash = digest(
+            &SHA256,
+            format!("{} {name} {counter} {prefix}{histories}", source.id).as_bytes(),
+        );
         Uuid::from_random(hash.as_ref().first_chunk().copied().unwrap_or_default())
     });
     let is_free = |id: &Uuid| {

@@ -2,13 +2,13 @@
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_tiered::layout::Layout;
-use ottla_tiered::restore::{Attachment, LivePartition};
+use ottla_tiered::restore::{Attachment, LivePartition, TopicRecord};
 
 use super::super::bucket::Bucket;
 use super::super::scan::Scan;
 use super::super::target::LiveTopic;
 use super::report::{PartitionReport, State, TopicReport};
-use super::{Restore, topics};
+use super::{Args, Restore, history, ownership, topics};
 use crate::client::Cluster;
 use crate::failure::{Failure, Outcome};
 
@@ -18,20 +18,17 @@ const CONCURRENT_PROBES: usize = 32;
 pub(super) async fn run(
     restore: &mut Restore<'_>,
     cluster: &mut Cluster,
+    source: &TopicRecord<'_>,
     topic: &LiveTopic,
     report: &mut TopicReport,
 ) -> Outcome {
     let (args, bucket) = (restore.args, restore.bucket);
-    if restore.brokers.store_id.is_some_and(|id| bucket.catalog.has_transferred(id, topic.id)) {
-        report.reject("another cluster has taken it over, so this cluster's log may have diverged; restore with --as, or to a new cluster");
+    let is_fenced =
+        restore.brokers.store_id.is_some_and(|id| bucket.catalog.has_transferred(id, topic.id));
+    if is_fenced && !ownership::take_back(restore, cluster, source, topic, report).await? {
         return Ok(());
     }
-    if let Some(wanted) = args.partitions.filter(|count| *count != topic.partitions) {
-        report.problems.push(format!("topic {} already has {} partition(s), not {wanted}; add partitions with `ottla topic alter`", topic.name, topic.partitions));
-    }
-    if args.replication_factor.is_some() || !args.topic_configs.is_empty() {
-        report.notes.push(format!("topic {} exists, so --replication-factor and --topic-config do not apply; use `ottla topic alter`", topic.name));
-    }
+    report_ignored_options(args, topic, report);
     let leaders = topic.leader_logs(cluster).await?;
     match args.dry_run {
         true => restore.metadata.catch_up(cluster).await?,
@@ -42,9 +39,15 @@ pub(super) async fn run(
         name: &topic.name,
         topic_id: topic.id,
         prefix: restore.brokers.explicit_prefix(bucket),
+        kept_until: ownership::delay_end(args),
     };
     for (leader, index) in leaders.into_iter().zip(0..) {
-        let live = topic.partition(cluster, &scan, replay, leader).await?;
+        let name = leader.0.clone();
+        let mut live = topic.partition(cluster, &scan, replay, leader).await?;
+        if let Err(conflict) = history::retain_own(args, cluster, &scan, &name, &mut live).await? {
+            report.reject(format_args!("conflict in partition {index}: {conflict}"));
+            continue;
+        }
         let (forgotten, mut findings) = live.forgotten();
         if !restore.brokers.use_other_prefix() {
             findings.damage.extend(missing_objects(bucket, &live).await?);
@@ -71,11 +74,21 @@ pub(super) async fn run(
         )
     }));
     report.state = match report.partitions.iter().any(|partition| partition.segments > 0) {
-        false => State::Unchanged,
-        true if args.dry_run => State::Planned,
-        true => State::Rebuilt,
+        false if report.is_rejected => State::Skipped,
+        false if !is_fenced => State::Unchanged,
+        _ if args.dry_run => State::Planned,
+        _ => State::Rebuilt,
     };
     Ok(())
+}
+
+fn report_ignored_options(args: &Args, topic: &LiveTopic, report: &mut TopicReport) {
+    if let Some(wanted) = args.partitions.filter(|count| *count != topic.partitions) {
+        report.problems.push(format!("topic {} already has {} partition(s), not {wanted}; add partitions with `ottla topic alter`", topic.name, topic.partitions));
+    }
+    if args.replication_factor.is_some() || !args.topic_configs.is_empty() {
+        report.notes.push(format!("topic {} exists, so --replication-factor and --topic-config do not apply; use `ottla topic alter`", topic.name));
+    }
 }
 
 /// Names the missing objects of the segments that the cluster serves. The listing is too old to prove that.

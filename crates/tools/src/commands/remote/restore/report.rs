@@ -36,6 +36,9 @@ pub(super) struct TopicReport {
     pub(super) partitions: Vec<PartitionReport>,
     pub(super) groups: Vec<GroupOffset>,
     pub(super) confirm_retention: Option<String>,
+    /// Whether `--allow-incomplete` would not help.
+    #[serde(skip)]
+    pub(super) is_rejected: bool,
     pub(super) notes: Vec<String>,
     pub(super) problems: Vec<String>,
 }
@@ -141,7 +144,7 @@ impl TopicReport {
     /// Records why the topic is skipped.
     pub(super) fn reject(&mut self, cause: impl Display) {
         self.problems.push(format!("topic {}: {cause}", self.topic));
-        self.state = State::Skipped;
+        (self.state, self.is_rejected) = (State::Skipped, true);
     }
 
     pub(super) fn add_findings(&mut self, index: i32, findings: Findings) {

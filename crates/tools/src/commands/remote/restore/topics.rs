@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use ottla_config::{REMOTE_LOG_METADATA_TOPIC, RestoreState, Settings};
 use ottla_metadata::RestoredTopic;
-use ottla_protocol::Uuid;
 use ottla_protocol::ids::LeaderEpoch;
 use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::{DeleteTopicsRequest, MetadataRequest};
+use ottla_protocol::{ErrorCode, Uuid};
 
 use super::super::target::LiveTopic;
 use super::super::wait_for;
@@ -111,9 +111,13 @@ pub(super) async fn provide_metadata(restore: &mut Restore<'_>, cluster: &mut Cl
         settings.insert("cleanup.policy".to_owned(), "delete".to_owned());
         let id = *trigger.insert(ottla_server::random_uuid());
         let restored = RestoredTopic { id, leader_epoch: LeaderEpoch(0), next_producer_id: 0 };
-        Definition { name: TRIGGER.to_owned(), partitions: 1, replicas: 1, settings, restored }
-            .create(cluster)
-            .await?;
+        let topic =
+            Definition { name: TRIGGER.to_owned(), partitions: 1, replicas: 1, settings, restored };
+        match topic.request(cluster, false).await {
+            // A concurrent restore has created it, and will delete it.
+            Err(failure) if failure.code() == Some(ErrorCode::TopicAlreadyExists) => trigger = None,
+            created => created?,
+        }
     }
     await_metadata(restore, cluster).await?;
     if let Some(id) = trigger

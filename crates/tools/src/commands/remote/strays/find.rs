@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_protocol::Uuid;
+use ottla_protocol::ids::Timestamp;
 use ottla_tiered::layout::{CustomMetadata, SegmentFlags};
 use ottla_tiered::restore::{LivePartition, Part, Replay, StoredSegment};
 use ottla_tiered::{RemoteSegment, SegmentState};
@@ -168,6 +169,11 @@ impl<'a, 'b> Finder<'a, 'b> {
         let (catalog, own) = (&self.bucket.catalog, self.brokers.store_id);
         if own.is_some_and(|own| catalog.has_transferred(own, topic_id)) {
             return Some("another cluster has taken the topic over");
+        }
+        let logs = self.replay.logs.range((topic_id, 0)..=(topic_id, i32::MAX));
+        let now = Timestamp(now_millis());
+        if logs.flat_map(|(_, log)| log.segments()).any(|it| SegmentFlags::of(it).is_kept(now)) {
+            return Some("the deletion delay of the topic's takeover has not ended");
         }
         // A former owner's claim ends only if this cluster is the successor.
         let is_successor = exists || self.brokers.tombstones.contains_key(&topic_id);
