@@ -185,6 +185,10 @@ tiered-soak:    ## 5 GB (TIERED_MEGABYTES) through 200 MB of local retention whi
 	integration-tests/run --only tiered-soak
 	@grep -v '^PASS' .build/integration-logs/tiered-soak.log
 
+.PHONY: restore-sequences
+restore-sequences: ## drawn sequences of backups, restores, takeovers and store moves under load
+	SEEDS=1..41 integration-tests/run --only restore-sequences
+
 tiered-kafka:   ## tiered topics move between Ottla and Apache Kafka with Aiven's plug-in, also in a mixed cluster
 	integration-tests/run --only tiered-kafka
 

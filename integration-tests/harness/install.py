@@ -126,6 +126,8 @@ NEEDS = {
     "tiered-log-start": ["venv"],
     "tiered-stores": ["venv", "minio", "azurite"],
     "remote-restore": ["venv", "java", "minio"],
+    "remote-safety": ["venv", "minio"],
+    "restore-sequences": ["venv"],
     "tiered-soak": ["venv", "java", "minio"],
     "tiered-kafka": ["venv", "java", "aiven", "minio"],
     "cluster": ["venv", "kafka", "tools", "java", "go"],
