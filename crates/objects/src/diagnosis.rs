@@ -1,12 +1,12 @@
 //! The result of trying the operations that brokers need.
 
-/// What `ottla doctor` reports about a store. Each entry includes its remedy.
+/// The findings of `ottla doctor` about a store. Each entry includes its remedy.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Diagnosis {
-    /// What prevents tiered storage from working.
+    /// The errors that prevent tiered storage from working.
     pub failures: Vec<String>,
-    /// What brokers can work without, what was not tested, and what the test left in the store.
+    /// Missing optional permissions, skipped checks and leftover test objects.
     pub warnings: Vec<String>,
 }
 

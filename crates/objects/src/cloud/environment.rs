@@ -1,4 +1,4 @@
-//! What a client depends on besides the parsed settings.
+//! The environment variables and additional settings of a store's client.
 
 use std::collections::BTreeMap;
 

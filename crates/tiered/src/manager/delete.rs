@@ -1,7 +1,7 @@
 //! Deletes remote segments: DELETE_SEGMENT_STARTED, the objects, then DELETE_SEGMENT_FINISHED.
 //!
 //! The keys come from the metadata alone. After a failure or a crash, the segments are still named there, and
-//! the next round selects them again. So it does with those that a takeover keeps, which stay marked until then.
+//! the next round selects them again. A takeover's deletion delay keeps segments in DELETE_SEGMENT_STARTED.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
