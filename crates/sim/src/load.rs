@@ -23,6 +23,8 @@ pub(crate) const BALANCE_INTERVAL: u64 = 5 * SECOND;
 /// The principal of connections between nodes. Only a super user may connect before the ACLs are loaded.
 pub(crate) const NODE_PRINCIPAL: &str = "User:node";
 
+/// The duration of an fsync on a busy hard disk.
+pub(crate) const SLOW_FSYNC: u64 = 30 * MILLISECOND;
 /// The average size of a batch without padding.
 const BATCH_BYTES: u64 = 800;
 /// An upper bound on the fsyncs that one segment causes, from its roll to its compaction or deletion.
@@ -78,8 +80,8 @@ impl Load {
         // From 25 ms on, a batch arrives in every round trip. A shorter interval would only cost CPU time.
         let interval = latency.max(25 * MILLISECOND) * 5 / 4;
         let fsync = *rng.pick(&[200, 2_000, 10_000, 30_000, 60_000]);
-        let competitors =
-            COMPETING.map(|name| rng.chance(1, 2).then(|| Competitor::new(name, rng)));
+        let competitors = COMPETING
+            .map(|name| rng.chance(1, 2).then(|| Competitor::new(name, fsync >= SLOW_FSYNC, rng)));
         let (mut logs, mut rate) =
             (partitions as u64, partitions as u64 * BATCH_BYTES * SECOND / interval);
         for topic in competitors.iter().flatten() {
@@ -199,10 +201,12 @@ impl Load {
 }
 
 impl Competitor {
-    fn new(name: &'static str, rng: &mut Rng) -> Self {
+    fn new(name: &'static str, has_slow_disks: bool, rng: &mut Rng) -> Self {
         use CleanupPolicy::{Compact, CompactAndDelete, Delete};
         // Only one topic may have large batches, because they dominate the cost of a run.
         let is_bulky = name == COMPETING[0];
+        // A backlog builds up only behind a slow disk.
+        let large = if has_slow_disks { 300_000 } else { 20_000 };
         let cleanup = if is_bulky {
             Delete
         } else {
@@ -212,7 +216,7 @@ impl Competitor {
             name,
             partitions: if is_bulky { 1 } else { *rng.pick(&[1, 1, 2, 4]) },
             period: if is_bulky { 1 } else { *rng.pick(&[2, 5, 20]) },
-            padding: if is_bulky { *rng.pick(&[5_000, 100_000, 100_000]) } else { 0 },
+            padding: if is_bulky { *rng.pick(&[5_000, large, large, large]) } else { 0 },
             cleanup,
             expires_tombstones: cleanup.compacts() && rng.chance(2, 3),
             is_limited_by_size: rng.chance(1, 2),

@@ -10,7 +10,7 @@ use ottla_testkit::Rng;
 
 use crate::driver::network::Address;
 use crate::driver::startup;
-use crate::load::{FIRST_BUSY_SEED, Load};
+use crate::load::{FIRST_BUSY_SEED, Load, SLOW_FSYNC};
 use crate::model::{JOURNAL, TOPIC};
 use crate::profile::Profile;
 use crate::time::SECOND;
@@ -292,9 +292,14 @@ impl Topology {
 
     /// Makes the run busy. Busy runs are few, so more of them have the options that operators use.
     fn with_load(self, profile: Profile, rng: &mut Rng) -> Self {
+        let load = Load::new(profile, self.partitions, rng);
+        // Producers pause while their acknowledgements wait for a slow fsync. Tiered runs need durable metadata.
+        let may_sync =
+            load.disk.fsync < SLOW_FSYNC || profile.tiering().is_some() || rng.chance(1, 3);
         Self {
-            load: Some(Load::new(profile, self.partitions, rng)),
-            log_dirs: rng.between(1, 3) as usize,
+            load: Some(load),
+            log_dirs: *rng.pick(&[1, 2, 2, 3]),
+            is_synced: self.is_synced && may_sync,
             has_recovery_timeout: profile.tiering().is_none() && rng.chance(3, 4),
             has_dedicated_controllers: self.has_dedicated_controllers || rng.chance(1, 3),
             tests_fast_failover: false,

@@ -14,16 +14,16 @@ const DURATION_MAX: u64 = 26 * SECOND;
 /// The faults of a busy run with their start times.
 pub(super) fn draw(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
     use FaultKind as K;
-    let mut faults = match rng.below(10) {
+    let mut faults = match rng.below(11) {
         0 | 1 => rolling_restart(topology, rng),
-        2 | 3 => cascade(topology, &[K::Kill, K::Kill, K::PowerLoss, K::Restart], rng),
+        2..=4 => cascade(topology, &[K::Kill, K::Kill, K::PowerLoss, K::Restart], rng),
         // Equal disks under an equal load fill and wear out together.
-        4 => cascade(
+        5 => cascade(
             topology,
             &[K::FullDisk, *rng.pick(&[K::FullDisk, K::HungDisk, K::FailedDisk])],
             rng,
         ),
-        5 => cascade(topology, K::ALL, rng),
+        6 => cascade(topology, K::ALL, rng),
         // The checks of a correlated fault rely on its duration.
         _ if topology.has_correlated_fault || rng.chance(1, 8) => cluster_faults(topology, rng),
         _ => shorten(cluster_faults(topology, rng)),
@@ -54,7 +54,7 @@ fn rolling_restart(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
 
 /// Fails all brokers one after the other. They are repaired in two waves.
 fn cascade(topology: Topology, kinds: &[FaultKind], rng: &mut Rng) -> Vec<(u64, Fault)> {
-    let waves = [12 * SECOND, rng.between(14 * SECOND, DURATION_MAX)];
+    let waves = [12 * SECOND, rng.between(19 * SECOND, DURATION_MAX)];
     let fail = |node| {
         let start = rng.below(waves[0]);
         // A broker that fails early tends to be repaired early.

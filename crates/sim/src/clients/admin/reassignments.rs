@@ -31,6 +31,8 @@ pub(crate) struct ReassignmentAdmin {
     moving_on: Option<NodeId>,
     /// The brokers that may still receive such a request after its timeout. It would override later moves.
     in_doubt: Vec<NodeId>,
+    /// The brokers up to this id have yet to get the move of all their replicas.
+    unmoved_brokers: NodeId,
 }
 
 impl ReassignmentAdmin {
@@ -41,6 +43,7 @@ impl ReassignmentAdmin {
             is_waiting: false,
             moving_on: None,
             in_doubt: Vec::new(),
+            unmoved_brokers: 0,
         }
     }
 
@@ -75,9 +78,13 @@ impl ReassignmentAdmin {
         self.is_waiting = true;
     }
 
-    /// Moves one replica of a broker to a log directory. In a busy run, often moves all, so that they compete.
+    /// Moves one replica of a broker to a log directory. In a busy run, often moves all replicas of all brokers,
+    /// so that they compete, on leaders and followers.
     fn move_replicas(&mut self, cx: &mut Context<'_>, partition: Partition) {
-        let moves_all = cx.load.is_some() && cx.rng.chance(1, 2);
+        if cx.load.is_some() && self.unmoved_brokers == 0 && cx.rng.chance(2, 3) {
+            self.unmoved_brokers = self.topology.brokers;
+        }
+        let moves_all = self.unmoved_brokers > 0;
         let partitions = if moves_all { cx.model.leaders.partitions() } else { vec![partition] };
         let topics =
             partitions.chunk_by(|a, b| a.0 == b.0).map(|of_topic| AlterReplicaLogDirTopic {
@@ -87,7 +94,9 @@ impl ReassignmentAdmin {
             });
         let target = *cx.rng.pick(self.topology.log_dirs());
         if cx.load.is_some() {
-            let node = cx.rng.between(1, self.topology.brokers as u64) as NodeId;
+            let any = cx.rng.between(1, self.topology.brokers as u64) as NodeId;
+            let node = if moves_all { self.unmoved_brokers } else { any };
+            self.unmoved_brokers -= usize::from(moves_all);
             self.connections.to(node as i32);
             self.moving_on = Some(node).filter(|node| !self.in_doubt.contains(node));
             for (topic, index) in &partitions {
@@ -112,6 +121,7 @@ impl ReassignmentAdmin {
         let partition = cx.rng.pick(&cx.model.leaders.partitions()).clone();
         let Topology { brokers, replicas, min_isr, .. } = self.topology;
         match cx.rng.below(8) {
+            _ if self.unmoved_brokers > 0 => self.move_replicas(cx, partition),
             0 | 1 => self.elect(cx),
             2 => self.reassign(cx, &partition, 0),
             3 | 4 if self.topology.log_dirs().len() > 1 => self.move_replicas(cx, partition),
@@ -135,7 +145,7 @@ impl Client for ReassignmentAdmin {
         if !self.is_waiting {
             self.next(cx);
         }
-        cx.set_timer(SECOND / 10, 3 * SECOND);
+        cx.set_timer(SECOND / 10, if self.unmoved_brokers > 0 { SECOND / 5 } else { 3 * SECOND });
     }
 
     fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
