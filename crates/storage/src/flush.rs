@@ -443,8 +443,12 @@ impl Log {
             return Ok(());
         }
         let path = self.loc.path(offset, ext::SNAPSHOT);
-        write_whole(self.loc.disk.as_ref(), &path, &self.producers.to_snapshot())
-            .context("write", &path)?;
+        let written = write_whole(self.loc.disk.as_ref(), &path, &self.producers.to_snapshot());
+        if written.is_err() && self.pending_snapshot != Some(offset) {
+            // Retention deletes only registered snapshots. If this fails too, recovery deletes the file.
+            let _ = self.remove_snapshot(offset);
+        }
+        written.context("write", &path)?;
         self.register_snapshot(offset);
         self.unsynced.dir_entries.change();
         self.active.since_snapshot = 0;

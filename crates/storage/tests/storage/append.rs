@@ -73,3 +73,13 @@ fn a_message_of_an_old_format_counts_toward_the_preceding_leader_epoch() {
         assert_eq!(log.end_offset_for_epoch(EPOCH), (EPOCH, Offset(2)));
     }
 }
+
+#[test]
+fn a_roll_on_a_full_disk_leaves_no_partial_producer_snapshot() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+    disk.fail(Fault::on(OpKind::Write).path("*.snapshot").error(Errno::NoSpace));
+    let error = (0..1000).find_map(|_| append(&mut log, &batch(0, &["value"])).err()).unwrap();
+    assert!(error.to_string().contains(".snapshot"), "{error}");
+    assert!(disk.tree().iter().all(|name| !name.ends_with(".snapshot")), "{:?}", disk.tree());
+}
