@@ -76,7 +76,7 @@ fn variables_that_do_not_change_the_identity_are_accepted() {
     fs::write(scratch.0.join(".aws/config"), text).unwrap();
     let (home, role) = (("HOME", scratch.0.to_str().unwrap()), ("AWS_PROFILE", "role"));
     assert!(open(&s3, &[home, role]).is_err());
-    open(&s3, &[home]).unwrap();
+    assert!(open(&s3, &[home]).err().unwrap().contains(".aws/config"));
     open(&s3, &[home, ("AWS_PROFILE", "plain")]).unwrap();
     open(&s3, &[home, role, ("AWS_ACCESS_KEY_ID", "i"), ("AWS_SECRET_ACCESS_KEY", "k")]).unwrap();
     open(&azure, &[("AZURE_CLIENT_ID", "c"), ("AZURE_TENANT_ID", "t")]).unwrap();
@@ -99,7 +99,7 @@ fn the_container_endpoint_is_used_once_with_or_without_a_token() {
 }
 
 #[test]
-fn the_provider_class_requires_its_source_and_overrides_a_profile() {
+fn the_provider_class_requires_its_source_and_overrides_all_others() {
     let mock = issuer();
     let url = format!("{}/container", mock.url);
     let class = "software.amazon.awssdk.auth.credentials.ContainerCredentialsProvider";
@@ -109,7 +109,12 @@ fn the_provider_class_requires_its_source_and_overrides_a_profile() {
     let [s3, ..] = backends(&mock).map(config);
     let error = Store::new(&s3, &environment(&[]).with_settings(&broker)).err().unwrap();
     assert!(error.contains("provider.class is set without"), "{error}");
-    let variables = environment(&[("AWS_PROFILE", "other"), (FULL_URI, &url)]);
+    let variables = environment(&[
+        ("AWS_PROFILE", "other"),
+        ("AWS_ACCESS_KEY_ID", "i"),
+        ("AWS_SECRET_ACCESS_KEY", "k"),
+        (FULL_URI, &url),
+    ]);
     put(&Store::new(&s3, &variables.with_settings(&broker)).unwrap(), "k", "x").unwrap();
     assert!(mock.requests().pop().unwrap().headers.contains("credential=task/"));
 }

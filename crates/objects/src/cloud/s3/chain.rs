@@ -57,7 +57,7 @@ struct ContainerEndpoint {
 }
 
 impl Source {
-    /// Returns the first source that has a variable. The source of the provider class must exist.
+    /// Returns the source of the provider class, or else the first one that has a variable.
     pub(super) fn select(environment: &Environment) -> Result<Self, String> {
         let class = environment.aws_provider.as_deref().and_then(|name| name.rsplit('.').next());
         let named = match class.unwrap_or_default() {
@@ -68,24 +68,20 @@ impl Source {
             _ => None,
         };
         let keys = [KEY_ID, SECRET_KEY, SESSION_TOKEN, "AWS_ACCESS_KEY", "AWS_SECRET_KEY"];
-        named.map_or(Ok(()), |source| source.require(CLASS, environment))?;
-        let (source, reason) = if let Some(name) = environment.first_of(&keys) {
+        let (source, reason) = if let Some(source) = named {
+            (source, CLASS)
+        } else if let Some(name) = environment.first_of(&keys) {
             (Self::Keys, name)
         } else if let Some(name) = environment.first_of(&[IDENTITY_FILE, ROLE]) {
             (Self::WebIdentity, name)
         } else {
-            if named.is_none() {
-                profile::check(environment)?;
-            }
+            profile::check(environment)?;
             match environment.first_of(&[RELATIVE_URI, FULL_URI, TOKEN_FILE, TOKEN]) {
                 Some(name) => (Self::Container, name),
                 None => return Ok(Self::Instance),
             }
         };
         source.require(reason, environment)?;
-        if named.is_some_and(|named| named != source) {
-            tracing::warn!("{reason} takes precedence over {CLASS}; remove one of them");
-        }
         Ok(source)
     }
 

@@ -22,8 +22,7 @@ const IDENTITY_KEYS: [&str; 6] = [
 const REMEDY: &str = "set rsm.config.storage.aws.credentials.file, or select the role of the \
     container or instance with rsm.config.storage.aws.credentials.provider.class";
 
-/// Rejects a profile that a variable selects, unless it has no identity. The default profile in the home
-/// directory may be meant for other programs, so it only causes a warning.
+/// Rejects the profile that the AWS SDKs would use, unless it has no identity.
 pub(super) fn check(environment: &Environment) -> Result<(), String> {
     let selector = environment.first_of(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]);
     let profile = selector.and_then(|name| environment.get(name)).map_or("default", str::trim);
@@ -47,10 +46,10 @@ pub(super) fn check(environment: &Environment) -> Result<(), String> {
             if let Some(name) = selector.or(is_named.then_some(variable)) {
                 return Err(rejection(name));
             }
-            tracing::warn!(
-                "tiered storage ignores the credentials in {}; {REMEDY}",
+            return Err(format!(
+                "{} has credentials, but AWS profiles are not supported; {REMEDY}",
                 path.display()
-            );
+            ));
         }
     }
     selector.filter(|_| !is_found).map_or(Ok(()), |name| Err(rejection(name)))
