@@ -1,7 +1,8 @@
 //! Checks that the store still has the segments that are only remote, before a consumer needs them.
 //!
 //! The partitions that this broker leads take turns, each from its newest segment to its oldest. A store that was
-//! copied too early lacks the newest ones, so a new leader notices that first.
+//! copied too early lacks the newest ones, so a new leader notices that first. The next passes begin only
+//! when all have ended, so that small partitions do not delay a large one.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -49,6 +50,8 @@ pub(crate) struct Scrub {
 #[derive(Default)]
 struct State {
     passes: BTreeMap<PartitionKey, Pass>,
+    /// The earliest start of the next passes.
+    next_at: Monotonic,
     /// The partition that had the last turn.
     last: Option<PartitionKey>,
     suspects: BTreeMap<Uuid, Suspect>,
@@ -63,7 +66,8 @@ struct Pass {
     lineage: Lineage,
     /// The end offset and id of the last checked segment; `None` between passes.
     position: Option<(Offset, Uuid)>,
-    next_at: Monotonic,
+    /// Whether the partition has joined since the passes began. Frequent leader changes must not postpone the next.
+    is_new: bool,
 }
 
 struct Suspect {
@@ -83,9 +87,12 @@ impl Scrub {
             return;
         }
         let mut state = self.state.lock();
-        let (position, next_at) =
-            state.passes.get(&key).map(|it| (it.position, it.next_at)).unwrap_or_default();
-        state.passes.insert(key, Pass { log, lineage, position, next_at });
+        if state.passes.is_empty() {
+            state.next_at = self.deps.runtime.monotonic().plus_millis(self.deps.interval_ms);
+        }
+        let (position, is_new) =
+            state.passes.get(&key).map_or((Some(NEWEST), true), |it| (it.position, it.is_new));
+        state.passes.insert(key, Pass { log, lineage, position, is_new });
         if !std::mem::replace(&mut state.is_running, true) {
             drop(state);
             self.pause();
@@ -187,21 +194,24 @@ impl State {
         if self.suspects.len() >= SUSPECTS_MAX || (self.prefers_suspect && suspect.is_some()) {
             return suspect;
         }
+        if now >= self.next_at
+            && self.passes.values().all(|pass| pass.is_new || pass.position.is_none())
+        {
+            self.next_at = now.plus_millis(interval_ms);
+            for pass in self.passes.values_mut() {
+                (pass.position, pass.is_new) = (pass.position.or(Some(NEWEST)), false);
+            }
+        }
         let later = (self.last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let next =
-            self.passes.range_mut(later).find_map(|(_, pass)| pass.advance(now, interval_ms));
-        let next = next
-            .or_else(|| self.passes.values_mut().find_map(|pass| pass.advance(now, interval_ms)));
+        let next = self.passes.range_mut(later).find_map(|(_, pass)| pass.advance());
+        let next = next.or_else(|| self.passes.values_mut().find_map(Pass::advance));
         self.last = next.as_ref().map(|segment| segment.partition);
         next.or(suspect)
     }
 }
 
 impl Pass {
-    fn advance(&mut self, now: Monotonic, interval_ms: i64) -> Option<Arc<RemoteSegment>> {
-        if self.position.is_none() && now >= self.next_at {
-            (self.position, self.next_at) = (Some(NEWEST), now.plus_millis(interval_ms));
-        }
+    fn advance(&mut self) -> Option<Arc<RemoteSegment>> {
         let next = self.log.segments_before(self.position?).find(|it| self.needs(it)).cloned();
         self.position = next.as_ref().map(|segment| (segment.end, segment.id));
         next
@@ -231,6 +241,32 @@ mod tests {
     use crate::fixtures::{finished, lineage, manifest, segment};
     use crate::test_host::Host;
     use crate::test_store::TestStore;
+
+    #[test]
+    fn small_partitions_do_not_delay_a_large_one() {
+        let mut state = State::default();
+        for (count, index) in [30, 1, 1, 1, 1].into_iter().zip(0..) {
+            let partition = PartitionKey {
+                topic_id: Uuid::ZERO,
+                index: ottla_protocol::ids::PartitionIndex(index),
+            };
+            let log = finished(Vec::from_iter(
+                (0..count).map(|at| RemoteSegment { partition, ..segment(at, at, &[(0, at)]) }),
+            ));
+            state.passes.insert(
+                partition,
+                Pass {
+                    log,
+                    lineage: lineage(&[(0, 0)], [0, 30, 30]),
+                    position: None,
+                    is_new: false,
+                },
+            );
+        }
+        let checked =
+            (0..34).filter_map(|at| state.next(Monotonic(0).plus_millis(at * PAUSE_MS), 1000));
+        assert_eq!(checked.filter(|it| it.partition.index.0 == 0).count(), 30);
+    }
 
     #[test]
     fn a_lost_segment_is_reported_within_the_interval_at_a_bounded_rate() {
