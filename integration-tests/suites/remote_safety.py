@@ -1,6 +1,7 @@
 """`ottla remote` after an operator's mistake: takeovers beside a running owner, several histories, and incomplete stores."""
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -59,6 +60,59 @@ def mistaken(rehearsal: str) -> None:
         write_singly(original, 15)
         original.verify()
         node_health.expect_resolved(old, "remote-storage")
+
+
+@scenarios("a-restored-node-spares-the-running-original", ["restore", "recover"])
+def cloned(command: str) -> None:
+    with source(f"cloned-{command}") as (old, store, original), single(f"clone-{command}", located(store)) as clone:
+        def storage(node: Broker, *words: object) -> subprocess.Popen[str]:
+            line = [os.environ["OTTLA_BIN"], "storage", *map(str, words), "--config", node.directory / "ottla.properties"]
+            return subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+
+        backup, objects = old.directory / "backup", original.objects(store)
+        expect(storage(old, "backup", "--to", backup).wait(SECONDS), 0)
+        clone.stop()
+        shutil.rmtree(clone.data)
+        if command == "restore":
+            words = ("restore", "--from", backup, "--take-over-remote-storage")
+            rejected = storage(clone, *words)
+            while rejected.poll() is None:
+                original.write(1)
+                time.sleep(0.3)
+            expect_in(f"--ignore-running-cluster {CLUSTER_ID}", rejected.communicate()[1])
+            expect((rejected.returncode, clone.data.exists()), (1, False))
+            expect(storage(clone, *words, "--ignore-running-cluster", CLUSTER_ID).wait(SECONDS), 0)
+        else:
+            shutil.copytree(backup / "1", clone.data)
+            expect(storage(clone, "recover", "--execute").wait(SECONDS), 0)
+        clone.start()
+        [listed] = remote.run(clone, "list")
+        remote.moved(original, [clone]).delete()
+        until("the clone handles the deletion", lambda: "the objects of remote" in clone.log.read_text())
+        original.verify()
+        remote.run(clone, "strays", "--delete", listed["id"], "--execute", code=1, error="deletion delay")
+        clone.stop()
+        old.stop()
+        old.start()
+        until("the original rewrites its catalog", lambda: attempt(old, "restore", "ledger", "--as", "x", "--dry-run").returncode == 0)
+        old.stop()
+        clone.start()
+        ottla(clone, "config", "unset", "broker", "default", "ottla.remote.storage.kept.until")
+        until("the delay ends", lambda: not objects.keys() & original.objects(store).keys())
+
+
+@scenario
+def a_topic_with_an_open_transaction_is_taken_back() -> None:
+    with source("open") as (old, store, original), single("aborting", located(store)) as node:
+        original.write_transactions(1)
+        copied, _ = remote.tear_a_transaction(original)
+        served = remote.read(original)
+        remote.restore(node, "--all", OWN, *FENCE, state="restored")
+        expect(remote.read(remote.moved(original, [node])), copied)
+        time.sleep(QUIET_SECONDS)
+        remote.restore(old, "--all", OWN, state="rebuilt")
+        expect(remote.read(original), served)
+        remote.run(old, "verify", "--download")
 
 
 @scenarios("concurrent-takeovers-leave-one-owner", ["directory", "s3"])

@@ -328,6 +328,7 @@ handles! {
     OTTLA_RECOVERY_HISTORY: Option<String> = "ottla.recovery.history";
     OTTLA_REMOTE_STORAGE_CHECK_INTERVAL_MS: i64 = "ottla.remote.storage.check.interval.ms";
     OTTLA_REMOTE_STORAGE_RETENTION_CONFIRMED_AT: i64 = "ottla.remote.storage.retention.confirmed.at";
+    OTTLA_REMOTE_STORAGE_KEPT_UNTIL: i64 = "ottla.remote.storage.kept.until";
     OTTLA_REMOTE_STORAGE_ID: Option<String> = "ottla.remote.storage.id";
     OTTLA_REMOTE_STORAGE_TOMBSTONES: Option<String> = "ottla.remote.storage.tombstones";
 }

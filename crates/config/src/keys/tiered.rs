@@ -327,5 +327,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     .valid(AtLeast(0))
     .cluster_wide()
     .read(),
+    KeyDef::long(
+        "ottla.remote.storage.kept.until",
+        Is("0"),
+        "Until this time, in milliseconds since 1970, brokers keep the objects of the segments from before \
+         the last `ottla storage restore` or `recover`. Those commands set it; delete it to end the delay.",
+    )
+    .valid(AtLeast(0))
+    .cluster_wide()
+    .read(),
     KeyDef::string("ottla.remote.storage.tombstones", Null, "The tiered topics that were most recently deleted or had their tiering disabled.").cluster_wide().internal().read(),
 ];

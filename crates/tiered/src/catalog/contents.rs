@@ -11,7 +11,7 @@ use ottla_config::enables_tiering;
 use ottla_protocol::ids::{BrokerId, Timestamp};
 
 use super::source::{Description, Source};
-use crate::layout::cluster::{Coordinator, Offsets, Topics};
+use crate::layout::cluster::{Coordinator, Offsets, PartitionOffsets, Topics};
 
 /// The most topics that are carried over although the metadata lacks them.
 const UNKNOWN_TOPICS_MAX: usize = 1000;
@@ -73,7 +73,7 @@ impl Contents {
         }
     }
 
-    pub(super) fn merge(&mut self, current: Description) {
+    pub(super) fn merge(&mut self, current: Description, now: Timestamp) {
         self.merge_topics(current.topics);
         if std::mem::take(&mut self.is_rolled_back) {
             self.outdate_offsets();
@@ -83,6 +83,7 @@ impl Contents {
         let tiered = tiered_ids(&self.topics);
         self.is_needed |= !tiered.is_empty() || !self.topics.deleted_topics.is_empty();
         self.merge_offsets(current.offsets, &tiered);
+        self.offsets.time_ms = now.0;
     }
 
     /// Returns one of the other brokers that now lead what these offsets describe. They take turns.
@@ -115,7 +116,7 @@ impl Contents {
     /// Serializes the first object that has changed.
     pub(super) fn next_upload(&mut self, now: Timestamp) -> Option<(Object, Bytes)> {
         let object = *self.changed.first().filter(|_| self.is_needed)?;
-        (self.topics.time_ms, self.offsets.time_ms) = (now.0, now.0);
+        self.topics.time_ms = now.0;
         let json = match object {
             Object::Topics => serde_json::to_vec(&self.topics),
             Object::Offsets => serde_json::to_vec(&self.offsets),
@@ -164,7 +165,10 @@ impl Contents {
         for (topic, previous) in retained {
             let partitions = next.partitions.entry(topic.clone()).or_default();
             for (index, offsets) in previous {
-                partitions.entry(*index).or_insert_with(|| offsets.clone());
+                let described_ms = offsets.described_ms.or(Some(self.offsets.time_ms));
+                partitions
+                    .entry(*index)
+                    .or_insert_with(|| PartitionOffsets { described_ms, ..offsets.clone() });
             }
         }
         for (index, previous) in &self.offsets.coordinators {

@@ -199,9 +199,9 @@ impl CatalogWriter {
         if !self.may_write(&state) {
             return self.succeed(state);
         }
-        let mut current = self.source.describe();
+        let (now, mut current) = (self.deps.runtime.now().wall, self.source.describe());
         state.suspensions.keep_in(&mut current.topics);
-        state.contents.merge(current);
+        state.contents.merge(current, now);
         if state.rewrite_at.take_if(|at| *at <= self.deps.runtime.monotonic()).is_some() {
             state.contents.mark_changed();
         }

@@ -217,6 +217,7 @@ impl CatalogSource {
                 copied_end: copied_end.0,
                 high_watermark: offsets.high_watermark.0,
                 epochs: epochs.map(|entry| (entry.epoch.0, entry.start_offset.0)).collect(),
+                described_ms: None,
             })
         });
         described.ok().flatten()

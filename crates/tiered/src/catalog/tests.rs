@@ -118,7 +118,11 @@ impl Rig {
     }
 
     fn offsets(&self) -> Offsets {
-        Offsets { time_ms: 0, ..self.read(OFFSETS) }
+        let mut offsets = Offsets { time_ms: 0, ..self.read(OFFSETS) };
+        for partitions in offsets.partitions.values_mut() {
+            partitions.values_mut().for_each(|it| it.described_ms = None);
+        }
+        offsets
     }
 }
 
@@ -212,6 +216,19 @@ fn an_entry_stays_until_the_new_leader_has_stored_a_newer_one() {
         let Offsets { partitions, coordinators, .. } = rig.offsets();
         assert_eq!((partitions.len(), coordinators.len()), (carried, carried + 1), "{epoch}");
     }
+}
+
+#[test]
+fn a_former_leaders_entry_keeps_the_time_of_its_description() {
+    let rig = Rig::new();
+    rig.run(3);
+    let [first, later] = [1, 2].map(|epoch| {
+        rig.broker.lock().current.offsets = empty_shard(4, epoch);
+        rig.run(3);
+        let Offsets { time_ms, partitions, .. } = rig.read(OFFSETS);
+        (partitions["t"].values().next().unwrap().described_ms.unwrap(), time_ms)
+    });
+    assert!(first.0 == later.0 && first.0 < first.1 && first.1 < later.1, "{first:?} {later:?}");
 }
 
 #[test]

@@ -81,7 +81,7 @@ pub struct Topic {
 /// The offsets of the tiered partitions that one broker leads, and of the groups that it coordinates.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offsets {
-    /// The time of writing.
+    /// The time of the description.
     pub time_ms: i64,
     /// The partitions by topic id and index.
     pub partitions: BTreeMap<String, BTreeMap<i32, PartitionOffsets>>,
@@ -104,6 +104,9 @@ pub struct PartitionOffsets {
     /// discarded history before any other segment replaces those.
     #[serde(default)]
     pub epochs: Vec<(i32, i64)>,
+    /// The time of this description, if it was carried over from an earlier object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub described_ms: Option<i64>,
 }
 
 /// The committed offsets for tiered topics in one partition of `__consumer_offsets`.

@@ -1,12 +1,13 @@
 //! Deletes remote segments: DELETE_SEGMENT_STARTED, the objects, then DELETE_SEGMENT_FINISHED.
 //!
 //! The keys come from the metadata alone. After a failure or a crash, the segments are still named there, and
-//! the next round selects them again. A takeover's deletion delay keeps segments in DELETE_SEGMENT_STARTED.
+//! the next round selects them again. A deletion delay keeps segments in DELETE_SEGMENT_STARTED.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ottla_config::keys;
+use ottla_metadata::PastRecovery;
 use ottla_protocol::ids::Monotonic;
 use ottla_replication::PartitionKey;
 
@@ -163,15 +164,18 @@ impl RemoteLogManager {
         self.deps.metadata.write(events, then);
     }
 
+    /// Whether a former owner, or the original of a restored cluster, may still serve the segment.
     fn is_kept(&self, segment: &RemoteSegment) -> bool {
-        SegmentFlags::of(segment).is_kept(self.deps.runtime.now().wall)
+        let (cache, now) = (&self.deps.cache, self.deps.runtime.now().wall);
+        SegmentFlags::of(segment).is_kept(now)
+            || (now.0 < cache.config().get(keys::OTTLA_REMOTE_STORAGE_KEPT_UNTIL)
+                && PastRecovery::latest(&cache.image())
+                    .is_some_and(|it| segment.last_epoch() < it.leader_epoch))
     }
 
     fn delete_marked(&self, key: PartitionKey, mut segments: Segments, reason: Reason) {
         for segment in segments.extract_if(.., |it| self.is_kept(it)) {
-            tracing::info!(
-                "keeping the objects of remote {segment} until the deletion delay of its takeover ends"
-            );
+            tracing::info!("keeping the objects of remote {segment} until the deletion delay ends");
         }
         let Some(first) = segments.first() else { return self.end_deletion(key, true) };
         self.stats.topic(&first.topic).delete_requests.add(segments.len() as u64);

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::enables_tiering;
 use ottla_protocol::Uuid;
+use ottla_protocol::ids::BrokerId;
 
 use super::inventory::{ClusterObject, Inventory, Kind, StoredTopic};
 use crate::RemoteSegment;
 use crate::layout::cluster::{Coordinator, Identity, Offsets, PartitionOffsets, Topic, Topics};
 
-/// The default of `remote.log.manager.task.interval.ms`, for catalogs that do not state theirs.
-const DEFAULT_INTERVAL_MS: u64 = 30_000;
+/// How long after a copy a leader's description counts it: one second, and a margin for busy brokers and clocks.
+const DESCRIPTION_LAG_MS: i64 = 3000;
 
 /// The newest statements of each cluster that has used the store.
 #[derive(Debug, Default)]
@@ -120,6 +121,13 @@ impl Catalog {
         let [now, then] =
             [self, earlier].map(|it| it.clusters.get(&store_id).map(|it| &it.written_ms));
         now != then
+    }
+
+    /// Returns when a cluster's broker last wrote its catalog.
+    pub fn written_ms(&self, store_id: Uuid, broker: BrokerId) -> Option<i64> {
+        let (written, suffix) =
+            (&self.clusters.get(&store_id)?.written_ms, format!("-{broker}.json"));
+        written.iter().filter(|(key, _)| key.ends_with(&suffix)).map(|(_, time_ms)| *time_ms).max()
     }
 
     /// Returns the store ids of the clusters that list a topic as existing, even if they have transferred it.
@@ -248,26 +256,26 @@ impl<'a> TopicRecord<'a> {
             || leader.is_some_and(|it| is_later(it.time_ms) && contradicts(&it.value))
     }
 
-    /// Returns those of a partition's `segments` that its leader did not count as copied long after their upload.
-    /// A single one may be a copy that the leader could not confirm.
+    /// Returns those of a partition's `segments` that its leader did not count as copied after their upload began.
+    /// A single one below the high watermark may be a copy that the leader had yet to confirm.
     pub fn unknown_to_leader<'b>(
         &self,
         segments: impl Iterator<Item = &'b RemoteSegment>,
     ) -> BTreeSet<Uuid> {
-        let lag_ms = self.interval_ms().unwrap_or(DEFAULT_INTERVAL_MS).max(2500).saturating_mul(2);
-        let (mut unknown, mut are_several) = (BTreeSet::new(), false);
+        let (mut unknown, mut is_evident) = (BTreeSet::new(), false);
         for segment in segments.filter(|it| !self.has_discarded(it)) {
             if let Some(leader) =
                 self.partitions().and_then(|it| it.get(&segment.partition.index.0))
                 && segment.end.0 >= leader.value.copied_end
                 && segment.last_epoch().0 <= leader.leader_epoch
-                && segment.event_time.0.saturating_add_unsigned(lag_ms) < leader.time_ms
+                && segment.event_time.0.saturating_add(DESCRIPTION_LAG_MS) < leader.time_ms
             {
-                are_several |= segment.start.0 > leader.value.copied_end;
+                is_evident |= segment.start.0 > leader.value.copied_end
+                    || segment.end.0 >= leader.value.high_watermark;
                 unknown.insert(segment.id);
             }
         }
-        if are_several { unknown } else { BTreeSet::new() }
+        if is_evident { unknown } else { BTreeSet::new() }
     }
 
     /// Returns the last of a partition's `segments` in the history that was written most recently.
@@ -307,6 +315,7 @@ impl ClusterCatalog {
         for (topic_id, partitions) in offsets.partitions {
             let known = self.partitions.entry(topic_id).or_default();
             for (index, value) in partitions {
+                let time_ms = value.described_ms.unwrap_or(time_ms);
                 Dated { leader_epoch: value.leader_epoch, time_ms, value }.merge_into(known, index);
             }
         }

@@ -81,7 +81,7 @@ fn copied(offsets: Range<i64>) -> Expected {
         log_start,
         copied_end: end,
         high_watermark: end + 5,
-        epochs: Vec::new(),
+        ..PartitionOffsets::default()
     };
     Expected { offsets: Some(offsets), keeps_everything: true }
 }
@@ -352,6 +352,31 @@ fn a_namesake_is_current_only_if_it_may_be_newer_than_the_catalog() {
 }
 
 #[test]
+fn the_catalog_exposes_a_discarded_history_with_equal_epochs() {
+    for (name, uploads, high_watermark, described_ms, unknown) in [
+        ("two segments", 2, 90, None, 2),
+        ("an unconfirmed copy", 1, 40, None, 0),
+        ("beyond the high watermark", 1, 39, None, 1),
+        ("the next leader's copies", 2, 35, Some(-1), 0),
+    ] {
+        let leader =
+            PartitionOffsets { copied_end: 30, high_watermark, described_ms, ..<_>::default() };
+        let offsets = json!({"time_ms": 4000, "partitions": {TOPIC_ID.to_string(): {"0": leader}}, "coordinators": {}});
+        let catalog = catalog(&[
+            (1, "topics-1.json", topics(TOPIC_ID, 1, 1)),
+            (1, "offsets-1.json", offsets),
+        ]);
+        let stored = [30, 40].map(|start| RemoteSegment {
+            event_time: Timestamp(0),
+            ..segment(start, start + 9, &[(0, start)])
+        });
+        let found =
+            catalog.topics(&Inventory::default())[0].unknown_to_leader(stored[..uploads].iter());
+        assert_eq!(found.len(), unknown, "{name}");
+    }
+}
+
+#[test]
 fn the_catalog_exposes_a_discarded_history_with_lower_or_higher_epochs() {
     let (id, mut json) = (TOPIC_ID.to_string(), topics(TOPIC_ID, 1, 1));
     (json["time_ms"], json["topics"][&id]["leader_epoch"]) = (100.into(), 500.into());
@@ -362,6 +387,7 @@ fn the_catalog_exposes_a_discarded_history_with_lower_or_higher_epochs() {
         copied_end: 30,
         high_watermark: 45,
         epochs,
+        described_ms: None,
     };
     let offsets = json!({"time_ms": 100, "partitions": {&id: {"0": leader}}, "coordinators": {}});
     let (catalog, inventory) = (

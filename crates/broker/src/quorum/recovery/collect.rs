@@ -84,6 +84,7 @@ impl StoppedNode {
             replicas,
             removed,
             nonce,
+            kept_until_ms: None,
         };
         let report = Report::new(&node, image, stored.voters.as_ref())?;
         Ok(Self { disk, dirs, metadata_log, report })

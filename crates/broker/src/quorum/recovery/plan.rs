@@ -3,7 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_metadata::{Image, PartitionImage, PastRecovery, RecoveryHistory, TopicImage};
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
+use ottla_metadata::{
+    ConfigResource, Image, PartitionImage, PastRecovery, RecoveryHistory, TopicImage,
+};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages::ProducerIdsRecord;
 use ottla_protocol::{MetadataRecord, Uuid};
@@ -13,6 +16,8 @@ use super::partitions::Survey;
 use super::report::digest;
 use super::{Counters, PartitionPlan, RecoveryError, Report, Risk, voters};
 use crate::quorum::QuorumError;
+
+const KEPT_UNTIL: &str = "ottla.remote.storage.kept.until";
 
 /// The outcome of a recovery. The same reports yield the same plan, in any order.
 pub struct Plan {
@@ -71,6 +76,17 @@ impl Plan {
                 if takes_part { Uuid::ZERO } else { RecoveryHistory::ABSENT_BROKER };
             replay(&mut image, broker.to_record(source.image.metadata_version()))?;
         }
+        // The original of a restored cluster may still run, and serve the same remote segments.
+        if let Some(end) = reports.iter().filter_map(|it| it.node.kept_until_ms).max()
+            && image.topic(REMOTE_LOG_METADATA_TOPIC).is_some()
+        {
+            replay(
+                &mut image,
+                ConfigResource::default_broker()
+                    .to_record(KEPT_UNTIL, Some(&end.to_string()))
+                    .record,
+            )?;
+        }
         let recovery = history_entry(id, &counters, source, false);
         add_to_history(&mut image, recovery, &reports)?;
         let (source, Survey { partitions, risks, .. }) = (source.node_id(), survey);
@@ -91,6 +107,12 @@ impl Plan {
         add_to_history(&mut image, recovery, &reports)?;
         let (partitions, risks) = <_>::default();
         Ok(Self { id, reports, source, counters, partitions, risks, image, voters })
+    }
+
+    /// The end of the delay within which the cluster deletes none of its present remote segments.
+    #[must_use]
+    pub fn kept_until_ms(&self) -> Option<i64> {
+        self.image.config_value(&ConfigResource::default_broker(), KEPT_UNTIL)?.parse().ok()
     }
 
     /// The participating controllers.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use ottla_metadata::Image;
-use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, Timestamp};
 use ottla_raft::{SnapshotKey, VoterSet};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -42,6 +42,9 @@ pub(super) struct NodeState {
     /// A random number, so that two recoveries from one backup get different epochs.
     #[serde(default)]
     pub(super) nonce: u64,
+    /// The end of the deletion delay that the operator has requested.
+    #[serde(default)]
+    pub(super) kept_until_ms: Option<i64>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -78,6 +81,20 @@ impl Report {
         body.extend(snapshot::to_bytes(node.position(), image, voters)?);
         // Decode the bytes, so that a plan does not depend on whether its reports came from files.
         Self::decode(Self::with_checksum(&body))
+    }
+
+    /// Returns a report whose plan keeps the existing remote segments until `end`.
+    ///
+    /// # Errors
+    /// The report cannot be encoded.
+    pub fn with_deletion_delay(&self, end: Timestamp) -> Result<Self, RecoveryError> {
+        let node = NodeState { kept_until_ms: Some(end.0), ..self.node.clone() };
+        let json = serde_json::to_vec(&node).map_err(QuorumError::encode)?;
+        Self::decode(Self::with_checksum(&[&json[..], b"\n", self.metadata()].concat()))
+    }
+
+    fn metadata(&self) -> &[u8] {
+        split_line(split_line(&self.bytes).1).1
     }
 
     /// Prepends the first line of a report to the rest.
@@ -118,8 +135,9 @@ impl Report {
 
     /// Whether both reports describe the same state.
     pub(super) fn has_state_of(&self, other: &Self) -> bool {
-        let [own, others] = [self, other].map(|it| split_line(split_line(&it.bytes).1).1);
-        own == others && other.node == NodeState { nonce: other.node.nonce, ..self.node.clone() }
+        let NodeState { nonce, kept_until_ms, .. } = other.node;
+        self.metadata() == other.metadata()
+            && other.node == NodeState { nonce, kept_until_ms, ..self.node.clone() }
     }
 
     /// Whether the node has a metadata log with records.

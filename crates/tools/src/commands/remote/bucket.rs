@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Instant;
 
 use bytes::Bytes;
-use ottla_config::RemoteStorageConfig;
+use ottla_config::{BrokerConfig, RemoteStorageConfig};
 use ottla_objects::StoreHandle;
 use ottla_protocol::Uuid;
 use ottla_tiered::layout::cluster::{self, IDENTITY, Identity};
@@ -43,13 +43,22 @@ pub(super) struct Bucket {
     handle: StoreHandle,
 }
 
-impl StoreArgs {
-    fn open(&self) -> Outcome<(RemoteStorageConfig, StoreHandle)> {
-        let mut options = self.config.options();
-        options.overrides.extend(self.url.clone().map(|url| (URL.to_owned(), url)));
-        let broker = options.load().map_err(failed)?.config;
+impl Bucket {
+    /// Reads the catalog, and then lists the segments, so that the listing has all that the catalog counts as copied.
+    pub(super) async fn open(args: &StoreArgs) -> Outcome<Self> {
+        let mut options = args.config.options();
+        options.overrides.extend(args.url.clone().map(|url| (URL.to_owned(), url)));
+        let mut bucket = Self::open_catalog(&options.load().map_err(failed)?.config).await?;
+        bucket.inventory = bucket.list("")?;
+        bucket.listed_at = Instant::now();
+        bucket.damage.extend(bucket.inventory.missing_catalog_objects());
+        Ok(bucket)
+    }
+
+    /// Reads only the catalog of a broker's store.
+    pub(super) async fn open_catalog(broker: &BrokerConfig) -> Outcome<Self> {
         let config =
-            RemoteStorageConfig::from_broker(&broker).map_err(failed)?.ok_or_else(|| {
+            RemoteStorageConfig::from_broker(broker).map_err(failed)?.ok_or_else(|| {
                 Failure::Usage(
                     "no object store is configured; pass --url, or a broker's file with --config"
                         .to_owned(),
@@ -57,14 +66,7 @@ impl StoreArgs {
             })?;
         // Opening the default directory would create it.
         let config = RemoteStorageConfig { is_default_directory: false, ..config };
-        StoreHandle::open_for(&config, &broker).map(|handle| (config, handle)).map_err(failed)
-    }
-}
-
-impl Bucket {
-    /// Reads the catalog, and then lists the segments, so that the listing has all that the catalog counts as copied.
-    pub(super) async fn open(args: &StoreArgs) -> Outcome<Self> {
-        let (config, handle) = args.open()?;
+        let handle = StoreHandle::open_for(&config, broker).map_err(failed)?;
         let (inventory, catalog, damage) = Default::default();
         let mut bucket =
             Self { config, inventory, catalog, damage, listed_at: Instant::now(), handle };
@@ -75,9 +77,7 @@ impl Bucket {
                 bucket.damage.extend(bucket.catalog.add(&object, &json).err());
             }
         }
-        bucket.inventory = bucket.list("")?;
         bucket.listed_at = Instant::now();
-        bucket.damage.extend(bucket.inventory.missing_catalog_objects());
         Ok(bucket)
     }
 

@@ -11,6 +11,7 @@ mod scan;
 mod strays;
 mod target;
 mod verify;
+pub(super) mod watch;
 
 use std::time::{Duration, Instant};
 

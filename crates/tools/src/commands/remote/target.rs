@@ -24,6 +24,7 @@ use crate::failure::{Outcome, check, failed, print_error};
 const TOMBSTONES: &str = "ottla.remote.storage.tombstones";
 /// A setting of the releases that delay deletions after a takeover.
 const CHECK_INTERVAL: &str = "ottla.remote.storage.check.interval.ms";
+const KEPT_UNTIL: &str = "ottla.remote.storage.kept.until";
 const TASK_INTERVAL: &str = "remote.log.manager.task.interval.ms";
 const TASK_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// The timestamp with which ListOffsets finds the first local offset (KIP-405).
@@ -45,6 +46,10 @@ pub(super) struct Brokers {
     outdated: Option<i32>,
     /// A broker whose release has no deletion delay.
     pub(super) without_delay: Option<i32>,
+    /// The end of the deletion delay of a restore or recovery.
+    pub(super) kept_until_ms: i64,
+    /// A broker whose store is selected by settings that DescribeConfigs hides.
+    pub(super) with_hidden_store: Option<i32>,
     /// Describes a broker that uses another bucket.
     other_bucket: Option<String>,
 }
@@ -90,6 +95,15 @@ impl Brokers {
             if entry(CHECK_INTERVAL).is_none_or(|entry| entry.sensitive) {
                 brokers.without_delay = Some(id);
             }
+            if value(URL).is_empty()
+                && entries.iter().any(|it| {
+                    it.sensitive && (it.name == URL || it.name.ends_with("storage.backend.class"))
+                })
+            {
+                brokers.with_hidden_store = Some(id);
+            }
+            brokers.kept_until_ms =
+                brokers.kept_until_ms.max(value(KEPT_UNTIL).parse().unwrap_or(0));
             brokers.store_id = brokers.store_id.or(value(STORE_ID).parse().ok());
             brokers.tombstones.extend(RemoteTombstone::parse(value(TOMBSTONES)));
             let interval = Duration::from_millis(value(TASK_INTERVAL).parse().unwrap_or(0));

@@ -16,7 +16,7 @@ use super::scan::Scan;
 use super::target::{Brokers, LiveTopic};
 use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::storage::manifest::require_none;
+use crate::commands::storage::manifest::{require_none, warn};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Out, table};
 
@@ -42,7 +42,7 @@ pub(super) struct Args {
     /// Also download the segments and indexes, and verify their checksums
     #[arg(long)]
     download: bool,
-    /// Verify a copy, or another mount, of the brokers' store; it may lack their later uploads
+    /// Verify a copy, or another mount, of the brokers' store; their later uploads count as missing
     #[arg(long)]
     copy: bool,
 }
@@ -104,6 +104,11 @@ async fn check_store(args: &Args, cluster: &mut Cluster, bucket: &Bucket) -> Out
         problems.extend(lost.map(|name| format!("another cluster has taken over topic {name}")));
     }
     if !args.copy {
+        if let Some(id) = brokers.with_hidden_store {
+            warn(&[format!(
+                "broker {id} does not reveal its store; after a move, check that every broker has restarted"
+            )]);
+        }
         problems.extend(
             brokers
                 .other_store()

@@ -4,11 +4,14 @@ use std::fs;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ottla_server::recovery::{Plan, Report, Risk, StoppedNode};
 use ottla_server::{Options, stopped_node};
 use serde_json::{Value, json};
 
+use super::tiered;
+use crate::commands::remote::watch;
 use crate::failure::{Failure, Outcome, failed};
 use crate::io::output::Out;
 
@@ -40,6 +43,9 @@ pub(crate) struct RecoverArgs {
     /// IDs of the nodes that are lost for good; --execute requires all others to take part
     #[arg(long, value_name = "IDS", value_delimiter = ',', conflicts_with = "collect")]
     without: Vec<i32>,
+    /// How long the existing remote segments outlast retention and topic deletion
+    #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "from", value_parser = crate::time::parse_timeout)]
+    deletion_delay: Duration,
     /// Apply the plan instead of only showing it
     #[arg(long)]
     execute: bool,
@@ -47,8 +53,10 @@ pub(crate) struct RecoverArgs {
 
 pub(super) fn recover(args: &RecoverArgs, out: &mut Out) -> Outcome {
     let nodes = args.config.iter().map(|path| open(path)).collect::<Outcome<Vec<_>>>()?;
+    let end = watch::delay_end(args.deletion_delay);
+    let own = nodes.iter().map(|node| node.report().with_deletion_delay(end).map_err(failed));
     if let Some(dir) = &args.collect {
-        let paths = nodes.iter().map(|node| write_report(dir, node.report()));
+        let paths = own.map(|report| write_report(dir, &report?));
         let paths = paths.collect::<Outcome<Vec<_>>>()?;
         return out.report(&json!({"reports": paths}), || {
             format!(
@@ -59,7 +67,7 @@ pub(super) fn recover(args: &RecoverArgs, out: &mut Out) -> Outcome {
     }
     let reports = match &args.from {
         Some(dir) => read_reports(dir)?,
-        None => nodes.iter().map(|node| node.report().clone()).collect(),
+        None => own.collect::<Outcome<_>>()?,
     };
     let plan = Plan::new(reports).map_err(failed)?;
     nodes.iter().try_for_each(|node| node.check(&plan)).map_err(failed)?;
@@ -165,6 +173,7 @@ fn describe(plan: &Plan) -> Vec<String> {
         "  Continues at Raft epoch {}, offset {}, leader epoch {}, partition epoch {}, producer ID {}",
         new.snapshot.epoch, new.snapshot.end, new.leader_epoch, new.partition_epoch, new.next_producer_id
     ));
+    lines.extend(tiered::describe_delay(plan.kept_until_ms()));
     for (risk, subjects) in &plan.risks {
         // The partitions of internal topics alone would fill the list.
         let mut subjects = subjects.clone();
@@ -205,6 +214,7 @@ fn to_json(plan: &Plan, executed: bool) -> Value {
         "next_producer_id": plan.counters.next_producer_id,
         "partitions": partitions.collect::<Value>(),
         "risks": risks.collect::<Value>(),
+        "kept_until_ms": plan.kept_until_ms(),
         "executed": executed,
     })
 }

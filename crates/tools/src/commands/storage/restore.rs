@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ottla_config::BrokerConfig;
 use ottla_protocol::ids::BrokerId;
@@ -20,6 +21,7 @@ use super::files::{
 use super::manifest::{self, check_defects, incomplete_note, warn, warn_incomplete};
 use super::{segments, tiered};
 use crate::args::ConfigArgs;
+use crate::commands::remote::watch;
 use crate::failure::{Failure, Outcome, failed, file_error, print_error};
 use crate::io::output::{Out, show_bytes};
 use crate::io::progress::Progress;
@@ -52,6 +54,17 @@ pub(crate) struct RestoreArgs {
     /// Restore a backup with tiered topics; no other cluster may use the configured remote storage
     #[arg(long, conflicts_with = "verify_only")]
     take_over_remote_storage: bool,
+    /// Take the remote storage over even if this cluster's original node is running, without watching it first
+    #[arg(
+        long,
+        value_name = "CLUSTER_ID",
+        requires = "take_over_remote_storage",
+        allow_hyphen_values = true
+    )]
+    ignore_running_cluster: Option<String>,
+    /// How long the existing remote segments outlast retention and topic deletion
+    #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "verify_only", value_parser = crate::time::parse_timeout)]
+    deletion_delay: Duration,
     #[command(flatten)]
     config: ConfigArgs,
 }
@@ -81,39 +94,29 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     warn_incomplete(&manifest.skipped);
     warn(&defects);
     warn(tiered::warning(manifest.tiered_topics.as_deref().unwrap_or_default()).as_slice());
-    let Manifest { node, made, logs, bytes, .. } = &manifest;
+    let Manifest { node, made, .. } = &manifest;
     let skipped = [manifest.skipped.as_slice(), &defects].concat();
     let note = incomplete_note(&skipped);
     if args.verify_only {
-        let has_checksums = manifest.files.is_some();
-        let summary = json!({
-            "node": node,
-            "made": made,
-            "logs": logs,
-            "bytes": bytes,
-            "checksums": has_checksums,
-            "skipped": skipped,
-        });
-        return out.report(&summary, || {
-            let (bytes, limit) = (show_bytes(*bytes), manifest::checksum_note(has_checksums));
-            format!("Verified {logs} logs ({bytes}) of node {node} as of {made}.{limit}{note}\n")
-        });
+        return report_verified(&manifest, &skipped, out);
     }
     if !args.take_over_remote_storage {
         tiered::check_independent(&manifest, &listing)?;
     }
-    listing.retain(|path| manifest.files.as_ref().is_none_or(|files| files.contains_key(path)));
     let config = args.config.load()?;
+    listing.retain(|path| manifest.files.as_ref().is_none_or(|files| files.contains_key(path)));
     let dirs = all_dirs(&config);
     let targets = targets(&manifest, &listing, &dirs)?;
     targets.iter().try_for_each(|target| target.check(&config))?;
+    tiered::check_retired(&manifest, &listing, &config, args.ignore_running_cluster.as_deref())?;
     let disk = prepare(&targets, &dirs)?;
     let expected = Some(&manifest).filter(|_| defects.is_empty());
     write(&disk, &listing, &targets, expected)?;
-    recover(&disk, &config, BrokerId(*node), !skipped.is_empty())?;
+    let kept_until_ms =
+        recover(&disk, &config, BrokerId(*node), args.deletion_delay, !skipped.is_empty())?;
     let names: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
     out.report(
-        &json!({"node": node, "made": made, "directories": names, "skipped": skipped}),
+        &json!({"node": node, "made": made, "directories": names, "skipped": skipped, "kept_until_ms": kept_until_ms}),
         || {
             let unformatted =
                 targets.iter().any(|target| !target.files.contains_key(META_PROPERTIES));
@@ -121,16 +124,42 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
                 true => "Run `ottla storage format --ignore-formatted`, and start the node.",
                 false => "Start the node.",
             };
-            format!("Restored node {node} as of {made} to {}. {next}{note}\n", names.join(", "))
+let delay = tiered::describe_delay(kept_until_ms).map(|it| it + "\n").unwrap_or_default();
+ format!("Restored node {node} as of {made} to {}. {next}{note}\n{delay}", names.join(", "))
         },
     )
 }
 
+fn report_verified(manifest: &Manifest, skipped: &[String], out: &mut Out) -> Outcome {
+    let Manifest { node, made, logs, bytes, .. } = manifest;
+    let note = incomplete_note(skipped);
+    let has_checksums = manifest.files.is_some();
+    let summary = json!({
+        "node": node,
+        "made": made,
+        "logs": logs,
+        "bytes": bytes,
+        "checksums": has_checksums,
+        "skipped": skipped,
+    });
+    out.report(&summary, || {
+        let (bytes, limit) = (show_bytes(*bytes), manifest::checksum_note(has_checksums));
+        format!("Verified {logs} logs ({bytes}) of node {node} as of {made}.{limit}{note}\n")
+    })
+}
+
 /// Advances the epochs and producer ids, and lets the node start. An incomplete backup is restored even if that fails.
-fn recover(disk: &RealDisk, config: &BrokerConfig, node: BrokerId, is_incomplete: bool) -> Outcome {
+/// Returns the end of the deletion delay.
+fn recover(
+    disk: &RealDisk,
+    config: &BrokerConfig,
+    node: BrokerId,
+    deletion_delay: Duration,
+    is_incomplete: bool,
+) -> Outcome<Option<i64>> {
     let marker = Path::new(config.metadata_log_dir()).join(METADATA_LOG).join(INCOMPLETE_MARKER);
     if !marker.exists() {
-        return Ok(());
+        return Ok(None);
     }
     let describe = |cause: &dyn std::fmt::Display| {
         format!(
@@ -145,15 +174,18 @@ fn recover(disk: &RealDisk, config: &BrokerConfig, node: BrokerId, is_incomplete
         Ok(stopped) if !config.is_controller() || !stopped.report().peers().is_empty() => {
             warn(&[format!(
                 "node {node} is one of several. Unless the others have their current data, run \
-                 `ottla storage recover` on all nodes before you start any"
+                 `ottla storage recover` on all nodes before you start any: only that advances the \
+                 epochs and delays remote deletions"
             )]);
         }
         Ok(stopped) => {
-            let applied = Plan::single_node(stopped.report()).and_then(|plan| stopped.apply(&plan));
-            return applied.map(drop).map_err(|error| Failure::Failed(describe(&error)));
+            let report = stopped.report().with_deletion_delay(watch::delay_end(deletion_delay));
+            let plan = report.and_then(|report| Plan::single_node(&report));
+            let applied = plan.and_then(|plan| stopped.apply(&plan).map(|_| plan.kept_until_ms()));
+            return applied.map_err(|error| Failure::Failed(describe(&error)));
         }
     }
-    ottla_storage::dirs::files::remove(disk, &marker).map(drop).map_err(failed)
+    ottla_storage::dirs::files::remove(disk, &marker).map(|_| None).map_err(failed)
 }
 
 /// Verifies a backup of an older release, whose manifest has counts but no checksums.

@@ -1,17 +1,27 @@
 //! The checks of a storage backup and restore on a node with tiered topics.
 //!
 //! A backup holds the local segments and `__remote_log_metadata`, but no remote segment. A restored node takes
-//! the remote segments that this topic names for its own, and deletes them as retention or topic deletion demands.
+//! the remote segments that this topic names for its own, and may delete them after a delay.
 
 use std::path::Path;
 
-use ottla_config::{DEFAULT_REMOTE_DIRECTORY, REMOTE_LOG_METADATA_TOPIC, enables_tiering};
+use ottla_config::{
+    BrokerConfig, DEFAULT_REMOTE_DIRECTORY, REMOTE_LOG_METADATA_TOPIC, RemoteStorageConfig,
+    enables_tiering,
+};
 use ottla_metadata::{ConfigResource, Image};
+use ottla_protocol::ids::BrokerId;
+use ottla_server::RealDisk;
+use ottla_storage::dirs::{META_PROPERTIES, MetaProperties, PARTITION_METADATA, PartitionMetadata};
 
 use super::backup::Manifest;
 use super::files::Listing;
+use super::manifest::warn;
 use crate::commands::cluster::messages::list;
+use crate::commands::remote::watch;
 use crate::failure::{Failure, Outcome};
+use crate::runtime::block_on;
+use crate::time::{now_millis, show_millis};
 
 /// The names of the tiered topics.
 pub(super) fn topics(image: &Image) -> Vec<String> {
@@ -43,13 +53,16 @@ pub(super) fn warning(topics: &[String]) -> Option<String> {
     })
 }
 
+fn is_tiered(manifest: &Manifest, listing: &Listing) -> bool {
+    match &manifest.tiered_topics {
+        Some(topics) => !topics.is_empty(),
+        None => listing.files.keys().any(|path| path.contains(REMOTE_LOG_METADATA_TOPIC)),
+    }
+}
+
 /// Fails if the restored node could delete remote segments.
 pub(super) fn check_independent(manifest: &Manifest, listing: &Listing) -> Outcome {
-    let is_tiered = match &manifest.tiered_topics {
-        Some(topics) => !topics.is_empty(),
-        None => listing.directories.iter().any(|path| path.contains(REMOTE_LOG_METADATA_TOPIC)),
-    };
-    if !is_tiered {
+    if !is_tiered(manifest, listing) {
         return Ok(());
     }
     Err(Failure::Failed(
@@ -57,5 +70,60 @@ pub(super) fn check_independent(manifest: &Manifest, listing: &Listing) -> Outco
          remote segments that the original node may still use. Retire the original node for good, \
          or configure a copy of its remote storage, and add --take-over-remote-storage"
             .to_owned(),
+    ))
+}
+
+/// Fails if the original node evidently still uses the store of `config`, unless its cluster is `ignored`.
+pub(super) fn check_retired(
+    manifest: &Manifest,
+    listing: &Listing,
+    config: &BrokerConfig,
+    ignored: Option<&str>,
+) -> Outcome {
+    // The default store is in a log directory, which is empty.
+    let has_own_store =
+        matches!(RemoteStorageConfig::from_broker(config), Ok(Some(it)) if it.is_default_directory);
+    if has_own_store || !is_tiered(manifest, listing) {
+        return Ok(());
+    }
+    let disk = RealDisk::default();
+    let holding = |name: &'static str| {
+        listing.files.keys().filter_map(move |it| Some(listing.root.join(it.strip_suffix(name)?)))
+    };
+    let identity =
+        holding(META_PROPERTIES).find_map(|dir| MetaProperties::read(&disk, &dir).ok()?);
+    let (node, cluster) = (manifest.node, identity.as_ref().map_or("unknown", |it| &it.cluster_id));
+    if ignored == Some(cluster) {
+        return Ok(());
+    }
+    let topics = holding(PARTITION_METADATA)
+        .filter_map(|dir| PartitionMetadata::read(&disk, &dir).ok()?)
+        .map(|it| it.topic_id)
+        .collect();
+    match block_on(watch::is_broker_running(config, BrokerId(node), &topics))? {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(Failure::Failed(format!(
+            "nothing was restored, because node {node} of the topics' owner is running and has just changed \
+             its objects in remote storage. For a drill, configure a copy of the store. Otherwise stop that \
+             node, or add --ignore-running-cluster {cluster}"
+        ))),
+        // The store may be mounted or copied back after the restore.
+        Err(failure) => {
+            warn(&[format!("failed to check whether the original node is running: {failure}")]);
+            Ok(())
+        }
+    }
+}
+
+pub(super) fn describe_delay(end_ms: Option<i64>) -> Option<String> {
+    let end = show_millis(end_ms?);
+    if end_ms? <= now_millis() {
+        return Some(format!(
+            "The deletion delay ended at {end}, so remote segments may be deleted at once."
+        ));
+    }
+    Some(format!(
+        "Brokers of this release keep the existing remote segments until {end}, unless you run \
+         `ottla config unset broker default ottla.remote.storage.kept.until`."
     ))
 }

@@ -15,17 +15,14 @@ use ottla_tiered::restore::{
 use super::super::bucket::Bucket;
 use super::super::scan::Scan;
 use super::super::target::{Brokers, LiveTopic};
-use super::super::wait_for;
+use super::super::{wait_for, watch};
 use super::plan::{LEADER_EPOCH_MARGIN, Plan};
 use super::report::TopicReport;
 use super::{Args, Restore};
 use crate::client::Cluster;
-use crate::failure::{Outcome, print_error};
-use crate::time::{now_millis, show_millis};
+use crate::failure::Outcome;
+use crate::time::show_millis;
 
-/// The watch lasts a quarter longer than the interval of the owner's catalog, within these bounds.
-const WATCH_MIN: Duration = Duration::from_secs(3);
-const WATCH_MAX: Duration = Duration::from_secs(60);
 /// The name of an owner that writes no catalog, such as a Kafka cluster.
 const UNKNOWN_CLUSTER: &str = "unknown";
 
@@ -43,10 +40,8 @@ impl Watch {
         }
         let interval =
             source.interval_ms().map_or(restore.brokers.patience / 2, Duration::from_millis);
-        let (earlier, length) =
-            (restore.bucket, (interval + interval / 4).clamp(WATCH_MIN, WATCH_MAX));
-        print_error(format_args!("ottla: watching the owner's objects for {} s", length.as_secs()));
-        tokio::time::sleep(length.saturating_sub(earlier.listed_at.elapsed())).await;
+        let earlier = restore.bucket;
+        watch::wait(earlier, interval).await;
         let later = Bucket::open(&restore.args.store).await?;
         let changed = later.catalog.topics(&later.inventory).into_iter().filter(|topic| {
             let [now, then] = [topic.stored, earlier.inventory.topics.get(&topic.id)].map(|it| {
@@ -243,8 +238,8 @@ async fn first_appended(
 
 /// Returns until when the new owner keeps the objects that it takes over.
 pub(super) fn delay_end(args: &Args) -> Option<Timestamp> {
-    let delay_ms = i64::try_from(args.deletion_delay.as_millis()).unwrap_or(i64::MAX);
-    (args.take_ownership && delay_ms > 0).then(|| Timestamp(now_millis().saturating_add(delay_ms)))
+    (args.take_ownership && !args.deletion_delay.is_zero())
+        .then(|| watch::delay_end(args.deletion_delay))
 }
 
 pub(super) fn describe_delay(restore: &Restore<'_>, topic: &str) -> String {
@@ -256,7 +251,7 @@ pub(super) fn describe_delay(restore: &Restore<'_>, topic: &str) -> String {
             format!("topic {topic}: broker {id} ignores the deletion delay until you upgrade it")
         }
         (None, Some(end)) => format!(
-            "topic {topic}: this cluster deletes none of the restored objects before {}",
+            "topic {topic}: this takeover keeps the restored objects until {}",
             show_millis(end.0)
         ),
     }

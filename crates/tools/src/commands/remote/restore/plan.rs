@@ -161,9 +161,13 @@ async fn chains<'a>(
     let (scan, replay) =
         (Scan::new(restore.bucket, source.id, restore.args.verify), &restore.metadata.replay);
     let chains = stream::iter(0..partitions).map(async |index| {
-        // A drill can still read what this cluster has deleted within the delay of its takeover.
+        // A drill can still read what this cluster has deleted within a deletion delay.
         let (known, now) = (replay.log(source.id, index), Timestamp(now_millis()));
-        let is_kept = |id| known.get(id).is_some_and(|it| SegmentFlags::of(it).is_kept(now));
+        let is_kept = |id| {
+            known.get(id).is_some_and(|it| {
+                SegmentFlags::of(it).is_kept(now) || now.0 < restore.brokers.kept_until_ms
+            })
+        };
         let is_usable =
             |id| !replay.is_deleted(id) || (is_kept(id) && !restore.args.take_ownership);
         let stored = restore.bucket.inventory.segments(source.id, index);

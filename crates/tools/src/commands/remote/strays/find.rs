@@ -175,6 +175,11 @@ impl<'a, 'b> Finder<'a, 'b> {
         if logs.flat_map(|(_, log)| log.segments()).any(|it| SegmentFlags::of(it).is_kept(now)) {
             return Some("the deletion delay of the topic's takeover has not ended");
         }
+        if now.0 < self.brokers.kept_until_ms {
+            return Some(
+                "the deletion delay of the cluster's restore, ottla.remote.storage.kept.until, has not ended",
+            );
+        }
         // A former owner's claim ends only if this cluster is the successor.
         let is_successor = exists || self.brokers.tombstones.contains_key(&topic_id);
         let mut others = catalog.claimants(topic_id).filter(|id| Some(*id) != own);
