@@ -121,6 +121,9 @@ impl Load {
 
     /// The settings that override a node's `server.properties`.
     pub(crate) fn broker_settings(&self) -> Vec<Setting> {
+        // A follower catches up only if a fetch carries much more than arrives in its round trip and fsync.
+        let fetch_bytes =
+            self.competitors().map(|topic| 25 * topic.padding).fold(1 << 20, u64::max);
         let cleanup_ms = CLEANUP_INTERVAL / MILLISECOND;
         vec![
             setting(
@@ -134,7 +137,7 @@ impl Load {
             setting("log.cleaner.backoff.ms", cleanup_ms),
             setting("log.segment.delete.delay.ms", cleanup_ms),
             setting("leader.imbalance.check.interval.seconds", BALANCE_INTERVAL / SECOND),
-            setting("replica.fetch.max.bytes", 1 << 20),
+            setting("replica.fetch.max.bytes", fetch_bytes),
             setting("ottla.self.healing.bytes.per.second", self.bandwidth),
         ]
     }
