@@ -151,7 +151,7 @@ fn clusters_with_tiered_storage_pass() {
 fn busy_clusters_meet_the_deadline_of_every_operation() {
     let (mut operations, mut expired_tombstones, mut compacted_aborts) = (BTreeSet::new(), 0, 0);
     // A check that is never reached proves nothing. These cheap seeds reach all; if they stop doing so, more run.
-    let is_covered = [3, 4, 10, 14, 23].into_iter().chain(24..70).any(|number| {
+    let is_covered = [4, 10, 17, 22, 52].into_iter().chain(24..70).any(|number| {
         let options = Options { is_tiered: number % 8 == 2, ..Options::default() };
         let report = simulate(FIRST_BUSY_SEED + number, &options);
         assert_eq!(report.result.err().map(|found| found.to_string()), None);

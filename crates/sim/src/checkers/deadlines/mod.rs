@@ -60,6 +60,8 @@ pub enum Operation {
     FileDeletion,
     /// An expired segment of a tiered log leaves the disk or the log.
     TieredRetention,
+    /// The last step of a directory move, which needs no other node once the controller has assigned the directory.
+    DirectorySwitch,
 }
 
 #[derive(Default)]
@@ -108,10 +110,14 @@ impl Operation {
         Self::LogDeletion,
         Self::FileDeletion,
         Self::TieredRetention,
+        Self::DirectorySwitch,
     ];
 
     const fn needs_requests(self) -> bool {
-        !matches!(self, Self::Compaction | Self::Retention | Self::FileDeletion)
+        !matches!(
+            self,
+            Self::Compaction | Self::Retention | Self::FileDeletion | Self::DirectorySwitch
+        )
     }
 
     fn of(self, subject: String, nodes: &[BrokerId], extra: u64) -> Unfinished {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_broker::Partition;
 use ottla_protocol::ids::BrokerId;
+use ottla_storage::dirs::MetaProperties;
 
 use super::{Operation, Unfinished};
 use crate::driver::Simulation;
@@ -22,7 +23,23 @@ impl Simulation {
             {
                 let subject = format!("{} on {id} to {}", replica.name, requested.target);
                 let time = self.backlog_of(&self.machines[id]).rewrite_time(load);
-                found.push(Operation::DirectoryMove.of(subject, &[BrokerId(id as i32)], time));
+                let node = BrokerId(id as i32);
+                let assigned = self.machines[id].broker().and_then(|broker| {
+                    broker
+                        .image()
+                        .partition(replica.name.topic_id, replica.name.index)?
+                        .directory_of(node)
+                });
+                let target = MetaProperties::read(
+                    &self.machines[id].storage.disk,
+                    Path::new(requested.target),
+                );
+                if assigned.is_some()
+                    && assigned == target.ok().flatten().and_then(|it| it.directory_id)
+                {
+                    found.push(Operation::DirectorySwitch.of(subject.clone(), &[node], 0));
+                }
+                found.push(Operation::DirectoryMove.of(subject, &[node], time));
             }
         }
         found
