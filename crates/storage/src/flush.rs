@@ -524,8 +524,11 @@ pub(crate) fn epoch_path(loc: &LogLocation) -> PathBuf {
 /// Replaces the file at `path` through a synced temporary file. The caller must sync the directory.
 pub(crate) fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = temporary(path);
-    write_whole(disk, &temporary, bytes)?.sync().map_err(fatal_sync_error)?;
-    disk.rename(&temporary, path)
+    write_whole(disk, &temporary, bytes)
+        .and_then(|file| file.sync().map_err(fatal_sync_error))
+        .and_then(|()| disk.rename(&temporary, path))
+        // If this fails too, recovery deletes the file.
+        .inspect_err(|_| drop(disk.remove_file(&temporary)))
 }
 
 fn temporary(path: &Path) -> PathBuf {
