@@ -10,15 +10,17 @@ TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 	fuzz-short bench kill-loop kill-cluster sync-mutations soak-compaction soak-cluster soak-overload upgrade-test sim-mutations sim-coverage txn-chaos \
 	tiered-soak tiered-kafka bench-tiered manual test-helm streams connect docs image dist wheel test-install bench-fixtures
 
-run:            ## build, then start a broker on localhost:9092
-	$(CARGO) run --profile optimized --bin ottla -- start $(ARGS)
+# The build is a step of its own, so that the registry's port is checked just before the start.
+run:            ## build, then start a broker on localhost:9092 and its schema registry on localhost:8081
+	$(CARGO) build --profile optimized --bin ottla
+	$(CARGO) run --quiet --profile optimized --bin ottla -- start $$(scripts/registry-option $(ARGS)) $(ARGS)
 
 .PHONY: help
 help:           ## lists these targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "%-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-run-secure:     ## the same with TLS, authentication and ACLs; prints where the client settings are
-	$(CARGO) run --profile optimized --bin ottla -- start --secure target/secure $(ARGS)
+run-secure:     ## a broker with TLS, authentication and ACLs; prints where the client settings are
+	$(CARGO) run --profile optimized --bin ottla -- start --secure "$$(scripts/secure-directory)" $(ARGS)
 
 cluster:        ## build, then start three nodes on localhost:9092, 9093 and 9094
 	$(CARGO) build --profile optimized --bin ottla

@@ -17,6 +17,8 @@ x-node: &node
     start_period: 24h
 
 x-environment: &environment
+  # For the CLI inside a container, where the addresses that port 9092 advertises are unreachable.
+  OTTLA_BROKERS: localhost:29092
   CLUSTER_ID: TVCT-87gRyCPix_AsJdRCQ
   KAFKA_PROCESS_ROLES: broker,controller
   KAFKA_CONTROLLER_QUORUM_VOTERS: 1@node1:29093,2@node2:29093,3@node3:29093

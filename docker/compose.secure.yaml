@@ -13,6 +13,16 @@ x-node: &node
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s
+  # The data is in the volumes secure1 to secure3. The volumes node1 to node3 belong to compose.cluster.yaml, but
+  # Ottla 0.2.0 kept this cluster there too: a node that finds this cluster's id in one continues to use it.
+  command:
+    - bash-static
+    - -c
+    - |
+      if grep -qsxF "cluster.id=$$CLUSTER_ID" /var/lib/kafka/data/meta.properties; then
+        export KAFKA_LOG_DIRS=/var/lib/kafka/data
+      fi
+      exec /etc/kafka/docker/run
   depends_on:
     secrets:
       condition: service_completed_successfully
@@ -24,6 +34,8 @@ x-node: &node
     start_period: 24h
 
 x-environment: &environment
+  # For the CLI inside a container, where the addresses that port 9092 advertises are unreachable.
+  OTTLA_BROKERS: localhost:29092
   CLUSTER_ID: Zs3bX1uUQ5ekT8yHh0YwDg
   KAFKA_PROCESS_ROLES: broker,controller
   KAFKA_CONTROLLER_QUORUM_VOTERS: 1@node1:29093,2@node2:29093,3@node3:29093
@@ -47,7 +59,7 @@ x-environment: &environment
   KAFKA_CONTROLLER_PASSWORD_FILE: /etc/kafka/secrets/password
   KAFKA_AUTHORIZER_CLASS_NAME: org.apache.kafka.metadata.authorizer.StandardAuthorizer
   KAFKA_SUPER_USERS: User:admin
-  KAFKA_LOG_DIRS: /var/lib/kafka/data
+  KAFKA_LOG_DIRS: /kafka/data
   KAFKA_DEFAULT_REPLICATION_FACTOR: 3
   KAFKA_MIN_INSYNC_REPLICAS: 2
   KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: 3
@@ -84,6 +96,7 @@ services:
       KAFKA_ADVERTISED_LISTENERS: INSIDE://node1:29092,OUTSIDE://localhost:9092,CONTROLLER://node1:29093
     volumes:
       - secrets:/etc/kafka/secrets
+      - secure1:/kafka/data
       - node1:/var/lib/kafka/data
 
   node2:
@@ -98,6 +111,7 @@ services:
       KAFKA_ADVERTISED_LISTENERS: INSIDE://node2:29092,OUTSIDE://localhost:9093,CONTROLLER://node2:29093
     volumes:
       - secrets:/etc/kafka/secrets
+      - secure2:/kafka/data
       - node2:/var/lib/kafka/data
 
   node3:
@@ -112,10 +126,14 @@ services:
       KAFKA_ADVERTISED_LISTENERS: INSIDE://node3:29092,OUTSIDE://localhost:9094,CONTROLLER://node3:29093
     volumes:
       - secrets:/etc/kafka/secrets
+      - secure3:/kafka/data
       - node3:/var/lib/kafka/data
 
 volumes:
   secrets:
+  secure1:
+  secure2:
+  secure3:
   node1:
   node2:
   node3:

@@ -45,6 +45,7 @@ def services(path):
     for name, service in yaml.safe_load(path.read_text())["services"].items():
         ports, env, volumes, check, stop, command, before = take(
             service, "ports", "environment", "volumes", "healthcheck", "stop_grace_period", "command", "depends_on")
+        command = command and [word.replace("$$", "$") for word in command]
         checks = {}
         if check:
             (kind, *test), limit = take(check, "test", "timeout")

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.report import expect, expect_in
+from images.compose import CERTIFICATE, KEY
 from images.container import ALONE, Container
 from images.modules import STARTED
 from images.project import USER
@@ -117,6 +118,30 @@ def bitnami_volume_and_init_scripts(folders: Path) -> None:
         expect_in("set KAFKA_INITSCRIPTS_DIR", container.text())
 
 
+def bitnami_client_files(folders: Path) -> None:
+    config = "/opt/bitnami/kafka/config"
+    topics = f"kafka-topics.sh {SERVER} --list --command-config {config}"
+    env = {"KAFKA_CFG_LISTENERS": "CLIENT://localhost:9092", "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "CLIENT:SASL_PLAINTEXT",
+           "KAFKA_CLIENT_USERS": "app,other", "KAFKA_CLIENT_PASSWORDS_FILE": "/mnt/passwords",
+           "KAFKA_INTER_BROKER_USER": "node", "KAFKA_INTER_BROKER_PASSWORD": "secret"}
+    files = {"/mnt/passwords": b'a"b\\c $d&;second\n'}
+    script = {"/docker-entrypoint-initdb.d/a.sh": f"echo acks=1 >>{config}/producer.properties".encode()}
+    with running(folders, env=env, files=files | script) as container:
+        shell(container, f"{topics}/producer.properties && {topics}/consumer.properties")
+        text = shell(container, f"cat {config}/producer.properties")
+        expect(re.findall("SCRAM-SHA-512|acks=1", text), ["SCRAM-SHA-512", "acks=1"], "the mechanism and the init script's line")
+        expect(shell(container, f"/usr/libexec/client-files && cat {config}/producer.properties"), text, "after another start")
+    env |= {"KAFKA_CFG_LISTENERS": "APPS://localhost:9092", "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "APPS:SASL_SSL",
+            "KAFKA_CLIENT_LISTENER_NAME": "APPS", "KAFKA_CLIENT_SASL_MECHANISM": "PLAIN", "KAFKA_TLS_TYPE": "PEM"}
+    stores = {"keystore.key": KEY, "keystore.pem": CERTIFICATE.encode(), "truststore.pem": CERTIFICATE.encode()}
+    files |= {f"/bitnami/kafka/config/certs/kafka.{name}": content for name, content in stores.items()}
+    script = {"/docker-entrypoint-initdb.d/a.sh": f"echo group.id=own >{config}/consumer.properties".encode()}
+    with running(folders, env=env, files=files | script) as container:
+        shell(container, f"{topics}/producer.properties && grep -x sasl.mechanism=PLAIN {config}/producer.properties")
+        expect(shell(container, f"cat {config}/consumer.properties"), "group.id=own\n", "the user's own file")
+        expect("client.listener.name" in container.text(), False, "a warning about an unknown setting")
+
+
 def debezium_volume_and_variables(folders: Path) -> None:
     options = {"env": {"BROKER_ID": "2", "CREATE_TOPICS": "first:1:1"}, "command": ["/docker-entrypoint.sh", "start"]}
     with volume() as data:
@@ -172,5 +197,5 @@ def zookeeper_volume_is_rejected(folders: Path) -> None:
 CASES = [
     scripts_and_health_checks, console_link_at_any_log_level, log_dir_applies_unless_data_exists, bitnami_volume_and_init_scripts,
     debezium_volume_and_variables, example_configuration_starts, acl_authorizer_enforces_acls, zookeeper_volume_is_rejected,
-    cluster_id_need_not_be_a_uuid, zookeeper_brokers_on_one_network,
+    cluster_id_need_not_be_a_uuid, zookeeper_brokers_on_one_network, bitnami_client_files,
 ]

@@ -8,13 +8,14 @@ import shutil
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from harness import broker  # noqa: F401 - ends this program in order on SIGTERM
-from harness.report import expect, run_scenarios, scenario, until
+from harness.report import expect, expect_in, run_scenarios, scenario, until
 from images.container import build
-from images.declared import pods, services
+from images.declared import Declared, pods, services
 from images.project import SECONDS, USER, Project
 
 HOME = Path(__file__).resolve().parent.parent
@@ -22,6 +23,7 @@ DOCKER = HOME.parent / "docker"
 FOLDERS = Path(tempfile.mkdtemp(prefix="integration-image-folders-"))
 atexit.register(shutil.rmtree, FOLDERS, ignore_errors=True)
 HOST = "localhost:9092,localhost:9093,localhost:9094"
+AS_ADMIN = "ottla -C /etc/kafka/secrets/java.properties"
 WAITING = "waiting for the controllers"
 LOG_IN = """import sys, urllib.request as web
 headers = {"Origin": sys.argv[1], "Content-Type": "application/json"}
@@ -90,6 +92,24 @@ def kill_each(project, noted):
     return count
 
 
+def cli(project: Project, name: str, line: str) -> str:
+    """Runs a command line with the container's variables, as `docker compose exec` does."""
+    node = project.running[name]
+    code, out = node.run(*line.split(), user=USER, env=node.env, timeout=SECONDS)
+    expect(code, 0, f"{line}: {out}: exit status")
+    return out
+
+
+@contextmanager
+def started(project: Project, containers: list[Declared]) -> Iterator[None]:
+    """Runs containers on the project's volumes."""
+    project.declared = {one.name: one for one in containers}
+    project.up()
+    project.wait("health")
+    yield
+    project.down()
+
+
 @contextmanager
 def connecting(settings):
     """Clients on the host take settings from a file."""
@@ -150,6 +170,29 @@ def compose_with_tls_and_log_ins_loses_nothing_and_lets_nobody_else_in():
             project.up()
             project.wait("health")
             expect(load(project, "missing", noted), ["[]", count], "lost after down and up")
+
+
+@scenario
+def the_readme_commands_work_and_the_secure_cluster_has_its_own_volumes() -> None:
+    lines = re.findall(r"^docker compose -f docker/compose.cluster.yaml exec (\w+) (.*)", (HOME.parent / "README.md").read_text(), re.M)
+    with Project(FOLDERS, []) as project:
+        with started(project, services(DOCKER / "compose.cluster.yaml")):
+            expect_in("hello", "".join(cli(project, name, line) for name, line in lines))
+        with started(project, services(DOCKER / "compose.secure.yaml")):
+            expect("greetings" in cli(project, "node2", f"{AS_ADMIN} topic list"), False, "the plain cluster's topic")
+
+
+@scenario
+def the_secure_cluster_keeps_the_volumes_of_an_older_release() -> None:
+    older = services(DOCKER / "compose.secure.yaml")
+    for one in older:
+        one.command, one.env["KAFKA_LOG_DIRS"] = None, "/var/lib/kafka/data"
+        one.volumes = {"/etc/kafka/secrets": "secrets", "/var/lib/kafka/data": one.name}
+    with Project(FOLDERS, []) as project:
+        with started(project, older):
+            cli(project, "node1", f"{AS_ADMIN} topic create kept")
+        with started(project, services(DOCKER / "compose.secure.yaml")):
+            expect_in("kept", cli(project, "node1", f"{AS_ADMIN} topic list"))
 
 
 @scenario

@@ -1,7 +1,7 @@
 """Installs the binary, the Rust crate and the wheel outside the checkout, each from a package and from a git URL.
 
 confluent-kafka produces, consumes in a group and commits a transaction against each. The suite tests the commit HEAD.
-PROFILE is the Cargo profile (default: release). The builds share one new directory, so dependencies compile once.
+PROFILE is the Cargo profile (default: release). The builds share one new directory, so each dependency version compiles once.
 """
 
 import json
@@ -69,15 +69,16 @@ def exercise_binary(binary):
     exercise([binary, "start", "--for-tests", "--ready-json", "--exit-with-parent"], lambda line: json.loads(line)["bootstrap_servers"])
 
 
-def exercise_crate(kind, location):
-    """Builds a project with the workspace's versions and profiles, so that it shares the compiled dependencies."""
+def exercise_crate(kind: str, location: Path | str, *, is_locked: bool) -> None:
+    """Builds a project with the workspace's profiles. Without the lock file, Cargo resolves the newest versions, as it does for users."""
     project = PLACE / f"consumer-{kind}"
     (project / "src").mkdir(parents=True)
     (project / "src" / "main.rs").write_text(RUST)
     workspace = (CLONE / "Cargo.toml").read_text()
     manifest = MANIFEST.format(source=f"{kind} = {json.dumps(str(location), ensure_ascii=False)}")
     (project / "Cargo.toml").write_text(manifest + workspace[workspace.index("[profile."):])
-    shutil.copy(CLONE / "Cargo.lock", project)
+    if is_locked:
+        shutil.copy(CLONE / "Cargo.lock", project)
     run("cargo", "build", "--profile", PROFILE, cwd=project, env=ENV)
     exercise([PLACE / "target" / ("debug" if PROFILE == "dev" else PROFILE) / "consumer"])
 
@@ -115,12 +116,12 @@ def the_binary_from_a_git_url():
 def the_crate_from_a_source_package():
     run("git", "archive", "--prefix=source/", "--output", PLACE / "source.tar.gz", "HEAD", cwd=CLONE, env=ENV)
     run("tar", "-xf", "source.tar.gz", cwd=PLACE, env=ENV)
-    exercise_crate("path", PLACE / "source" / "crates" / "embedded")
+    exercise_crate("path", PLACE / "source" / "crates" / "embedded", is_locked=True)
 
 
 @scenario
-def the_crate_from_a_git_url():
-    exercise_crate("git", CLONE.as_uri())
+def the_crate_from_a_git_url_without_the_lock_file():
+    exercise_crate("git", CLONE.as_uri(), is_locked=False)
 
 
 def main():

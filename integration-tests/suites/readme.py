@@ -3,6 +3,7 @@
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -15,6 +16,8 @@ from harness.report import expect, expect_in, run_scenarios, scenario, until
 ROOT = HOME.parent
 # Blocks that cannot run from here: `.ci/run` runs the first, and the suite `compose-build` the second.
 ELSEWHERE = ["make test", "docker compose -f docker/compose.cluster.yaml up --build"]
+# The suite `image-cluster` runs the lines that start with this.
+IN_CONTAINER = "docker compose -f docker/compose.cluster.yaml exec "
 INSIDE = "inside-the-namespace"
 
 
@@ -26,7 +29,7 @@ def command(block):
 def the_command_blocks_start_a_broker_and_produce_and_consume():
     blocks = re.findall(r"^```sh\n(.*?)^```", (ROOT / "README.md").read_text(), re.DOTALL | re.MULTILINE)
     expect([command(block) for block in blocks if command(block) in ELSEWHERE], ELSEWHERE, "the blocks that run elsewhere")
-    start, *others = (block for block in blocks if command(block) not in ELSEWHERE)
+    start, *others = (block for block in blocks if command(block) not in ELSEWHERE and not block.startswith(IN_CONTAINER))
     with tempfile.TemporaryDirectory() as directory:
         log = Path(directory, "log")
         env = {name: value for name, value in os.environ.items() if name not in ("CARGO_TARGET_DIR", "MAKEFLAGS")}
@@ -39,11 +42,42 @@ def the_command_blocks_start_a_broker_and_produce_and_consume():
             done = subprocess.run(["bash", "-e", "-c", "".join(others)], cwd=ROOT, env=env, capture_output=True, text=True, timeout=60)
             expect(done.returncode, 0, f"{done.stderr}\nexit status")
             expect(sum(line.endswith("hello") for line in done.stdout.splitlines()), 2, f"{done.stdout}\nconsumers that printed the record")
+            subprocess.run([ROOT / "target/optimized/ottla", "schema", "list"], env=env, check=True, stdout=subprocess.DEVNULL, timeout=60)
         finally:
             if broker.poll() is None:
                 os.killpg(broker.pid, signal.SIGINT)
             broker.wait(60)
         expect_in("stopped in", log.read_text())
+
+
+def make(directory: str, *words: str) -> tuple[str, str]:
+    """The arguments that a target passes to `ottla start`, and its warnings."""
+    done = subprocess.run(["make", "--silent", "--file", ROOT / "Makefile", "CARGO=echo", *words], cwd=directory, check=True,
+                          env={"PATH": os.environ["PATH"], "XDG_DATA_HOME": "/data"}, capture_output=True, text=True)
+    return done.stdout.partition("-- start")[2].strip(), done.stderr
+
+
+@scenario
+def make_run_adds_the_registry_unless_it_is_configured_or_its_port_is_in_use() -> None:
+    expect(make(str(ROOT), "run"), ("--set=ottla.schema.registry.listener=127.0.0.1:8081", ""))
+    for arguments in ("--set ottla.schema.registry.listener=", "--config=own.properties", "packaging/server.properties"):
+        expect(make(str(ROOT), "run", f"ARGS={arguments}"), (arguments, ""))
+    with socket.create_server(("127.0.0.1", 8081)):
+        arguments, warning = make(str(ROOT), "run")
+    expect(arguments, "")
+    expect_in("127.0.0.1:8081 is in use", warning)
+
+
+@scenario
+def make_run_secure_uses_the_target_directory_only_for_an_existing_node() -> None:
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory, "scripts").symlink_to(ROOT / "scripts")
+        expect(make(directory, "run-secure"), ("--secure /data/ottla-secure", ""))
+        Path(directory, "target/secure").mkdir(parents=True)
+        Path(directory, "target/secure/server.properties").touch()
+        arguments, warning = make(directory, "run-secure")
+    expect(arguments, "--secure target/secure")
+    expect_in("cargo clean", warning)
 
 
 if __name__ == "__main__":
