@@ -116,6 +116,8 @@ pub(crate) enum Command {
     /// Manage, back up and restore topics; produce and consume records
     Topic(topic::TopicArgs),
     /// Manage consumer groups, show consumer lag and reset offsets
+    ///
+    /// Also available as `ottla consumer group`.
     #[command(visible_aliases = ["share-group", "streams-group"])]
     Group(group::GroupArgs),
     /// Manage the configuration of topics, brokers, groups and client metrics

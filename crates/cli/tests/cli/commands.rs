@@ -8,7 +8,10 @@ fn a_topic_is_created_described_altered_and_deleted() {
     let topic = fresh("life");
     ok(&format!("topic create {topic} -p 2 -c retention.ms=3600000"));
     let listed = json(&format!("topic list {topic}"));
-    assert_eq!(listed, json!([{"topic": topic, "partitions": 2, "replicas": 1, "state": "ok"}]));
+    let want = json!({
+        "topic": topic, "partitions": 2, "replicas": 1, "state": "ok", "records": 0, "size_bytes": 0,
+    });
+    assert_eq!(listed, json!([want]));
     ok(&format!("topic alter {topic} -p 3 -c cleanup.policy=compact -u retention.ms"));
     let described = json(&format!("topic describe {topic}"));
     assert_eq!(described[0]["settings"], json!({"cleanup.policy": "compact"}));
@@ -385,7 +388,9 @@ fn a_shell_gets_its_completions() {
 fn yaml_is_another_form_of_the_same() {
     let topic = fresh("yaml");
     ok(&format!("topic create {topic}"));
-    let want = format!("- topic: {topic}\n  partitions: 1\n  replicas: 1\n  state: ok\n");
+    let want = format!(
+        "- topic: {topic}\n  partitions: 1\n  replicas: 1\n  state: ok\n  records: 0\n  size_bytes: 0\n"
+    );
     assert_eq!(ok(&format!("topic list {topic} -o yaml")), want);
 }
 

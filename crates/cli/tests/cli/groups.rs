@@ -38,6 +38,14 @@ fn lag_behind_a_dead_node_is_named_and_fails_the_command() {
 
     let listed = nodes.ask("group list -o json");
     assert_eq!((listed.code, parse(&listed.out).as_array().unwrap().len()), (1, 2));
+    let first = &parse(&listed.out)[0];
+    assert_eq!((&first["members"], &first["lag"]), (&json!(0), &json!(null)));
+    let started = std::time::Instant::now();
+    assert_eq!(parse(&nodes.ok("topic list -o json"))[0]["records"], json!(null));
+    nodes.ok("topic alter orders -c retention.ms=9000000");
+    nodes.ok("config unset topic orders retention.ms");
+    nodes.ok("topic delete orders --dry-run");
+    assert!(started.elapsed().as_secs() < 30, "a command waited for a leader");
     let all = nodes.ask("group lag --max 100 -o json");
     let first = &parse(&all.out)[0];
     assert_eq!((all.code, &first["lag"], &first["known_lag"]), (1, &json!(null), &json!(4)));

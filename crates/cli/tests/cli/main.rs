@@ -23,4 +23,5 @@ mod reassign;
 mod records;
 mod settings;
 mod startup;
+mod status;
 mod transactions;

@@ -32,6 +32,9 @@ pub struct BrokerHealth {
     /// The versions of the node and of the voters.
     #[doc(hidden)]
     pub versions: NodeVersions,
+    /// The log directories that accept no new replicas (KIP-1066).
+    #[doc(hidden)]
+    pub cordoned: Vec<String>,
 }
 
 impl Connection {
@@ -60,7 +63,9 @@ impl Connection {
             }
         });
         let logs = response.results.iter().flat_map(logs_in);
+        let cordoned = response.results.iter().filter(|directory| directory.is_cordoned);
         Ok(BrokerHealth {
+            cordoned: cordoned.map(|directory| directory.log_dir.to_string()).collect(),
             directories: directories.collect(),
             present: logs.filter(|(_, log)| !log.is_future_key).map(|(name, _)| name).collect(),
             report: report_in(&response.unknown_tagged_fields),

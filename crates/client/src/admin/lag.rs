@@ -62,6 +62,22 @@ impl Cluster {
 
     /// Measures the lag of a group of any type. An unavailable partition does not fail the call.
     pub async fn measure_group_lag(&mut self, group: &Group) -> Outcome<GroupLag> {
+        let mut lag = self.group_positions(group).await?;
+        let mut ends = self
+            .end_offsets(lag.partitions.iter().map(|row| row.partition.clone()).collect())
+            .await?;
+        for row in &mut lag.partitions {
+            row.end = ends.found.get(&row.partition).copied();
+            if row.lag().is_none() {
+                lag.unknown.extend(ends.failed.remove_entry(&row.partition));
+            }
+        }
+        Ok(lag)
+    }
+
+    /// Like [`Self::measure_group_lag`], but without the end offsets, so it needs only the coordinator.
+    #[doc(hidden)]
+    pub async fn group_positions(&mut self, group: &Group) -> Outcome<GroupLag> {
         let mut rows: BTreeMap<TopicPartition, PartitionLag> = BTreeMap::new();
         let mut unknown = BTreeMap::new();
         let empty = |partition: &TopicPartition| PartitionLag {
@@ -96,13 +112,6 @@ impl Cluster {
             for partition in &member.partitions {
                 let row = rows.entry(partition.clone()).or_insert_with_key(empty);
                 row.member = Some(member.clone());
-            }
-        }
-        let mut ends = self.end_offsets(rows.keys().cloned().collect()).await?;
-        for (partition, row) in &mut rows {
-            row.end = ends.found.get(partition).copied();
-            if row.lag().is_none() {
-                unknown.extend(ends.failed.remove_entry(partition));
             }
         }
         Ok(GroupLag { partitions: rows.into_values().collect(), unknown })

@@ -11,6 +11,8 @@ pub mod acls;
 pub mod cluster;
 pub mod configs;
 pub mod delegation_tokens;
+#[doc(hidden)]
+pub mod extents;
 pub mod group_listing;
 pub mod groups;
 pub mod health;
@@ -18,6 +20,7 @@ pub mod lag;
 pub mod log_dirs;
 pub mod offsets;
 pub mod partitions;
+mod permissions;
 pub mod quorum;
 pub mod quotas;
 pub mod reassignments;

@@ -63,7 +63,7 @@ impl FromStr for ResetTarget {
         let number =
             || value.parse().map_err(|_| format!("expected {kind}:N, where N is a number"));
         match (kind, value) {
-            ("earliest" | "start", "") => Ok(Self::Earliest),
+            ("earliest" | "start" | "beginning", "") => Ok(Self::Earliest),
             ("latest" | "end", "") => Ok(Self::Latest),
             ("current", "") => Ok(Self::Current),
             ("offset", _) => number().map(Self::Offset),
@@ -158,7 +158,8 @@ impl Cluster {
         let ends = self.list_offsets_at(&partitions, OffsetSpec::Latest).await?;
         let since = match to {
             ResetTarget::Time(millis) => Some(*millis),
-            ResetTarget::Duration(length) => Some(now_millis().saturating_sub(*length)),
+            // ListOffsets gives negative timestamps other meanings.
+            ResetTarget::Duration(length) => Some(now_millis().saturating_sub(*length).max(0)),
             _ => None,
         };
         let found = match since {

@@ -28,7 +28,7 @@ const GLOBAL_OPTIONS: [&str; 10] = [
 
 /// Parses the command line, and exits the process on a usage error.
 pub(crate) fn parse(words: Vec<OsString>) -> Args {
-    let mut words = command_first(words);
+    let mut words = without_consumer(command_first(words));
     // Other CLIs have a `version` command.
     if let Some(first) = words.get_mut(1).filter(|first| *first == "version") {
         *first = "--version".into();
@@ -63,6 +63,17 @@ fn command_first(mut words: Vec<OsString>) -> Vec<OsString> {
         words.get_mut(1..=end).unwrap_or_default().rotate_right(1);
     }
     words
+}
+
+/// Rewrites `ottla consumer group`, the spelling of Confluent's CLI, as `ottla group`.
+fn without_consumer(words: Vec<OsString>) -> Vec<OsString> {
+    if words.get(1).is_none_or(|word| word != "consumer") {
+        return words;
+    }
+    let mut rest = words.clone();
+    rest.remove(1);
+    let rest = command_first(rest);
+    if rest.get(1).is_some_and(|word| word == "group") { rest } else { words }
 }
 
 /// Prints a usage error with advice, and exits.

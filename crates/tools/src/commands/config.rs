@@ -121,7 +121,21 @@ impl TypeArg {
 }
 
 pub(crate) fn run(args: ConfigArgs) -> Outcome {
-    with_cluster(&args.common, async |cluster, out| match args.command {
+    with_cluster(&args.common, async |cluster, out| execute(args.command, cluster, out).await)
+}
+
+/// `ottla topic configuration list`.
+pub(super) async fn list_topic(name: String, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    execute(
+        Command::List { kind: TypeArg::Topic, name: Some(name), all: true, doc: false },
+        cluster,
+        out,
+    )
+    .await
+}
+
+async fn execute(command: Command, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    match command {
         Command::List { kind, name: None, .. } => {
             let names = cluster.list_config_resources(kind.config_type()).await?;
             out.rows(&["name"], names.iter().map(|name| json!({"name": name})).collect())
@@ -154,7 +168,7 @@ pub(crate) fn run(args: ConfigArgs) -> Outcome {
             }
             change(kind, &name, &changes, cluster, out).await
         }
-    })
+    }
 }
 
 async fn get(
@@ -214,7 +228,7 @@ async fn change(
     let resource = kind.resource(name);
     if kind == TypeArg::Topic {
         // Look up the topic first: this gives a more helpful error than the broker's.
-        cluster.topic(name).await?;
+        cluster.topic_without_waiting(name).await?;
     }
     cluster.incremental_alter_configs(&resource, changes).await?;
     let value = json!({"type": resource.kind.label(), "name": name, "settings": changes.len()});

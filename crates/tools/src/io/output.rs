@@ -174,6 +174,7 @@ fn heading(field: &str) -> String {
         "refused" => "error",
         "rule" => "permission",
         "since" => "started",
+        "size_bytes" => "size",
         "until" => "deadline",
         "why" | "why_not" => "reason",
         other => other,

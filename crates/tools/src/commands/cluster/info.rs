@@ -2,9 +2,17 @@
 
 use serde_json::{Value, json};
 
+use super::requests::probe;
 use crate::client::Cluster;
-use crate::failure::{Outcome, check, print_error};
+use crate::failure::{Outcome, check, failed, print_error};
 use crate::io::output::{Out, array, cell, show_bytes, table};
+
+/// A summary of a broker's log directories.
+struct Stored {
+    directories: usize,
+    bytes: i64,
+    cordoned: Vec<String>,
+}
 
 pub(super) async fn run(cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let metadata = cluster.metadata(Some(&[])).await?;
@@ -13,20 +21,20 @@ pub(super) async fn run(cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let controller = quorum.as_ref().and_then(|quorum| quorum.get("leader").cloned());
     let mut brokers = Vec::new();
     for broker in &metadata.brokers {
-        let (dirs, used) = match stored(cluster, broker.node_id).await {
-            Ok((dirs, bytes)) => (dirs, Some(bytes)),
-            Err(failure) => {
-                print_error(format_args!("ottla: broker {}: {failure}", broker.node_id));
-                (0, None)
-            }
-        };
+        let stored = stored(cluster, broker.node_id)
+            .await
+            .inspect_err(|failure| {
+                print_error(format_args!("ottla: broker {}: {failure}", broker.node_id))
+            })
+            .ok();
         brokers.push(json!({
             "broker": broker.node_id,
             "host": &*broker.host,
             "port": broker.port,
             "rack": broker.rack.as_deref(),
-            "directories": dirs,
-            "bytes": used,
+            "directories": stored.as_ref().map_or(0, |it| it.directories),
+            "bytes": stored.as_ref().map(|it| it.bytes),
+            "cordoned_directories": stored.map(|it| it.cordoned),
         }));
     }
     let value = json!({
@@ -46,11 +54,15 @@ fn text(value: &Value) -> String {
             broker["data"] = show_bytes(bytes).into();
         }
     }
+    let mut columns = vec!["broker", "host", "port", "rack", "directories", "data"];
+    if brokers.iter().any(|broker| !array(broker, "cordoned_directories").is_empty()) {
+        columns.push("cordoned_directories");
+    }
     let mut text = format!(
         "Cluster:     {}\nController:  {}\n\n{}",
         cell(value.get("cluster_id")),
         cell(value.get("controller")),
-        table(&["broker", "host", "port", "rack", "directories", "data"], &brokers)
+        table(&columns, &brokers)
     );
     if let Some(members) = value.pointer("/quorum/members").and_then(Value::as_array) {
         text.push('\n');
@@ -86,11 +98,17 @@ async fn quorum(cluster: &mut Cluster) -> Outcome<Option<Value>> {
     })))
 }
 
-/// Returns the number of a broker's log directories and their total size in bytes.
-async fn stored(cluster: &mut Cluster, broker: i32) -> Outcome<(usize, i64)> {
-    let response = cluster.describe_log_dirs(broker, None).await?;
+async fn stored(cluster: &mut Cluster, broker: i32) -> Outcome<Stored> {
+    let response = probe(cluster, async |c| c.describe_log_dirs(broker, None).await).await?;
+    let response = response
+        .ok_or_else(|| failed("no response at its advertised address; run `ottla doctor`"))?;
     check("DescribeLogDirs", response.error_code, None)?;
     let topics = response.results.iter().flat_map(|directory| &directory.topics);
     let partitions = topics.flat_map(|topic| &topic.partitions);
-    Ok((response.results.len(), partitions.map(|part| part.partition_size).sum()))
+    let cordoned = response.results.iter().filter(|directory| directory.is_cordoned);
+    Ok(Stored {
+        directories: response.results.len(),
+        bytes: partitions.map(|part| part.partition_size).sum(),
+        cordoned: cordoned.map(|directory| directory.log_dir.to_string()).collect(),
+    })
 }

@@ -1,6 +1,6 @@
 //! Adds the findings of the health model to the checks of the network and of one node.
 
-use ottla_health::{Assessment, Severity, assess, cause};
+use ottla_health::{Assessment, Severity, cause};
 
 use super::{Finding, Verdict};
 use crate::client::Target;
@@ -12,7 +12,7 @@ const PROBABLY_DOWN: &str = "without an active controller, the metadata keeps li
 
 /// Assesses the cluster over the Kafka protocol, as `ottla cluster health` does.
 pub(super) async fn check(mut target: Target) -> Outcome<Assessment> {
-    Ok(assess(&take_snapshot(&mut target).await?.state))
+    Ok(take_snapshot(&mut target).await?.assess())
 }
 
 /// The verdict for a finding with this cause and severity name.

@@ -34,8 +34,10 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
 /// Returns the fields of `ottla group lag`. An unknown lag only warns, because scripts that check a group's state
 /// must keep working while a partition is offline.
 async fn measure_lag(group: &Group, cluster: &mut Cluster) -> Value {
-    let (fields, failure) = match cluster.measure_group_lag(group).await {
-        Ok(measured) => (lag::value(group, &measured), lag::unknown_part(&group.id, &measured)),
+    let (fields, failure) = match lag::of_group(group, cluster).await {
+        Ok(measured) => {
+            (lag::value(group, &measured, cluster).await, lag::unknown_part(&group.id, &measured))
+        }
         Err(failure) => {
             (json!({"lag": null, "partitions": []}), Some(lag::unknown(&group.id, &failure)))
         }
@@ -89,5 +91,5 @@ fn text(group: &Value) -> String {
         text.push('\n');
         text.push_str(&table(&["member", "client_id", "host", "partitions"], members));
     }
-    text + &lag::partition_table(group)
+    text + &lag::details(group)
 }

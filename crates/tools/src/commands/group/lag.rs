@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::group_not_found;
+use super::{causes, group_not_found};
 use crate::client::Cluster;
 use crate::client::admin::groups::Group;
 use crate::client::admin::lag::{GroupLag, PartitionLag};
+use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::commands::first_failure;
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::{CLEAR_SCREEN, Format, Out, array, cell, table};
@@ -19,6 +20,8 @@ Examples:
   ottla group lag                     # all groups
   ottla group lag audit --watch       # refresh every two seconds
   ottla group lag audit --max 1000    # exit code 1 if the lag exceeds 1000 records
+
+In an assigned partition without a committed offset, all records count as lag.
 
 If a coordinator or a partition is unavailable, the total lag is shown as unknown, the missing part
 is named on standard error, and the command fails.";
@@ -93,7 +96,7 @@ async fn fetch_lag(args: &Args, cluster: &mut Cluster) -> Outcome<Report> {
         match measure(&name, cluster).await {
             Ok((group, lag)) => {
                 report.failures.extend(unknown_part(&name, &lag));
-                report.groups.push(value(&group, &lag));
+                report.groups.push(value(&group, &lag, cluster).await);
             }
             // A listed group may have been deleted since.
             Err(failure) if failure.is_not_found() => {
@@ -113,11 +116,39 @@ async fn fetch_lag(args: &Args, cluster: &mut Cluster) -> Outcome<Report> {
 
 async fn measure(name: &str, cluster: &mut Cluster) -> Outcome<(Group, GroupLag)> {
     let group = cluster.describe_any_group(name).await?;
-    let lag = cluster.measure_group_lag(&group).await?;
+    let lag = of_group(&group, cluster).await?;
     if lag.partitions.is_empty() && group.state == "Dead" {
         return Err(group_not_found(name));
     }
     Ok((group, lag))
+}
+
+/// Measures the lag. Without a committed offset, it counts from the log start offset: the member may be stuck on
+/// its first record.
+pub(super) async fn of_group(group: &Group, cluster: &mut Cluster) -> Outcome<GroupLag> {
+    let mut lag = cluster.measure_group_lag(group).await?;
+    let mut rows: Vec<_> = lag
+        .partitions
+        .iter_mut()
+        .filter(|row| row.committed.is_none() && row.member.is_some())
+        .collect();
+    rows.retain(|row| row.end > Some(0) && !lag.unknown.contains_key(&row.partition));
+    if rows.is_empty() {
+        return Ok(lag);
+    }
+    let wanted: Vec<_> =
+        rows.iter().map(|row| (row.partition.clone(), OffsetSpec::Earliest)).collect();
+    let (starts, _) =
+        cluster.list_offsets_partial(&wanted, IsolationLevel::default()).await.unwrap_or_default();
+    for row in rows {
+        let start = starts.get(&row.partition).copied().flatten();
+        row.told_lag = row.end.zip(start).map(|(end, start)| (end - start).max(0));
+        if row.told_lag.is_none() {
+            lag.unknown
+                .insert(row.partition.clone(), "the leader returned no start offset".to_owned());
+        }
+    }
+    Ok(lag)
 }
 
 /// The failure for a group whose lag could not be measured at all.
@@ -145,7 +176,8 @@ pub(super) fn unknown_part(group: &str, lag: &GroupLag) -> Option<Failure> {
 }
 
 /// If a part of the lag is unknown, `lag` is null, and `known_lag` is the sum of the rest.
-pub(super) fn value(group: &Group, lag: &GroupLag) -> Value {
+pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) -> Value {
+    let causes = causes::find(group, &lag.partitions, cluster).await;
     let partitions = lag.partitions.iter().map(|row| {
         let mut value = json!({
             "topic": row.partition.topic,
@@ -168,6 +200,7 @@ pub(super) fn value(group: &Group, lag: &GroupLag) -> Value {
         "state": group.state,
         "lag": lag.unknown.is_empty().then_some(known),
         "partitions": partitions.collect::<Vec<_>>(),
+        "causes": causes,
     });
     if let (false, Some(fields)) = (lag.unknown.is_empty(), value.as_object_mut()) {
         fields.insert("known_lag".to_owned(), known.into());
@@ -176,8 +209,8 @@ pub(super) fn value(group: &Group, lag: &GroupLag) -> Value {
 }
 
 /// Sums the known lags. An offset beyond the end does not cancel out the lag of other partitions.
-fn total(partitions: &[PartitionLag]) -> i64 {
-    let lags = partitions.iter().filter_map(PartitionLag::lag);
+pub(super) fn total<'a>(partitions: impl IntoIterator<Item = &'a PartitionLag>) -> i64 {
+    let lags = partitions.into_iter().filter_map(PartitionLag::lag);
     lags.map(|records| records.max(0)).fold(0, i64::saturating_add)
 }
 
@@ -186,7 +219,7 @@ fn text(group: &Value) -> String {
     if group.get("error").is_some() {
         return format!("Group {}: state and lag unknown\n", member("group"));
     }
-    let (total, partitions) = (total_text(group), partition_table(group));
+    let (total, partitions) = (total_text(group), details(group));
     format!("Group {}: {}, total lag {total}\n{partitions}", member("group"), member("state"))
 }
 
@@ -198,8 +231,17 @@ pub(super) fn total_text(group: &Value) -> String {
     }
 }
 
+/// The lag of each partition, followed by its causes.
+pub(super) fn details(group: &Value) -> String {
+    let mut text = partition_table(group);
+    text.extend(
+        array(group, "causes").iter().map(|it| format!("\nCause: {}\n", cell(it.get("message")))),
+    );
+    text
+}
+
 /// A blank line and the lag of each partition; empty if the group has none.
-pub(super) fn partition_table(group: &Value) -> String {
+fn partition_table(group: &Value) -> String {
     let mut columns = vec!["topic", "partition", "committed", "end", "lag", "client_id", "host"];
     columns.extend(group.get("known_lag").map(|_| "error"));
     match array(group, "partitions") {

@@ -1,12 +1,20 @@
 //! `ottla group list`.
 
+use std::collections::BTreeSet;
+use std::time::Instant;
+
 use serde_json::json;
 
-use crate::client::Cluster;
-use crate::commands::first_failure;
+use crate::client::admin::extents::Extents;
+use crate::client::{Cluster, TopicPartition};
+use crate::commands::cluster::messages::warn;
+use crate::commands::{first_failure, optional};
 use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::pattern::Pattern;
+
+/// Describing the groups gets this fraction of `--timeout-ms`.
+const TIMEOUT_DIVISOR: u32 = 3;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -20,10 +28,25 @@ pub(crate) struct Args {
     kind: Option<String>,
 }
 
+/// What a coordinator reports about a group.
+struct Progress {
+    members: usize,
+    positions: Vec<Position>,
+    is_complete: bool,
+}
+
+struct Position {
+    partition: TopicPartition,
+    committed: Option<i64>,
+    /// The lag of a share group, which its coordinator computes.
+    lag: Option<i64>,
+}
+
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let matches = args.pattern.as_deref().map(Pattern::new).transpose()?;
     let listing = cluster.list_available_groups().await?;
-    let mut rows = Vec::new();
+    let deadline = Instant::now() + cluster.target.timeout / TIMEOUT_DIVISOR;
+    let mut selected = Vec::new();
     for group in &listing.groups {
         let is = |wanted: &Option<String>, text: &str| {
             wanted.as_ref().is_none_or(|wanted| text.eq_ignore_ascii_case(wanted))
@@ -32,14 +55,86 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         if is_wanted
             && matches.as_ref().map_or(Ok(true), |pattern| pattern.is_match(&group.group_id))?
         {
-            rows.push(json!({
-                "group": &*group.group_id,
-                "type": &*group.group_type,
-                "protocol": &*group.protocol_type,
-                "state": &*group.group_state,
-            }));
+            let progress = match Instant::now() < deadline {
+                true => {
+                    optional::fetch(cluster, async |c| Progress::fetch(&group.group_id, c).await)
+                        .await
+                }
+                false => None,
+            };
+            selected.push((group, progress));
         }
     }
-    out.rows(&["group", "type", "protocol", "state"], rows)?;
+    let extents =
+        extents(selected.iter().filter_map(|(_, progress)| progress.as_ref()), cluster).await;
+    let (mut rows, mut unknown) = (Vec::new(), 0);
+    for (group, progress) in selected {
+        let lag = progress.as_ref().and_then(|it| it.lag(&extents));
+        unknown += usize::from(lag.is_none());
+        // Coordinators omit the topics that the user may not describe, so no partitions is not a lag of 0.
+        let has_partitions = progress.as_ref().is_some_and(|it| !it.positions.is_empty());
+        rows.push(json!({
+            "group": &*group.group_id,
+            "type": &*group.group_type,
+            "protocol": &*group.protocol_type,
+            "state": &*group.group_state,
+            "members": progress.map(|it| it.members),
+            "lag": lag.filter(|_| has_partitions),
+        }));
+    }
+    out.rows(&["group", "type", "protocol", "state", "members", "lag"], rows)?;
+    if unknown > 0 {
+        warn(&format!("warning: the lag of {unknown} group(s) is unknown; run `ottla group lag`"));
+    }
     first_failure(listing.failures)
+}
+
+impl Progress {
+    async fn fetch(id: &str, cluster: &mut Cluster) -> Outcome<Self> {
+        let group = cluster.describe_any_group(id).await?;
+        let found = cluster.group_positions(&group).await?;
+        let rows = found
+            .partitions
+            .into_iter()
+            .filter(|row| row.committed.is_some() || row.member.is_some());
+        let positions = rows.map(|row| Position {
+            partition: row.partition,
+            committed: row.committed.map(|it| it.offset),
+            lag: row.told_lag,
+        });
+        Ok(Self {
+            members: group.members.len(),
+            positions: positions.collect(),
+            is_complete: found.unknown.is_empty(),
+        })
+    }
+
+    /// The total lag, as `ottla group lag` counts it; `None` if any part is unknown.
+    fn lag(&self, extents: &Extents) -> Option<i64> {
+        let total = self.positions.iter().try_fold(0_i64, |sum, position| {
+            let lag = position.lag.or_else(|| {
+                let extent = extents.get(&position.partition)?;
+                Some(extent.end? - position.committed.or(extent.start)?)
+            })?;
+            Some(sum.saturating_add(lag.max(0)))
+        });
+        total.filter(|_| self.is_complete)
+    }
+}
+
+/// Looks up the partitions of all groups together, so that a frozen leader costs one timeout.
+async fn extents(groups: impl Iterator<Item = &Progress>, cluster: &mut Cluster) -> Extents {
+    let wanted: BTreeSet<_> = groups.flat_map(|it| &it.positions).map(|it| &it.partition).collect();
+    let mut names: Vec<_> = wanted.iter().map(|it| it.topic.clone()).collect();
+    names.dedup();
+    let mut topics = optional::fetch(cluster, async |c| c.topic_metadata(&names, false).await)
+        .await
+        .unwrap_or_default();
+    for topic in &mut topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        topic
+            .partitions
+            .retain(|part| wanted.contains(&TopicPartition::new(name, part.partition_index)));
+    }
+    cluster.probe_extents(&topics, false, optional::limit(cluster)).await
 }

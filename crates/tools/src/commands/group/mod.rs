@@ -1,9 +1,11 @@
 //! `ottla group`: inspects, resets and deletes groups.
 
+mod causes;
 mod delete;
 mod describe;
 mod lag;
 mod list;
+mod position;
 mod reset;
 
 use super::{Common, with_cluster};
@@ -19,11 +21,11 @@ pub(crate) struct GroupArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// List groups
+    /// List groups with their member counts and consumer lag
     List(list::Args),
     /// Show a group's state, members and consumer lag
     Describe(describe::Args),
-    /// Show consumer lag per partition
+    /// Show consumer lag per partition, and its causes
     #[command(after_help = lag::EXAMPLES)]
     Lag(lag::Args),
     /// Reset the committed offsets of a group

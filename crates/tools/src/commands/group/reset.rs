@@ -1,11 +1,15 @@
 //! `ottla group reset`: previews or applies a reset of a group's offsets.
 
+use ottla_protocol::ErrorCode;
+use ottla_security::Operation;
 use serde_json::json;
 
+use super::position::Position;
 use crate::client::Cluster;
-use crate::client::admin::reset::{ResetTarget, TopicScope};
+use crate::client::admin::reset::{OffsetReset, TopicScope};
 use crate::client::admin::validate;
-use crate::failure::{Failure, Outcome};
+use crate::commands::dry_run;
+use crate::failure::{Failure, Outcome, failed};
 use crate::io::offsets_file::{file_of, offsets_of};
 use crate::io::output::Out;
 
@@ -13,14 +17,14 @@ pub(crate) const EXAMPLES: &str = "\
 Positions:
   earliest, latest         the start or the end of each partition
   current                  the committed offset
-  offset:N                 offset N
+  N, offset:N              offset N
   TIME, datetime:TIME      the first record at or after TIME, such as 2026-01-31T12:00 or -1h
   duration:LENGTH          the same, relative to now: duration:PT1H, duration:7d
   shift:N                  N records forward, or backward if N is negative
   file:PATH                one [group,]topic,partition,offset per line, or the output of `-o json`
 
 An offset that is out of range is clamped to the start or the end of the partition. The group must
-have no active members.
+have no active members; otherwise a dry run prints the offsets and then fails too.
 
 Examples:
   ottla group reset audit --to earliest
@@ -30,12 +34,14 @@ Examples:
 pub(crate) struct Args {
     /// Group ID
     group: String,
-    /// Position to reset the offsets to
-    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
-    to: ResetTarget,
+    #[command(flatten)]
+    position: Position,
     /// Topic or partitions to reset; may be repeated; by default, all with committed offsets
     #[arg(short, long = "topic", value_name = "TOPIC[:0,1]")]
     topics: Vec<TopicScope>,
+    /// Reset all topics with committed offsets; the default without --topic
+    #[arg(long, conflicts_with = "topics")]
+    all_topics: bool,
     /// Only show the new offsets; the default without --execute
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
@@ -45,7 +51,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let file = file_of(&args.to)?;
+    let to = args.position.target()?;
+    let file = file_of(&to)?;
     let mut offsets = offsets_of(file.as_ref(), &args.group)?.cloned();
     if let Some(offsets) = offsets.as_mut().filter(|_| !args.topics.is_empty()) {
         let selected = cluster.resolve_scopes(&args.group, &args.topics).await?;
@@ -57,8 +64,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             ));
         }
     }
-    let moves =
-        cluster.plan_offset_reset(&args.group, &args.topics, &args.to, offsets.as_ref()).await?;
+    let moves = cluster.plan_offset_reset(&args.group, &args.topics, &to, offsets.as_ref()).await?;
     if moves.is_empty() {
         return Err(Failure::NotFound(format!(
             "group {} has no committed offsets; specify topics with --topic",
@@ -66,7 +72,9 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         )));
     }
     validate::reset_group(&args.group, &moves).map_err(Failure::Usage)?;
+    args.position.check(&moves)?;
     if args.execute {
+        check_inactive(&args.group, cluster).await?;
         cluster.apply_offset_reset(&args.group, &moves).await?;
     }
     let rows = moves.iter().map(|one| {
@@ -79,8 +87,28 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         })
     });
     out.rows(&["topic", "partition", "from", "to", "note"], rows.collect())?;
-    match args.execute {
-        true => out.note("\nOffsets were reset."),
-        false => out.note("\nNo offsets were reset: add --execute to reset them."),
+    if args.execute {
+        return out.note("\nOffsets were reset.");
     }
+    check_inactive(&args.group, cluster).await?;
+    check_permissions(&args.group, &moves, cluster).await?;
+    out.note("\nNo offsets were reset: add --execute to reset them.")
+}
+
+async fn check_inactive(id: &str, cluster: &mut Cluster) -> Outcome {
+    match cluster.describe_any_group(id).await {
+        Ok(group) if !group.members.is_empty() => Err(failed(format_args!(
+            "cannot reset the offsets of {id}: the group has active members; stop them first; \
+             `ottla group describe` lists them"
+        ))),
+        Err(failure) if failure.code() != Some(ErrorCode::GroupIdNotFound) => Err(failure),
+        _ => Ok(()),
+    }
+}
+
+async fn check_permissions(id: &str, plan: &[OffsetReset], cluster: &mut Cluster) -> Outcome {
+    let mut topics: Vec<_> = plan.iter().map(|one| one.partition.topic.clone()).collect();
+    topics.dedup();
+    dry_run::check_group(cluster, id, Operation::Read).await?;
+    dry_run::check_topics(cluster, &topics, Operation::Read).await
 }

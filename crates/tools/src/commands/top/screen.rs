@@ -415,6 +415,14 @@ mod tests {
     }
 
     #[test]
+    fn a_cordon_is_shown_but_does_not_hide_a_failure() {
+        let nodes = json!([{"id": 1, "state": "up"}, {"id": 2, "state": "down"}]);
+        let overview = json!({"nodes": nodes, "cordoned_brokers": [1, 2]});
+        let lines = after(&mut Screen::new(Snapshot { overview, ..snapshot() }), "2");
+        assert!(has(&lines, "1 cordoned") && has(&lines, "2 down"), "{lines:#?}");
+    }
+
+    #[test]
     fn keys_sort_scroll_pause_and_reveal_brokers() {
         let mut screen = Screen::new(snapshot());
         let lines = after(&mut screen, "3ss");

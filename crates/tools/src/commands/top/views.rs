@@ -79,7 +79,7 @@ impl View {
         let mut listing = match (self, &snapshot.groups) {
             (Self::Nodes, _) => {
                 let mut nodes = snapshot.nodes().to_vec();
-                nodes.sort_by_key(|node| text(node, "state") == Some("up"));
+                nodes.sort_by_key(|node| node_state(node, snapshot) == Some("up"));
                 Listing { table: self.table(snapshot, &nodes), remark: None }
             }
             (Self::Topics, _) => {
@@ -101,7 +101,7 @@ impl View {
     fn table(self, snapshot: &Snapshot, rows: &[Value]) -> Table {
         let gaps = Gaps::of(snapshot);
         let row = |row: &Value| match self {
-            Self::Nodes => node_row(row),
+            Self::Nodes => node_row(row, snapshot),
             Self::Topics => topic_row(row, gaps),
             Self::Groups => group_row(row),
             Self::Clients => client_row(row, snapshot.is_inter_broker(row)),
@@ -169,6 +169,12 @@ pub(super) fn issues(snapshot: &Snapshot) -> Vec<String> {
         format!("{sign} {node}{}", escape(text(issue, "sentence").unwrap_or_default()))
     };
     let mut lines: Vec<_> = issues.into_iter().map(line).collect();
+    let cordoned = array(&snapshot.overview, "cordoned_brokers").iter();
+    lines.extend(
+        cordoned.map(|id| {
+            format!("! broker {} is cordoned and receives no new replicas", cell(Some(id)))
+        }),
+    );
     if snapshot.overview.get("may_see_nodes") == Some(&Value::Bool(false)) {
         lines
             .push("? Health is unknown: it requires the Describe permission on the cluster".into());
@@ -197,12 +203,19 @@ fn remark(list: &List, order: &str) -> Option<String> {
     }
 }
 
-fn node_row(node: &Value) -> Vec<Cell> {
+/// A node's state; `cordoned` replaces only `up`.
+fn node_state<'a>(node: &'a Value, snapshot: &Snapshot) -> Option<&'a str> {
+    let is_cordoned =
+        node.get("id").is_some_and(|id| array(&snapshot.overview, "cordoned_brokers").contains(id));
+    text(node, "state").map(|state| if state == "up" && is_cordoned { "cordoned" } else { state })
+}
+
+fn node_row(node: &Value, snapshot: &Snapshot) -> Vec<Cell> {
     // A node reports 0 if it cannot read its memory usage.
     let memory = node.get("process").and_then(|process| number(process, "resident_bytes"));
     vec![
         Cell::number(number(node, "id"), whole),
-        Cell::text(text(node, "state")),
+        Cell::text(node_state(node, snapshot)),
         Cell::number(number(node, "leads"), whole),
         Cell::number(number(node, "cpu"), |cores| format!("{:.1} %", cores * 100.0)),
         Cell::number(number(node, "requests"), whole),

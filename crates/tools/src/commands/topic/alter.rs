@@ -43,7 +43,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             "nothing to change; specify --partitions, --config or --unset".into(),
         ));
     }
-    cluster.topic(&args.topic).await?;
+    cluster.topic_without_waiting(&args.topic).await?;
     if !args.allow_below_min_isr {
         min_isr::check(cluster, &ConfigResource::topic(&args.topic), &changes).await?;
     }

@@ -1,12 +1,15 @@
 //! `ottla topic delete`.
 
-use ottla_config::REMOTE_LOG_METADATA_TOPIC;
+use ottla_config::{REMOTE_LOG_METADATA_TOPIC, SCHEMA_TOPICS_IN_USE};
 use ottla_protocol::ErrorCode;
+use ottla_security::Operation;
 use serde_json::json;
 
-use crate::client::admin::offsets::OffsetSpec;
+use crate::client::admin::configs::{ConfigResource, ConfigType};
+use crate::client::admin::extents::Extent;
 use crate::client::{Cluster, topic_not_found};
-use crate::commands::first_failure;
+use crate::commands::cluster::messages::warn;
+use crate::commands::{dry_run, first_failure, optional};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
@@ -17,13 +20,16 @@ pub(super) const EXAMPLES: &str = "Examples:
   ottla topic delete --matching 'tmp-.*'          # also a dry run
   ottla topic delete --matching 'tmp-.*' --execute";
 
+/// The default topic of the built-in schema registry, and of Confluent's.
+const SCHEMAS_TOPIC: &str = "_schemas";
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Topic names
     #[arg(required_unless_present = "matching", value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Select all non-internal topics whose whole name matches this regular expression; a dry run
-    /// without --execute
+    /// Select the topics whose whole name matches this regular expression, except internal topics and
+    /// the schema registry's; a dry run without --execute
     #[arg(short, long, value_name = "PATTERN", conflicts_with = "topics")]
     matching: Option<String>,
     /// Only show what would be deleted
@@ -44,6 +50,9 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     };
     for topic in &topics {
         super::tiering::protect_metadata(cluster, topic, "delete").await?;
+        if let Some(contents) = cluster_state_in(topic) {
+            warn(&format!("warning: deleting {topic} deletes {contents}"));
+        }
     }
     if args.dry_run || (args.matching.is_some() && !args.execute) {
         return preview(args, &topics, cluster, out).await;
@@ -66,38 +75,77 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     first_failure(failures).and(printed)
 }
 
-/// The non-internal topics that match. Without `__remote_log_metadata`, no remote segment could be found again.
+/// The ordinary topics that match. Without `__remote_log_metadata`, no remote segment could be found again.
 async fn matching(pattern: &Pattern, cluster: &mut Cluster) -> Outcome<Vec<String>> {
     let mut topics = cluster.matching_topics(pattern).await?;
     topics.retain(|topic| topic != REMOTE_LOG_METADATA_TOPIC);
+    let protected = registry_topics(cluster).await?;
+    for topic in topics.extract_if(.., |topic| protected.contains(topic)) {
+        warn(&format!(
+            "skipped {topic}, which stores a schema registry; to delete it, give its name"
+        ));
+    }
     match topics.is_empty() {
-        true => Err(Failure::NotFound(format!("no topic matches {pattern}"))),
+        true => {
+            Err(Failure::NotFound(format!("no topic matches {pattern}, except protected ones")))
+        }
         false => Ok(topics),
+    }
+}
+
+/// `_schemas` and, if the user may look them up, the other topics that the built-in registry has used.
+async fn registry_topics(cluster: &mut Cluster) -> Outcome<Vec<String>> {
+    let mut topics = vec![SCHEMAS_TOPIC.to_owned()];
+    if cluster.is_denied_on_cluster(Operation::DescribeConfigs).await? {
+        return Ok(topics);
+    }
+    let defaults = ConfigResource { kind: ConfigType::Broker, name: String::new() };
+    let entries = cluster.describe_config(&defaults, false).await?;
+    let names = entries
+        .into_iter()
+        .find(|entry| entry.name == SCHEMA_TOPICS_IN_USE)
+        .and_then(|entry| entry.value);
+    topics
+        .extend(names.iter().flat_map(|names| names.split(',')).map(|name| name.trim().to_owned()));
+    Ok(topics)
+}
+
+fn cluster_state_in(topic: &str) -> Option<&'static str> {
+    match topic {
+        SCHEMAS_TOPIC => Some("all schemas, which consumers need to decode existing records"),
+        "__consumer_offsets" => Some("all groups and their committed offsets"),
+        "__share_group_state" => Some("the progress of all share groups"),
+        "__transaction_state" => Some("the state of all transactions"),
+        _ => None,
     }
 }
 
 /// Lists the topics that would be deleted, and how much data they hold.
 async fn preview(args: &Args, topics: &[String], cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let mut rows = Vec::new();
+    let mut found = Vec::new();
     for topic in topics {
-        let parts = match cluster.partitions_of(std::slice::from_ref(topic)).await {
-            Err(Failure::NotFound(_)) if args.if_exists => {
-                rows.push(json!({"topic": topic, "state": "not there"}));
-                continue;
-            }
-            found => found?,
-        };
-        let starts = cluster.list_offsets_at(&parts, OffsetSpec::Earliest).await?;
-        let ends = cluster.list_offsets_at(&parts, OffsetSpec::Latest).await?;
-        let records = ends.values().sum::<i64>() - starts.values().sum::<i64>();
-        rows.push(json!({
-            "topic": topic,
-            "partitions": parts.len(),
-            "offsets": records,
-            "state": "kept",
-        }));
+        match cluster.topic_without_waiting(topic).await {
+            Err(Failure::NotFound(_)) if args.if_exists => {}
+            described => found.push(described?),
+        }
     }
-    out.rows(&["topic", "partitions", "offsets", "state"], rows)?;
+    let extents = cluster.probe_extents(&found, false, optional::limit(cluster)).await;
+    let mut found = found.iter().peekable();
+    let rows =
+        topics.iter().map(|name| match found.next_if(|it| it.name.as_deref() == Some(name)) {
+            Some(topic) => json!({
+                "topic": name,
+                "partitions": topic.partitions.len(),
+                "offsets": super::total(topic, &extents, Extent::records),
+                "state": "kept",
+            }),
+            None => json!({"topic": name, "state": "not there"}),
+        });
+    out.rows(&["topic", "partitions", "offsets", "state"], rows.collect())?;
+    // Delete on the cluster also suffices. Brokers do not report it, but All grants it along with ClusterAction.
+    if cluster.is_denied_on_cluster(Operation::ClusterAction).await? {
+        dry_run::check_topics(cluster, topics, Operation::Delete).await?;
+    }
     out.note(match args.dry_run {
         true => "\nNothing was deleted.",
         false => "\nNothing was deleted: add --execute to delete these topics.",

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use serde_json::{Value, json};
 
+use super::moves::Moves;
 use super::tiering::{self, Sizes};
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::admin::offsets::OffsetSpec;
@@ -20,7 +21,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let topics = cluster.topics(&args.topics).await?;
+    let topics = cluster.topics_without_waiting(&args.topics).await?;
+    let moves = Moves::fetch(cluster, &topics).await;
     let (mut partitions, mut offline) = (Vec::new(), Vec::new());
     for (topic, name) in topics.iter().zip(&args.topics) {
         for part in &topic.partitions {
@@ -43,7 +45,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let sizes = Sizes::fetch(cluster, &tiered).await;
     let mut described = Vec::new();
     for (topic, settings) in topics.iter().zip(all_settings) {
-        described.push(value(topic, &starts, &ends, settings, &sizes));
+        described.push(value(topic, &starts, &ends, settings, &sizes, &moves));
     }
     out.report_each(&described, text)?;
     let Some(first) = offline.first() else { return Ok(()) };
@@ -64,6 +66,7 @@ fn value(
     ends: &BTreeMap<TopicPartition, i64>,
     settings: serde_json::Map<String, Value>,
     sizes: &Sizes,
+    moves: &Moves,
 ) -> Value {
     let has_tiers = is_tiered(&settings);
     let name = topic.name.as_deref().unwrap_or_default();
@@ -79,6 +82,10 @@ fn value(
             "start_offset": starts.get(&partition),
             "end_offset": ends.get(&partition),
         });
+        if let (Some(moving), Some(fields)) = (moves.get(name, part), row.as_object_mut()) {
+            fields.insert("adding".to_owned(), moving.adding.clone().into());
+            fields.insert("removing".to_owned(), moving.removing.clone().into());
+        }
         if has_tiers {
             sizes.add_partition(&partition, &mut row);
         }
@@ -94,8 +101,12 @@ fn value(
 }
 
 fn text(topic: &Value) -> String {
-    let columns = ["partition", "leader", "epoch", "replicas", "isr", "start_offset", "end_offset"];
+    let mut columns =
+        vec!["partition", "leader", "epoch", "replicas", "isr", "start_offset", "end_offset"];
     let partitions = array(topic, "partitions");
+    if partitions.iter().any(|row| row.get("adding").is_some()) {
+        columns.extend(["adding", "removing"]);
+    }
     let mut tiers = String::new();
     if topic.get("settings").and_then(Value::as_object).is_some_and(is_tiered) {
         let columns: Vec<_> = ["partition"].into_iter().chain(tiering::PARTITION_COLUMNS).collect();

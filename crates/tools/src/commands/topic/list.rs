@@ -5,9 +5,13 @@ use std::collections::BTreeSet;
 use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use serde_json::json;
 
+use super::moves::Moves;
 use super::tiering::{self, Sizes};
+use super::total;
+use crate::client::admin::extents::Extent;
 use crate::client::{Cluster, topic_names};
 use crate::commands::cluster::messages::warn;
+use crate::commands::optional;
 use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::pattern::Pattern;
@@ -26,13 +30,17 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let (mut topics, mut has_tiering) = (Vec::new(), false);
     for topic in cluster.all_topics().await? {
         let name = topic.name.as_deref().unwrap_or_default();
-        // Without this topic no topic is tiered, so the listing needs no further requests.
+        // Without this topic no topic is tiered, so the listing needs no topic settings.
         has_tiering |= name == REMOTE_LOG_METADATA_TOPIC;
         if (args.internal || !super::is_internal(&topic)) && matches.is_match(name)? {
             topics.push(topic);
         }
     }
-    let tiered = match has_tiering {
+    // Check the permission first, because a denied request raises a health issue.
+    let with_sizes = matches!(cluster.may_describe_cluster().await, Ok(true));
+    let extents = cluster.probe_extents(&topics, with_sizes, optional::limit(cluster)).await;
+    let moves = Moves::fetch(cluster, &topics).await;
+    let tiered = match has_tiering && with_sizes {
         true => tiered_names(cluster, &topic_names(&topics)).await,
         false => BTreeSet::new(),
     };
@@ -44,32 +52,28 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     for topic in &topics {
         let name = topic.name.as_deref().unwrap_or_default();
         let parts = &topic.partitions;
-        let led = parts.iter().all(|part| part.leader_id >= 0);
-        let full = parts.iter().all(|part| part.isr_nodes.len() == part.replica_nodes.len());
         let mut row = json!({
             "topic": name,
             "partitions": parts.len(),
-            "replicas": parts.first().map_or(0, |part| part.replica_nodes.len()),
-            "state": if !led { "no leader" } else if !full { "under-replicated" } else { "ok" },
+            "replicas": parts.first().map_or(0, |part| moves.replication_factor(name, part)),
+            "state": moves.state(name, parts),
+            "records": total(topic, &extents, Extent::records),
+            "size_bytes": total(topic, &extents, |extent| extent.bytes),
         });
         if tiered.contains(name) {
             sizes.add_topic(topic, &mut row);
         }
         rows.push(row);
     }
-    let mut columns = vec!["topic", "partitions", "replicas", "state"];
-    if tiered.is_empty() {
-        return out.rows(&columns, rows);
+    let mut columns = vec!["topic", "partitions", "replicas", "state", "records", "size_bytes"];
+    if !tiered.is_empty() {
+        columns.extend(tiering::TOPIC_COLUMNS);
     }
-    columns.extend(tiering::TOPIC_COLUMNS);
     out.report(&rows.as_slice().into(), || tiering::table_with_sizes(&columns, &rows))
 }
 
-/// Selects the tiered topics. Selects none if their sizes or settings are not available to the user.
+/// Selects the tiered topics. Selects none if their settings are not available to the user.
 async fn tiered_names(cluster: &mut Cluster, names: &[String]) -> BTreeSet<String> {
-    if !matches!(cluster.may_describe_cluster().await, Ok(true)) {
-        return BTreeSet::new();
-    }
     let mut found = cluster
         .topic_config_values(names, &[tiering::ENABLE])
         .await

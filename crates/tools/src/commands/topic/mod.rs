@@ -7,7 +7,9 @@ mod create;
 mod delete;
 mod describe;
 mod list;
+mod moves;
 mod produce;
+mod properties;
 mod replicas;
 mod restore;
 mod tiering;
@@ -17,6 +19,8 @@ use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 
 use super::Common;
+use crate::client::TopicPartition;
+use crate::client::admin::extents::{Extent, Extents};
 use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::runtime::with_connection;
@@ -39,8 +43,11 @@ enum Command {
     /// Show topics with their partitions and settings
     Describe(describe::Args),
     /// Add partitions or change topic settings
-    #[command(after_help = alter::EXAMPLES)]
+    #[command(after_help = alter::EXAMPLES, visible_alias = "update")]
     Alter(alter::Args),
+    /// Show topic settings
+    #[command(subcommand)]
+    Configuration(Configuration),
     /// Raise or lower the replication factor
     #[command(after_help = replicas::EXAMPLES)]
     Replicas(replicas::Args),
@@ -66,6 +73,15 @@ enum Command {
     Restore(restore::Args),
 }
 
+#[derive(Debug, clap::Subcommand)]
+enum Configuration {
+    /// Same as `ottla config list topic TOPIC --all`
+    List {
+        /// Topic name
+        topic: String,
+    },
+}
+
 pub(crate) fn run(args: TopicArgs) -> Outcome {
     if let Command::Restore(restore) = &args.command
         && restore.verify_only
@@ -81,6 +97,9 @@ pub(crate) fn run(args: TopicArgs) -> Outcome {
         Command::Create(args) => create::run(&args, cluster, out).await,
         Command::Describe(args) => describe::run(&args, cluster, out).await,
         Command::Alter(args) => alter::run(&args, cluster, out).await,
+        Command::Configuration(Configuration::List { topic }) => {
+            super::config::list_topic(topic, cluster, out).await
+        }
         Command::Replicas(args) => replicas::run(&args, cluster, out).await,
         Command::Delete(args) => delete::run(&args, cluster, out).await,
         Command::TrimPrefix(args) => trim_prefix::run(&args, cluster, out).await,
@@ -89,6 +108,18 @@ pub(crate) fn run(args: TopicArgs) -> Outcome {
         Command::Tail(args) => consume::tail(args, &properties, cluster, out).await,
         Command::Backup(args) => backup::run(&args, cluster, out).await,
         Command::Restore(args) => restore::run(&args, cluster, out).await,
+    })
+}
+
+/// Sums a value over a topic's partitions; `None` unless it is known for all.
+fn total(
+    topic: &MetadataResponseTopic,
+    extents: &Extents,
+    of: fn(&Extent) -> Option<i64>,
+) -> Option<i64> {
+    let name = topic.name.as_deref()?;
+    topic.partitions.iter().try_fold(0_i64, |sum, part| {
+        sum.checked_add(of(extents.get(&TopicPartition::new(name, part.partition_index))?)?)
     })
 }
 

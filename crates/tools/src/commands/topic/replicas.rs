@@ -151,7 +151,7 @@ async fn topics(args: &Args, cluster: &mut Cluster) -> Outcome<Vec<MetadataRespo
     named.sort_unstable();
     named.dedup();
     if !named.is_empty() {
-        topics.extend(cluster.topics(&named).await?);
+        topics.extend(cluster.topics_without_waiting(&named).await?);
     }
     Ok(topics)
 }

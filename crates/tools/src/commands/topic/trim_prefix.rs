@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_security::Operation;
 use serde_json::json;
 
 use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::first_failure;
+use crate::commands::{dry_run, first_failure};
 use crate::failure::{Outcome, failed};
 use crate::io::output::Out;
 
@@ -83,10 +84,32 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
     out.rows(&["topic", "partition", "from", "to"], rows)?;
     first_failure(failures)?;
+    if !args.execute {
+        check_trimmable(&args.topic, cluster).await?;
+    }
     out.note(match args.execute {
         true => "\nThe records before the new start offsets were deleted.",
         false => "\nNothing was deleted: add --execute to move the start offsets.",
     })
+}
+
+/// Fails if the leaders would reject the deletion.
+async fn check_trimmable(topic: &str, cluster: &mut Cluster) -> Outcome {
+    const POLICY: &str = "cleanup.policy";
+    let topics = [topic.to_owned()];
+    dry_run::check_topics(cluster, &topics, Operation::Delete).await?;
+    if !cluster.denied_topics(&topics, Operation::DescribeConfigs).await?.is_empty() {
+        return Ok(());
+    }
+    let settings = cluster.topic_config_values(&topics, &[POLICY]).await?;
+    match settings.get(topic).and_then(|values| values.get(POLICY)) {
+        Some(policy) if policy.contains("compact") && !policy.contains("delete") => {
+            Err(failed(format_args!(
+                "cannot trim {topic}: its {POLICY} is {policy}; the policy must include delete"
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn first_kept(text: &str) -> Result<FirstKept, String> {

@@ -236,12 +236,21 @@ fn target(options: &Options) -> Outcome<ResetTarget> {
         "to-current" => Ok(ResetTarget::Current),
         "to-offset" => number(option).map(ResetTarget::Offset),
         "shift-by" => number(option).map(ResetTarget::Shift),
-        "to-datetime" => parse_time(text(option)).map(ResetTarget::Time).map_err(failed),
+        "to-datetime" => datetime(text(option)).map(ResetTarget::Time),
         "by-duration" => {
             parse_iso_duration(text(option)).map(ResetTarget::Duration).map_err(failed)
         }
         _ => Ok(ResetTarget::File(PathBuf::from(text("from-file")))),
     }
+}
+
+/// Parses `--to-datetime`. Kafka rejects every number; only those that are clearly epoch milliseconds pass here.
+fn datetime(text: &str) -> Outcome<i64> {
+    const MILLIS_DIGITS: usize = 13;
+    if text.parse::<u64>().is_ok_and(|number| number != 0) && text.len() != MILLIS_DIGITS {
+        return Err(failed(format_args!("invalid time {text}: expected YYYY-MM-DDTHH:mm:SS.sss")));
+    }
+    parse_time(text).map_err(failed)
 }
 
 /// Quotes a CSV field as Kafka's tool does: if it is long or may contain special characters.

@@ -8,6 +8,7 @@ use ottla_health::{
     Broker, ClusterState, Evidence, NodeReport, Observed, PartitionName, Quorum, WireReport,
 };
 
+use super::maintenance::Cordon;
 use super::snapshot::briefly;
 use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::health::BrokerHealth;
@@ -19,11 +20,11 @@ use crate::failure::Outcome;
 const CONCURRENCY: usize = 32;
 
 /// Adds the nodes' reports to `state`, and each partition's out-of-sync replicas with their reasons.
-/// Returns the versions that the nodes reported.
+/// Returns the versions and cordons that the nodes reported.
 pub(super) async fn explain(
     cluster: &mut Cluster,
     state: &mut ClusterState,
-) -> Outcome<NodeVersions> {
+) -> Outcome<(NodeVersions, BTreeMap<i32, Cordon>)> {
     let mut by_broker: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
     for part in &state.partitions {
         for node in state.out_of_sync(part) {
@@ -31,6 +32,7 @@ pub(super) async fn explain(
         }
     }
     let mut evidence = Evidence::default();
+    let mut cordons = BTreeMap::new();
     let mut reports = Vec::new();
     let mut versions = NodeVersions::default();
     for (id, health) in visit_brokers(cluster, &by_broker).await {
@@ -41,6 +43,10 @@ pub(super) async fn explain(
             }
             Err(failure) => return Err(failure),
             Ok(health) => {
+                if !health.cordoned.is_empty() {
+                    let is_complete = health.cordoned.len() == health.directories.len();
+                    cordons.insert(id, Cordon { directories: health.cordoned, is_complete });
+                }
                 evidence.present.insert(id, health.present.into_iter().map(to_model).collect());
                 let own = health.report.as_ref().map(|sent| sent.report.clone());
                 node.report = Observed::Known(merge(health.directories, own));
@@ -60,7 +66,7 @@ pub(super) async fn explain(
         }
     }
     state.explain_replicas(&evidence);
-    Ok(versions)
+    Ok((versions, cordons))
 }
 
 /// Queries the unfenced brokers concurrently, so that the timeouts of frozen ones do not add up.

@@ -1,13 +1,13 @@
 //! `ottla cluster health`: checks the cluster once, or polls until it is healthy or a node is safe to stop.
 
 mod diagnose;
+mod maintenance;
 mod report;
 mod snapshot;
 mod versions;
 
 use std::time::{Duration, Instant};
 
-use ottla_health::ClusterState;
 use ottla_protocol::ErrorCode;
 
 use self::snapshot::Snapshot;
@@ -98,7 +98,7 @@ async fn wait(until: Until, mut target: Target, timeout: Duration) -> Outcome<Sn
         let found = take_snapshot(&mut target).await;
         let is_over = started.elapsed() + PAUSE > timeout;
         match found {
-            Ok(found) if is_over || until.is_met(&found.state) => return Ok(found),
+            Ok(found) if is_over || until.is_met(&found) => return Ok(found),
             Err(failure) if is_over || !is_transient(&failure) => return Err(failure),
             _ => tokio::time::sleep(PAUSE).await,
         }
@@ -115,11 +115,11 @@ pub(in crate::commands) enum Until {
 }
 
 impl Until {
-    fn is_met(self, snapshot: &ClusterState) -> bool {
+    fn is_met(self, snapshot: &Snapshot) -> bool {
         match self {
             Self::Healthy => report::is_healthy(None, snapshot),
             Self::SafeToStop(node) => report::is_healthy(Some(node), snapshot),
-            Self::CaughtUp(node) => snapshot.is_caught_up(node),
+            Self::CaughtUp(node) => snapshot.state.is_caught_up(node),
         }
     }
 
@@ -147,7 +147,7 @@ pub(in crate::commands) async fn wait_for(
     timeout: Duration,
 ) -> Outcome {
     let found = wait(until, target, timeout).await?;
-    if until.is_met(&found.state) { Ok(()) } else { Err(Failure::Failed(until.timeout_message())) }
+    if until.is_met(&found) { Ok(()) } else { Err(Failure::Failed(until.timeout_message())) }
 }
 
 /// Counts the partitions that have no leader, or have a replica that is out of sync or down.

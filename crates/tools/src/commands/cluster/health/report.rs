@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_health::{
     Assessment, Broker, ClusterState, Finding, MissingReplica, Partition, PartitionName,
-    PartitionState as State, Quorum, QuorumLoss, Reason, Severity, StopImpact, assess, stop_impact,
+    PartitionState as State, Quorum, QuorumLoss, Reason, Severity, StopImpact, stop_impact,
 };
 use serde_json::{Value, json};
 
+use super::maintenance::is_only_moving;
 use super::snapshot::Snapshot;
 use super::versions;
 use crate::client::text::escape;
@@ -20,11 +21,11 @@ const LINES_MAX: usize = 20;
 const NAMED_MAX: usize = 3;
 
 /// Whether `node` is safe to stop or, without a node, whether the whole cluster is healthy.
-pub(super) fn is_healthy(node: Option<i32>, cluster: &ClusterState) -> bool {
+pub(super) fn is_healthy(node: Option<i32>, snapshot: &Snapshot) -> bool {
     match node {
         // An unknown node counts as safe to stop.
-        Some(node) => stop_impact(cluster).get(&node).is_none_or(StopImpact::is_none),
-        None => assess(cluster).is_healthy(),
+        Some(node) => stop_impact(&snapshot.state).get(&node).is_none_or(StopImpact::is_none),
+        None => snapshot.assess().is_healthy(),
     }
 }
 
@@ -37,7 +38,7 @@ pub(super) fn show(node: Option<i32>, snapshot: &Snapshot, out: &mut Out) -> Out
         let known = all.keys().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         return Err(Failure::NotFound(format!("node {node} does not exist; known nodes: {known}")));
     };
-    out.report(&node_value(node, impact, cluster), || match impact.is_none() {
+    out.report(&node_value(node, impact, snapshot), || match impact.is_none() {
         true if cluster.is_down(node) => format!("Node {node} is down."),
         true => format!("Node {node} is safe to stop."),
         false => String::new(),
@@ -50,16 +51,16 @@ pub(super) fn show(node: Option<i32>, snapshot: &Snapshot, out: &mut Out) -> Out
 
 fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
     let cluster = &snapshot.state;
-    let assessment = assess(cluster);
+    let assessment = snapshot.assess();
     let impacts = stop_impact(cluster);
     let brokers = cluster.broker_count();
     // The released list has a line for each partition instead of the findings that sum them up.
     let problems = assessment.findings.iter();
     let problems =
         problems.filter(|one| one.severity > Severity::Warning && one.partition_count == 0);
-    let problems: Vec<_> =
-        problems.map(Finding::summary).chain(faults(cluster).map(line)).collect();
-    let nodes = impacts.iter().map(|(node, impact)| node_value(*node, impact, cluster));
+    let partitions = faults(cluster).filter(|(part, _)| !is_only_moving(part));
+    let problems: Vec<_> = problems.map(Finding::summary).chain(partitions.map(line)).collect();
+    let nodes = impacts.iter().map(|(node, impact)| node_value(*node, impact, snapshot));
     let value = json!({
         "healthy": assessment.is_healthy(),
         "status": assessment.status(),
@@ -81,11 +82,11 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
         if faults(cluster).next().is_some() {
             text.push_str(&faults_text(cluster));
         }
-        text + "\n" + &nodes_text(cluster, &impacts)
+        text + "\n" + &nodes_text(snapshot, &impacts)
     })?;
     match assessment.is_healthy() {
         true => Ok(()),
-        false => Err(Failure::Failed(format!("{} health issue(s)", problems.len()))),
+        false => Err(Failure::Failed(format!("{} health issue(s)", assessment.findings.len()))),
     }
 }
 
@@ -123,6 +124,10 @@ fn finding_value(finding: &Finding) -> Value {
 /// The unhealthy partitions and their states.
 fn faults(cluster: &ClusterState) -> impl Iterator<Item = (&Partition, State)> {
     cluster.partitions.iter().filter_map(|part| Some((part, part.state()?)))
+}
+
+fn state_name(part: &Partition, state: State) -> &'static str {
+    if is_only_moving(part) { "reassigning" } else { state.name() }
 }
 
 fn line((part, state): (&Partition, State)) -> String {
@@ -186,7 +191,7 @@ fn fault_value((part, state): (&Partition, State)) -> Value {
     json!({
         "topic": part.name.topic,
         "partition": part.name.partition,
-        "state": state.name(),
+        "state": state_name(part, state),
         "leader": (part.leader >= 0).then_some(part.leader),
         "replicas": part.replicas,
         "isr": part.isr,
@@ -205,9 +210,10 @@ struct Group<'a> {
 
 /// Formats the partition count per state, then a table of partitions by topic and reason.
 fn faults_text(cluster: &ClusterState) -> String {
-    let mut counts: BTreeMap<State, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<_, usize> = BTreeMap::new();
     let mut groups: BTreeMap<_, Group<'_>> = BTreeMap::new();
     for (part, state) in faults(cluster) {
+        let state = (is_only_moving(part), state, state_name(part, state));
         *counts.entry(state).or_default() += 1;
         let missing = part.missing.iter().map(Some);
         for one in missing.chain(part.missing.is_empty().then_some(None)) {
@@ -218,16 +224,16 @@ fn faults_text(cluster: &ClusterState) -> String {
             group.missing = one;
         }
     }
-    let counts = counts.iter().map(|(state, count)| format!("{count} {}", state.name()));
+    let counts = counts.iter().map(|((.., state), count)| format!("{count} {state}"));
     let counts = counts.collect::<Vec<_>>().join(", ");
     let hidden = groups.len().saturating_sub(LINES_MAX);
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by_key(|((state, ..), group)| (*state, std::cmp::Reverse(group.partitions.len())));
-    let rows = groups.iter().take(LINES_MAX).map(|((state, topic, _), group)| {
+    let rows = groups.iter().take(LINES_MAX).map(|(((.., state), topic, _), group)| {
         json!({
             "topic": topic,
             "partitions": ranges(&group.partitions),
-            "state": state.name(),
+            "state": state,
             "node": group.missing.map(|one| one.node),
             "why": group.missing.map_or("no leader elected".to_owned(), |one| reason(one, group.behind)),
         })
@@ -262,11 +268,12 @@ fn ranges(partitions: &[i32]) -> String {
     }
 }
 
-fn nodes_text(cluster: &ClusterState, impacts: &BTreeMap<i32, StopImpact>) -> String {
+fn nodes_text(snapshot: &Snapshot, impacts: &BTreeMap<i32, StopImpact>) -> String {
     let rows = impacts.iter().map(|(node, impact)| {
+        let is_cordoned = snapshot.cordons.get(node).is_some_and(|it| it.is_complete);
         json!({
             "node": node,
-            "state": state_of(*node, cluster),
+            "state": if is_cordoned { "cordoned" } else { state_of(*node, &snapshot.state) },
             "safe_to_stop": impact.is_none(),
             "why_not": describe_impact(impact),
         })
@@ -283,7 +290,9 @@ fn state_of(node: i32, cluster: &ClusterState) -> &'static str {
     }
 }
 
-fn node_value(node: i32, impact: &StopImpact, cluster: &ClusterState) -> Value {
+fn node_value(node: i32, impact: &StopImpact, snapshot: &Snapshot) -> Value {
+    let cluster = &snapshot.state;
+    let is_cordoned = snapshot.cordons.get(&node).is_some_and(|it| it.is_complete);
     let names = |all: &[PartitionName]| all.iter().map(ToString::to_string).collect::<Vec<_>>();
     let left = match impact.controllers {
         None => None,
@@ -302,6 +311,7 @@ fn node_value(node: i32, impact: &StopImpact, cluster: &ClusterState) -> Value {
         "no_leader": names(&impact.leaderless),
         "under_min_isr": names(&impact.below_min_isr),
         "controllers_left": left,
+        "cordoned": cluster.is_up(node).then_some(is_cordoned),
     })
 }
 

@@ -1,7 +1,7 @@
 //! Collects the health model's state over the Kafka protocol. It works with Apache Kafka, without an active
 //! controller, and with bootstrap servers that are dead or frozen.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -13,6 +13,7 @@ use ottla_protocol::messages::describe_quorum_response::PartitionData;
 
 use super::diagnose::explain;
 use super::is_transient;
+use super::maintenance::Cordon;
 use crate::client::admin::health::voter_progress;
 use crate::client::{Address, Cluster, Target};
 use crate::failure::{Failure, Outcome};
@@ -34,6 +35,7 @@ const MIN_ISR: &str = "min.insync.replicas";
 pub(in crate::commands) struct Snapshot {
     pub(in crate::commands) state: ClusterState,
     pub(super) versions: NodeVersions,
+    pub(super) cordons: BTreeMap<i32, Cordon>,
 }
 
 /// Connects to the first bootstrap server that responds, without waiting for frozen ones to time out.
@@ -65,8 +67,8 @@ pub(super) async fn take(cluster: &mut Cluster) -> Outcome<Snapshot> {
     };
     let cluster = connected.as_mut().unwrap_or(cluster);
     let mut state = ClusterState { quorum, ..metadata(cluster).await? };
-    let versions = explain(cluster, &mut state).await?;
-    Ok(Snapshot { state, versions })
+    let (versions, cordons) = explain(cluster, &mut state).await?;
+    Ok(Snapshot { state, versions, cordons })
 }
 
 /// Runs a request to one node with a short timeout, because the node may be frozen.

@@ -1,0 +1,64 @@
+//! Reports planned maintenance, which is cordons and reassignments, as warnings.
+
+use ottla_health::{
+    Assessment, Finding, Partition, PartitionState, Reason, Severity, assess, cause,
+};
+
+use super::snapshot::Snapshot;
+
+/// A broker's log directories that accept no new replicas.
+pub(super) struct Cordon {
+    pub(super) directories: Vec<String>,
+    /// Whether the broker has no other directory.
+    pub(super) is_complete: bool,
+}
+
+impl Snapshot {
+    /// The findings of the health model, and the cordons. A reassignment is a warning unless its target has failed.
+    pub(in crate::commands) fn assess(&self) -> Assessment {
+        let mut findings = assess(&self.state).findings;
+        let mut adding = self
+            .state
+            .partitions
+            .iter()
+            .filter(|part| is_only_moving(part))
+            .flat_map(|part| &part.missing);
+        if adding
+            .all(|one| matches!(one.why, Reason::NoReplica | Reason::Throttled(_) | Reason::Lag))
+        {
+            for finding in findings.iter_mut().filter(|one| one.cause == cause::REASSIGNMENT.name) {
+                finding.severity = Severity::Warning;
+            }
+        }
+        findings.extend(self.cordons.iter().map(|(node, cordon)| cordon.finding(*node)));
+        Assessment { findings }
+    }
+}
+
+impl Cordon {
+    fn finding(&self, node: i32) -> Finding {
+        Finding {
+            cause: "broker-cordoned".to_owned(),
+            severity: Severity::Warning,
+            nodes: vec![node],
+            partitions: Vec::new(),
+            partition_count: 0,
+            message: match self.is_complete {
+                true => format!("broker {node} is cordoned and receives no new replicas"),
+                false => format!(
+                    "broker {node} has cordoned log directories: {}",
+                    self.directories.join(", ")
+                ),
+            },
+            remedy: "Finish the maintenance, or run `ottla cluster uncordon ID`; see \
+                     docs/OPERATIONS.md#decommission-a-broker",
+            issue: None,
+        }
+    }
+}
+
+/// Whether a partition lacks only replicas that a reassignment is adding.
+pub(super) fn is_only_moving(part: &Partition) -> bool {
+    part.state() == Some(PartitionState::UnderReplicated)
+        && part.missing.iter().all(|one| one.is_moving)
+}
