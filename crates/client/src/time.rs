@@ -12,6 +12,8 @@ pub use crate::now_millis;
 const DAY_MS: i64 = 86_400_000;
 /// The length of 400 years, after which the Gregorian calendar repeats.
 const CYCLE_MS: i64 = 146_097 * DAY_MS;
+/// The years 1980 to 2286. Unix seconds, microseconds and dates without separators are outside this range.
+const PLAUSIBLE_MS: std::ops::Range<i64> = 315_532_800_000..10_000_000_000_000;
 
 /// Formats epoch milliseconds as RFC 3339 in UTC; `-` for a negative value.
 pub fn show_millis(millis: i64) -> String {
@@ -57,13 +59,12 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
         return Ok((now_millis() - age).max(0));
     }
     if let Some(millis) = number(text) {
-        // Reject likely mistakes: 20260131 is a date without hyphens, and 1769860800 is in seconds.
-        return match text.len() {
-            2..=11 => Err(format!(
+        return match millis == 0 || PLAUSIBLE_MS.contains(&millis) {
+            false => Err(format!(
                 "{text} is not a plausible time in milliseconds; use the form \
                  2026-01-31T12:00:00Z"
             )),
-            _ => Ok(millis),
+            true => Ok(millis),
         };
     }
     let (date, clock) = text.split_once(['T', ' ']).unwrap_or((text, ""));
@@ -228,6 +229,13 @@ mod tests {
             ("0", Some(0)),
             ("20200101", None),
             ("1577836800", None),
+            ("946684800000", Some(946_684_800_000)),
+            ("5", None),
+            ("202612311847", None),
+            ("311220261847", None),
+            ("20261231184709", None),
+            ("1577836800000000", None),
+            ("1577836800000000000", None),
             ("2020-01-01T00:00+20:00", None),
             ("2021-02-29", None),
             ("2020-13-01", None),

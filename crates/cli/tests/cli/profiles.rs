@@ -113,3 +113,30 @@ fn a_profile_keeps_its_secrets_private_and_its_paths_absolute() {
     ok(&home, "profile create prod -b 127.0.0.1:2");
     assert!(ok(&home, "profile list -o json").contains("\"default\": false"));
 }
+
+#[test]
+fn a_setting_works_in_every_directory_or_gets_a_warning() {
+    let home = scratch("profile-warnings").canonicalize().unwrap();
+    assert_eq!(run(&home, "profile create p --set metadata.broker.list=127.0.0.1:1").err, "");
+    for (setting, want) in [
+        ("sasl.jaas.config=old", "with security.protocol=PLAINTEXT"),
+        ("sasl.password=new", "--unset sasl.jaas.config"),
+        ("acks=1", "acks has no effect in a profile"),
+    ] {
+        let warnings = run(&home, &format!("profile set p {setting}")).err;
+        assert!(warnings.contains(want), "{setting}: {warnings}");
+    }
+    for setting in [
+        "sasl.password=${file:HOME/secrets:password}",
+        "sasl.jaas.config=keyTab=\"HOME/app.keytab\"",
+        "sasl.oauthbearer.token.endpoint.url=file://HOME/token",
+        "ssl.key.location=HOME/later.pem",
+        "ssl.ca.location=probe",
+        "ssl.ca.location=${env:CA}",
+    ] {
+        ok(&home, &format!("profile set p {}", setting.replace("HOME/", "")));
+        let stored =
+            std::fs::read_to_string(home.join(".config/ottla/profiles/p.properties")).unwrap();
+        assert!(stored.contains(&setting.replace("HOME", home.to_str().unwrap())), "{stored}");
+    }
+}

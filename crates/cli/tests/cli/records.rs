@@ -54,3 +54,104 @@ fn keyed_input_skips_empty_lines_and_names_a_malformed_one_briefly() {
     assert!(done.code == 1 && done.err.contains("line 4") && done.err.len() < 300, "{}", done.err);
     assert_eq!(ok(&format!("topic consume {topic} --format %k%v")), "a1b2");
 }
+
+#[test]
+fn positions_and_conditions_select_records() {
+    let topic = fresh("selected");
+    create(&topic);
+    for (options, want) in [
+        ("--from-beginning --max-messages 1", "old"),
+        ("--offset 1 -p 0,0", "new"),
+        ("--from start --until 1", "old"),
+        ("--from duration:3h --until -1h", "old"),
+        ("--from offset:1 --until latest", "new"),
+        ("--until 0", ""),
+        ("--from 5", ""),
+        ("--where value~ew -n 1", "new"),
+        ("--property auto.offset.reset=latest", ""),
+        ("--property group.id=selected --until 1", "old"),
+        ("--property client.id=other -g selected", "new"),
+    ] {
+        assert_eq!(ok(&format!("topic consume {topic} --format %v {options}")), want, "{options}");
+    }
+    for (options, want) in [
+        ("--from 1798742829", "beyond the end"),
+        ("--from 202612311847", "beyond the end"),
+        ("--from 1798742829000000", "beyond the end"),
+        ("--until 1798742829", "an offset or a time"),
+        ("--until 20261231", "an offset or a time"),
+        ("--from -1h --until -2h", "before --from"),
+        ("--where amount>1", "value.FIELD"),
+        ("--json-values", "requires -o json"),
+        ("--property print.key=yes", "true or false"),
+        ("--property print.key=true -o json", "cannot be combined"),
+        ("--property group.id=a -g b", "contradict"),
+    ] {
+        let (_, error) = fails(&format!("topic consume {topic} {options}"));
+        assert!(error.contains(want), "{options}: {error}");
+    }
+}
+
+#[test]
+fn a_tombstone_and_a_replayed_record_go_to_the_partition_of_their_key() {
+    let topic = fresh("replayed");
+    ok(&format!("topic create {topic} -p 6"));
+    let produce = format!("topic produce {topic} --print-offsets");
+    let printed = ok_with(
+        &format!("{produce} -i json --partition-by-key"),
+        br#"{"key":"alice","value":"","partition":9}"#,
+    );
+    assert!(printed.starts_with("Written to partition 3 at offset 0.\n"), "{printed}");
+    assert_eq!(json(&format!("{produce} -k alice --tombstone"))["offset"], 1);
+    ok(&format!("{produce} -s : --tombstone alice:kept alice:"));
+    for options in ["--tombstone", "--tombstone -k alice value", "--acks 0 value"] {
+        assert_eq!(fails(&format!("{produce} {options}")).0, 2, "{options}");
+    }
+    assert_eq!(
+        ok(&format!("topic consume {topic} --where value=null --format %p:%o,")),
+        "3:1,3:3,"
+    );
+}
+
+#[test]
+fn a_property_takes_effect_or_is_reported() {
+    let topic = fresh("properties");
+    ok(&format!("topic create {topic} -p 1"));
+    let with = |verb: &str, pairs: &str, input: &[u8]| {
+        let options = pairs.split(' ').flat_map(|pair| ["--property", pair]);
+        run(&["topic", verb, &topic].into_iter().chain(options).collect::<Vec<_>>(), input)
+    };
+    assert_eq!(
+        with("produce", "parse.key=true parse.headers=true key.separator== acks=1", b"h:1\tk=v\n")
+            .err,
+        ""
+    );
+    assert_eq!(
+        with("consume", "print.key=true print.headers=true key.separator=|", b"").out,
+        "h:1|k|v\n"
+    );
+    for (pair, code, want) in [
+        ("max.request.size=1", 1, "exceeds max.request.size"),
+        ("parse.key=true", 1, "No key separator"),
+        ("batch.size=-1", 2, "an integer from 0"),
+        ("transactional.id=t", 2, "does not support"),
+        ("security.protocol=SASL_PLAINTEXT", 1, "sasl.mechanism is missing"),
+        ("parse.keys=true", 0, "has no effect"),
+        ("key.separator=:", 0, "without parse.key=true"),
+    ] {
+        let done = with("produce", pair, b"value\n");
+        assert!(done.code == code && done.err.contains(want), "{pair}: {}", done.err);
+    }
+}
+
+#[test]
+fn embedded_json_keeps_its_numbers_and_stays_on_one_line() {
+    let topic = fresh("embedded");
+    ok(&format!("topic create {topic} -p 1"));
+    run(&["topic", "produce", &topic, "-k", "{broken", "{\n\"n\":0.12345678901234567890}"], b"");
+    let printed = ok(&format!("topic consume {topic} -o json --json-values"));
+    assert!(
+        printed.trim_end().ends_with(r#""key":"{broken","value":{"n":0.12345678901234567890}}"#),
+        "{printed}"
+    );
+}

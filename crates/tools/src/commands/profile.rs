@@ -1,13 +1,17 @@
 //! `ottla profile`: manages named connection profiles.
 
+mod paths;
+mod warnings;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
 
+use self::paths::{FILE_KEYS, with_absolute_paths};
+use self::warnings::warn_of_ineffective;
 use super::first_failure;
 use crate::client::{Access, Target};
-use crate::client_properties::is_known_property;
 use crate::failure::{Failure, Outcome, failed, print_error};
 use crate::io::input::key_value;
 use crate::io::output::{Format, Out};
@@ -25,9 +29,7 @@ Examples:
   ottla topic list --profile prod
   ottla profile use staging";
 
-/// The endings of the settings that name a file.
-const FILE_KEYS: [&str; 2] = [".location", ".keytab"];
-/// The endings of the other settings that `describe` shows. Any further setting may hold a secret.
+/// The endings of the settings that `describe` shows besides files. Any further setting may hold a secret.
 const PUBLIC_KEYS: [&str; 12] = [
     ".servers",
     ".list",
@@ -142,10 +144,10 @@ fn create(args: CreateArgs, profiles: &Profiles) -> Outcome {
             "profile {name} already exists; change it with `ottla profile set`"
         )));
     }
-    warn_of_unknown(&args.settings);
     let copied = args.client_config.as_deref().map(Properties::read).transpose()?;
     let brokers = args.brokers.map(|list| ("bootstrap.servers".to_owned(), list));
-    save(profiles, name, copied.into_iter().flatten().chain(args.settings).chain(brokers).collect())
+    let all = copied.into_iter().flatten().chain(args.settings.clone()).chain(brokers);
+    save(profiles, name, &all.map(with_absolute_paths).collect(), &args.settings)
 }
 
 fn update(
@@ -159,31 +161,19 @@ fn update(
         return Err(Failure::NotFound(format!("profile {name} has no setting {key}")));
     }
     settings.retain(|key, _| !unset.contains(key));
-    warn_of_unknown(&changes);
-    settings.extend(changes);
-    save(profiles, name, settings)
+    settings.extend(changes.iter().cloned().map(with_absolute_paths));
+    save(profiles, name, &settings, &changes)
 }
 
-fn warn_of_unknown(settings: &[(String, String)]) {
-    for (key, _) in settings
-        .iter()
-        .filter(|(key, _)| !is_known_property(key) && !super::schema::is_registry_property(key))
-    {
-        print_error(format_args!(
-            "ottla: warning: the unknown client property {key} has no effect; use Kafka's names, such as bootstrap.servers"
-        ));
-    }
-}
-
-fn save(profiles: &Profiles, name: &str, mut settings: Settings) -> Outcome {
-    // A profile must work in every directory.
-    for (_, value) in settings.iter_mut().filter(|(key, _)| ends_with_any(key, &FILE_KEYS)) {
-        if let Some(path) = std::path::absolute(value.trim()).ok().filter(|path| path.exists()) {
-            *value = path.display().to_string();
-        }
-    }
+fn save(
+    profiles: &Profiles,
+    name: &str,
+    settings: &Settings,
+    typed: &[(String, String)],
+) -> Outcome {
     let mut properties = Properties::default();
     properties.extend(settings.clone());
+    warn_of_ineffective(name, &properties, typed);
     let servers = bootstrap_servers(&properties).ok_or_else(|| {
         Failure::Usage(format!("profile {name} needs bootstrap servers; pass -b HOST:PORT"))
     })?;
@@ -194,7 +184,7 @@ fn save(profiles: &Profiles, name: &str, mut settings: Settings) -> Outcome {
     if let Err(failure) = properties.resolved().and_then(|all| Access::new(&all).map_err(failed)) {
         print_error(format_args!("ottla: warning: profile {name} is not usable yet: {failure}"));
     }
-    profiles.write(name, &settings)
+    profiles.write(name, settings)
 }
 
 fn list(profiles: &Profiles, out: &mut Out) -> Outcome {

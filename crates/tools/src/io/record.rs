@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Record, RecordHeader, TimestampType};
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use crate::client::TopicPartition;
@@ -38,6 +39,21 @@ pub(crate) fn to_json(partition: &TopicPartition, record: &Record<'_>) -> Value 
         members.insert("headers".into(), record.headers.iter().map(header_value).collect());
     }
     line
+}
+
+/// Formats the result of [`to_json`] as one line, in which a key or value that is a JSON object or array is not a
+/// string. It copies that text, because parsing would round numbers.
+pub(crate) fn with_embedded_json(line: &Value) -> String {
+    let is_json = |text: &&str| {
+        text.trim_start().starts_with(['{', '['])
+            && serde_json::from_str::<IgnoredAny>(text).is_ok()
+    };
+    let member = |(name, value): (&String, &Value)| match value.as_str().filter(is_json) {
+        Some(text) => format!("\"{name}\":{}", text.replace(['\n', '\r', '\t'], "")),
+        None => format!("\"{name}\":{value}"),
+    };
+    let members: Vec<_> = line.as_object().into_iter().flatten().map(member).collect();
+    format!("{{{}}}", members.join(","))
 }
 
 pub(crate) fn header_value(header: &RecordHeader<'_>) -> Value {

@@ -1,10 +1,6 @@
 //! `kafka-console-producer`.
 
-use std::borrow::Cow;
 use std::io::{IsTerminal, Write};
-
-use ottla_protocol::ids::{Offset, Timestamp};
-use ottla_protocol::records::{Record, RecordHeader};
 
 use super::client_config::{Client, ClientConfig};
 use super::options::{BOOTSTRAP_SERVER, BROKER_LIST, COMMAND_CONFIG, Options, Spec};
@@ -12,9 +8,8 @@ use super::{Exit, error, exit, parse, usage, validate};
 use crate::client::Cluster;
 use crate::client::produce::Producer;
 use crate::failure::{Failure, Outcome, failed, print_tool_error};
-use crate::io::input::{Lines, find_bytes};
-use crate::pattern::Separator;
-use crate::time::now_millis;
+use crate::io::input::Lines;
+use crate::io::line_reader::Reader;
 
 /// Options that set a producer property.
 const PROPERTY_OPTIONS: [(&str, &str); 11] = [
@@ -96,7 +91,7 @@ fn run(options: &Options) -> Outcome {
     } else {
         settings.on_rejected = Some(print_rejection);
     }
-    let reader = Reader::new(options)?;
+    let reader = line_reader(options)?;
     config.run(options, async |cluster, _| {
         let topic = options.value("topic").unwrap_or_default();
         let mut producer = Producer::with_settings(cluster, producer_config, settings).await?;
@@ -119,154 +114,19 @@ fn print_rejection(failure: &Failure) {
     ));
 }
 
-/// Parses lines into records, like Kafka's `LineMessageReader`.
-struct Reader {
-    parse_key: bool,
-    parse_headers: bool,
-    ignore_error: bool,
-    key_separator: String,
-    headers_delimiter: String,
-    headers_separator: Separator,
-    headers_key_separator: String,
-    null_marker: Option<String>,
-}
-
-impl Reader {
-    fn new(options: &Options) -> Outcome<Self> {
-        let pairs = options.properties("reader-config", &["property", "reader-property"])?;
-        let get = |name: &str, default: &str| pairs.get(name).unwrap_or(default).to_owned();
-        let yes = |name: &str| get(name, "false").trim().eq_ignore_ascii_case("true");
-        let separators = [
-            ("headers.delimiter", unescape(get("headers.delimiter", "\t"))),
-            ("headers.separator", unescape(get("headers.separator", ","))),
-            ("headers.key.separator", unescape(get("headers.key.separator", ":"))),
-            ("key.separator", unescape(get("key.separator", "\t"))),
-        ];
-        let null_marker = pairs.get("null.marker").map(str::to_owned);
-        if let Some((one, other)) = equal(&separators, null_marker.as_ref()) {
-            return Err(parse_error(&format!("{one} and {other} may not be equal")));
-        }
-        let [headers_delimiter, headers_separator, headers_key_separator, key_separator] =
-            separators.map(|(_, value)| value);
-        Ok(Self {
-            parse_key: yes("parse.key"),
-            parse_headers: yes("parse.headers"),
-            ignore_error: yes("ignore.error"),
-            key_separator,
-            headers_delimiter,
-            headers_separator: Separator::new(&headers_separator)?,
-            headers_key_separator,
-            null_marker,
-        })
-    }
-
-    fn record(&self, number: u64, line: &[u8]) -> Outcome<Record<'static>> {
-        let mut rest = line;
-        let mut headers = Vec::new();
-        if self.parse_headers {
-            let part =
-                self.part(&mut rest, "headers delimiter", &self.headers_delimiter, number)?;
-            if let Some(part) = part {
-                headers = self.headers(part, number)?;
-            }
-        }
-        let key = match self.parse_key {
-            true => self.part(&mut rest, "key separator", &self.key_separator, number)?,
-            false => None,
-        };
-        let marked = |bytes: &[u8]| self.null_marker.as_deref().map(str::as_bytes) == Some(bytes);
-        let owned = |bytes: &[u8]| (!marked(bytes)).then(|| Cow::Owned(bytes.to_vec()));
-        Ok(Record {
-            offset: Offset::ZERO,
-            timestamp: Timestamp(now_millis()),
-            key: key.and_then(owned),
-            value: owned(rest),
-            headers,
-        })
-    }
-
-    /// Splits off the bytes of `rest` before `separator`; `None` if there is none and `ignore.error` is set.
-    fn part<'a>(
-        &self,
-        rest: &mut &'a [u8],
-        what: &str,
-        separator: &str,
-        number: u64,
-    ) -> Outcome<Option<&'a [u8]>> {
-        // An empty separator matches at the start.
-        let at =
-            if separator.is_empty() { Some(0) } else { find_bytes(rest, separator.as_bytes()) };
-        match at {
-            Some(at) => {
-                let (part, tail) = rest.split_at(at);
-                *rest = tail.get(separator.len()..).unwrap_or_default();
-                Ok(Some(part))
-            }
-            None if self.ignore_error => Ok(None),
-            None => {
-                let rest = String::from_utf8_lossy(rest);
-                Err(parse_error(&format!("No {what} found on line number {number}: '{rest}'")))
-            }
-        }
-    }
-
-    fn headers(&self, part: &[u8], number: u64) -> Outcome<Vec<RecordHeader<'static>>> {
-        let text = String::from_utf8_lossy(part);
-        if self.null_marker.as_deref() == Some(&*text) {
-            return Ok(Vec::new());
-        }
-        let header = |pair: &str| {
-            let (key, value) = match pair.split_once(&self.headers_key_separator) {
-                Some((key, value)) => (key, Some(value)),
-                None if self.ignore_error => (pair, None),
-                None => {
-                    return Err(parse_error(&format!(
-                        "No header key separator found in pair '{pair}' on line number {number}"
-                    )));
-                }
-            };
-            let marked = |text: &str| self.null_marker.as_deref() == Some(text);
-            if value.is_some() && marked(key) {
-                return Err(parse_error(&format!(
-                    "Header keys should not be equal to the null marker '{key}' as they can't be null"
-                )));
-            }
-            let value = value.filter(|value| !marked(value));
-            Ok(RecordHeader {
-                key: Cow::Owned(key.as_bytes().to_vec()),
-                value: value.map(|value| Cow::Owned(value.as_bytes().to_vec())),
-            })
-        };
-        self.headers_separator.split(&text)?.into_iter().map(header).collect()
-    }
+fn line_reader(options: &Options) -> Outcome<Reader> {
+    Reader::new(&options.properties("reader-config", &["property", "reader-property"])?)
+        .map_err(parse_error)
 }
 
 /// A parse error in the format of Kafka's tool.
-fn parse_error(text: &str) -> Failure {
-    Failure::Failed(format!("org.apache.kafka.common.KafkaException: {text}"))
-}
-
-/// Returns the names of two settings with the same value, which would make a line ambiguous. The last
-/// separator, the key's, may equal a header separator but not the null marker.
-fn equal<'a>(
-    separators: &'a [(&'a str, String); 4],
-    null_marker: Option<&'a String>,
-) -> Option<(&'a str, &'a str)> {
-    let [of_headers @ .., _] = separators;
-    let marker = null_marker.map(|marker| ("null.marker", marker));
-    let with_marker = marker
-        .into_iter()
-        .flat_map(|marker| separators.iter().map(move |(name, text)| (marker, (*name, text))));
-    let pairs = of_headers.iter().enumerate().flat_map(|(at, (name, text))| {
-        of_headers.iter().skip(at + 1).map(move |(other, its)| ((*name, text), (*other, its)))
-    });
-    let mut same = pairs.chain(with_marker).filter(|((_, text), (_, other))| text == other);
-    same.next().map(|((one, _), (other, _))| (one, other))
-}
-
-/// Converts the two characters `\t` to a tab. Users expect this, although the shell and Kafka's tool do not.
-fn unescape(text: String) -> String {
-    if text == "\\t" { "\t".to_owned() } else { text }
+fn parse_error(failure: Failure) -> Failure {
+    match failure {
+        Failure::Failed(text) => {
+            failed(format_args!("org.apache.kafka.common.KafkaException: {text}"))
+        }
+        other => other,
+    }
 }
 
 async fn lines(
@@ -288,7 +148,9 @@ async fn lines(
         // Java also treats a lone CR as a line ending.
         for text in line.text.split(|byte| *byte == b'\r') {
             number += 1;
-            producer.append(cluster, topic, None, reader.record(number, text)?).await?;
+            producer
+                .append(cluster, topic, None, reader.record(number, text).map_err(parse_error)?)
+                .await?;
         }
         if input.has_to_wait() {
             producer.flush(cluster).await?;
@@ -298,11 +160,13 @@ async fn lines(
 
 #[cfg(test)]
 mod tests {
+    use ottla_protocol::records::RecordHeader;
+
     use super::*;
 
     fn reader(line: &str) -> Reader {
         let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
-        Reader::new(&Options::parse(&SPEC, &words).unwrap()).unwrap()
+        line_reader(&Options::parse(&SPEC, &words).unwrap()).unwrap()
     }
 
     #[test]
@@ -363,7 +227,7 @@ mod tests {
     fn equal_separators_are_rejected() {
         let made = |line: &str| {
             let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
-            Reader::new(&Options::parse(&SPEC, &words).unwrap()).map(|_| ())
+            line_reader(&Options::parse(&SPEC, &words).unwrap()).map(|_| ())
         };
         let property = "--reader-property";
         for (line, want) in [

@@ -1,6 +1,7 @@
 //! The parameters of a request for records.
 
 use ottla_client::admin::offsets::IsolationLevel;
+use ottla_client::filter::RecordFilter;
 use ottla_client::time::parse_time;
 
 use super::backward::Cursor;
@@ -15,6 +16,8 @@ use crate::handlers::{Handled, Request};
 const RECORDS: usize = 50;
 const RECORDS_MAX: usize = 1000;
 const SEARCH_BYTES_MAX: usize = 64 << 10;
+/// From here on, a number may be a time in another unit than milliseconds.
+const UNIX_SECONDS_MIN: i64 = 1_000_000_000;
 
 pub(in crate::handlers) const PARAMETERS: &[&str] = &[
     "from",
@@ -24,6 +27,7 @@ pub(in crate::handlers) const PARAMETERS: &[&str] = &[
     "limit",
     "search",
     "in",
+    "where",
     "key_decoder",
     "value_decoder",
     "isolation",
@@ -47,6 +51,7 @@ pub(super) struct Query {
     pub(super) search: Option<String>,
     /// `key`, `value` or `headers`; any other text means all three.
     pub(super) within: String,
+    pub(super) conditions: Option<RecordFilter>,
     pub(super) key_decoder: Decoder,
     pub(super) value_decoder: Decoder,
     pub(super) is_whole: bool,
@@ -79,6 +84,7 @@ impl Query {
             limit: request.number("limit")?.unwrap_or(RECORDS).min(RECORDS_MAX),
             search: search(request)?,
             within: request.choice("in", &fields)?.unwrap_or_default().to_owned(),
+            conditions: conditions(request)?,
             key_decoder: request.choice("key_decoder", &Decoder::NAMES)?.unwrap_or_default(),
             value_decoder: request.choice("value_decoder", &Decoder::NAMES)?.unwrap_or_default(),
             is_whole: request.flag("whole")? == Some(true),
@@ -95,6 +101,11 @@ fn search(request: &Request) -> Handled<Option<String>> {
         ))),
         text => Ok(text.map(str::to_owned)),
     }
+}
+
+fn conditions(request: &Request) -> Handled<Option<RecordFilter>> {
+    let text = request.param("where").filter(|text| !text.trim().is_empty());
+    text.map(str::parse::<RecordFilter>).transpose().map_err(ApiError::bad_request)
 }
 
 fn start(request: &Request) -> Handled<Start> {
@@ -118,8 +129,10 @@ fn position(from: &str) -> Handled<Position> {
         "end" if value.is_empty() => Ok(Position::End),
         "offset" => (value.parse().map(Position::Offset))
             .map_err(|_| invalid("from", from, "offset:N, where N is a number")),
-        "time" => (value.parse().or_else(|_| parse_time(value)).map(Position::Time))
-            .map_err(ApiError::bad_request),
+        "time" => match value.parse() {
+            Ok(millis @ ..UNIX_SECONDS_MIN) => Ok(Position::Time(millis)),
+            _ => parse_time(value).map(Position::Time).map_err(ApiError::bad_request),
+        },
         _ => Err(invalid("from", from, "newest, start, end, offset:N or time:MS")),
     }
 }

@@ -1,10 +1,13 @@
 //! Filters records, and formats those that match for a response.
 
+use std::borrow::Cow;
+
+use ottla_client::filter::{Part, RecordFilter};
 use ottla_protocol::records::{BatchHeader, Record, TimestampType};
 use ottla_schema::json_size::encoded_len;
 use ottla_schema::records::{Clock, Registry};
 
-use super::decoders::{Decoded, FieldDecoder};
+use super::decoders::{Decoded, FieldDecoder, Shown};
 use super::export::{self, Format};
 use super::filter::Filter;
 use super::query::Query;
@@ -37,6 +40,7 @@ pub(super) enum Content {
 
 pub(super) struct RowBuilder<'a> {
     filter: Option<Filter>,
+    conditions: Option<RecordFilter>,
     keys: FieldDecoder<'a>,
     values: FieldDecoder<'a>,
     export: Option<Format>,
@@ -56,6 +60,7 @@ impl<'a> RowBuilder<'a> {
     ) -> Self {
         Self {
             filter: query.search.as_deref().map(|text| Filter::new(text, &query.within)),
+            conditions: query.conditions.clone(),
             keys: FieldDecoder::new(query.key_decoder, registry, clock),
             values: FieldDecoder::new(query.value_decoder, registry, clock),
             export: query.export,
@@ -66,7 +71,7 @@ impl<'a> RowBuilder<'a> {
     }
 
     pub(super) fn has_filter(&self) -> bool {
-        self.filter.is_some()
+        self.filter.is_some() || self.conditions.is_some()
     }
 
     /// A low estimate of a record's size in an export, without formatting it; 0 if this is not an export.
@@ -94,6 +99,17 @@ impl<'a> RowBuilder<'a> {
             let searched = || searched_key.iter().chain(&searched_value);
             if !searched().any(|field| filter.matches(field)) && !filter.matches_headers(record) {
                 self.undecoded += usize::from(searched().any(|field| field.error.is_some()));
+                return None;
+            }
+        }
+        if let Some(conditions) = &self.conditions {
+            searched_key = searched_key.or_else(|| conditions.reads(Part::Key).then(&mut key)?);
+            searched_value =
+                searched_value.or_else(|| conditions.reads(Part::Value).then(&mut value)?);
+            let is_met =
+                meets(conditions, [searched_key.as_ref(), searched_value.as_ref()], record);
+            self.undecoded += usize::from(is_met.is_none());
+            if is_met != Some(true) {
                 return None;
             }
         }
@@ -127,6 +143,27 @@ impl<'a> RowBuilder<'a> {
         };
         Some(row.unwrap_or_else(|| placeholder(*empty(), offset)))
     }
+}
+
+/// Whether a record with this key and value meets the conditions; `None` if they need data that is not decoded.
+fn meets(
+    conditions: &RecordFilter,
+    fields: [Option<&Decoded<'_>>; 2],
+    record: &Record<'_>,
+) -> Option<bool> {
+    let mut compared = [None, None];
+    for ((part, field), data) in [Part::Key, Part::Value].into_iter().zip(fields).zip(&mut compared)
+    {
+        let Some(field) = field.filter(|_| conditions.reads(part)) else { continue };
+        *data = Some(match &field.shown {
+            Shown::Text(_, text) => Cow::Borrowed(text.as_bytes()),
+            _ if field.error.is_some() || conditions.reads_fields(part) => return None,
+            Shown::Binary => Cow::Borrowed(field.data),
+            Shown::Hex | Shown::Base64 if field.data.len() > WHOLE_BYTES_MAX => return None,
+            Shown::Hex | Shown::Base64 => Cow::Owned(field.text().into_owned().into_bytes()),
+        });
+    }
+    Some(conditions.matches(compared.each_ref().map(Option::as_deref), &record.headers))
 }
 
 /// The placeholder for the rest of a batch that is too large to decompress. A search also returns it, because

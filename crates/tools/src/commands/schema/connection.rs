@@ -112,6 +112,7 @@ pub(super) fn call(client: &Client, method: &str, path: &str, body: &Value) -> O
         401 => Err(Failure::Access(format!("{message}; set {USER_INFO} in --client-config"))),
         403 => Err(Failure::Access(message)),
         404 => Err(Failure::NotFound(message)),
+        409 => Err(Failure::Failed(super::incompatibility::rejection(&message))),
         _ => Err(Failure::Failed(message)),
     }
 }

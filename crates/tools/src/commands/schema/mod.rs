@@ -2,6 +2,7 @@
 
 mod connection;
 mod file;
+mod incompatibility;
 pub(super) mod records;
 
 use ottla_schema::records::{Client, encode_subject};
@@ -224,7 +225,10 @@ fn check(client: &Client, file: &SchemaFile, out: &mut Out) -> Outcome {
         return out.report(&verdict, || format!("The schema is compatible with {}.", file.subject));
     }
     let printed = out.report(&verdict, || {
-        array(&verdict, "messages").iter().map(|message| cell(Some(message)) + "\n").collect()
+        array(&verdict, "messages")
+            .iter()
+            .map(|message| incompatibility::sentence(&cell(Some(message))) + "\n")
+            .collect()
     });
     Err::<(), _>(failed(format!("the schema is incompatible with {}", file.subject))).and(printed)
 }

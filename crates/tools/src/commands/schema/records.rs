@@ -8,6 +8,7 @@ use ottla_schema::records::{Encoder, LookupError, Reader, Registry};
 
 use super::connection::RegistryArgs;
 use super::file::split_version;
+use crate::client::filter::Part;
 use crate::client::{Target, TopicPartition};
 use crate::failure::{Failure, Outcome, failed, print_error};
 use crate::properties::Properties;
@@ -164,8 +165,21 @@ impl<'a> Decoder<'a> {
         match self.failures {
             0 => Ok(()),
             count => Err(failed(format!(
-                "failed to decode {count} key(s) or value(s), which were printed as they are"
+                "failed to decode {count} key(s) or value(s), which were left as they are"
             ))),
         }
     }
+}
+
+/// The parts of a record that seem to name a schema, in a header or with a zero byte and a small id.
+pub(crate) fn encoded_parts(record: &Record<'_>) -> impl Iterator<Item = Part> {
+    let parts = [(Part::Key, record.key.as_deref()), (Part::Value, record.value.as_deref())];
+    parts.into_iter().zip(ID_HEADERS).filter_map(|((part, data), name)| {
+        let data = data?;
+        let has_prefix =
+            matches!(data, [0, 0, high, middle, low, _, ..] if (high | middle | low) != 0);
+        let may_be_long = part == Part::Key && data.len() == 8;
+        ((has_prefix && !may_be_long) || record.headers.iter().any(|header| *header.key == *name))
+            .then_some(part)
+    })
 }

@@ -1,5 +1,7 @@
 //! `ottla topic produce`.
 
+mod settings;
+
 use std::borrow::Cow;
 use std::io::IsTerminal;
 
@@ -8,12 +10,15 @@ use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Compression, Record, RecordHeader};
 use serde_json::json;
 
-use crate::client::Cluster;
-use crate::client::produce::{Producer, ProducerConfig};
+use super::properties::PropertyArgs;
+use crate::client::produce::Producer;
+use crate::client::{Cluster, TopicPartition};
+use crate::client_properties::Client;
 use crate::commands::schema::records::{EncodeArgs, Encoders};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_error};
 use crate::io::input::{Lines, find_bytes, key_value};
-use crate::io::output::Out;
+use crate::io::line_reader::Reader;
+use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
 use crate::io::record::{Line, from_json};
 use crate::properties::Properties;
@@ -25,7 +30,8 @@ pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic produce orders < lines.txt          # one record per line
   ottla topic produce orders -s : < pairs.txt     # one KEY:VALUE per line
   ottla topic produce orders --value-schema orders-value '{\"id\":42}'
-  ottla topic consume a -o json | ottla topic produce b -i json
+  ottla topic produce orders -k 42 --tombstone --print-offsets
+  ottla topic consume a -o json | ottla topic produce b -i json --partition-by-key
 
 Each JSON line is an object with the optional fields key, value, headers, timestamp and partition.
 Write binary data as {\"base64\": \"...\"}.";
@@ -55,12 +61,27 @@ pub(crate) struct Args {
     /// Target partition; by default, chosen by key hash, or per batch for records without a key
     #[arg(short, long, value_name = "NUMBER")]
     partition: Option<i32>,
-    /// Compression codec
-    #[arg(short = 'z', long, value_enum, default_value_t, value_name = "CODEC")]
-    compression: Codec,
-    /// Required acknowledgements: all in-sync replicas, the leader only, or none
-    #[arg(long, value_enum, default_value_t, value_name = "ACKS")]
-    acks: Acks,
+    /// Ignore the partition field of JSON input, so that the key selects the partition
+    #[arg(long, conflicts_with = "partition")]
+    partition_by_key: bool,
+    /// Write one null value for --key; with keys in the input, write each empty value as null
+    #[arg(long)]
+    tombstone: bool,
+    /// Print the partition and offset of each acknowledged record
+    #[arg(long)]
+    print_offsets: bool,
+    /// Reader property of kafka-console-producer, such as parse.key=true, or client property; may be repeated
+    #[arg(
+        long = "property", aliases = ["reader-property", "producer-property", "command-property"],
+        value_name = "NAME=VALUE", value_parser = key_value
+    )]
+    pub(super) properties: Vec<(String, String)>,
+    /// Compression codec [default: none]
+    #[arg(short = 'z', long, value_enum, value_name = "CODEC")]
+    compression: Option<Codec>,
+    /// Required acknowledgements: all in-sync replicas, the leader only, or none [default: all]
+    #[arg(long, value_enum, value_name = "ACKS")]
+    acks: Option<Acks>,
     #[command(flatten)]
     encoding: EncodeArgs,
 }
@@ -113,7 +134,11 @@ pub(crate) async fn run(
     cluster: &mut Cluster,
     out: &mut Out,
 ) -> Outcome {
-    cluster.topic(&args.topic).await.map_err(|failure| match failure {
+    let mut given = PropertyArgs::new(Client::Producer, &args.properties);
+    let reader = settings::reader(args, &mut given)?;
+    let (config, settings) = settings::producer(args, &mut given)?;
+    let properties = given.finish(properties, cluster).await?;
+    cluster.topic_without_waiting(&args.topic).await.map_err(|failure| match failure {
         Failure::NotFound(_) => Failure::NotFound(format!(
             "topic {0} does not exist; create it with `ottla topic create {1}`, or run `ottla \
              topic list` to list topics",
@@ -122,70 +147,128 @@ pub(crate) async fn run(
         )),
         other => other,
     })?;
-    let encoders = args.encoding.load(properties, &cluster.target).await?;
-    let config = ProducerConfig { compression: args.compression.into(), acks: args.acks as i16 };
-    let mut producer = Producer::new(cluster, config).await?;
-    let added = read(args, &encoders, cluster, &mut producer).await;
+    let encoders = args.encoding.load(&properties, &cluster.target).await?;
+    let producer = Producer::with_settings(cluster, config, settings).await?;
+    let mut writer = Writer { args, reader, encoders, producer, cluster, out, printed: 0 };
+    let added = writer.write_input().await;
     // Flush even after an invalid line, so that the records before it are sent.
-    producer.flush(cluster).await.and(added)?;
-    let sent = producer.sent;
-    let value = json!({"topic": args.topic, "records": sent});
-    out.report(&value, || format!("{sent} record(s) written to {}.", args.topic))
+    writer.flush().await.and(added)?;
+    let (sent, printed) = (writer.producer.sent, writer.printed);
+    let summary = format!("{sent} record(s) written to {}.", args.topic);
+    if !args.print_offsets {
+        return out.report(&json!({"topic": args.topic, "records": sent}), || summary);
+    }
+    if printed < sent {
+        print_error(format_args!(
+            "ottla: warning: the broker reported no offset for {} record(s)",
+            sent - printed
+        ));
+    }
+    out.note(&summary)
 }
 
-async fn read(
-    args: &Args,
-    encoders: &Encoders,
-    cluster: &mut Cluster,
-    producer: &mut Producer,
-) -> Outcome {
-    if args.values.is_empty() {
-        return lines(args, encoders, cluster, producer).await;
-    }
-    for value in &args.values {
-        let line = args.text(value.as_bytes()).map_err(Failure::Failed)?;
-        let record = encoders.encode(line.record).map_err(Failure::Failed)?;
-        producer.append(cluster, &args.topic, line.partition, record).await?;
-    }
-    Ok(())
+/// Turns the input into records and sends them.
+struct Writer<'a> {
+    args: &'a Args,
+    reader: Option<Reader>,
+    encoders: Encoders,
+    producer: Producer,
+    cluster: &'a mut Cluster,
+    out: &'a mut Out,
+    /// The number of offsets printed.
+    printed: u64,
 }
 
-/// Sends each line of standard input as a record. Flushes the producer before waiting for more input.
-async fn lines(
-    args: &Args,
-    encoders: &Encoders,
-    cluster: &mut Cluster,
-    producer: &mut Producer,
-) -> Outcome {
-    let stdin = std::io::stdin();
-    if stdin.is_terminal() {
-        eprintln!("ottla: enter one record per line; press Ctrl-D to finish");
+impl Writer<'_> {
+    async fn write_input(&mut self) -> Outcome {
+        let args = self.args;
+        if args.tombstone && args.key.is_some() && args.input == Input::Text {
+            return self.append(args.text(b""), Failure::Failed).await;
+        }
+        if args.values.is_empty() {
+            return self.write_lines().await;
+        }
+        for (number, value) in (1..).zip(&args.values) {
+            self.append(self.parse_text(number, value.as_bytes()), Failure::Failed).await?;
+        }
+        Ok(())
     }
-    let mut input = Lines::new(stdin.lock());
-    let mut progress = Progress::of_input();
-    while let Some(line) = input.next()? {
-        let (number, taken) = (line.number, line.taken);
-        let wrong = |why| Failure::Failed(format!("line {number}: {why}"));
-        let parsed = match args.input {
-            Input::Text if line.text.is_empty() && args.key_separator.is_some() => None,
-            Input::Text => Some(args.text(line.text).map_err(wrong)?),
-            Input::Json if line.text.trim_ascii().is_empty() => None,
-            Input::Json => {
-                let text = std::str::from_utf8(line.text).map_err(|error| error.to_string());
-                Some(args.json(text.and_then(from_json).map_err(wrong)?))
+
+    /// Sends each line of standard input as a record. Flushes the producer before waiting for more input.
+    async fn write_lines(&mut self) -> Outcome {
+        let (args, stdin) = (self.args, std::io::stdin());
+        if stdin.is_terminal() {
+            eprintln!("ottla: enter one record per line; press Ctrl-D to finish");
+        }
+        let mut input = Lines::new(stdin.lock());
+        let mut progress = Progress::of_input();
+        while let Some(line) = input.next()? {
+            let (number, taken) = (line.number, line.taken);
+            let parsed = match args.input {
+                Input::Text if line.text.is_empty() && args.key_separator.is_some() => None,
+                Input::Text => Some(self.parse_text(number, line.text)),
+                Input::Json if line.text.trim_ascii().is_empty() => None,
+                Input::Json => {
+                    let text = std::str::from_utf8(line.text).map_err(|error| error.to_string());
+                    Some(text.and_then(from_json).map(|line| args.apply(line)))
+                }
+            };
+            if let Some(parsed) = parsed {
+                self.append(parsed, |why| Failure::Failed(format!("line {number}: {why}"))).await?;
             }
-        };
-        if let Some(parsed) = parsed {
-            let record = encoders.encode(parsed.record).map_err(wrong)?;
-            producer.append(cluster, &args.topic, parsed.partition, record).await?;
+            if input.has_to_wait() {
+                self.flush().await?;
+            }
+            progress.add(taken);
         }
-        if input.has_to_wait() {
-            producer.flush(cluster).await?;
-        }
-        progress.add(taken);
+        progress.finish();
+        Ok(())
     }
-    progress.finish();
-    Ok(())
+
+    fn parse_text(&self, number: u64, text: &[u8]) -> Result<Line, String> {
+        let Some(reader) = &self.reader else { return self.args.text(text) };
+        let record = reader.record(number, text).map_err(|failure| failure.to_string())?;
+        Ok(self.args.apply(Line { partition: None, record, timed: true }))
+    }
+
+    async fn append(
+        &mut self,
+        parsed: Result<Line, String>,
+        invalid: impl Fn(String) -> Failure,
+    ) -> Outcome {
+        let Line { partition, mut record, .. } = parsed.map_err(&invalid)?;
+        record.value.take_if(|value| self.args.tombstone && value.is_empty());
+        let record = self.encoders.encode(record).map_err(invalid)?;
+        self.producer.append(self.cluster, &self.args.topic, partition, record).await
+    }
+
+    async fn flush(&mut self) -> Outcome {
+        let flushed = self.producer.flush(self.cluster).await;
+        match self.print_offsets() {
+            // A closed output ends a command with exit code 0, which would hide the unwritten input.
+            Err(Failure::OutputClosed) => flushed,
+            printed => flushed.and(printed),
+        }
+    }
+
+    fn print_offsets(&mut self) -> Outcome {
+        let batches = self.producer.take_offsets();
+        self.printed +=
+            batches.iter().map(|(_, offsets)| offsets.end.abs_diff(offsets.start)).sum::<u64>();
+        for (TopicPartition { topic, partition }, offsets) in batches {
+            for offset in offsets {
+                match self.out.format {
+                    Format::Table => self
+                        .out
+                        .line(&format!("Written to partition {partition} at offset {offset}."))?,
+                    _ => self
+                        .out
+                        .item(&json!({"topic": topic, "partition": partition, "offset": offset}))?,
+                }
+            }
+        }
+        self.out.flush()
+    }
 }
 
 impl Args {
@@ -214,15 +297,15 @@ impl Args {
         Ok(Line { partition: self.partition, record, timed: true })
     }
 
-    /// Applies the command-line options to a record that was parsed from JSON.
-    fn json(&self, mut line: Line) -> Line {
+    /// Applies the command-line options to a record that was parsed from JSON or by the reader.
+    fn apply(&self, mut line: Line) -> Line {
         if !line.timed {
             line.record.timestamp = Timestamp(now_millis());
         }
         if let Some(key) = &self.key {
             line.record.key = Some(Cow::Owned(key.clone().into_bytes()));
         }
-        line.partition = self.partition.or(line.partition);
+        line.partition = self.partition.or(line.partition.filter(|_| !self.partition_by_key));
         line.record.headers.extend(self.headers());
         line
     }

@@ -1,0 +1,125 @@
+//! The record filter of `topic consume --where` and of the console: conditions joined by `and`.
+//!
+//! A condition takes time linear in the size of a record, builds no tree, and copies at most one JSON string.
+
+mod json;
+mod number;
+mod parse;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Ordering;
+
+use ottla_protocol::records::RecordHeader;
+
+use self::number::Number;
+
+/// Conditions that a record must all meet.
+#[derive(Debug, Clone)]
+pub struct RecordFilter(Vec<Condition>);
+
+/// A part of a record that may need decoding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    /// The record's key.
+    Key,
+    /// The record's value.
+    Value,
+}
+
+#[derive(Debug, Clone)]
+struct Condition {
+    subject: Subject,
+    operator: Operator,
+    is_negated: bool,
+    operand: Operand,
+}
+
+#[derive(Debug, Clone)]
+enum Subject {
+    /// The JSON field at a path, or the whole part if the path is empty.
+    Data(Part, Vec<String>),
+    Header(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Operator {
+    Contains,
+    /// Holds if the comparison has one of these results.
+    Compares(&'static [Ordering]),
+}
+
+#[derive(Debug, Clone)]
+enum Operand {
+    Null,
+    Number(Number),
+    Text(String),
+}
+
+impl RecordFilter {
+    /// Whether a condition needs this part.
+    pub fn reads(&self, part: Part) -> bool {
+        self.paths(part).next().is_some()
+    }
+
+    /// Whether a condition needs this part as JSON.
+    pub fn reads_fields(&self, part: Part) -> bool {
+        self.paths(part).any(|path| !path.is_empty())
+    }
+
+    /// Whether a record with this decoded key and value meets all conditions.
+    pub fn matches(&self, [key, value]: [Option<&[u8]>; 2], headers: &[RecordHeader<'_>]) -> bool {
+        self.0.iter().all(|condition| {
+            let holds = match &condition.subject {
+                Subject::Data(Part::Key, path) => condition.holds_at(key, path),
+                Subject::Data(Part::Value, path) => condition.holds_at(value, path),
+                Subject::Header(name) => condition.holds_for_header(headers, name),
+            };
+            holds != condition.is_negated
+        })
+    }
+
+    fn paths(&self, part: Part) -> impl Iterator<Item = &[String]> {
+        self.0.iter().filter_map(move |condition| match &condition.subject {
+            Subject::Data(own, path) if *own == part => Some(path.as_slice()),
+            _ => None,
+        })
+    }
+}
+
+impl Condition {
+    fn holds_at(&self, data: Option<&[u8]>, path: &[String]) -> bool {
+        let field = match path {
+            [] => data,
+            _ => data.and_then(|data| json::find(data, path)).filter(|field| *field != b"null"),
+        };
+        self.holds(field.map(json::unquote).as_deref())
+    }
+
+    fn holds_for_header(&self, headers: &[RecordHeader<'_>], name: &str) -> bool {
+        let mut named = headers.iter().filter(|header| *header.key == *name.as_bytes()).peekable();
+        if named.peek().is_none() {
+            return self.holds(None);
+        }
+        named.any(|header| self.holds_at(header.value.as_deref(), &[]))
+    }
+
+    fn holds(&self, data: Option<&[u8]>) -> bool {
+        match (data, self.operator, &self.operand) {
+            (None, _, Operand::Null) => true,
+            (Some(data), Operator::Contains, Operand::Text(text)) => {
+                // Starting a search takes time linear in the operand, so short chunks are skipped.
+                let mut chunks = data.utf8_chunks().map(|chunk| chunk.valid());
+                text.is_empty()
+                    || chunks.any(|chunk| chunk.len() >= text.len() && chunk.contains(text))
+            }
+            (Some(data), Operator::Compares(results), Operand::Text(text)) => {
+                results.contains(&data.cmp(text.as_bytes()))
+            }
+            (Some(data), Operator::Compares(results), Operand::Number(number)) => {
+                Number::parse(data).is_some_and(|own| results.contains(&own.compare(number)))
+            }
+            _ => false,
+        }
+    }
+}
