@@ -133,12 +133,14 @@ def the_cli_and_the_console_filter_on_decoded_fields():
             assert "The conflict is with version 1." in printed and "errorType" not in printed, printed
         broker.cli("topic", "create", "pay")
         lines = '"alice"={"amount":9}\n"alice"={"amount":10}\n"bob"={"amount":11}\n'
-        broker.cli("topic", "produce", "pay", "--key-schema", "pay-key", "--value-schema", "pay-value", "-s", "=", "-H", "trace=xabc", stdin=lines)
+        broker.cli("topic", "produce", "pay", "--key-schema", "pay-key", "--value-schema", "pay-value",
+                   "-s", "=", "-H", "trace=xabc", stdin=lines)
         where = "key = alice and header.trace ~ abc and value.amount >= 10"
         consume = ("topic", "consume", "pay", "--where", where)
         expect_in("pass --decode", broker.cli(*consume, code=1))
         expect(json.loads(broker.cli(*consume, "--decode", "-o", "json", "--json-values"))["value"], {"amount": 10})
-        for more, offsets, undecoded in (("from=start", [1], 0), ("search=alice", [1], 0), ("search=bob", [], 0), ("value_decoder=long", [], 3)):
+        for more, offsets, undecoded in (("from=start", [1], 0), ("search=alice", [1], 0), ("search=bob", [], 0),
+                                         ("value_decoder=long", [], 3)):
             page = json.loads(broker.admin_page(f"/api/v1/topics/pay/messages?where={quote(where)}&{more}"))
             expect(([record["offset"] for record in page["records"]], page.get("undecoded", 0)), (offsets, undecoded), more)
 
