@@ -349,7 +349,7 @@ def with_the_link_of_the_log_records_are_written_and_groups_are_moved():
     browser.click("Reset offsets…")
     browser.type("to", "latest")
     browser.click("Preview")
-    browser.wait_for("101" if "101" in browser.text() else "100")
+    browser.first("dialog button.main:enabled")
     browser.click("Reset")
     browser.wait_for("Offsets reset.")
     told = run_tool(node.address, "kafka-consumer-groups", "--describe", "--group", "billing")

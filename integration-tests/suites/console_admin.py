@@ -7,8 +7,9 @@ Screenshots of the views and forms are left in .build/console.
 import json
 import os
 import subprocess
-from contextlib import suppress
+from contextlib import closing, suppress
 
+from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AclBinding, AdminClient
 from selenium.common.exceptions import StaleElementReferenceException
 from selenium.webdriver import ActionChains, Keys
@@ -29,7 +30,7 @@ class Node(Broker):
 
     def __init__(self):
         super().__init__()
-        self.sasl_port, self.audit = free_ports(1)[0], self.directory / "audit.log"
+        (self.sasl_port, self.registry_port), self.audit = free_ports(2), self.directory / "audit.log"
 
     def properties(self):
         found = super().properties()
@@ -43,6 +44,8 @@ class Node(Broker):
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:admin;User:ANONYMOUS",
             "offsets.topic.num.partitions": "1",
+            "group.initial.rebalance.delay.ms": "0",
+            "ottla.schema.registry.listener": f"127.0.0.1:{self.registry_port}",
             "ottla.audit.log.file": self.audit,
         }
 
@@ -107,6 +110,14 @@ class Console(Browser):
                 field.clear()
                 field.send_keys(value)
         self.first("dialog[open] button.main").click()
+
+    def pictures(self, name: str) -> None:
+        """Saves the page in a narrow and a wide window, which it must fit."""
+        PICTURES.mkdir(parents=True, exist_ok=True)
+        for width in (390, 1280):
+            self.resize(width, 900)
+            expect(self.driver.execute_script("return document.documentElement.scrollWidth") <= width, True, f"{name} fits {width}")
+            self.picture(PICTURES / f"{name}-{width}.png")
 
     def keys(self, *keys):
         ActionChains(self.driver).send_keys(*keys).perform()
@@ -326,6 +337,102 @@ def views_and_forms_fit_a_wide_and_a_narrow_window():
                 expect(browser.driver.execute_script(overflow), False, f"{view} {button} overflows at {width}:")
                 browser.driver.save_screenshot(str(PICTURES / f"admin-{scheme}-{width}-{view.replace('/', '-')}-{index}.png"))
             browser.keys(Keys.ESCAPE)
+
+
+def create_with_records(topic: str) -> None:
+    """Creates a topic with three records in each of two partitions."""
+    node.cli("topic", "create", topic, "-p", "2")
+    for partition in "01":
+        node.cli("topic", "produce", topic, "-p", partition, "a", "b", "c")
+
+
+@scenario
+def a_member_without_committed_offsets_has_lag_and_prevents_a_reset() -> None:
+    create_with_records("backlog")
+    for protocol in ("classic", "consumer"):
+        group = f"stuck-{protocol}"
+        settings = {"bootstrap.servers": node.address, "group.id": group, "group.protocol": protocol,
+                    "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+        with closing(Consumer(settings)) as member:
+            member.subscribe(["backlog"])
+            until("a record", lambda member=member: member.poll(0.2))
+            # One group commits nothing, and the other in only one partition.
+            if protocol == "consumer":
+                member.commit(offsets=[TopicPartition("backlog", 0, 2)], asynchronous=False)
+            browser.visit("admin", f"groups/{group}").wait_for("has no committed offset in backlog-", 10)
+            browser.shows_row("backlog-1", "none\t3\t3")
+            if protocol == "consumer":
+                browser.pictures("uncommitted")
+            browser.press("Reset offsets…")
+            browser.wait_for("has 1 active member")
+            expect(browser.first("dialog[open] button.main").is_enabled(), False, "Reset is enabled")
+            browser.visit("admin", "").shows_row(group, "Stable\t6" if protocol == "classic" else "Stable\t4")
+
+
+@scenario
+def one_partition_is_reset_to_exactly_the_previewed_offsets() -> None:
+    def preview(target: str, row: str) -> None:
+        browser.type("to", target)
+        expect((browser.find("dialog[open] table"), browser.first("dialog[open] button.main").is_enabled()), ([], False))
+        browser.press("Preview")
+        expect(browser.first("dialog[open] tbody").text, row)
+
+    create_with_records("jobs")
+    node.cli("group", "reset", "workers", "--topic", "jobs", "--to", "earliest", "--execute")
+    browser.visit("admin", "groups/workers").press("Reset… jobs-1")
+    preview("shift:1", "jobs-1 0 1")
+    browser.pictures("reset")
+    node.cli("group", "reset", "workers", "--topic", "jobs:1", "--to", "offset:2", "--execute")
+    browser.press("Reset")
+    browser.wait_for("the committed offset of jobs-1 has changed")
+    preview("latest", "jobs-1 2 3")
+    node.cli("topic", "produce", "jobs", "-p", "1", "after the preview")
+    browser.press("Reset")
+    browser.wait_for("Offsets reset.")
+    browser.type("topic", "jobs:2" + Keys.ENTER)
+    browser.wait_for("partition jobs-2 does not exist")
+    with closing(Consumer({"bootstrap.servers": node.address, "group.id": "workers"})) as consumer:
+        expect([found.offset for found in consumer.committed([TopicPartition("jobs", n) for n in (0, 1)], 30)], [0, 3])
+
+
+@scenario
+def schemas_are_checked_registered_and_used_to_produce() -> None:
+    def produce(value: str, result: str) -> None:
+        browser.type("value", value)
+        browser.press("Produce")
+        browser.wait_for(result, 10)
+
+    node.cli("topic", "create", "amounts", "-p", "1")
+    browser.visit("admin", "topics/amounts").first("main summary").click()
+    produce("1", "partition 0, offset 0")
+    for user, result in (("viewer", "User:viewer is not authorized to"), ("admin", "is registered with id 1")):
+        browser.visit(user, "schemas").submit("Register a schema…", {"subject": "amounts-value", "schema": '"int"'})
+        browser.wait_for(result)
+    browser.submit("Register a new version…", {"schema": '"string"'})
+    browser.wait_for("it conflicts with version 1; the compatibility level is BACKWARD")
+    browser.pictures("register")
+    browser.type("schema", '"long"')
+    browser.press("Check compatibility")
+    browser.wait_for("The schema is compatible.")
+    expect("conflicts" in browser.text(), False, "the earlier rejection is shown")
+    browser.press("Register")
+    browser.wait_for("Changes from version 1")
+    browser.visit("admin", "topics/amounts").first("main summary").click()
+    browser.wait_for("JSON with schema amounts-value")
+    produce("{}", "failed to encode the value with the schema amounts-value")
+    produce("2", "offset 1. The value is encoded with amounts-value@2.")
+    browser.first("[name=value_format] [value=other]").click()
+    browser.type("value_schema", "missing")
+    produce("3", "Subject 'missing' not found")
+    browser.type("value_schema", "amounts-value@1")
+    produce("3", "offset 2")
+    browser.pictures("produce")
+    browser.first("[name=value_format] [value=plain]").click()
+    produce("4", "offset 3")
+    lines = node.cli("topic", "consume", "amounts", "-n", "4", "-o", "json").splitlines()
+    expect([json.loads(line)["value"] for line in lines], ["1", "\0\0\0\0\2\4", "\0\0\0\0\1\6", "4"])
+    browser.first("details .notice a").click()
+    browser.wait_for("1 shown")
 
 
 @scenario

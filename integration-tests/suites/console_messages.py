@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import ClassVar
 
 from confluent_kafka import Producer, TopicPartition
-from confluent_kafka.admin import (AclBinding, AclOperation, AclPermissionType, AdminClient, NewTopic, ResourcePatternType,
-                                   ResourceType)
+from confluent_kafka.admin import (AclBinding, AclOperation, AclPermissionType, AdminClient, AlterConfigOpType, ConfigEntry,
+                                   ConfigResource, NewTopic, ResourcePatternType, ResourceType)
 from selenium.webdriver import Keys
 
 from harness import install
@@ -128,6 +128,14 @@ def ottla(*words, stdin=None):
     return subprocess.run(command, input=stdin, capture_output=True, check=True, timeout=60).stdout
 
 
+def move(topic: str, broker: int) -> None:
+    """Starts to reassign a topic's only replica, too slowly to finish."""
+    plan = Shared.node.directory / "move.json"
+    plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": topic, "partition": 0, "replicas": [broker]}]}))
+    words = ["--bootstrap-server", Shared.node.address, "--reassignment-json-file", str(plan), "--execute", "--throttle", "1"]
+    subprocess.check_output(["kafka-reassign-partitions", *words], executable=os.environ["OTTLA_BIN"], timeout=60)
+
+
 def pictures(name: str) -> None:
     """Saves the page as it is in a narrow and a wide window, which it must fit."""
     PICTURES.mkdir(parents=True, exist_ok=True)
@@ -236,6 +244,42 @@ def the_login_link_works_in_an_open_tab_and_a_mistyped_record_is_not_produced() 
     expect(request("drafts")["records"], [])
     browser.driver.delete_all_cookies()
     expect([line for line in browser.complaints() if "the server responded with a status of 4" not in line], [])
+
+
+@scenario
+def a_read_only_console_says_so_and_accepts_the_link_at_another_address() -> None:
+    browser = Shared.browser.open(f"localhost:{Shared.node.admin_port}", "topics")
+    expect_in("Read-only. To make changes, open the console link", browser.text())
+    browser.first("button.last").click()
+    expect_in("The console is read-only", browser.first("dialog").text)
+    browser.first("dialog button").click()
+    browser.first("#read-only button").click()
+    pictures("login")
+    browser.type("token", re.search(r"http://\S+#token=\w+", Shared.node.log.read_text())[0] + Keys.ENTER)
+    browser.wait_for("Log out")
+    expect("Read-only" in browser.text(), False, "the banner after the login")
+    browser.driver.delete_all_cookies()
+
+
+@scenario
+def a_typed_position_and_a_where_filter_take_effect() -> None:
+    create("sales")
+    write("sales", [{"key": key, "value": json.dumps({"amount": 5 * n}), "headers": {"trace": "xabc"}, "timestamp": 10**12 + n * 86_400_000}
+                    for n, key in enumerate(("alice", "alice", "alice", "bob"))])
+    browser = open_topic("sales", "4 shown")
+    for position, result in (("1", "3 shown"), ("2001-09-11 00:00", "2 shown")):
+        browser.type("at", position + Keys.ENTER)
+        browser.wait_for(result, 10)
+    choose("from", "newest")
+    browser.wait_for("4 shown")
+    browser.type("where", "key = alice and header.trace ~ abc and value.amount >= 10" + Keys.ENTER)
+    browser.driver.refresh()
+    browser.wait_for("1 shown")
+    expect(rows()[0][2:], ["alice", '{"amount": 10}'])
+    pictures("where")
+    browser.type("where", "<b>x" + Keys.ENTER)
+    browser.first("main .notice.bad")
+    expect((browser.find("main b"), [line for line in browser.complaints() if "status of 400" not in line]), ([], []))
 
 
 @scenario
@@ -406,6 +450,32 @@ def an_offline_partition_is_named_and_searched_when_it_returns():
         browser.click("Retry unavailable partitions")
         browser.wait_for("1 shown")
         expect("Not searched" in browser.text(), False, "a warning after the retry")
+    finally:
+        other.remove()
+
+
+@scenario
+def a_moving_partition_and_a_cordoned_broker_are_named() -> None:
+    create("moving", replica_assignment=[[1]])
+    write("moving", [{"value": "x" * 900_000}] * 5)
+    other = Broker(settings={"process.roles": "broker", "node.id": "3",
+                             "controller.quorum.bootstrap.servers": f"127.0.0.1:{Shared.node.controller_port}"})
+    other.settings["listeners"] = f"PLAINTEXT://{other.address}"
+    other.format = lambda config: Broker.format(other, config, [])
+    other.start()
+    try:
+        move("moving", 3)
+        open_view("topics/moving").wait_for("reassigning: adding node 3; removing node 1", 10)
+        expect_in("Replication factor\n1\nStatus\n1 reassigning", Shared.browser.text())
+        pictures("moving")
+        open_view("").wait_for("1 partition is being reassigned.")
+        admin = AdminClient({"bootstrap.servers": other.address})
+        cordon = ConfigEntry("cordoned.log.dirs", "*", incremental_operation=AlterConfigOpType.SET)
+        for result in admin.incremental_alter_configs([ConfigResource("broker", "3", incremental_configs=[cordon])]).values():
+            result.result(30)
+        Shared.browser.wait_for("Node 3 is cordoned")
+        pictures("cordoned")
+        expect(open_view("nodes").text().count("cordoned"), 1, "cordoned nodes")
     finally:
         other.remove()
 

@@ -45,6 +45,9 @@ pub struct ClusterOverview {
     pub nodes: Vec<Node>,
     /// The voters; empty without `may_see_nodes`, or if the quorum's state is unknown.
     pub controllers: Vec<Controller>,
+    /// The brokers that accept no new replicas; empty without `may_see_nodes`.
+    pub cordoned_brokers: Vec<i32>,
+    pub reassigning_partitions: usize,
     pub brokers: usize,
     /// The brokers that are unfenced and respond.
     pub brokers_up: Option<usize>,
@@ -101,7 +104,7 @@ pub struct Traffic {
     pub bytes_out: Option<f64>,
 }
 
-/// A row of `GET nodes`: a registered broker. `version` and the later fields are `None` if it sent no report.
+/// A registered broker. `version` and the later fields are `None` if it sent no report.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Node {
@@ -124,6 +127,15 @@ pub struct Node {
     pub directories: Option<Vec<LogDir>>,
     /// The days until each listener's certificate expires.
     pub certificates: Option<Vec<(String, i64)>>,
+}
+
+/// A row of `GET nodes`.
+#[derive(Serialize)]
+pub(crate) struct NodeRow {
+    #[serde(flatten)]
+    pub(crate) node: Node,
+    /// Whether the broker accepts no new replicas.
+    pub(crate) cordoned: bool,
 }
 
 /// An advertised listener of a broker.
@@ -153,7 +165,7 @@ pub struct Topic {
     pub name: String,
     pub internal: bool,
     pub partitions: usize,
-    /// The highest replication factor among the partitions.
+    /// The highest replication factor among the partitions, without the replicas that are being added.
     pub replicas: usize,
     /// The size of all replicas together.
     pub bytes: u64,
@@ -183,7 +195,7 @@ pub struct GroupSummary {
     /// The number of partitions left out of `lag` because they are offline or their leader did not respond.
     #[serde(rename = "unknown")]
     pub unknown_lag_partitions: usize,
-    /// The lag in each topic that has committed offsets.
+    /// The lag in each topic that has committed offsets or assigned partitions.
     pub topics: BTreeMap<String, i64>,
 }
 
@@ -258,6 +270,8 @@ pub(crate) struct TopicRow {
     pub(crate) topic: Topic,
     #[serde(flatten)]
     pub(crate) count: RecordCount,
+    /// The number of partitions that are being reassigned.
+    pub(crate) reassigning: usize,
     pub(crate) retention_ms: i64,
     pub(crate) retention_bytes: i64,
     pub(crate) compacts: bool,
@@ -272,6 +286,8 @@ pub(crate) struct TopicDetail {
     #[serde(flatten)]
     pub(crate) count: RecordCount,
     pub(crate) id: String,
+    /// The number of partitions that are being reassigned.
+    pub(crate) reassigning: usize,
     /// Whether the topic has `remote.storage.enable=true`.
     pub(crate) tiered: bool,
     pub(crate) partitions: Page<Partition>,
@@ -290,6 +306,9 @@ pub(crate) struct Partition {
     pub(crate) leader: Option<i32>,
     pub(crate) replicas: Vec<i32>,
     pub(crate) in_sync: Vec<i32>,
+    /// The `replicas` that a reassignment is adding, and those that it will remove.
+    pub(crate) adding: Vec<i32>,
+    pub(crate) removing: Vec<i32>,
     #[serde(rename = "start")]
     pub(crate) log_start_offset: Option<i64>,
     #[serde(rename = "end")]
@@ -437,6 +456,12 @@ pub(crate) struct Payload {
 #[derive(Serialize)]
 pub(crate) struct Produced {
     pub(crate) written: u64,
+    /// The record's position; `None` if the leader did not report it.
+    pub(crate) partition: Option<i32>,
+    pub(crate) offset: Option<i64>,
+    /// The schemas that encoded the record, as `SUBJECT@VERSION`.
+    pub(crate) key_schema: Option<String>,
+    pub(crate) value_schema: Option<String>,
 }
 
 /// A row of `GET groups`: a [`GroupSummary`] with only the number of its topics.
@@ -461,7 +486,7 @@ pub(crate) struct GroupDetail {
     pub(crate) assignor: String,
     pub(crate) coordinator: i32,
     pub(crate) lag: i64,
-    /// The number of partitions with a committed offset that are left out of `lag`.
+    /// The number of partitions that are left out of `lag`.
     #[serde(rename = "unknown")]
     pub(crate) unknown_lag_partitions: usize,
     /// The age of the oldest unconsumed record.
@@ -476,7 +501,7 @@ pub(crate) struct GroupDetail {
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct LagCause {
-    /// `node`, `transaction`, `throttle`, `member`, `rebalance`, `nobody` or `pace`.
+    /// `node`, `transaction`, `throttle`, `member`, `uncommitted`, `rebalance`, `nobody` or `pace`.
     pub(crate) cause: &'static str,
     #[serde(rename = "sentence")]
     pub(crate) message: String,
@@ -512,7 +537,12 @@ pub(crate) struct GroupPartition {
 pub(crate) struct OffsetReset {
     pub(crate) applied: bool,
     pub(crate) rows: Vec<OffsetChange>,
+    pub(crate) plan: ResetPlan,
 }
+
+/// The index, committed offset and new offset of each partition, by topic. It is compact, so that thousands of
+/// partitions fit in a request.
+pub(crate) type ResetPlan = BTreeMap<String, Vec<(i32, Option<i64>, i64)>>;
 
 #[derive(Serialize)]
 pub(crate) struct OffsetChange {
@@ -572,6 +602,8 @@ pub(crate) struct Session {
     pub(crate) may_change: bool,
     /// Whether a login takes a username and password, as opposed to the node's token.
     pub(crate) has_users: bool,
+    /// `built-in` or `external`; `None` without a schema registry, or without `may_view`.
+    pub(crate) registry: Option<&'static str>,
     #[serde(rename = "advice")]
     pub(crate) login_hint: String,
 }

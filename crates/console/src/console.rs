@@ -21,6 +21,8 @@ pub struct Console {
     pub(crate) authenticator: Authenticator,
     /// The registry at `ottla.schema.registry.url`, or else this node's own.
     pub(crate) registry: Option<Registry>,
+    /// Whether `registry` is this node's own.
+    pub(crate) has_builtin_registry: bool,
     pub(crate) budget: Budget,
     pub(crate) workers: Workers,
 }
@@ -48,6 +50,7 @@ impl Console {
         Arc::new(Self {
             cluster: Cluster::new(broker, host),
             authenticator,
+            has_builtin_registry: url.is_empty() && registry.is_some(),
             registry,
             budget: Budget::new(broker.env().memory().expensive_requests()),
             workers: Workers::default(),

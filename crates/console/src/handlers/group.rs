@@ -1,18 +1,14 @@
-//! `GET groups/{group}` and `POST groups/{group}/offsets`: a group's members and lag, and offset resets.
+//! `GET groups/{group}`: a group's members and lag.
 
 use std::collections::BTreeMap;
 
 use ottla_broker::coordinator::lag::lag;
 use ottla_client::admin::lag::PartitionLag;
-use ottla_client::admin::reset::{ResetTarget, TopicScope};
-use ottla_client::admin::validate;
 use ottla_protocol::ids::Timestamp;
 use ottla_security::{Operation, Resource};
-use serde::Deserialize;
 
 use super::{Context, Handled, lag_causes};
-use crate::api::{GroupDetail, GroupPartition, Member, OffsetChange, OffsetReset};
-use crate::audit::Action;
+use crate::api::{GroupDetail, GroupPartition, Member};
 use crate::error::ApiError;
 use crate::reports::positions::{PartitionOffset, PartitionState};
 
@@ -21,11 +17,16 @@ use crate::reports::positions::{PartitionOffset, PartitionState};
 pub(super) struct Position {
     pub(super) row: PartitionLag,
     pub(super) state: Option<PartitionState>,
+    /// Whether a member has the partition but the group has no offset in it. The lag then counts from the log start.
+    pub(super) is_uncommitted: bool,
 }
 
 impl Position {
-    /// The lag; `None` without a committed offset, or without an end offset from the leader.
+    /// The lag; `None` without a position, or without offsets from the leader.
     fn known_lag(&self) -> Option<i64> {
+        if self.is_uncommitted {
+            return self.state.map(|state| state.high_watermark - state.log_start_offset);
+        }
         self.row.told_lag.or_else(|| {
             let end = self.row.end.or(self.state.map(|state| state.high_watermark))?;
             let start = self.state.map_or(0, |state| state.log_start_offset);
@@ -38,7 +39,7 @@ impl Position {
     }
 
     fn is_unknown(&self) -> bool {
-        self.offset().is_some() && self.known_lag().is_none()
+        (self.is_uncommitted || self.offset().is_some()) && self.known_lag().is_none()
     }
 
     /// The partition's share of a sum, which must also count [`Self::is_unknown`].
@@ -52,6 +53,19 @@ impl Position {
             return Some(0);
         }
         Some((now.0 - self.state?.timestamp?).max(0) / 1000)
+    }
+
+    fn describe(&self, now: Timestamp) -> GroupPartition {
+        let row = &self.row;
+        GroupPartition {
+            topic: row.partition.topic.clone(),
+            partition: row.partition.partition,
+            committed: row.committed.as_ref().map(|committed| committed.offset),
+            end: row.end,
+            lag: self.known_lag(),
+            lag_seconds: self.lag_seconds(now),
+            member: row.member.as_ref().map(|member| member.id.clone()),
+        }
     }
 }
 
@@ -67,15 +81,25 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         member.partitions.retain(|partition| ctx.may_describe_topic(&partition.topic));
     }
     let rows = kafka.describe_group_lag(&group).await?;
+    let image = cluster.broker.image();
+    // A share group commits nothing, and an assignment can outlive its topic.
+    let is_uncommitted = |row: &PartitionLag| {
+        row.committed.is_none()
+            && group.kind != "share"
+            && image.topic(&row.partition.topic).is_some()
+    };
     let target = |row: &PartitionLag| PartitionOffset {
         topic: row.partition.topic.clone(),
         partition: row.partition.partition,
-        offset: row.committed.as_ref().map_or(-1, |committed| committed.offset),
+        offset: row.committed.as_ref().map_or(0, |committed| committed.offset),
     };
     let targets: Vec<_> = rows.iter().map(target).collect();
     let states = cluster.positions(&targets).await;
-    let partitions: Vec<_> =
-        rows.into_iter().zip(states).map(|(row, state)| Position { row, state }).collect();
+    let partitions: Vec<_> = rows
+        .into_iter()
+        .zip(states)
+        .map(|(row, state)| Position { is_uncommitted: is_uncommitted(&row), row, state })
+        .collect();
     let now = cluster.broker.env().now().wall;
     let lag_causes = lag_causes::find(ctx, &mut kafka, &group, &partitions).await;
     let mut lags: BTreeMap<&str, (i64, usize)> = BTreeMap::new();
@@ -95,15 +119,6 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         instance: member.instance,
         partitions: member.partitions.len(),
     });
-    let rows = partitions.iter().map(|entry @ Position { row, .. }| GroupPartition {
-        topic: row.partition.topic.clone(),
-        partition: row.partition.partition,
-        committed: row.committed.as_ref().map(|committed| committed.offset),
-        end: row.end,
-        lag: entry.known_lag(),
-        lag_seconds: entry.lag_seconds(now),
-        member: row.member.as_ref().map(|member| member.id.clone()),
-    });
     Ok(GroupDetail {
         id: group.id,
         kind: group.kind,
@@ -115,58 +130,7 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         lag_seconds: partitions.iter().filter_map(|entry| entry.lag_seconds(now)).max(),
         lag_causes,
         members: members.collect(),
-        partitions: rows.collect(),
+        partitions: partitions.iter().map(|entry| entry.describe(now)).collect(),
         may_reset: ctx.may(Operation::Read, Resource::Group(id)),
     })
-}
-
-/// The request body of an offset reset.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Reset {
-    /// The target, in the syntax of `ottla group reset --to`.
-    to: String,
-    /// The topic to reset; by default, all that the group has offsets for.
-    #[serde(default)]
-    topic: Option<String>,
-    /// Whether to commit the new offsets. If false, the request is a dry run.
-    #[serde(default)]
-    apply: bool,
-}
-
-pub(super) async fn reset(ctx: Context<'_>, id: &str) -> Handled<OffsetReset> {
-    let reset: Reset = ctx.request.json()?;
-    if reset.to.starts_with("file") {
-        return Err(ApiError::bad_request("to reset offsets from a file, use `ottla group reset`"));
-    }
-    let to: ResetTarget = reset.to.parse().map_err(ApiError::bad_request)?;
-    let work = plan_and_apply(ctx, id, &reset, &to);
-    match reset.apply {
-        true => ctx.change(Action::ResetOffsets { group: id, to: &reset.to }, work).await,
-        false => work.await,
-    }
-}
-
-async fn plan_and_apply(
-    ctx: Context<'_>,
-    id: &str,
-    reset: &Reset,
-    to: &ResetTarget,
-) -> Handled<OffsetReset> {
-    let topic = reset.topic.clone().filter(|topic| !topic.is_empty());
-    let scopes: Vec<TopicScope> = topic.into_iter().map(TopicScope::whole_topic).collect();
-    let mut kafka = ctx.kafka().await?;
-    let changes = kafka.plan_offset_reset(id, &scopes, to, None).await?;
-    validate::reset_group(id, &changes).map_err(ApiError::bad_request)?;
-    if reset.apply {
-        kafka.apply_offset_reset(id, &changes).await?;
-    }
-    let rows = changes.into_iter().map(|change| OffsetChange {
-        note: change.note(),
-        topic: change.partition.topic,
-        partition: change.partition.partition,
-        from: change.from,
-        to: change.to,
-    });
-    Ok(OffsetReset { applied: reset.apply, rows: rows.collect() })
 }

@@ -144,6 +144,7 @@ impl Evidence<'_> {
         if causes.is_empty() {
             causes.extend(members.iter().filter_map(|member| self.member(member, lag)));
         }
+        causes.extend(members.iter().filter_map(|member| self.uncommitted(member)));
         if let Some((growth, seconds)) = self.growth.filter(|(growth, _)| *growth > 0)
             && causes.is_empty()
         {
@@ -198,6 +199,25 @@ impl Evidence<'_> {
         Some(LagCause { cause: "throttle", message })
     }
 
+    /// Reports a member whose partitions have records but no committed offset.
+    fn uncommitted(&self, member: &GroupMember) -> Option<LagCause> {
+        let lagging =
+            self.partitions.iter().filter(|entry| entry.is_uncommitted && entry.lag() > 0);
+        let assigned = lagging
+            .filter(|entry| entry.row.member.as_ref().is_some_and(|owner| owner.id == member.id));
+        let names: Vec<_> = assigned.map(|entry| entry.row.partition.to_string()).collect();
+        if names.is_empty() {
+            return None;
+        }
+        let message = format!(
+            "{} has no committed offset in {}, so the lag counts from the log start: the member is \
+             stuck before its first commit, does not commit, or started at the log end",
+            name(member),
+            abbreviate(&names)
+        );
+        Some(LagCause { cause: "uncommitted", message })
+    }
+
     /// Reports a member that is stuck, or that has most of the group's lag.
     fn member(&self, member: &GroupMember, group_lag: i64) -> Option<LagCause> {
         let is_assigned = |entry: &&Position| {
@@ -240,6 +260,7 @@ fn name(member: &GroupMember) -> String {
 fn abbreviate(names: &[String]) -> String {
     match names {
         [one] => one.clone(),
+        [first, second] => format!("{first} and {second}"),
         [first, ..] => format!("{first} and {} more partitions", names.len() - 1),
         [] => String::new(),
     }
@@ -285,7 +306,7 @@ mod tests {
             member: Some(member.clone()),
             told_lag: None,
         };
-        Position { row, state: None }
+        Position { row, state: None, is_uncommitted: false }
     }
 
     fn group(members: &[GroupMember]) -> Group {

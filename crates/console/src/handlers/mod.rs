@@ -4,6 +4,7 @@ mod access;
 mod admin;
 mod admission;
 mod clients;
+mod encode;
 mod group;
 mod groups;
 mod health;
@@ -14,10 +15,13 @@ mod nodes;
 mod overview;
 mod produce;
 mod record_count;
+mod register;
+mod reset;
 mod schemas;
 mod session;
 mod topic;
 mod topics;
+mod uncommitted;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -214,9 +218,10 @@ pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Respo
         ("POST", ["topics", topic, "messages"]) => produce::write(ctx, topic).await.map(respond),
         ("GET", ["groups"]) => groups::mark(ctx, groups::list(ctx).await).await.map(respond),
         ("GET", ["groups", group]) => group::get(ctx, group).await.map(respond),
-        ("POST", ["groups", group, "offsets"]) => group::reset(ctx, group).await.map(respond),
+        ("POST", ["groups", group, "offsets"]) => reset::handle(ctx, group).await.map(respond),
         ("GET", ["schemas"]) => schemas::list(ctx).map(respond),
         ("GET", ["schemas", subject, version]) => schemas::get(ctx, subject, version).map(respond),
+        ("POST", ["schemas", subject]) => register::handle(ctx, subject).await.map(respond),
         ("GET", ["nodes"]) => nodes::list(ctx).await.map(respond),
         ("GET", ["clients"]) => clients::list(ctx).await.map(respond),
         ("GET", ["access"]) => access::get(ctx).await.map(respond),

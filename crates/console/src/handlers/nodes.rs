@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use ottla_health::{Broker, ClusterState};
-use ottla_metadata::BrokerRegistration;
+use ottla_metadata::{BrokerRegistration, Image};
 use ottla_security::{Operation, Resource};
 
 use super::{Context, Handled, health};
-use crate::api::{Listener, Node, Page};
+use crate::api::{Listener, Node, NodeRow, Page};
 use crate::cluster::{ReportError, Samples, rate};
 use crate::reports::node::NodeReport;
 
@@ -62,9 +62,21 @@ pub(super) fn rows(
     image.brokers().map(row).collect()
 }
 
-pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<Node>> {
+/// The brokers that accept no new replicas, because all their log directories are cordoned (KIP-1066).
+pub(super) fn cordoned(image: &Image) -> Vec<i32> {
+    let is_cordoned = |broker: &&BrokerRegistration| {
+        let cordoned = broker.cordoned_dirs.as_deref().unwrap_or_default();
+        !broker.log_dirs.is_empty() && broker.log_dirs.iter().all(|dir| cordoned.contains(dir))
+    };
+    image.brokers().filter(is_cordoned).map(|broker| broker.id.0).collect()
+}
+
+pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<NodeRow>> {
     ctx.check(Operation::Describe, Resource::Cluster)?;
     let samples = ctx.console.cluster.nodes().await;
     let rows = rows(ctx, &samples, &health::state(&ctx.console.cluster, &samples.latest));
+    let cordoned = cordoned(&ctx.console.cluster.broker.image());
+    let row = |node: Node| NodeRow { cordoned: cordoned.contains(&node.id), node };
+    let rows: Vec<_> = rows.into_iter().map(row).collect();
     Ok(Page { total: rows.len(), from: 0, rows })
 }

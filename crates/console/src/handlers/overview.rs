@@ -24,6 +24,7 @@ pub(super) async fn get(ctx: Context<'_>) -> Handled<ClusterOverview> {
     let assessment = may_see_nodes.then(|| health::assess(state, is_visible));
     let mut topics = topics::visible(ctx).await;
     let (topic_count, partitions) = (topics.len(), topics.iter().map(|t| t.partitions).sum());
+    let reassigning_partitions = topics.iter().map(|t| topics::reassigning(&image, &t.name)).sum();
     let internal: Vec<_> = topics.iter().filter(|t| t.internal).map(|t| t.partitions).collect();
     let sum = |rate: fn(&Traffic) -> Option<f64>| {
         topics.iter().filter_map(|topic| rate(&topic.traffic)).reduce(|sum, rate| sum + rate)
@@ -49,6 +50,8 @@ pub(super) async fn get(ctx: Context<'_>) -> Handled<ClusterOverview> {
         status: assessment.as_ref().map_or("unknown", Assessment::status).to_owned(),
         nodes,
         controllers,
+        cordoned_brokers: if may_see_nodes { nodes::cordoned(&image) } else { Vec::new() },
+        reassigning_partitions,
         brokers_up: Some(brokers_up),
         brokers: image.broker_count(),
         topics: topic_count,

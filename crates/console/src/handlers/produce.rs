@@ -3,15 +3,18 @@
 use std::borrow::Cow;
 
 use ottla_client::failure::Failure;
-use ottla_client::produce::{Producer, ProducerConfig};
+use ottla_client::produce::{Producer, ProducerConfig, ProducerSettings};
 use ottla_client::{Cluster as Kafka, Target};
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Compression, Record, RecordHeader};
+use ottla_security::{Operation, Resource};
 use serde::Deserialize;
 
+use super::encode::Field;
 use super::{Context, Handled};
 use crate::api::Produced;
 use crate::audit::Action;
+use crate::error::ApiError;
 
 /// The request body: the record to produce.
 #[derive(Default, Deserialize)]
@@ -22,6 +25,9 @@ struct Draft {
     /// `null` is a tombstone, which deletes the key from a compacted topic.
     value: Option<String>,
     headers: Vec<(String, String)>,
+    /// See [`Field::schema`].
+    key_schema: Option<String>,
+    value_schema: Option<String>,
 }
 
 pub(super) async fn write(ctx: Context<'_>, topic: &str) -> Handled<Produced> {
@@ -30,6 +36,23 @@ pub(super) async fn write(ctx: Context<'_>, topic: &str) -> Handled<Produced> {
 }
 
 async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled<Produced> {
+    let encode = |name: &'static str, text: Option<&str>, schema: Option<&str>| {
+        // Without a registry, a denial is left to the broker, which also reports it as a health issue.
+        let schema = schema.or_else(|| ctx.console.registry.is_none().then_some(""));
+        if schema != Some("") {
+            ctx.check(Operation::Write, Resource::Topic(topic))?;
+        }
+        let encoded = Field { name, text, schema }.encode(ctx, topic)?;
+        let header = format!("__{name}_schema_id");
+        if encoded.schema.is_some() && draft.headers.iter().any(|(key, _)| *key == header) {
+            return Err(ApiError::bad_request(format!(
+                "the header {header} would override the schema of the {name}; remove it"
+            )));
+        }
+        Ok(encoded)
+    };
+    let key = encode("key", draft.key.as_deref(), draft.key_schema.as_deref())?;
+    let value = encode("value", draft.value.as_deref(), draft.value_schema.as_deref())?;
     let mut kafka = ctx.kafka().await?;
     // The producer asks its bootstrap server for a producer id, which a dedicated controller cannot assign.
     if !ctx.console.cluster.broker.config().is_broker() {
@@ -47,13 +70,24 @@ async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled<Produce
     let record = Record {
         offset: Offset::ZERO,
         timestamp: Timestamp(ctx.console.cluster.broker.env().now().wall.0),
-        key: draft.key.as_ref().map(bytes),
-        value: draft.value.as_ref().map(bytes),
+        key: key.bytes.map(Cow::Owned),
+        value: value.bytes.map(Cow::Owned),
         headers: draft.headers.iter().map(header).collect(),
     };
     let config = ProducerConfig { compression: Compression::None, acks: -1 };
-    let mut producer = Producer::new(&mut kafka, config).await?;
+    let mut settings = ProducerSettings::default();
+    settings.keeps_offsets = true;
+    let mut producer = Producer::with_settings(&mut kafka, config, settings).await?;
     producer.append(&mut kafka, topic, draft.partition, record).await?;
     producer.flush(&mut kafka).await?;
-    Ok(Produced { written: producer.sent })
+    let position = producer.take_offsets().pop();
+    let (partition, offset) =
+        position.map(|(name, offsets)| (name.partition, offsets.start)).unzip();
+    Ok(Produced {
+        written: producer.sent,
+        partition,
+        offset,
+        key_schema: key.schema,
+        value_schema: value.schema,
+    })
 }

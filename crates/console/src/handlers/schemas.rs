@@ -2,7 +2,7 @@
 //! for an external registry.
 
 use axum::http::StatusCode;
-use ottla_schema::records::{LookupError, encode_subject};
+use ottla_schema::records::{LookupError, Source, encode_subject};
 use ottla_schema::subject;
 use ottla_security::{Operation, Resource};
 use serde::de::DeserializeOwned;
@@ -24,8 +24,8 @@ pub(super) struct Subject {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct SchemaVersion {
-    subject: String,
-    version: i32,
+    pub(super) subject: String,
+    pub(super) version: i32,
     id: i32,
     #[serde(alias = "schemaType")]
     schema_type: Option<String>,
@@ -53,17 +53,27 @@ pub(super) fn list(ctx: Context<'_>) -> Handled<Page<Subject>> {
     })
 }
 
-pub(super) fn get(ctx: Context<'_>, name: &str, version: &str) -> Handled<SchemaVersion> {
+pub(super) fn is_version(text: &str) -> bool {
+    text == "latest" || text.parse::<u32>().is_ok()
+}
+
+/// Looks up a version that the caller may see, without its subject's details.
+pub(super) fn resolve(ctx: Context<'_>, name: &str, version: &str) -> Handled<SchemaVersion> {
     ctx.check(Operation::Describe, Resource::Topic(subject::topic(name)))?;
-    if version != "latest" && version.parse::<u32>().is_err() {
+    if !is_version(version) {
         return Err(ApiError::bad_request("the version must be a number or \"latest\""));
     }
-    let mut found: SchemaVersion =
+    let found: SchemaVersion =
         request(ctx, &format!("subjects/{}/versions/{version}", encode_subject(name)))?;
     // The name may be an alias.
+    ctx.check(Operation::Describe, Resource::Topic(subject::topic(&found.subject)))?;
+    Ok(found)
+}
+
+pub(super) fn get(ctx: Context<'_>, name: &str, version: &str) -> Handled<SchemaVersion> {
+    let mut found = resolve(ctx, name, version)?;
     let (topic, name) =
         (Resource::Topic(subject::topic(&found.subject)), encode_subject(&found.subject));
-    ctx.check(Operation::Describe, topic)?;
     found.versions = request(ctx, &format!("subjects/{name}/versions"))?;
     if ctx.may(Operation::DescribeConfigs, topic) {
         let config = request::<Value>(ctx, &format!("config/{name}?defaultToGlobal=true"));
@@ -73,19 +83,24 @@ pub(super) fn get(ctx: Context<'_>, name: &str, version: &str) -> Handled<Schema
     Ok(found)
 }
 
-fn request<T: DeserializeOwned>(ctx: Context<'_>, path: &str) -> Handled<T> {
-    let registry = ctx
-        .console
-        .registry
-        .as_ref()
-        .ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, NO_REGISTRY))?;
-    let body = registry.source().get(path, &|| ctx.request.client.is_closed()).map_err(
-        |error| match error {
-            LookupError::Unknown(message) => ApiError::new(StatusCode::NOT_FOUND, message),
-            other => ApiError::new(StatusCode::BAD_GATEWAY, other.into_message()),
-        },
-    )?;
-    serde_json::from_slice(&body).map_err(|_| {
+pub(super) fn source(ctx: Context<'_>) -> Handled<&dyn Source> {
+    let registry = ctx.console.registry.as_ref();
+    Ok(registry.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, NO_REGISTRY))?.source())
+}
+
+pub(super) fn lookup_failed(error: LookupError) -> ApiError {
+    match error {
+        LookupError::Unknown(message) => ApiError::new(StatusCode::NOT_FOUND, message),
+        other => ApiError::new(StatusCode::BAD_GATEWAY, other.into_message()),
+    }
+}
+
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Handled<T> {
+    serde_json::from_slice(body).map_err(|_| {
         ApiError::new(StatusCode::BAD_GATEWAY, "the schema registry sent an invalid response")
     })
+}
+
+fn request<T: DeserializeOwned>(ctx: Context<'_>, path: &str) -> Handled<T> {
+    parse(&source(ctx)?.get(path, &|| ctx.request.client.is_closed()).map_err(lookup_failed)?)
 }

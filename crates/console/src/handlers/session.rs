@@ -24,15 +24,19 @@ pub(super) async fn handle(console: &Console, request: &Request) -> Handled<Resp
         Err(error) if error.status != StatusCode::UNAUTHORIZED => return Err(error),
         caller => caller.ok(),
     };
+    let may_view = caller.is_some();
+    let kind = if console.has_builtin_registry { "built-in" } else { "external" };
+    let registry = console.registry.is_some().then_some(kind);
     let set_cookie = |cookie| Ok(Response { body: "{}".to_owned(), cookie: Some(cookie) });
     match request.head.method.as_str() {
         "GET" => Ok(respond(Session {
             node: caller.as_ref().map(|_| broker.node_id().0),
             cluster: caller.as_ref().map(|_| broker.cluster_id().to_owned()),
             user: caller.as_ref().map(|caller| caller.identity.principal.to_string()),
-            may_view: caller.is_some(),
+            may_view,
             may_change: caller.is_some_and(|caller| caller.is_logged_in),
             has_users: authenticator.has_users(),
+            registry: registry.filter(|_| may_view),
             login_hint: authenticator.login_hint(),
         })),
         "POST" => {

@@ -24,6 +24,15 @@ pub(super) fn is_tiered(image: &Image, topic: &str) -> bool {
     image.config(&ConfigResource::topic(topic)).is_some_and(enables_tiering)
 }
 
+/// The number of a topic's partitions that are being reassigned.
+pub(super) fn reassigning(image: &Image, topic: &str) -> usize {
+    let Some(topic) = image.topic(topic) else { return 0 };
+    topic
+        .partitions()
+        .filter(|(_, part)| !part.adding.is_empty() || !part.removing.is_empty())
+        .count()
+}
+
 /// The topics that the caller may describe, sorted by name.
 pub(super) async fn visible(ctx: Context<'_>) -> Vec<Topic> {
     let cluster = &ctx.console.cluster;
@@ -43,7 +52,8 @@ pub(super) async fn visible(ctx: Context<'_>) -> Vec<Topic> {
             ..Topic::default()
         };
         for (_, partition) in topic.partitions() {
-            row.replicas = row.replicas.max(partition.replicas.len());
+            row.replicas =
+                row.replicas.max(partition.replicas.len().saturating_sub(partition.adding.len()));
             match degradation(&image, partition) {
                 Some(Degraded::Offline(_)) => row.offline += 1,
                 Some(Degraded::UnderReplicated(_)) => row.under_replicated += 1,
@@ -101,6 +111,7 @@ pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<TopicRow>> {
         let settings = ottla_broker::log::topic_config::config(&image, &config, &topic.name);
         TopicRow {
             count: count(&topic),
+            reassigning: reassigning(&image, &topic.name),
             topic,
             retention_ms: settings.retention_ms,
             retention_bytes: settings.retention_bytes,

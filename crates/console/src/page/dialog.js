@@ -1,6 +1,6 @@
 // Modal forms for changes, and the message that reports a change.
 
-import { errorMessage } from "./api.js";
+import { ApiError, errorMessage } from "./api.js";
 import { fill, h } from "./dom.js";
 import { notice } from "./show.js";
 
@@ -9,6 +9,12 @@ import { notice } from "./show.js";
 /** How long the message about a change stays, in milliseconds. */
 const REPORT_MS = 8000;
 let reportTimer = 0;
+let isReadOnly = false;
+
+/** While the console is read-only, a form says so instead of asking for input. @param {boolean} value */
+export function setReadOnly(value) {
+  isReadOnly = value;
+}
 
 /** Shows the result of a change, and announces it to screen readers. @param {string} message */
 function report(message) {
@@ -68,8 +74,9 @@ export function openForm({ title, content, action, send, isDestructive, typeToCo
       const { message } = await send(form);
       dialog.close();
       report(message);
-      if (next) location.hash = `#/${next(form)}`;
-      else dispatchEvent(new Event("clusterchange"));
+      if (!next) dispatchEvent(new Event("clusterchange"));
+      else if (location.hash === `#/${next(form)}`) dispatchEvent(new Event("hashchange"));
+      else location.hash = `#/${next(form)}`;
     } catch (error) {
       fill(status, notice(errorMessage(error), true));
       // The user may have closed the form while it waited.
@@ -79,11 +86,19 @@ export function openForm({ title, content, action, send, isDestructive, typeToCo
   };
   // Cancel comes first, so that it has the focus in a form without fields and Enter destroys nothing.
   const dialog = h("dialog", { class: "form", "aria-labelledby": "form-title", close: () => dialog.remove() },
-    h("form", { submit }, h("h2", { id: "form-title" }, title), content, confirmation, status,
-      h("div", { class: "buttons" }, h("button", { type: "button", click: () => dialog.close() }, "Cancel"), button)));
+    h("form", { submit }, h("h2", { id: "form-title" }, title),
+      isReadOnly ? notice("The console is read-only. To make changes, log in at the top of the page.") : [content, confirmation, status],
+      h("div", { class: "buttons" }, h("button", { type: "button", click: () => dialog.close() }, "Cancel"), !isReadOnly && button)));
   document.body.append(dialog);
   dialog.showModal();
 }
+
+/** Parses one name and value per line. @param {string} text @param {string} separator */
+export const parsePairs = (text, separator) => text.split("\n").filter((line) => line.trim()).map((line) => {
+  const at = line.indexOf(separator);
+  if (at < 1) throw new ApiError(0, `Expected name${separator}value, but found “${line}”.`);
+  return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
+});
 
 /** A text field of a form. @param {FormData} form @param {string} name */
 export const textOf = (form, name) => String(form.get(name) ?? "");

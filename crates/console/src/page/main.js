@@ -3,6 +3,7 @@
 import { access } from "./access.js";
 import { ApiError, errorMessage, get, part, post, remove } from "./api.js";
 import { brokerConfig, topicConfig } from "./config.js";
+import { field, setReadOnly } from "./dialog.js";
 import { fill, h } from "./dom.js";
 import { groups, oneGroup } from "./groups.js";
 import { manual } from "./manual.js";
@@ -73,6 +74,7 @@ async function draw() {
   try {
     const session = await get("session");
     fill(who, session.user, session.may_change && [" ", h("button", { click: logOut }, "Log out")]);
+    showReadOnly(session);
     if (!session.may_look) return logIn(session);
     const [view, names] = find(path);
     const again = await view(place, session, ...names);
@@ -108,13 +110,24 @@ async function logOut() {
 }
 
 /** @param {any} session */
+function showReadOnly(session) {
+  setReadOnly(!session.may_change);
+  fill(document.querySelector("#read-only"), session.may_look && !session.may_change && h("p", null,
+    h("b", null, "Read-only."), ` To make changes, ${session.advice}. `,
+    h("button", { class: "small", click: () => logIn(session) }, "Log in…")));
+}
+
+/** @param {any} session */
 function logIn(session) {
+  refresh = undefined;
+  turn++;
   const status = h("div");
   const enter = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
     try {
-      await post("session", Object.fromEntries(form));
+      const token = String(form.get("token")).split("#token=").pop()?.match(/\w+/)?.[0] ?? "";
+      await post("session", session.has_users ? Object.fromEntries(form) : { token });
       await draw();
     } catch (error) {
       fill(status, notice(errorMessage(error), true));
@@ -126,7 +139,10 @@ function logIn(session) {
       h("label", null, "Password",
         h("input", { name: "password", type: "password", autocomplete: "current-password", required: true })),
       h("button", { class: "main" }, "Log in"))
-    : notice(`To log in, ${session.advice}.`), status,
+    : [notice([`To log in, ${session.advice}. It contains `, h("code", null, "#token="), ". To stay at this address, paste the link here."]),
+      h("form", { class: "bar", submit: enter }, field("Link or token", { name: "token", type: "password", required: true }),
+        h("button", { class: "main" }, "Log in"))], status,
+  session.may_look && h("p", null, h("button", { click: draw }, "Continue read-only")),
   session.has_users && h("p", { class: "soft" }, "Use the SASL username and password of a Kafka client. After ",
     h("code", null, "ottla start --secure DIR"), ", the user is ", h("code", null, "admin"), " and the password is ",
     h("code", null, "sasl.password"), " in ", h("code", null, "DIR/librdkafka.conf"), "."));

@@ -60,7 +60,7 @@ class Scan {
 
   /** Loads one record with less truncation. @param {any} record */
   async whole({ partition, offset }) {
-    const page = await this.send({ partition, from: `offset:${offset}`, at: null, search: null, limit: 1, whole: true });
+    const page = await this.send({ partition, from: `offset:${offset}`, at: null, search: null, where: null, limit: 1, whole: true });
     if (page.records[0]?.offset !== offset) throw new ApiError(404, page.unavailable[0]?.error ?? "The record has been deleted.");
     return page.records[0];
   }
@@ -82,7 +82,7 @@ class Scan {
     if (isRunning) return "Searching…";
     if (this.left > 0) return "Nothing found so far. The search is not finished.";
     if (!this.isComplete) return "Nothing found in the available partitions.";
-    if (!this.query.search) return "No records.";
+    if (!this.query.search && !this.query.where) return "No records.";
     return `No match. The search reached the ${this.isBackward ? "oldest" : "newest"} record.`;
   }
 }
@@ -138,17 +138,32 @@ class Download {
   }
 }
 
+/** @param {unknown} from */
+const isPosition = (from) => from === "offset" || from === "time";
+
+/** Makes "Start from" agree with an entered offset or time. @param {HTMLFormElement} form */
+function selectPosition({ from, at }) {
+  // A number of 12 or more digits is most likely a time in milliseconds, unless the user chose "Offset".
+  const text = at.value.trim();
+  if (text && !(isPosition(from.value) && /^\d+$/.test(text))) from.value = /^\d{1,11}$/.test(text) ? "offset" : "time";
+}
+
 /** @param {() => void} search */
 function searchForm(search) {
   /** @param {string} name @param {string[][]} options @param {boolean} [isImmediate] */
   const choose = (name, options, isImmediate) =>
     h("select", { name, change: isImmediate && search }, options.map(([value, text]) => h("option", { value }, text)));
   const decoders = DECODERS.map((name) => [name, ENCODINGS[name]]);
+  const from = choose("from", [["newest", "Newest"], ["start", "Oldest"], ["offset", "Offset"], ["time", "Timestamp"], ["end", "Live tail"]]);
+  const at = h("input", { name: "at", placeholder: "42 or 2026-01-31 12:00", size: 20 });
+  from.addEventListener("change", () => {
+    if (!isPosition(from.value)) at.value = "";
+    search();
+  });
   return h("form", { class: "record-search", submit: (/** @type {Event} */ event) => { event.preventDefault(); search(); } },
     h("div", { class: "bar" },
-      h("label", null, "Start from", choose("from", [["newest", "Newest"], ["start", "Oldest"], ["offset", "Offset"],
-        ["time", "Timestamp"], ["end", "Live tail"]], true)),
-      h("label", null, "Offset or time (UTC)", h("input", { name: "at", placeholder: "42 or 2026-01-31 12:00", size: 20 })),
+      h("label", null, "Start from", from),
+      h("label", null, "Offset or time (UTC)", at),
       h("label", null, "Partition", h("input", { name: "partition", type: "number", min: 0, placeholder: "all" })),
       h("label", null, "Isolation", choose("isolation", [["", "Uncommitted"], ["committed", "Committed"]], true)),
       h("label", null, "Key decoder", choose("key_decoder", decoders, true)),
@@ -157,14 +172,15 @@ function searchForm(search) {
       h("label", { class: "filter" }, "Filter", h("input", { name: "search", type: "search", autocomplete: "off" })),
       h("label", null, "Filter in", choose("in", [["everywhere", "All fields"], ["key", "Key"], ["value", "Value"],
         ["headers", "Headers"]])),
+      h("label", { class: "filter where" }, "Where", h("input", { name: "where", type: "search", autocomplete: "off", spellcheck: "false",
+        autocapitalize: "off", placeholder: "key = alice and header.trace ~ abc and value.amount >= 10" })),
       h("button", { class: "main" }, "Search")));
 }
 
 /** The API's parameters for the form's fields. @param {HTMLFormElement} form */
 function queryOf(form) {
   const { at, ...query } = Object.fromEntries(new FormData(form));
-  const isPosition = query.from === "offset" || query.from === "time";
-  return { ...query, from: isPosition ? `${query.from}:${String(at).trim() || 0}` : query.from };
+  return { ...query, where: String(query.where).trim() || null, from: isPosition(query.from) ? `${query.from}:${String(at).trim() || 0}` : query.from };
 }
 
 /** The page's elements, and the search or download that is running. */
@@ -174,11 +190,13 @@ class View {
     this.topic = topic;
     this.hash = location.hash;
     this.form = searchForm(() => {
+      selectPosition(this.form);
       this.url.save();
       this.hash = location.hash;
       void this.search();
     });
     this.url = new UrlForm(this.form);
+    selectPosition(this.form);
     this.scan = new Scan(topic, {});
     /** Identifies the running job, which ends when this changes; `null` if none runs. @type {object | null} */
     this.job = null;

@@ -23,7 +23,7 @@ const disks = (node) => (node.directories ?? []).map((/** @type {any} */ directo
 /** @type {import("./show.js").Column[]} */
 export const nodeColumns = [
   { name: "Node", show: (row) => [`${row.id} `, row.is_controller && h("span", { class: "tag" }, "active controller")] },
-  { name: "State", show: state },
+  { name: "State", show: (row) => [state(row), row.cordoned && h("div", { title: "Accepts no new replicas" }, sign("warn", "cordoned"))] },
   { name: "Leader partitions", number: true, show: (row) => count(row.leads) },
   { name: "Requests", number: true, wide: true, show: (row) => rate(row.requests) },
   { name: "CPU", number: true, show: (row) => (row.cpu == null ? "–" : `${(100 * row.cpu).toFixed(1)} %`) },

@@ -5,7 +5,7 @@ import { charts } from "./charts.js";
 import { fill, h } from "./dom.js";
 import { withManualLinks } from "./manual.js";
 import { controllers, nodeColumns } from "./nodes.js";
-import { ago, bytes, count, figures, lag, link, missingGroups, rate, sign, table } from "./show.js";
+import { ago, bytes, count, figures, lag, link, missingGroups, notice, rate, sign, table } from "./show.js";
 
 /** @param {any} data */
 function marks({ marks, may_see_nodes: maySee }) {
@@ -17,6 +17,12 @@ function marks({ marks, may_see_nodes: maySee }) {
     h("span", null, withManualLinks(mark.sentence), " ", h("span", { class: "tag" }, mark.cause), " ", h("span", { class: "soft" },
       mark.node != null && `Node ${mark.node}`, mark.since && `, ${ago(mark.since)}`)))));
 }
+
+/** Planned work, which is not a health issue. @param {any} data */
+const maintenance = ({ cordoned_brokers: cordoned, reassigning_partitions: moving }) => [
+  cordoned.map((/** @type {number} */ id) => notice([`Node ${id} is cordoned and accepts no new replicas. To undo that, run `,
+    h("code", null, `ottla cluster uncordon ${id}`), "."])),
+  moving > 0 && notice([`${count(moving)} ${moving === 1 ? "partition is" : "partitions are"} being `, link("reassignments", "reassigned"), "."])];
 
 /** @param {any} data */
 const brokers = ({ brokers: all, brokers_up: up }) => (up < all ? `${count(up)} of ${count(all)}` : count(all));
@@ -38,9 +44,10 @@ export async function overview(place) {
     const data = await get("overview");
     const { traffic, busiest, behind } = data;
     const most = Math.max(...busiest.map((/** @type {any} */ one) => (one.bytes_in ?? 0) + (one.bytes_out ?? 0)));
+    const nodes = data.nodes.map((/** @type {any} */ node) => ({ ...node, cordoned: data.cordoned_brokers.includes(node.id) }));
     const isFirst = traffic.records_in == null;
     fill(place, h("h1", null, "Cluster ", h("small", null, data.cluster)),
-      marks(data),
+      marks(data), maintenance(data),
       figures([["Brokers", brokers(data)], ["Topics", withInternal(data.topics, data.internal_topics)],
         ["Partitions", withInternal(data.partitions, data.internal_partitions)],
         ["Consumer groups", count(data.groups)], ["Records in", rate(traffic.records_in)],
@@ -58,7 +65,7 @@ export async function overview(place) {
           { name: "State", show: (row) => row.state },
           { name: "Lag", number: true, show: lag },
         ], behind, { empty: data.unavailable_coordinators > 0 ? "No lag is known." : "No consumer group has lag." }))),
-      data.may_see_nodes && [h("h2", null, "Nodes"), table(nodeColumns, data.nodes), controllers(data.controllers)]);
+      data.may_see_nodes && [h("h2", null, "Nodes"), table(nodeColumns, nodes), controllers(data.controllers)]);
   };
   await refresh();
   return refresh;

@@ -1,16 +1,17 @@
 // The views of the topic list and of one topic.
 
-import { ApiError, get, part, post, remove } from "./api.js";
+import { get, part, post, remove } from "./api.js";
 import { readable } from "./config.js";
-import { field, numberOf, openForm, textOf } from "./dialog.js";
+import { field, numberOf, openForm, parsePairs, textOf } from "./dialog.js";
 import { fill, h } from "./dom.js";
+import { produceForm } from "./produce.js";
 import { bytes, count, figures, lag, link, listing, missingGroups, notice, rate, sign, span, table } from "./show.js";
 
 /** @param {any} row */
 const health = (row) => {
   if (row.leaderless > 0) return sign("bad", `${count(row.leaderless)} offline`);
   if (row.lacking > 0) return sign("warn", `${count(row.lacking)} under-replicated`);
-  return sign("good", "in sync");
+  return row.reassigning > 0 ? `${count(row.reassigning)} reassigning` : sign("good", "in sync");
 };
 
 /** @param {number | null} value @param {boolean} isUpperBound */
@@ -33,13 +34,6 @@ const retention = (row) => {
   const size = row.retention_bytes >= 0 && `${bytes(row.retention_bytes)} per partition`;
   return [span(row.retention_ms), size].filter(Boolean).join(", ");
 };
-
-/** Parses one name and value per line. @param {string} text @param {string} separator */
-const parsePairs = (text, separator) => text.split("\n").filter((line) => line.trim()).map((line) => {
-  const at = line.indexOf(separator);
-  if (at < 1) throw new ApiError(0, `Expected name${separator}value, but found “${line}”.`);
-  return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
-});
 
 const createTopic = () => openForm({
   title: "Create a topic",
@@ -139,32 +133,9 @@ const tiersOf = (rows) => [h("h2", null, "Tiered storage"), table([
   { name: "Segments to copy", number: true, wide: true, show: (row) => count(row.remote?.copy_lag_segments) },
 ], rows)];
 
-/** @param {string} topic */
-function writeRecord(topic) {
-  const status = h("div");
-  const submit = async (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    const text = (/** @type {string} */ name) => String(form.get(name) ?? "");
-    const partition = text("partition") === "" ? null : Number(text("partition"));
-    const value = form.get("none") ? null : text("value");
-    try {
-      if (value == null && text("value")) throw new ApiError(0, "A tombstone has no value; clear the value or the checkbox.");
-      const headers = parsePairs(text("headers"), ":");
-      await post(`topics/${part(topic)}/messages`, { partition, key: text("key") || null, value, headers });
-      fill(status, notice("Record produced."));
-    } catch (error) {
-      fill(status, notice(String(/** @type {Error} */ (error).message), true));
-    }
-  };
-  return h("details", null, h("summary", null, "Produce a record"), h("form", { submit },
-    h("div", { class: "bar" }, h("label", null, "Key", h("input", { name: "key", autocomplete: "off" })),
-      h("label", null, "Partition", h("input", { name: "partition", type: "number", min: 0, placeholder: "by key" }))),
-    h("label", null, "Value", h("textarea", { name: "value" })),
-    h("label", null, "Headers (one “name: value” per line)", h("textarea", { name: "headers", rows: 2 })),
-    h("label", { class: "check" }, h("input", { type: "checkbox", name: "none" }), "Tombstone (null value; deletes the key in a compacted topic)"),
-    h("button", { class: "main" }, "Produce"), status));
-}
+/** What a reassignment is doing to a partition. @param {any} row */
+const move = ({ adding, removing }) => adding.length + removing.length > 0 && h("div", null, link("reassignments", "reassigning"), ": ",
+  [adding.length > 0 && `adding node ${adding.join(", ")}`, removing.length > 0 && `removing node ${removing.join(", ")}`].filter(Boolean).join("; "));
 
 /** @type {import("./main.js").View} */
 export async function oneTopic(place, session, name) {
@@ -179,7 +150,7 @@ export async function oneTopic(place, session, name) {
         h("button", { class: "danger", click: () => purgeTopic(topic) }, "Purge…"),
         h("button", { class: "danger", click: () => deleteTopic(topic) }, "Delete…")]),
     figures([["Partitions", count(topic.partitions)], ["Replication factor", count(topic.replicas)],
-      ["Status", health(topic)], ["Records", records(data, topic.partitions)],
+      ["Status", health({ ...topic, reassigning: data.reassigning })], ["Records", records(data, topic.partitions)],
       [data.tiered ? "Local size, all replicas" : "Size, all replicas", bytes(topic.bytes)], ["Records in", rate(topic.records_in)],
       ["Bytes in", rate(topic.bytes_in, bytes)], ["Bytes out", rate(topic.bytes_out, bytes)]]));
     fill(rest, h("h2", null, "Consumer groups"), missingGroups(data), table([
@@ -196,7 +167,7 @@ export async function oneTopic(place, session, name) {
       { name: "Records", number: true, show: (row) => bounded(row.end == null ? null : row.end - row.start, data.records_is_upper_bound) },
       { name: "Offsets", number: true, wide: true, show: (row) => row.end != null && `${count(row.start)} to ${count(row.end)}` },
       { name: "Size on leader", number: true, wide: true, show: (row) => bytes(row.bytes) },
-      { name: "Issue", show: (row) => row.trouble && sign("warn", row.trouble) },
+      { name: "Status", show: (row) => [row.trouble && sign("warn", row.trouble), move(row)] },
     ], partitions.rows), h("p", { class: "soft footnote" }, COUNT_NOTE),
     data.tiered && tiersOf(partitions.rows),
     partitions.total > partitions.rows.length
@@ -205,6 +176,6 @@ export async function oneTopic(place, session, name) {
     return data;
   };
   const data = await refresh();
-  place.append(top, ...(session.may_change && data.may_write ? [writeRecord(name)] : []), rest);
+  place.append(top, ...(data.may_write ? [produceForm(name, session)] : []), rest);
   return async () => void (await refresh());
 }

@@ -13,7 +13,7 @@ pub(crate) mod topics;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use ottla_broker::Broker;
+use ottla_broker::{Broker, ForwardedClient};
 use serde::{Deserialize, Serialize};
 
 use crate::history::History;
@@ -49,6 +49,18 @@ pub trait Host: Send + Sync + 'static {
     /// The node's built-in schema registry, if it runs.
     #[doc(hidden)]
     fn schema_registry(&self) -> Option<Box<dyn ottla_schema::records::Source>> {
+        None
+    }
+
+    /// Sends a POST request to the built-in schema registry in a user's name, and blocks for the response body, or
+    /// the status and message of an error. `None` if the registry does not run.
+    #[doc(hidden)]
+    fn post_to_registry(
+        &self,
+        _client: &ForwardedClient,
+        _path: &str,
+        _body: Bytes,
+    ) -> Option<Result<Vec<u8>, (u16, String)>> {
         None
     }
 

@@ -108,6 +108,31 @@ impl Registry {
         Box::new(LocalSource(Arc::clone(self)))
     }
 
+    /// Handles a POST request of a client that the caller has authenticated, under that client's ACLs. Blocks the
+    /// calling thread. An error has an HTTP status and a message.
+    #[doc(hidden)]
+    pub fn post(
+        self: &Arc<Self>,
+        client: &ForwardedClient,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Vec<u8>, (u16, String)> {
+        let (this, client) = (Arc::clone(self), Some(client.clone()));
+        let request = Request::new("POST", path, body);
+        let execute =
+            async move { this.execute(Job { request: request?, client, _body_space: None }).await };
+        let (sender, response) = mpsc::channel();
+        self.runtime.get().map(|runtime| runtime.spawn(async move { sender.send(execute.await) }));
+        let late = |_| {
+            fail!(
+                Timeout,
+                "the schema registry did not respond in time; a change may still take effect"
+            )
+        };
+        let result = response.recv_timeout(READ_TIMEOUT).unwrap_or_else(late);
+        result.map_err(|error| (error.code.status(), error.message))
+    }
+
     async fn execute(self: &Arc<Self>, job: Job) -> Result<Vec<u8>> {
         if job.request.is_quick()
             && let Some(replica) = self.reader.cached()

@@ -148,6 +148,16 @@ impl Host for NodeStatus {
         self.registry.get().map(ottla_registry::Registry::source)
     }
 
+    #[cfg(feature = "schema-registry")]
+    fn post_to_registry(
+        &self,
+        client: &ottla_broker::ForwardedClient,
+        path: &str,
+        body: Bytes,
+    ) -> Option<Result<Vec<u8>, (u16, String)>> {
+        self.registry.get().map(|registry| registry.post(client, path, body))
+    }
+
     fn history(&self) -> Option<&ottla_console::History> {
         Some(&self.samples)
     }

@@ -1,0 +1,84 @@
+//! Encodes the key or value of a record to produce, with a schema of the registry.
+
+use axum::http::StatusCode;
+use ottla_schema::IsLate;
+use ottla_schema::records::{Encoder, LookupError, Source};
+
+use super::{Context, Handled, schemas};
+use crate::error::ApiError;
+
+/// The time limit for loading a schema and encoding with it.
+const TIMEOUT_MS: i64 = 5000;
+
+/// A key or value as the user entered it.
+#[derive(Clone, Copy)]
+pub(super) struct Field<'a> {
+    /// `key` or `value`.
+    pub(super) name: &'static str,
+    pub(super) text: Option<&'a str>,
+    /// `SUBJECT[@VERSION][#MESSAGE]`; empty for plain text, and `None` for the topic's subject if that exists.
+    pub(super) schema: Option<&'a str>,
+}
+
+pub(super) struct Encoded {
+    pub(super) bytes: Option<Vec<u8>>,
+    /// `SUBJECT@VERSION`; `None` for plain text and for null.
+    pub(super) schema: Option<String>,
+}
+
+/// Limits the time that a schema's references take together.
+struct TimedSource<'a> {
+    source: &'a dyn Source,
+    is_late: &'a (dyn Fn() -> bool + Sync),
+}
+
+impl Field<'_> {
+    pub(super) fn encode(self, ctx: Context<'_>, topic: &str) -> Handled<Encoded> {
+        let plain = || Encoded { bytes: self.text.map(Vec::from), schema: None };
+        let Some(text) = self.text.filter(|_| self.schema != Some("")) else { return Ok(plain()) };
+        let (name, default) = (self.name, format!("{topic}-{}", self.name));
+        let selector = self.schema.unwrap_or(&default);
+        let failed = |error: ApiError| {
+            let cause = error.message;
+            let message = format!(
+                "failed to encode the {name} with the schema {selector:.300}: {cause}; to write it \
+                 unencoded, select plain text (an empty {name}_schema)"
+            );
+            ApiError::new(error.status, message)
+        };
+        let (rest, message) = selector.rsplit_once('#').unwrap_or((selector, ""));
+        let versioned = rest.rsplit_once('@').filter(|(_, version)| schemas::is_version(version));
+        let (subject, version) = versioned.unwrap_or((rest, "latest"));
+        let found = match schemas::resolve(ctx, subject, version) {
+            Err(error) if error.status == StatusCode::NOT_FOUND && self.schema.is_none() => {
+                return Ok(plain());
+            }
+            found => found.map_err(failed)?,
+        };
+        let broker = &ctx.console.cluster.broker;
+        let deadline = broker.env().monotonic().plus_millis(TIMEOUT_MS);
+        let is_late = || broker.env().monotonic() >= deadline;
+        let source = TimedSource { source: schemas::source(ctx)?, is_late: &is_late };
+        let message = Some(message).filter(|message| !message.is_empty());
+        let encoder = Encoder::new(&source, &found.subject, Some(found.version), message)
+            .map_err(|error| failed(schemas::lookup_failed(error)))?;
+        let bytes = encoder
+            .encode(text, &is_late)
+            .map_err(|error| failed(ApiError::bad_request(error.to_string())))?;
+        Ok(Encoded {
+            bytes: Some(bytes),
+            schema: Some(format!("{}@{}", found.subject, found.version)),
+        })
+    }
+}
+
+impl Source for TimedSource<'_> {
+    fn get(&self, path: &str, _: IsLate<'_>) -> Result<Vec<u8>, LookupError> {
+        if (self.is_late)() {
+            return Err(LookupError::Unavailable(
+                "the schema registry did not respond in time".to_owned(),
+            ));
+        }
+        self.source.get(path, self.is_late)
+    }
+}

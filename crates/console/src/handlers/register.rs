@@ -1,0 +1,121 @@
+//! `POST schemas/{subject}`: checks a schema's compatibility, and registers it. The built-in registry handles both
+//! in the caller's name. An external registry would see only the node's login, so the console never writes to it.
+
+use axum::http::StatusCode;
+use ottla_schema::records::encode_subject;
+use ottla_schema::subject;
+use ottla_security::{Operation, Resource};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{Context, Handled};
+use crate::audit::{Action, Change};
+use crate::error::ApiError;
+
+/// The request body.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Draft {
+    schema: String,
+    schema_type: Option<String>,
+    #[serde(default)]
+    references: Vec<Value>,
+    /// Whether to register the schema. If false, the request only checks it.
+    #[serde(default)]
+    apply: bool,
+}
+
+#[derive(Serialize)]
+pub(super) struct Registration {
+    message: String,
+    /// The schema's id; `None` after a check.
+    id: Option<i32>,
+}
+
+#[derive(Deserialize)]
+struct Compatibility {
+    is_compatible: bool,
+    messages: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Registered {
+    id: i32,
+}
+
+pub(super) async fn handle(ctx: Context<'_>, name: &str) -> Handled<Registration> {
+    let draft: Draft = ctx.request.json()?;
+    let kind = draft.schema_type.as_deref().unwrap_or("AVRO");
+    let body = json!({"schema": draft.schema, "schemaType": kind, "references": draft.references});
+    let path = format!("subjects/{}/versions", encode_subject(name));
+    let check = || -> Handled<()> {
+        ctx.check(Operation::Write, Resource::Topic(subject::topic(name)))?;
+        let result: Compatibility =
+            post(ctx, &format!("compatibility/{path}?verbose=true"), &body)?;
+        if result.is_compatible {
+            return Ok(());
+        }
+        let reasons: Vec<_> = result.messages.iter().map(|message| reword(message)).collect();
+        Err(ApiError::new(
+            StatusCode::CONFLICT,
+            format!("the registry rejects the schema: {}", reasons.join("; ")),
+        ))
+    };
+    if !draft.apply {
+        return check()
+            .map(|()| Registration { message: "The schema is compatible.".to_owned(), id: None });
+    }
+    let change = Change {
+        api: "SCHEMA_REGISTRY",
+        resource: ("SUBJECT", name),
+        verb: ("register", "registered"),
+        object: format!("a schema for subject {name:?}"),
+        // Like the registry, do not log a rejection that quotes the schema.
+        has_secret: true,
+    };
+    let register = async {
+        check()?;
+        let Registered { id } = post(ctx, &path, &body)?;
+        Ok(Registration {
+            message: format!("The schema is registered with id {id}."),
+            id: Some(id),
+        })
+    };
+    ctx.change(Action::Administer(&change), register).await
+}
+
+fn post<T: DeserializeOwned>(ctx: Context<'_>, path: &str, body: &Value) -> Handled<T> {
+    let send = || {
+        ctx.console.cluster.host.post_to_registry(
+            &ctx.caller.identity,
+            path,
+            body.to_string().into(),
+        )
+    };
+    let response = ctx.console.has_builtin_registry.then(send).flatten().ok_or_else(|| {
+        let message = "the console registers schemas only in its node's built-in registry; use `ottla schema register`";
+        ApiError::new(StatusCode::CONFLICT, message)
+    })?;
+    let body = response.map_err(|(status, message)| {
+        ApiError::new(StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY), message)
+    })?;
+    super::schemas::parse(&body)
+}
+
+/// Turns a message in Confluent's notation into words.
+fn reword(message: &str) -> String {
+    let between =
+        |start: &str, end: &str| message.strip_suffix(end)?.split_once(start).map(|(_, text)| text);
+    between(", description:'", "'}")
+        .map(str::to_owned)
+        .or_else(|| {
+            between("{oldSchemaVersion: ", "}")
+                .map(|old| format!("it conflicts with version {old}"))
+        })
+        .or_else(|| {
+            between("{compatibility: '", "'}")
+                .map(|level| format!("the compatibility level is {level}"))
+        })
+        .unwrap_or_else(|| message.to_owned())
+}
