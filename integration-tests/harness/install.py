@@ -126,6 +126,7 @@ NEEDS = {
     "tiered-log-start": ["venv"],
     "tiered-stores": ["venv", "minio", "azurite"],
     "remote-restore": ["venv", "java", "minio"],
+    "degraded-tools": ["venv"],
     "remote-safety": ["venv", "minio"],
     "restore-sequences": ["venv"],
     "tiered-soak": ["venv", "java", "minio"],

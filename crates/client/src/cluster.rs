@@ -1,5 +1,6 @@
 //! The connections to a cluster: bootstrap, metadata, coordinator discovery and request routing.
 
+pub(crate) mod attempt;
 mod bootstrap;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,7 +85,8 @@ impl Cluster {
     pub async fn connect(target: Target) -> Outcome<Self> {
         let mut errors = Vec::new();
         for address in &target.brokers {
-            match Connection::open(address, target.timeout, &target.access).await {
+            let limit = target.attempt_timeout().filter(|_| target.brokers.len() > 1);
+            match target.open(address, limit).await {
                 Ok(connection) => {
                     let mut cluster = Self {
                         bootstrap: address.clone(),
@@ -146,25 +148,23 @@ impl Cluster {
 
     /// Returns the connection to an address, opening it if necessary.
     async fn connection(&mut self, address: &Address) -> Outcome<&mut Connection> {
-        if !self.connections.contains_key(address) {
-            let Target { timeout, access, .. } = &self.target;
-            let connection = Connection::open(address, *timeout, access).await?;
-            self.connections.insert(address.clone(), connection);
-        }
-        let lost = || Failure::Unreachable(format!("no connection to {address}"));
-        self.connections.get_mut(address).ok_or_else(lost)
+        let connection = match self.take_connection(address) {
+            Some(connection) => connection,
+            None => self.target.open(address, self.attempt_timeout()).await?,
+        };
+        Ok(self.connections.entry(address.clone()).or_insert(connection))
     }
 
     /// Returns the connection to a broker, opening it if necessary.
     pub async fn node(&mut self, id: i32) -> Outcome<&mut Connection> {
-        let address = self.nodes.get(&id).ok_or_else(|| self.broker_not_found(id))?.clone();
-        self.connection(&address).await.map_err(|failure| match failure {
-            Failure::Unreachable(why) => Failure::Unreachable(format!(
-                "failed to connect to broker {id} at its advertised address {address}: {why}; run \
-                 `ottla doctor` to diagnose"
-            )),
-            other => other,
-        })
+        let address = self.address_of(id)?;
+        self.connection(&address)
+            .await
+            .map_err(|failure| attempt::advertised(failure, id, &address))
+    }
+
+    pub(crate) fn address_of(&self, id: i32) -> Outcome<Address> {
+        self.nodes.get(&id).cloned().ok_or_else(|| self.broker_not_found(id))
     }
 
     /// Fails with the retriable `LEADER_NOT_AVAILABLE` unless the leader of `partitions` is a known broker.
@@ -251,29 +251,10 @@ impl Cluster {
 
     /// The version of `R` that is negotiated with the bootstrap broker.
     pub async fn connection_version<R: Request>(&mut self) -> Outcome<i16> {
-        self.connection(&self.bootstrap.clone()).await?.version::<R>(i16::MAX)
-    }
-
-    /// Sends a request. If a reused connection fails, reconnects once: brokers close idle connections. A
-    /// request that timed out is not resent, because the broker may have applied it.
-    async fn call_address<R: Request>(
-        &mut self,
-        address: &Address,
-        request: &R,
-        max: i16,
-    ) -> Outcome<R::Response> {
-        let mut may_retry = self.connections.contains_key(address);
-        let deadline = self.deadline();
-        loop {
-            let response = self.connection(address).await?.call(request, max).await;
-            if !matches!(response, Err(Failure::Unreachable(_))) {
-                return response;
-            }
-            self.connections.remove(address);
-            if !std::mem::take(&mut may_retry) || Instant::now() >= deadline {
-                return response;
-            }
+        if let Some(cached) = self.connections.get(&self.bootstrap) {
+            return cached.version::<R>(i16::MAX);
         }
+        self.connection(&self.bootstrap.clone()).await?.version::<R>(i16::MAX)
     }
 
     /// The addresses for a later bootstrap: the current bootstrap broker, the other brokers, and the
@@ -360,6 +341,24 @@ impl Cluster {
     /// partitions to get a leader.
     pub async fn topics(&mut self, names: &[String]) -> Outcome<Vec<MetadataResponseTopic>> {
         self.topics_awaiting(names, |_, _| true).await
+    }
+
+    /// Like [`Self::topics`], for a caller that needs no leader.
+    #[doc(hidden)]
+    pub async fn topics_without_waiting(
+        &mut self,
+        names: &[String],
+    ) -> Outcome<Vec<MetadataResponseTopic>> {
+        self.topics_awaiting(names, |_, _| false).await
+    }
+
+    /// Like [`Self::topic`], for a caller that needs no leader.
+    #[doc(hidden)]
+    pub async fn topic_without_waiting(&mut self, name: &str) -> Outcome<MetadataResponseTopic> {
+        self.topics_without_waiting(&[name.to_owned()])
+            .await?
+            .pop()
+            .ok_or_else(|| topic_not_found(name))
     }
 
     /// Like [`Self::topics`], but waits only for the partitions that `is_needed` selects by topic and index.
@@ -458,7 +457,7 @@ impl Cluster {
     /// Lists all partitions of the topics.
     pub async fn partitions_of(&mut self, topics: &[String]) -> Outcome<Vec<TopicPartition>> {
         let mut all = Vec::new();
-        for topic in self.topics(topics).await? {
+        for topic in self.topics_without_waiting(topics).await? {
             let name = topic.name.as_deref().unwrap_or_default();
             let indexes = topic.partitions.iter().map(|part| part.partition_index);
             all.extend(indexes.map(|index| TopicPartition::new(name, index)));
@@ -496,6 +495,34 @@ impl Cluster {
         }
     }
 
+    /// Sends a request to every broker. After a retriable failure, it looks the brokers up and asks all again,
+    /// because the others take over from one that has failed.
+    pub(crate) async fn call_all<R: Request>(
+        &mut self,
+        request: &R,
+        what: &str,
+        error_code: fn(&R::Response) -> i16,
+    ) -> Outcome<Vec<(i32, R::Response)>> {
+        let mut is_retry = false;
+        crate::retry_until(self.deadline(), async || {
+            if std::mem::replace(&mut is_retry, true) {
+                self.metadata(Some(&[])).await?;
+            }
+            let mut responses = Vec::new();
+            for id in self.nodes.clone().into_keys() {
+                let response = self.call_broker(id, request, i16::MAX).await?;
+                check(
+                    format_args!("failed to list the {what} of broker {id}"),
+                    error_code(&response),
+                    None,
+                )?;
+                responses.push((id, response));
+            }
+            Ok(responses)
+        })
+        .await
+    }
+
     /// Drops a cached coordinator, so that the next request looks it up again.
     pub fn invalidate_coordinator(&mut self, kind: Coordinator, key: &str) {
         self.coordinators.remove(&(kind, key.to_owned()));
@@ -521,10 +548,12 @@ impl Cluster {
                 Ok(response) => is_retriable_code(error_code(response)),
                 Err(failure) => matches!(failure, Failure::Unreachable(_)),
             };
+            if should_retry {
+                self.invalidate_coordinator(kind, key);
+            }
             if !should_retry || Instant::now() >= deadline {
                 return response;
             }
-            self.invalidate_coordinator(kind, key);
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }

@@ -118,6 +118,12 @@ impl Connection {
         Ok(connection)
     }
 
+    /// Whether the broker has closed this idle connection.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.in_flight_count == 0
+            && matches!(&self.link, Link::Socket(client) if client.is_closed())
+    }
+
     /// Sets the `client.id` of later requests.
     pub(crate) fn set_client_id(&mut self, id: &str) {
         self.client_id = id.into();

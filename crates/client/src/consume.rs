@@ -1,5 +1,7 @@
 //! Fetches records of partitions from their leaders.
 
+mod pipeline;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -13,11 +15,13 @@ use ottla_protocol::records::{
     BatchView, Record, RecordError, TimestampType, WalkLimits, batches, records, upconvert_all,
 };
 
+#[doc(hidden)]
+pub use self::pipeline::Pipeline;
 use crate::aborted::Aborted;
 use crate::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::failure::{Failure, Outcome, check};
 use crate::partition::topic_entries;
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable_leader_failure};
+use crate::{Cluster, Connection, RETRY_PAUSE, TopicPartition, is_retriable_leader_failure};
 
 /// The last version of Fetch that names topics instead of using ids.
 const FETCH_MAX: i16 = 12;
@@ -111,6 +115,9 @@ pub struct Fetcher {
     pub positions: BTreeMap<TopicPartition, i64>,
     /// The settings of later fetches.
     pub settings: FetchSettings,
+    /// The offsets from which no record is delivered.
+    #[doc(hidden)]
+    pub ends: BTreeMap<TopicPartition, i64>,
     isolation: IsolationLevel,
     leaders: BTreeMap<i32, Vec<TopicPartition>>,
     /// The start of the current run of failures; `None` after a poll in which every partition succeeded.
@@ -121,7 +128,14 @@ impl Fetcher {
     /// Creates a fetcher that starts at the given offsets.
     pub fn new(positions: BTreeMap<TopicPartition, i64>, isolation: IsolationLevel) -> Self {
         let settings = FetchSettings::default();
-        Self { positions, settings, isolation, leaders: BTreeMap::new(), failing_since: None }
+        Self {
+            positions,
+            settings,
+            ends: BTreeMap::new(),
+            isolation,
+            leaders: BTreeMap::new(),
+            failing_since: None,
+        }
     }
 
     /// Also fetches these partitions, from the given offsets.
@@ -137,6 +151,13 @@ impl Fetcher {
         if self.positions.len() < before {
             self.leaders.clear();
         }
+    }
+
+    /// Stops fetching the partitions that have reached their end.
+    #[doc(hidden)]
+    pub fn remove_ended(&mut self) {
+        self.positions
+            .retain(|partition, at| self.ends.get(partition).is_none_or(|end| *at < *end));
     }
 
     /// Fetches once from every leader and passes the records to `sink`. Brokers wait up to `wait` for
@@ -177,7 +198,10 @@ impl Fetcher {
             self.leaders = cluster.find_leaders(&partitions, false).await?;
         }
         let mut parts = Vec::new();
-        for response in self.fetch(cluster, wait).await {
+        let call = |partitions: &[TopicPartition], connection| {
+            fetch(connection, self.request(partitions.iter(), wait))
+        };
+        for response in cluster.call_leaders(&self.leaders, None, call).await {
             match response {
                 Ok(response) => parts.extend(partition_data(response).map(Ok)),
                 Err(failure) => parts.push(Err(failure)),
@@ -201,31 +225,12 @@ impl Fetcher {
         result
     }
 
-    /// Sends a request to every leader, and then reads the responses.
-    async fn fetch(&self, cluster: &mut Cluster, wait: Duration) -> Vec<Outcome<FetchResponse>> {
-        let mut sent = Vec::new();
-        for (&leader, partitions) in &self.leaders {
-            let send = async {
-                cluster.check_leader(leader, partitions)?;
-                cluster.node(leader).await?.send(&self.request(partitions, wait), FETCH_MAX).await
-            };
-            sent.push((leader, send.await));
-        }
-        let mut responses = Vec::new();
-        for (leader, in_flight) in sent {
-            let receive = async {
-                let in_flight = in_flight?;
-                let response =
-                    cluster.node(leader).await?.receive::<FetchRequest>(in_flight).await?;
-                check("Fetch", response.error_code, None).map(|()| response)
-            };
-            responses.push(receive.await.inspect_err(|_| cluster.disconnect_broker(leader)));
-        }
-        responses
-    }
-
-    fn request(&self, partitions: &[TopicPartition], wait: Duration) -> FetchRequest {
-        let wanted = partitions.iter().filter_map(|p| Some((p, *self.positions.get(p)?)));
+    fn request<'a>(
+        &self,
+        partitions: impl Iterator<Item = &'a TopicPartition>,
+        wait: Duration,
+    ) -> FetchRequest {
+        let wanted = partitions.filter_map(|p| Some((p, *self.positions.get(p)?)));
         let partition = |partition, fetch_offset| FetchPartition {
             partition,
             fetch_offset,
@@ -256,17 +261,23 @@ impl Fetcher {
             check(format_args!("failed to fetch from {partition}"), part.error_code, None)?;
             return self.deliver_records(partition, &part, sink);
         };
-        let position = self.positions.get(partition).copied().unwrap_or(-1);
-        // A timestamp after the last record has no offset.
-        for spec in [reset, OffsetSpec::Latest] {
-            let found = cluster.list_offsets(&[(partition.clone(), spec)], self.isolation).await?;
-            if let Some(&Some(start)) = found.get(partition) {
-                sink.on_out_of_range(partition, position..start)?;
-                self.positions.insert(partition.clone(), start);
-                break;
-            }
+        let start = reset_offset(cluster, partition, reset, self.isolation).await?;
+        self.reset(partition, start, sink).map(|()| Next::More)
+    }
+
+    /// Continues a partition whose position is out of range at `start`.
+    #[doc(hidden)]
+    pub fn reset(
+        &mut self,
+        partition: &TopicPartition,
+        start: Option<i64>,
+        sink: &mut impl Sink,
+    ) -> Outcome {
+        if let Some((position, start)) = self.positions.get_mut(partition).zip(start) {
+            sink.on_out_of_range(partition, *position..start)?;
+            *position = start;
         }
-        Ok(Next::More)
+        Ok(())
     }
 
     fn deliver_records(
@@ -278,6 +289,7 @@ impl Fetcher {
         let bytes = part.records.as_ref().and_then(Records::as_bytes);
         let Some(bytes) = bytes else { return Ok(Next::More) };
         let Some(position) = self.positions.get_mut(partition) else { return Ok(Next::More) };
+        let end = self.ends.get(partition).copied().unwrap_or(i64::MAX);
         let mut aborted = Aborted::new(part.aborted_transactions.as_deref());
         let corrupt = |why: &dyn std::fmt::Display| Failure::Failed(format!("{partition}: {why}"));
         let limits = WalkLimits { inflated_bytes_max: sink.inflated_bytes_max() };
@@ -291,13 +303,42 @@ impl Fetcher {
                 IsolationLevel::ReadCommitted => aborted.skips(&batch, &LIMITS),
                 IsolationLevel::ReadUncommitted => batch.header().is_control(),
             };
-            if !skips && deliver_batch(partition, &batch, position, sink)? == Next::Enough {
+            if !skips && deliver_batch(partition, &batch, position, end, sink)? == Next::Enough {
                 return Ok(Next::Enough);
             }
-            *position = (*position).max(batch.header().next_offset().0);
+            *position = (*position).max(batch.header().next_offset().0.min(end));
+            if *position >= end {
+                break;
+            }
         }
         Ok(Next::More)
     }
+}
+
+/// Looks up where a partition continues after its position was out of range.
+#[doc(hidden)]
+pub async fn reset_offset(
+    cluster: &mut Cluster,
+    partition: &TopicPartition,
+    reset: OffsetSpec,
+    isolation: IsolationLevel,
+) -> Outcome<Option<i64>> {
+    // A timestamp after the last record has no offset.
+    for spec in [reset, OffsetSpec::Latest] {
+        let found = cluster.list_offsets(&[(partition.clone(), spec)], isolation).await?;
+        if let Some(&Some(start)) = found.get(partition) {
+            return Ok(Some(start));
+        }
+    }
+    Ok(None)
+}
+
+async fn fetch(
+    mut connection: Connection,
+    request: FetchRequest,
+) -> Outcome<(Connection, FetchResponse)> {
+    let response = connection.call(&request, FETCH_MAX).await?;
+    check("Fetch", response.error_code, None).map(|()| (connection, response))
 }
 
 fn partition_data(
@@ -313,6 +354,7 @@ fn deliver_batch(
     partition: &TopicPartition,
     batch: &BatchView<'_>,
     position: &mut i64,
+    end: i64,
     sink: &mut impl Sink,
 ) -> Outcome<Next> {
     let kind = batch.header().timestamp_type();
@@ -326,7 +368,7 @@ fn deliver_batch(
             break;
         }
         let record = record.map_err(corrupt)?;
-        if record.offset.0 < *position {
+        if !(*position..end).contains(&record.offset.0) {
             continue;
         }
         // Advance only after the sink succeeds, so that a failed write is not committed as consumed.

@@ -4,7 +4,8 @@
 //! [`produce`], [`consume`] and [`member`] are the producer and the consumer, and [`share`] is the share consumer.
 //!
 //! Every call has a deadline (`--timeout-ms`). Retriable errors, such as a leader change or a coordinator
-//! that is still loading, are retried with a pause until then.
+//! that is still loading, are retried with a pause until then. An attempt that another broker can repeat gets
+//! only part of that time.
 
 #![allow(clippy::disallowed_methods, reason = "a client reads clocks and files")]
 
@@ -17,6 +18,8 @@ mod compat;
 mod connection;
 pub mod consume;
 pub mod failure;
+#[doc(hidden)]
+pub mod filter;
 pub mod http;
 mod https;
 pub mod java;

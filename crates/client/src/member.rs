@@ -22,11 +22,14 @@ use ottla_protocol::{ByteString, ErrorCode};
 pub use self::assignor::Assignor;
 use self::assignor::{PartitionCounts, Subscriber};
 use self::consumer_protocol::Reconciliation;
+use crate::cluster::attempt::within;
 #[allow(deprecated, reason = "a released name")]
 pub use crate::compat::read_blob;
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::partition::{expand, index_entries};
-use crate::{Cluster, Connection, Coordinator, RETRY_PAUSE, TopicPartition, is_retriable, millis};
+use crate::{
+    Cluster, Connection, Coordinator, RETRY_PAUSE, Target, TopicPartition, is_retriable, millis,
+};
 
 const PROTOCOL_TYPE: &str = "consumer";
 /// The highest JoinGroup and SyncGroup versions used. Later ones add fields that this member does not handle.
@@ -280,7 +283,9 @@ impl Member {
         };
         if must_rejoin.as_ref().is_err_and(is_retriable) {
             self.connection = None;
-            return Ok(true);
+            cluster.invalidate_coordinator(Coordinator::Group, &self.group);
+            // The next coordinator still knows the member, so the assignment holds for a session.
+            return Ok(self.last_heartbeat.elapsed() >= self.settings.session_timeout);
         }
         must_rejoin
     }
@@ -294,7 +299,9 @@ impl Member {
             ..Default::default()
         };
         let code = self.call(cluster, &request, 3).await?.error_code;
-        self.last_heartbeat = Instant::now();
+        if !crate::is_retriable_code(code) {
+            self.last_heartbeat = Instant::now();
+        }
         if self.should_rejoin(code, &ByteString::new()) {
             return Ok(true);
         }
@@ -304,7 +311,7 @@ impl Member {
     /// Leaves the group, so that the other members need not wait for the session timeout. A static member keeps
     /// its partitions until that timeout.
     pub async fn leave(mut self, cluster: &mut Cluster) -> Outcome {
-        // Drop the connection: it may have an unread response from a cancelled call.
+        // Drop the connection: the coordinator may have moved since the last heartbeat.
         self.connection = None;
         if self.id.is_empty() {
             return Ok(());
@@ -329,22 +336,25 @@ impl Member {
         request: &R,
         max: i16,
     ) -> Outcome<R::Response> {
-        let connection = match &mut self.connection {
-            Some(connection) => connection,
-            closed => {
-                // The coordinator may have moved since the last connection.
-                cluster.invalidate_coordinator(Coordinator::Group, &self.group);
-                let id = cluster.coordinator(Coordinator::Group, &self.group).await?;
-                let address = cluster.nodes.get(&id).ok_or_else(|| cluster.broker_not_found(id))?;
-                let timeout = self.settings.rebalance_timeout + cluster.target.timeout;
-                closed.insert(Connection::open(address, timeout, &cluster.target.access).await?)
-            }
+        let limit = cluster.attempt_timeout().or(Some(cluster.target.timeout));
+        let mut connection = if let Some(open) = self.connection.take().filter(|it| !it.is_closed())
+        {
+            open
+        } else {
+            // The coordinator may have moved since the last connection.
+            cluster.invalidate_coordinator(Coordinator::Group, &self.group);
+            let id = cluster.coordinator(Coordinator::Group, &self.group).await?;
+            let timeout = self.settings.rebalance_timeout + cluster.target.timeout;
+            let (address, target) =
+                (cluster.address_of(id)?, Target { timeout, ..cluster.target.clone() });
+            target.open(&address, limit).await?
         };
-        let response = connection.call(request, max).await;
-        if response.is_err() {
-            self.connection = None;
-        }
-        response
+        // Only JoinGroup waits for the other members.
+        let (limit, address) =
+            (limit.filter(|_| R::KEY != JoinGroupRequest::KEY), connection.address.clone());
+        let response = within(limit, &address, connection.call(request, max)).await?;
+        self.connection = Some(connection);
+        Ok(response)
     }
 }
 

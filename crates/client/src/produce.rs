@@ -4,6 +4,7 @@ mod batch;
 mod partitioner;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::ErrorCode;
@@ -22,7 +23,8 @@ pub use crate::compat::Produce;
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::partition::topic_entries;
 use crate::{
-    Cluster, RETRY_PAUSE, TopicPartition, check_topic, is_retriable, is_retriable_leader_failure,
+    Cluster, Connection, RETRY_PAUSE, TopicPartition, check_topic, is_retriable,
+    is_retriable_leader_failure,
 };
 
 /// The last version of Produce that names topics instead of using ids.
@@ -74,6 +76,8 @@ pub struct ProducerSettings {
     pub topic_wait: Option<Duration>,
     /// Receives the error for oversized or invalid records, after which the producer continues; `None` fails.
     pub on_rejected: Option<fn(&Failure)>,
+    /// Whether to keep the offsets of acknowledged batches for [`Producer::take_offsets`].
+    pub keeps_offsets: bool,
 }
 
 impl Default for ProducerSettings {
@@ -91,6 +95,7 @@ impl Default for ProducerSettings {
             metadata_age_max: Duration::from_secs(5),
             topic_wait: None,
             on_rejected: None,
+            keeps_offsets: false,
         }
     }
 }
@@ -112,6 +117,7 @@ pub struct Producer {
     pub sent: u64,
     /// The number of records skipped after [`ProducerSettings::on_rejected`].
     pub rejected: u64,
+    offsets: Vec<(TopicPartition, Range<i64>)>,
 }
 
 /// The position of a partition's first unacknowledged batch.
@@ -155,6 +161,7 @@ impl Producer {
             batch_bytes: settings.batch_bytes.unwrap_or(default_bytes),
             sent: 0,
             rejected: 0,
+            offsets: Vec::new(),
         })
     }
 
@@ -232,6 +239,11 @@ impl Producer {
             }
         }
         Ok(())
+    }
+
+    /// Returns the offsets that brokers have reported since the last call, one range for each batch.
+    pub fn take_offsets(&mut self) -> Vec<(TopicPartition, Range<i64>)> {
+        std::mem::take(&mut self.offsets)
     }
 
     fn advances_at_flush(&self) -> bool {
@@ -324,11 +336,16 @@ impl Producer {
             // The topic was deleted: let the broker create it again.
             cluster.topic_metadata(&Vec::from_iter(self.topics.keys().cloned()), true).await?;
         }
-        let mut errors = Vec::new();
-        for (leader, partitions) in leaders? {
+        let (leaders, mut errors) = (leaders?, Vec::new());
+        // Without idempotence, repeating a slow request can write duplicates.
+        let (limit, timeout_ms) = (self.id.and(cluster.attempt_timeout()), cluster.timeout_ms());
+        let call = |partitions: &[TopicPartition], connection| {
             let batches = partitions.iter().filter_map(|p| Some((p, pending.get(p)?.front()?)));
-            let request = self.request(cluster, batches);
-            match call_leader(cluster, leader, &partitions, &request).await {
+            call_leader(connection, partitions.to_vec(), self.request(timeout_ms, batches))
+        };
+        let responses = cluster.call_leaders(&leaders, limit, call).await;
+        for (partitions, response) in leaders.values().zip(responses) {
+            match response {
                 Ok(results) => {
                     for (partition, result) in partitions.iter().zip(results) {
                         let Some(queue) = pending.get_mut(partition) else { continue };
@@ -347,10 +364,14 @@ impl Producer {
         &mut self,
         partition: &TopicPartition,
         queue: &mut VecDeque<Batch>,
-        result: Outcome,
+        result: Outcome<i64>,
     ) -> Outcome {
         use ErrorCode::{InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge};
-        let Some(batch) = queue.pop_front() else { return result };
+        let Some(batch) = queue.pop_front() else { return result.map(drop) };
+        if let (true, &Ok(base @ 0..)) = (self.settings.keeps_offsets, &result) {
+            self.offsets
+                .push((partition.clone(), base..base.saturating_add_unsigned(batch.count as u64)));
+        }
         let Err(failure) = result else {
             let sequence = &mut self.sequences.entry(partition.clone()).or_default().next;
             *sequence = sequence_plus(*sequence, i32::try_from(batch.count).unwrap_or(i32::MAX));
@@ -385,7 +406,7 @@ impl Producer {
 
     fn request<'a>(
         &self,
-        cluster: &Cluster,
+        timeout_ms: i32,
         batches: impl Iterator<Item = (&'a TopicPartition, &'a Batch)>,
     ) -> ProduceRequest {
         let partition = |index, batch: &Batch| PartitionProduceData {
@@ -397,7 +418,7 @@ impl Producer {
             |name, partition_data| TopicProduceData { name, partition_data, ..Default::default() };
         ProduceRequest {
             acks: self.config.acks,
-            timeout_ms: cluster.timeout_ms(),
+            timeout_ms,
             topic_data: topic_entries(batches, partition, topic),
             ..Default::default()
         }
@@ -412,26 +433,26 @@ fn is_sequence_lost(failure: &Failure) -> bool {
     )
 }
 
-/// Sends a request, and returns the result for each of its `partitions`.
+/// Sends a request, and returns the base offset for each of its `partitions`; -1 if that is unknown.
 async fn call_leader(
-    cluster: &mut Cluster,
-    leader: i32,
-    partitions: &[TopicPartition],
-    request: &ProduceRequest,
-) -> Outcome<Vec<Outcome>> {
-    cluster.check_leader(leader, partitions)?;
+    mut connection: Connection,
+    partitions: Vec<TopicPartition>,
+    request: ProduceRequest,
+) -> Outcome<(Connection, Vec<Outcome<i64>>)> {
     if request.acks == 0 {
-        let sent = cluster.node(leader).await?.send_one_way(request, PRODUCE_MAX).await;
-        sent.inspect_err(|_| cluster.disconnect_broker(leader))?;
-        return Ok(partitions.iter().map(|_| Ok(())).collect());
+        connection.send_one_way(&request, PRODUCE_MAX).await?;
+        return Ok((connection, partitions.iter().map(|_| Ok(-1)).collect()));
     }
-    let response = cluster.call_broker(leader, request, PRODUCE_MAX).await?;
+    let response = connection.call(&request, PRODUCE_MAX).await?;
     let found: BTreeMap<_, _> = partition_responses(&response).collect();
     let result = |partition| match found.get(partition) {
-        Some(part) => check_acknowledged(partition, part),
-        None => Err(failed(format_args!("broker {leader} returned no result for {partition}"))),
+        Some(part) => check_acknowledged(partition, part).map(|()| part.base_offset),
+        None => {
+            Err(failed(format_args!("{} returned no result for {partition}", connection.address)))
+        }
     };
-    Ok(partitions.iter().map(result).collect())
+    let results = partitions.iter().map(result).collect();
+    Ok((connection, results))
 }
 
 async fn producer_id(cluster: &mut Cluster) -> Outcome<(ProducerId, ProducerEpoch)> {

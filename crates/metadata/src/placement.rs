@@ -21,7 +21,7 @@ pub enum PlacementError {
     /// The replication factor exceeds the number of usable brokers.
     #[error(
         "replication factor {wanted} is greater than the number of registered brokers \
-         ({registered})"
+         ({registered}), not counting cordoned ones"
     )]
     TooFewBrokers {
         /// The replication factor.

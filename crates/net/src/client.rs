@@ -187,6 +187,16 @@ impl Client {
         self.socket().peer_addr().ok()
     }
 
+    /// Whether the peer has closed the connection. Call it only while no response is expected: any input then counts
+    /// as the end, because TLS announces that with a record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        let peeked =
+            socket2::SockRef::from(self.socket()).peek(&mut [std::mem::MaybeUninit::uninit()]);
+        !peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
+
     fn socket(&self) -> &TcpStream {
         match &self.stream {
             Stream::Plain(stream) => stream.get_ref(),

@@ -72,7 +72,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("client.id config.providers", ALL, Text, Applied, ""),
     row("default.api.timeout.ms", &[Admin], INT, Applied, "Also limits the wait for the first broker"),
     row("default.api.timeout.ms", CONSUMERS, INT, Harmless, "`request.timeout.ms` limits each operation"),
-    row("request.timeout.ms", &[Admin], INT, Applied, "Only raises the default of `default.api.timeout.ms`"),
+    row("request.timeout.ms", &[Admin], INT, Applied, "Limits an attempt that another broker can repeat, and raises the default of `default.api.timeout.ms`"),
     row("request.timeout.ms", &[Producer, Consumer, Share], INT, Applied, ""),
     row("retries", &[Admin], INT, Harmless, "Retries end at the timeout"),
     row("retry.backoff.ms", &[Admin, Consumer, Share], LONG, Harmless, "Only paces retries"),

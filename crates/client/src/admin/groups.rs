@@ -91,12 +91,9 @@ impl Cluster {
 
     /// Lists the groups of all coordinators, sorted by id.
     pub async fn list_groups(&mut self) -> Outcome<Vec<ListedGroup>> {
-        let mut groups = Vec::new();
-        for id in self.nodes.clone().into_keys() {
-            let listed =
-                crate::retry_until(self.deadline(), async || self.list_groups_of(id).await);
-            groups.extend(listed.await?);
-        }
+        let responses =
+            self.call_all(&ListGroupsRequest::default(), "groups", |it| it.error_code).await?;
+        let mut groups: Vec<_> = responses.into_iter().flat_map(|(_, it)| it.groups).collect();
         groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
         groups.dedup_by(|a, b| a.group_id == b.group_id);
         Ok(groups)

@@ -81,7 +81,7 @@ impl Cluster {
         loop {
             let mut errors = BTreeMap::new();
             let partitions: Vec<_> = pending.keys().cloned().collect();
-            for (leader, partitions) in self.leaders(&partitions).await? {
+            for (leader, partitions) in self.find_leaders(&partitions, false).await? {
                 let specs = partitions.iter().filter_map(|p| Some((p, *pending.get(p)?)));
                 let request = build_request(specs, isolation);
                 if !self.nodes.contains_key(&leader) {

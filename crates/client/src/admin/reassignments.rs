@@ -43,7 +43,11 @@ impl Cluster {
             timeout_ms: self.timeout_ms(),
             ..Default::default()
         };
-        let response = self.call_controller(&request, i16::MAX).await?;
+        // In KRaft any broker forwards this, and the one that the metadata names may be frozen.
+        let mut response = self.call_any(&request).await?;
+        if response.error_code == ottla_protocol::ErrorCode::NotController.code() {
+            response = self.call_controller(&request, i16::MAX).await?;
+        }
         let message = response.error_message.as_deref();
         check("ListPartitionReassignments", response.error_code, message)?;
         let partitions = response.topics.into_iter().flat_map(|topic| {

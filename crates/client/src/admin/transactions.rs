@@ -63,13 +63,7 @@ impl Cluster {
             ..Default::default()
         };
         let mut all = Vec::new();
-        for id in self.nodes.clone().into_keys() {
-            let response = crate::retry_until(self.deadline(), async || {
-                let response = self.call_broker(id, &request, i16::MAX).await?;
-                let what = format_args!("failed to list the transactions of broker {id}");
-                check(what, response.error_code, None).map(|()| response)
-            });
-            let response = response.await?;
+        for (id, response) in self.call_all(&request, "transactions", |it| it.error_code).await? {
             if let (Some(state), false) = (&state, response.unknown_state_filters.is_empty()) {
                 return Err(Failure::Usage(format!(
                     "unknown transaction state {state}: expected Empty, Ongoing, PrepareCommit, \

@@ -25,6 +25,8 @@ pub struct Access {
     pub(crate) dial: Option<Arc<dyn Connector>>,
     /// The `client.id`; `None` for [`CLIENT_ID`](crate::CLIENT_ID).
     pub(crate) client_id: Option<String>,
+    /// The `request.timeout.ms`; `None` derives it from the timeout of an operation.
+    pub(crate) request_timeout: Option<std::time::Duration>,
 }
 
 /// The SASL mechanism and the source of its credentials.
@@ -78,6 +80,13 @@ impl Access {
     #[must_use]
     pub fn with_client_id(self, id: Option<&str>) -> Self {
         Self { client_id: id.map(str::to_owned), ..self }
+    }
+
+    /// Sets the time limit of one attempt.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_request_timeout(self, request_timeout: Option<std::time::Duration>) -> Self {
+        Self { request_timeout, ..self }
     }
 
     /// Returns the same settings without SASL.
@@ -177,8 +186,8 @@ fn password(mechanism: Mechanism, settings: &Properties) -> Result<Credentials, 
             format!("sasl.jaas.config: {error}: add {}=\"...\" before the semicolon", error.option)
         });
     }
-    let of_librdkafka = |name: &str| settings.get(name).filter(|text| !text.is_empty());
-    match (of_librdkafka("sasl.username"), of_librdkafka("sasl.password")) {
+    let password = settings.get("sasl.password").filter(|text| !text.is_empty());
+    match (settings.first(&["sasl.username"]), password) {
         (Some(user), Some(password)) => Ok(Credentials::Password {
             user: user.to_owned(),
             // A config provider returns a file with its final newline, which a container's node removes too.
@@ -220,7 +229,8 @@ fn kerberos_user(settings: &Properties) -> Result<kerberos::User, String> {
         let user = kerberos::User::from_module(&module, service, tickets);
         return user.map_err(|error| format!("sasl.jaas.config: {error}"));
     }
-    match (settings.get("sasl.kerberos.keytab"), settings.get("sasl.kerberos.principal")) {
+    match (settings.first(&["sasl.kerberos.keytab"]), settings.first(&["sasl.kerberos.principal"]))
+    {
         (Some(keytab), Some(principal)) => {
             Ok(kerberos::User::from_keytab(Some(keytab), principal, service, tickets))
         }
@@ -265,7 +275,7 @@ mod tests {
         let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
         for text in [
             format!("{PLAIN}sasl.jaas.config={module} required username=\"alice\" password=\"p\";\n"),
-            format!("{PLAIN}sasl.username=alice\nsasl.password=p\n"),
+            format!("{PLAIN}sasl.username=alice \nsasl.password=p\n"),
             "security.protocol=sasl_plaintext\nsasl.mechanisms=SCRAM-SHA-512\nsasl.username=alice\n\
              sasl.password=p\n"
                 .to_owned(),

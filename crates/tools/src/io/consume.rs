@@ -1,5 +1,7 @@
 //! The consumer loop of the commands that read topics, with or without a group.
 
+mod delivery;
+mod positions;
 mod subscription;
 
 use std::collections::BTreeSet;
@@ -7,37 +9,27 @@ use std::time::{Duration, Instant};
 
 use ottla_protocol::ErrorCode;
 
+use self::delivery::Delivery;
+pub(crate) use self::positions::{End, Start};
+use self::positions::{end_positions, start_positions};
 use self::subscription::Resolved;
 pub(crate) use self::subscription::Subscription;
-use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
-use crate::client::consume::{FetchSettings, Fetcher, Next, Sink};
+use crate::client::admin::offsets::IsolationLevel;
+use crate::client::consume::{FetchSettings, Sink, reset_offset};
 use crate::client::member::{Member, MemberSettings};
 use crate::client::{Cluster, TopicPartition, is_retriable};
-use crate::failure::{Failure, Outcome, check, failed, print_error};
+use crate::failure::{Failure, Outcome, check, print_error};
 use crate::io::offsets_file::Offsets;
 use crate::runtime::until_signal;
 
-/// The pause after a failure, and while there is nothing to fetch.
+/// The time between two updates of the assignment, in which the consumer only delivers records.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The maximum age of the metadata while a subscription has a missing topic or no partitions.
 const INCOMPLETE_AGE_MAX: Duration = Duration::from_millis(500);
+/// How long after [`Stop::Idle`] a leader may still confirm that it has no records.
+const IDLE_GRACE: Duration = Duration::from_secs(5);
 /// How long a failure lasts before the consumer warns of it.
 const WARN_AFTER: Duration = Duration::from_secs(2);
-
-/// The start position in each partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Start {
-    Earliest,
-    Latest,
-    /// This offset, or the nearest existing one.
-    Offset(i64),
-    /// An offset if a partition has reached it, and otherwise a time.
-    OffsetOrTime(i64),
-    /// This many records before the end.
-    Last(i64),
-    /// The first record at or after this timestamp.
-    Time(i64),
-}
 
 /// When to stop consuming.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +73,8 @@ pub(crate) struct ConsumerSettings {
     pub(crate) includes_internal: bool,
     /// Whether a partition without a committed offset is an error.
     pub(crate) requires_commit: bool,
+    /// An earlier end for [`Stop::AtEnds`].
+    pub(crate) end: Option<End>,
 }
 
 impl Default for ConsumerSettings {
@@ -95,6 +89,7 @@ impl Default for ConsumerSettings {
             may_create_topics: false,
             includes_internal: false,
             requires_commit: false,
+            end: None,
         }
     }
 }
@@ -106,42 +101,29 @@ pub(crate) async fn read_topics(
     reading: &ReadOptions,
     sink: &mut impl Sink,
 ) -> Outcome {
-    let mut reader = Reader::new(reading);
-    let done = until_signal(reader.read(cluster, sink)).await;
-    if matches!(done, Err(Failure::Signal(_))) {
-        // Drop the connections: an interrupted request may have left a partly read response on one.
-        cluster.disconnect();
-    }
-    // A signal or a formatting error can end a poll with earlier records still in the buffer.
-    let flushed = reader.flush(sink);
+    let mut reader = Reader::new(reading, Delivery::new(reading, &cluster.target, sink));
+    let done = until_signal(reader.read(cluster)).await;
+    let flushed = reader.delivery.sink.flush();
     done.and(flushed).and(until_signal(reader.end(cluster)).await)
 }
 
 /// Consumes the partitions of a subscription, or those of them that the group assigns.
-struct Reader<'a> {
+struct Reader<'a, S> {
     reading: &'a ReadOptions,
     resolved: Resolved,
     /// When the subscription was resolved; `None` if that is due.
     resolved_at: Option<Instant>,
     member: Option<Member>,
     must_join: bool,
-    fetcher: Fetcher,
-    /// The offsets to commit: the fetcher's positions at the last successful flush.
-    written: Offsets,
+    delivery: Delivery<'a, S>,
     /// The offsets that were written but rejected as a commit. A blocked output stops the heartbeats, so the
     /// group may evict the member and then assign it the same partitions.
     uncommitted: Offsets,
     committed_at: Instant,
-    /// For [`Stop::AtEnds`], the end offset of each partition that has been started.
-    ends: Offsets,
-    /// When a position last changed.
-    active_at: Instant,
 }
 
-impl<'a> Reader<'a> {
-    fn new(reading: &'a ReadOptions) -> Self {
-        let mut fetcher = Fetcher::new(Offsets::new(), reading.isolation);
-        fetcher.settings = reading.settings.fetch;
+impl<'a, S: Sink> Reader<'a, S> {
+    fn new(reading: &'a ReadOptions, delivery: Delivery<'a, S>) -> Self {
         let member = |group| Member::new(group, reading.settings.member.clone());
         Self {
             reading,
@@ -149,81 +131,97 @@ impl<'a> Reader<'a> {
             resolved_at: None,
             member: reading.group.as_deref().map(member),
             must_join: true,
-            fetcher,
-            written: Offsets::new(),
+            delivery,
             uncommitted: Offsets::new(),
             committed_at: Instant::now(),
-            ends: Offsets::new(),
-            active_at: Instant::now(),
         }
     }
 
-    async fn read(&mut self, cluster: &mut Cluster, sink: &mut impl Sink) -> Outcome {
-        let (mut healthy_at, mut has_warned) = (Instant::now(), false);
-        loop {
-            let failure = match self.poll(cluster, sink).await {
-                Ok(Next::More) if !self.idle_left().is_zero() => {
-                    (healthy_at, has_warned) = (Instant::now(), false);
-                    continue;
+    async fn read(&mut self, cluster: &mut Cluster) -> Outcome {
+        let (mut failing_since, mut has_warned, waits) = (None, false, self.reading.settings.waits);
+        while self.delivery.end.is_none() {
+            let started = (Instant::now(), self.delivery.blocked);
+            match self.update(cluster).await {
+                _ if self.delivery.end.is_some() => break,
+                Ok(()) if self.is_finished()? => break,
+                Ok(()) if self.delivery.pipeline.failing_partition().is_some() => {}
+                Ok(()) => (failing_since, has_warned) = (None, false),
+                Err(failure) => {
+                    // After a deletion, resolving the subscription again decides whether the topic is required.
+                    let is_stale = failure.is_not_found()
+                        && failure.code() != Some(ErrorCode::GroupIdNotFound)
+                        && self.resolved_at.is_some();
+                    let (since, blocked_before) = *failing_since.get_or_insert(started);
+                    let lasted =
+                        (since.elapsed() + blocked_before).saturating_sub(self.delivery.blocked);
+                    if !(is_retriable(&failure) || is_stale)
+                        || self.idle_excess().is_some()
+                        || (!waits && lasted >= cluster.target.timeout)
+                    {
+                        return Err(failure);
+                    }
+                    if waits && !has_warned && lasted >= WARN_AFTER {
+                        print_error(format_args!("WARN Retrying: {failure}"));
+                        has_warned = true;
+                    }
+                    self.resolved_at = None;
                 }
-                Ok(_) => return Ok(()),
-                Err(failure) => failure,
-            };
-            // After a deletion, resolving the subscription again decides whether the topic is required.
-            let is_stale = failure.is_not_found()
-                && failure.code() != Some(ErrorCode::GroupIdNotFound)
-                && self.resolved_at.is_some();
-            let waits = self.reading.settings.waits;
-            if !(is_retriable(&failure) || is_stale)
-                || self.idle_left().is_zero()
-                || (!waits && healthy_at.elapsed() >= cluster.target.timeout)
-            {
-                return Err(failure);
             }
-            if waits && !has_warned && healthy_at.elapsed() >= WARN_AFTER {
-                print_error(format_args!("WARN Retrying: {failure}"));
-                has_warned = true;
-            }
-            self.resolved_at = None;
-            tokio::time::sleep(PAUSE).await;
+            self.delivery.run_for(PAUSE).await;
+        }
+        self.delivery.end.take().unwrap_or(Ok(()))
+    }
+
+    /// The time since the limit of [`Stop::Idle`] has passed.
+    fn idle_excess(&self) -> Option<Duration> {
+        let Stop::Idle(limit) = self.reading.stop else { return None };
+        self.delivery.active_at.elapsed().checked_sub(limit)
+    }
+
+    /// Whether the stop condition holds. A silent leader's partitions are unavailable rather than idle.
+    fn is_finished(&self) -> Outcome<bool> {
+        let Some(excess) = self.idle_excess() else {
+            return Ok(self.reading.stop == Stop::AtEnds && self.delivery.is_empty());
+        };
+        let pipeline = &self.delivery.pipeline;
+        let silent = pipeline.silent_leader(self.delivery.active_at).map(ToString::to_string);
+        match silent.or_else(|| pipeline.failing_partition().map(ToString::to_string)) {
+            Some(source) if excess >= IDLE_GRACE => Err(Failure::Unreachable(format!(
+                "failed to fetch from {source}, so records may be missing; run `ottla cluster health`"
+            ))),
+            silent => Ok(silent.is_none()),
         }
     }
 
-    /// The time until [`Stop::Idle`] ends the read.
-    fn idle_left(&self) -> Duration {
-        match self.reading.stop {
-            Stop::Idle(limit) => limit.saturating_sub(self.active_at.elapsed()),
-            Stop::AtEnds | Stop::Never => Duration::MAX,
-        }
-    }
-
-    /// Updates the assignment, and fetches once. An unavailable partition fails the poll only after the others
-    /// have been read.
-    async fn poll(&mut self, cluster: &mut Cluster, sink: &mut impl Sink) -> Outcome<Next> {
-        let settings = &self.reading.settings;
+    /// Updates the leaders, the assignment and the positions. Fails while a partition is unavailable.
+    async fn update(&mut self, cluster: &mut Cluster) -> Outcome {
         self.refresh(cluster).await?;
-        self.rebalance(cluster).await?;
-        let offline = self.start_assignment(cluster, sink).await?;
-        self.fetcher.remove_finished(|p, at| self.ends.get(p).is_some_and(|end| at >= *end));
-        if !self.fetcher.positions.is_empty() {
-            let limits =
-                [self.idle_left(), settings.member.heartbeat_interval, cluster.target.timeout / 2];
-            let wait = limits.into_iter().fold(settings.fetch_wait, Duration::min);
-            let next = self.fetcher.poll_once(cluster, wait, sink).await;
-            self.flush(sink)?;
-            if next? == Next::Enough {
-                return Ok(Next::Enough);
-            }
-        } else if self.reading.stop == Stop::AtEnds && offline.is_none() {
-            return Ok(Next::Enough);
-        } else {
-            tokio::time::sleep(PAUSE).await;
+        if self.delivery.end.is_some() {
+            return Ok(());
         }
+        self.rebalance(cluster).await?;
+        let offline = self.start_assignment(cluster).await?;
+        self.reset_positions(cluster).await?;
+        let failure = self.delivery.pipeline.failure.take();
         if let Some(partition) = offline {
             let what = format!("partition {partition} has no leader");
             check(what, ErrorCode::LeaderNotAvailable.code(), None)?;
         }
-        Ok(Next::More)
+        failure.map_or(Ok(()), Err)
+    }
+
+    async fn reset_positions(&mut self, cluster: &mut Cluster) -> Outcome {
+        let Self { reading, delivery, .. } = self;
+        let Some(reset) = reading.settings.fetch.reset else { return Ok(()) };
+        for partition in delivery.pipeline.out_of_range.clone() {
+            let start = delivery
+                .during(reset_offset(cluster, &partition, reset, reading.isolation))
+                .await?;
+            delivery.pipeline.fetcher.reset(&partition, start, delivery.sink)?;
+            delivery.pipeline.out_of_range.remove(&partition);
+            delivery.active_at = Instant::now();
+        }
+        Ok(())
     }
 
     /// Resolves the subscription again if its metadata is too old.
@@ -236,10 +234,12 @@ impl<'a> Reader<'a> {
             return Ok(());
         }
         self.resolved_at = None;
-        let deleted = self.resolved.update(cluster, self.reading).await?;
+        let deleted = self.delivery.during(self.resolved.update(cluster, self.reading)).await?;
+        self.delivery.pipeline.route(cluster, &self.resolved.leaders);
         self.retain(|partition| !deleted.contains(&partition.topic));
         if let Some(member) = &mut self.member {
-            self.must_join |= member.subscribe(cluster, self.resolved.topics()).await?;
+            self.must_join |=
+                self.delivery.during(member.subscribe(cluster, self.resolved.topics())).await?;
         }
         self.resolved_at = Some(Instant::now());
         Ok(())
@@ -248,25 +248,25 @@ impl<'a> Reader<'a> {
     /// Sends a heartbeat, commits and rejoins the group, each if it is due.
     async fn rebalance(&mut self, cluster: &mut Cluster) -> Outcome {
         let Some(member) = &mut self.member else { return Ok(()) };
-        self.must_join = self.must_join || member.poll_heartbeat(cluster).await?;
+        self.must_join =
+            self.must_join || self.delivery.during(member.poll_heartbeat(cluster)).await?;
         let Some(interval) = self.reading.settings.commit_interval else {
             return self.join(cluster).await;
         };
         if self.must_join || self.committed_at.elapsed() >= interval {
-            match self.commit(cluster).await {
+            match self.commit(cluster, self.must_join).await {
                 // Other members reread the uncommitted records, as with any consumer.
                 Err(failure) if is_rebalance(&failure) => {
                     print_error(format_args!("ottla: {failure}"));
                     self.must_join = true;
-                    self.uncommitted.append(&mut self.written);
+                    self.uncommitted.append(&mut self.delivery.written);
                 }
                 done => done?,
             }
         }
         if self.must_join {
             // Forget the old assignment, so that a signal cannot commit its offsets in the new generation.
-            self.fetcher.remove_finished(|_, _| true);
-            self.written.clear();
+            self.delivery.retain(|_| false);
         }
         self.join(cluster).await
     }
@@ -276,7 +276,7 @@ impl<'a> Reader<'a> {
             member.rejoin(cluster).await?;
             let assigned = BTreeSet::from_iter(member.assignment.clone());
             self.retain(|partition| assigned.contains(partition));
-            (self.must_join, self.active_at) = (false, Instant::now());
+            (self.must_join, self.delivery.active_at) = (false, Instant::now());
             // The assignment may have partitions that are newer than the metadata.
             self.resolved_at = None;
             self.refresh(cluster).await?;
@@ -286,97 +286,61 @@ impl<'a> Reader<'a> {
 
     /// Forgets the positions of all other partitions.
     fn retain(&mut self, keeps: impl Fn(&TopicPartition) -> bool) {
-        self.fetcher.remove_finished(|partition, _| !keeps(partition));
-        self.written.retain(|partition, _| keeps(partition));
+        self.delivery.retain(&keeps);
         self.uncommitted.retain(|partition, _| keeps(partition));
     }
 
-    /// Starts the assigned partitions that have no position yet. Returns one that must wait for a leader.
-    async fn start_assignment(
-        &mut self,
-        cluster: &mut Cluster,
-        sink: &mut impl Sink,
-    ) -> Outcome<Option<TopicPartition>> {
-        let known = &self.resolved.has_leader;
+    /// Starts the assigned partitions that have no position yet. Returns an unfinished one that has no leader.
+    async fn start_assignment(&mut self, cluster: &mut Cluster) -> Outcome<Option<TopicPartition>> {
+        let Self { reading, resolved, delivery, uncommitted, .. } = self;
         let assigned: Vec<_> = match &self.member {
-            Some(member) => member.assignment.iter().filter(|p| known.contains_key(p)).collect(),
-            None => known.keys().collect(),
+            Some(member) => {
+                member.assignment.iter().filter_map(|p| resolved.leaders.get_key_value(p)).collect()
+            }
+            None => resolved.leaders.iter().collect(),
         };
-        let new = assigned.into_iter().filter(|p| !self.written.contains_key(p)).cloned();
-        let (ready, mut offline): (Vec<_>, Vec<_>) = new.partition(|p| known.get(p) == Some(&true));
+        let (mut ready, mut offline) = (Vec::new(), None);
+        for (partition, leader) in assigned {
+            let is_new = !delivery.written.contains_key(partition);
+            if *leader < 0
+                && (is_new || delivery.pipeline.fetcher.positions.contains_key(partition))
+            {
+                offline = Some(partition.clone());
+            } else if is_new {
+                ready.push(partition.clone());
+            }
+        }
         if ready.is_empty() {
-            return Ok(offline.pop());
+            return Ok(offline);
         }
-        let positions = self.start_positions(cluster, &ready).await?;
-        if self.reading.stop == Stop::AtEnds {
-            self.ends.extend(ends(cluster, &ready, self.reading.isolation).await?);
-            let left = positions.iter().filter_map(|(p, at)| Some(self.ends.get(p)? - at));
-            sink.expect(left.map(|left| u64::try_from(left).unwrap_or(0)).sum());
+        let positions = delivery
+            .during(start_positions(reading, resolved, uncommitted, cluster, &ready))
+            .await?;
+        if reading.stop == Stop::AtEnds {
+            let ends = delivery.during(end_positions(reading, cluster, &ready)).await?;
+            let left = positions.iter().filter_map(|(p, at)| Some(ends.get(p)? - at));
+            delivery.sink.expect(left.map(|left| u64::try_from(left).unwrap_or(0)).sum());
+            delivery.pipeline.fetcher.ends.extend(ends);
         }
-        self.uncommitted.retain(|partition, _| !positions.contains_key(partition));
-        self.written.extend(positions.clone());
-        self.fetcher.add(positions);
-        self.active_at = Instant::now();
-        Ok(offline.pop())
+        uncommitted.retain(|partition, _| !positions.contains_key(partition));
+        delivery.start(positions);
+        Ok(offline)
     }
 
-    /// The committed or written offset of each partition, or else the requested start position.
-    async fn start_positions(
-        &self,
-        cluster: &mut Cluster,
-        partitions: &[TopicPartition],
-    ) -> Outcome<Offsets> {
-        let ReadOptions { group, start, isolation, settings, .. } = self.reading;
-        let committed = match group {
-            Some(group) => cluster.list_consumer_group_offsets(group).await?,
-            None => Default::default(),
-        };
-        let (mut positions, mut initial, mut added) = (Offsets::new(), Vec::new(), Vec::new());
-        for partition in partitions.iter().cloned() {
-            let committed = committed.get(&partition).map(|committed| committed.offset);
-            if let Some(offset) = committed.max(self.uncommitted.get(&partition).copied()) {
-                positions.insert(partition, offset);
-            } else if settings.requires_commit {
-                return Err(failed(format_args!(
-                    "{partition} has no committed offset, and auto.offset.reset is none"
-                )));
-            } else if self.resolved.is_initial(&partition) || matches!(start, Start::Time(_)) {
-                initial.push(partition);
-            } else {
-                added.push(partition);
-            }
-        }
-        for (partitions, start) in [(initial, *start), (added, Start::Earliest)] {
-            if !partitions.is_empty() {
-                positions.extend(starts(cluster, &partitions, start, *isolation).await?);
-            }
-        }
-        Ok(positions)
-    }
-
-    /// Writes out the buffered records, and only then lets their offsets be committed.
-    fn flush(&mut self, sink: &mut impl Sink) -> Outcome {
-        sink.flush()?;
-        for (partition, position) in &self.fetcher.positions {
-            if let Some(written) = self.written.get_mut(partition).filter(|at| *at != position) {
-                (*written, self.active_at) = (*position, Instant::now());
-            }
-        }
-        Ok(())
-    }
-
-    async fn commit(&mut self, cluster: &mut Cluster) -> Outcome {
+    /// Commits the written offsets. The delivery pauses for the last commit of an assignment.
+    async fn commit(&mut self, cluster: &mut Cluster, is_last: bool) -> Outcome {
         let (Some(member), Some(group)) = (&self.member, &self.reading.group) else {
             return Ok(());
         };
-        let (generation, id) = member.identity();
+        let ((generation, id), offsets) = (member.identity(), self.delivery.written.clone());
         self.committed_at = Instant::now();
-        cluster.commit_offsets(group, generation, id, &self.written).await
+        let commit = cluster.commit_offsets(group, generation, id, &offsets);
+        if is_last { commit.await } else { self.delivery.during(commit).await }
     }
 
     async fn end(mut self, cluster: &mut Cluster) -> Outcome {
         let committed = match self.reading.settings.commit_interval {
-            Some(_) => self.commit(cluster).await,
+            Some(_) => self.commit(cluster, true).await,
             None => Ok(()),
         };
         match self.member.take() {
@@ -401,56 +365,4 @@ fn is_rebalance(failure: &Failure) -> bool {
                 | UnknownMemberId
         )
     )
-}
-
-/// Resolves the start position to an offset in each partition.
-async fn starts(
-    cluster: &mut Cluster,
-    partitions: &[TopicPartition],
-    start: Start,
-    isolation: IsolationLevel,
-) -> Outcome<Offsets> {
-    let first = cluster.list_offsets_at(partitions, OffsetSpec::Earliest).await?;
-    if start == Start::Earliest {
-        return Ok(first);
-    }
-    // Relative to the end, a `read_committed` consumer starts before the open transactions.
-    let is_relative = matches!(start, Start::Latest | Start::Last(_));
-    let isolation = if is_relative { isolation } else { IsolationLevel::ReadUncommitted };
-    let last = ends(cluster, partitions, isolation).await?;
-    let start = match start {
-        Start::OffsetOrTime(number) if last.values().all(|end| *end < number) => {
-            Start::Time(number)
-        }
-        other => other,
-    };
-    let found = match start {
-        Start::Time(millis) => {
-            cluster.list_offsets_at(partitions, OffsetSpec::Time(millis)).await?
-        }
-        _ => Offsets::new(),
-    };
-    let position = |partition: &TopicPartition| {
-        let of = |map: &Offsets| map.get(partition).copied();
-        let (first, last) = (of(&first).unwrap_or(0), of(&last).unwrap_or(0));
-        let offset = match start {
-            Start::Earliest => first,
-            Start::Latest => last,
-            Start::Offset(offset) | Start::OffsetOrTime(offset) => offset,
-            Start::Last(count) => last.saturating_sub(count),
-            Start::Time(_) => of(&found).unwrap_or(last),
-        };
-        (partition.clone(), offset.min(last).max(first))
-    };
-    Ok(partitions.iter().map(position).collect())
-}
-
-async fn ends(
-    cluster: &mut Cluster,
-    partitions: &[TopicPartition],
-    isolation: IsolationLevel,
-) -> Outcome<Offsets> {
-    let wanted: Vec<_> = partitions.iter().map(|p| (p.clone(), OffsetSpec::Latest)).collect();
-    let found = cluster.list_offsets(&wanted, isolation).await?;
-    Ok(found.into_iter().map(|(partition, end)| (partition, end.unwrap_or(0))).collect())
 }

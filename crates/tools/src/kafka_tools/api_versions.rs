@@ -10,6 +10,9 @@ use super::{Exit, exit, parse};
 use crate::client::Connection;
 use crate::failure::Outcome;
 
+/// The default `request.timeout.ms` of Kafka's tool.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
 pub(super) const SPEC: Spec = Spec {
     about: "Lists the API versions that each broker supports.",
     flags: &[],
@@ -29,18 +32,19 @@ fn run(options: &Options) -> Outcome {
     let mut config = ClientConfig::new(options, Client::Admin, &[])?;
     // Kafka's tool does not wait either, and health checks rely on that.
     config.broker_wait = Duration::ZERO;
+    config.timeout =
+        config.millis("request.timeout.ms").unwrap_or(REQUEST_TIMEOUT).min(config.timeout);
     config.run(options, async |cluster, out| {
         let metadata = cluster.metadata(Some(&[])).await?;
         for broker in &metadata.brokers {
-            let connection = cluster.node(broker.node_id).await?;
-            out.line(&format!(
-                "{} (id: {} rack: {} isFenced: false) -> (",
-                connection.address,
-                broker.node_id,
-                broker.rack.as_deref().unwrap_or("null")
-            ))?;
-            out.line(&lines(connection).join(",\n"))?;
-            out.line(")")?;
+            let (id, rack) = (broker.node_id, broker.rack.as_deref().unwrap_or("null"));
+            let address = cluster.nodes.get(&id).map(ToString::to_string).unwrap_or_default();
+            // Inside a container, a healthy broker's advertised address may be unreachable.
+            let versions = match cluster.node(id).await {
+                Ok(connection) => format!("(\n{}\n)", lines(connection).join(",\n")),
+                Err(failure) => format!("ERROR: {failure}"),
+            };
+            out.line(&format!("{address} (id: {id} rack: {rack} isFenced: false) -> {versions}"))?;
         }
         Ok(())
     })

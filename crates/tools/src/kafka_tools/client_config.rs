@@ -87,6 +87,10 @@ impl ClientConfig {
         let servers = servers.or(self.text("bootstrap.servers")).unwrap_or_default();
         let access = Access::new(&self.properties).map_err(Failure::Failed)?;
         let access = access.with_client_id(self.text("client.id").or(self.default_id));
+        // A consumer's operations have only this time, so its attempts get a part of it.
+        let is_consumer = matches!(self.client, Client::Consumer | Client::Share);
+        let attempt = self.millis("request.timeout.ms").unwrap_or(REQUEST_TIMEOUT);
+        let access = access.with_request_timeout((!is_consumer).then_some(attempt));
         let target = Target::parse(servers, self.timeout).map_err(Failure::Usage)?;
         Ok(Target { are_controllers: controllers.is_some(), ..target.with_access(access) })
     }
@@ -109,7 +113,7 @@ impl ClientConfig {
         self.text(name)?.parse().ok()
     }
 
-    fn millis(&self, name: &str) -> Option<Duration> {
+    pub(super) fn millis(&self, name: &str) -> Option<Duration> {
         self.number(name).map(Duration::from_millis)
     }
 

@@ -1,6 +1,8 @@
 //! `kafka-topics`.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::time::Duration;
 
 use ottla_config::Kind;
 use ottla_protocol::messages::metadata_response::{
@@ -12,10 +14,11 @@ use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{Exit, error, exit_with, invalid, join, parse, usage, validate, with_cluster};
 use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::partitions::Elr;
+use crate::client::admin::reassignments::PartitionReassignment;
 use crate::client::admin::topics::NewTopic;
 use crate::client::{Cluster, TopicPartition};
 use crate::failed;
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Failure, Outcome, check, print_error};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
 
@@ -269,6 +272,9 @@ async fn delete(options: &Options, cluster: &mut Cluster) -> Outcome {
     cluster.delete_topics(&names).await?.into_iter().try_for_each(|(_, done)| done)
 }
 
+/// Topics can be described without a quorum, so the tool waits only this long for the controller.
+const REASSIGNMENTS_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The partition filters of `--describe`.
 const FILTERS: [&str; 4] = [
     "under-replicated-partitions",
@@ -278,12 +284,45 @@ const FILTERS: [&str; 4] = [
 ];
 
 /// Whether the partition matches any of the [`FILTERS`] that are given.
-fn matches_filter(options: &Options, part: &MetadataResponsePartition, min_isr: usize) -> bool {
+fn matches_filter(
+    options: &Options,
+    part: &MetadataResponsePartition,
+    min_isr: usize,
+    moving: Option<&PartitionReassignment>,
+) -> bool {
     let isr = part.isr_nodes.len();
-    (options.has("under-replicated-partitions") && isr < part.replica_nodes.len())
+    (options.has("under-replicated-partitions") && isr < replication_factor(part, moving))
         || (options.has("unavailable-partitions") && part.leader_id < 0)
-        || (options.has("under-min-isr-partitions") && isr < min_isr)
+        || (options.has("under-min-isr-partitions") && (isr < min_isr || part.leader_id < 0))
         || (options.has("at-min-isr-partitions") && isr == min_isr)
+}
+
+/// Replicas that are being added do not count (KIP-352), if the metadata is recent enough to have them.
+fn replication_factor(
+    part: &MetadataResponsePartition,
+    moving: Option<&PartitionReassignment>,
+) -> usize {
+    let current = moving.filter(|it| {
+        it.adding.iter().chain(&it.removing).any(|id| part.replica_nodes.contains(id))
+    });
+    current.map_or(part.replica_nodes.len(), |it| it.sources().len())
+}
+
+/// Lists the reassignments, if the user may and a controller responds.
+async fn reassignments(cluster: &mut Cluster) -> BTreeMap<TopicPartition, PartitionReassignment> {
+    let cause =
+        match tokio::time::timeout(REASSIGNMENTS_TIMEOUT, cluster.list_partition_reassignments())
+            .await
+        {
+            Ok(Ok(found)) => return found,
+            Ok(Err(failure)) if failure.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+                return BTreeMap::new();
+            }
+            Ok(Err(failure)) => failure.to_string(),
+            Err(_) => "the controller did not respond".to_owned(),
+        };
+    print_error(format_args!("WARN Moving partitions may appear under-replicated: {cause}"));
+    BTreeMap::new()
 }
 
 async fn describe_topics(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -291,8 +330,12 @@ async fn describe_topics(options: &Options, cluster: &mut Cluster, out: &mut Out
     let topics = chosen(options, cluster).await?;
     let names = crate::client::topic_names(&topics);
     let elr = if names.is_empty() { None } else { cluster.describe_elr(&names).await? };
+    let reassignments = reassignments(cluster).await;
     for topic in &topics {
         let name = topic.name.as_deref().unwrap_or_default();
+        let moving = |part: &MetadataResponsePartition| {
+            reassignments.get(&TopicPartition::new(name, part.partition_index))
+        };
         let configs = cluster.describe_config(&ConfigResource::topic(name), false).await?;
         let min_isr = configs.iter().find(|entry| entry.name == "min.insync.replicas");
         let min_isr = min_isr.and_then(|entry| entry.value.as_ref()?.parse().ok()).unwrap_or(1);
@@ -306,21 +349,34 @@ async fn describe_topics(options: &Options, cluster: &mut Cluster, out: &mut Out
                  Configs: {own}",
                 topic.topic_id,
                 topic.partitions.len(),
-                topic.partitions.first().map_or(0, |part| part.replica_nodes.len()),
+                topic.partitions.first().map_or(0, |part| replication_factor(part, moving(part))),
             ))?;
         }
         if overrides {
             continue;
         }
-        let is_shown = |part: &&_| !filtered || matches_filter(options, part, min_isr);
+        let is_shown =
+            |part: &&_| !filtered || matches_filter(options, part, min_isr, moving(part));
         for part in topic.partitions.iter().filter(is_shown) {
-            out.line(&partition_line(name, part, elr.as_ref()))?;
+            out.line(&partition_line(name, part, elr.as_ref(), moving(part)))?;
         }
     }
     Ok(())
 }
 
-fn partition_line(name: &str, part: &MetadataResponsePartition, elr: Option<&Elr>) -> String {
+fn partition_line(
+    name: &str,
+    part: &MetadataResponsePartition,
+    elr: Option<&Elr>,
+    moving: Option<&PartitionReassignment>,
+) -> String {
+    let moving = moving.map_or_else(String::new, |it| {
+        format!(
+            "\tAdding Replicas: {}\tRemoving Replicas: {}",
+            join(&it.adding),
+            join(&it.removing)
+        )
+    });
     let leader = if part.leader_id < 0 { "none".to_owned() } else { part.leader_id.to_string() };
     let found = elr.and_then(|elr| elr.get(&TopicPartition::new(name, part.partition_index)));
     let (eligible, last) = match found {
@@ -328,7 +384,7 @@ fn partition_line(name: &str, part: &MetadataResponsePartition, elr: Option<&Elr
         None => ("N/A".to_owned(), "N/A".to_owned()),
     };
     format!(
-        "\tTopic: {name}\tPartition: {}\tLeader: {leader}\tReplicas: {}\tIsr: {}\tElr: {eligible}\t\
+        "\tTopic: {name}\tPartition: {}\tLeader: {leader}\tReplicas: {}\tIsr: {}{moving}\tElr: {eligible}\t\
          LastKnownElr: {last}",
         part.partition_index,
         join(&part.replica_nodes),

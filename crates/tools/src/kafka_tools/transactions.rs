@@ -190,7 +190,7 @@ async fn hanging(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
         ));
     }
     let topics = match topic {
-        Some(topic) => cluster.topics(&[topic.to_owned()]).await?,
+        Some(topic) => cluster.topics_without_waiting(&[topic.to_owned()]).await?,
         None => cluster.all_topics().await?,
     };
     let only = options.number::<i32>("partition")?;

@@ -10,6 +10,7 @@ use super::tiering::{self, Sizes};
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, TopicPartition};
+use crate::commands::optional;
 use crate::failure::Outcome;
 use crate::io::output::{Out, array, cell, table};
 
@@ -21,7 +22,11 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let topics = cluster.topics_without_waiting(&args.topics).await?;
+    // Wait for an election, but not for an offline partition.
+    let topics = match optional::fetch(cluster, async |c| c.topics(&args.topics).await).await {
+        Some(topics) => topics,
+        None => cluster.topics_without_waiting(&args.topics).await?,
+    };
     let moves = Moves::fetch(cluster, &topics).await;
     let (mut partitions, mut offline) = (Vec::new(), Vec::new());
     for (topic, name) in topics.iter().zip(&args.topics) {

@@ -91,7 +91,14 @@ pub(crate) fn run(args: TopicArgs) -> Outcome {
     let selection = args.common.servers.select()?;
     // The file may be a pipe, so it is read only once.
     let properties = selection.settings()?;
-    let target = selection.target_with(&properties, args.common.timeout())?;
+    let overrides = match &args.command {
+        Command::Produce(args) => args.properties.clone(),
+        Command::Consume(args) => args.output.properties.clone(),
+        Command::Tail(args) => args.output.properties.clone(),
+        _ => Vec::new(),
+    };
+    let connection = properties::overridden(&properties, overrides)?;
+    let target = selection.target_with(&connection, args.common.timeout())?;
     with_connection(target, Out::new(args.common.output), async |cluster, out| match args.command {
         Command::List(args) => list::run(&args, cluster, out).await,
         Command::Create(args) => create::run(&args, cluster, out).await,

@@ -22,8 +22,8 @@ pub(crate) enum Subscription {
 /// A subscription's topics and partitions in the latest metadata.
 #[derive(Debug, Default)]
 pub(super) struct Resolved {
-    /// Every selected partition, and whether it has a leader.
-    pub(super) has_leader: BTreeMap<TopicPartition, bool>,
+    /// Every selected partition, and its leader; -1 if it has none.
+    pub(super) leaders: BTreeMap<TopicPartition, i32>,
     /// The id of each subscribed topic; `None` while it does not exist.
     ids: BTreeMap<String, Option<Uuid>>,
     /// The partitions that have existed since the first update.
@@ -51,7 +51,7 @@ impl Resolved {
         reading: &ReadOptions,
     ) -> Outcome<BTreeSet<String>> {
         let is_bounded = reading.stop == Stop::AtEnds;
-        let (mut ids, mut has_leader) = (BTreeMap::new(), BTreeMap::new());
+        let (mut ids, mut leaders) = (BTreeMap::new(), BTreeMap::new());
         for topic in metadata(cluster, reading).await? {
             let name = topic.name.as_deref().unwrap_or_default();
             match check_topic(&topic) {
@@ -68,7 +68,10 @@ impl Resolved {
             for (index, leader) in selected_leaders(&topic, &reading.partitions)? {
                 let partition = TopicPartition::new(name, index);
                 if !is_bounded || self.is_initial(&partition) {
-                    has_leader.insert(partition, cluster.nodes.contains_key(&leader));
+                    leaders.insert(
+                        partition,
+                        if cluster.nodes.contains_key(&leader) { leader } else { -1 },
+                    );
                 }
             }
         }
@@ -78,9 +81,9 @@ impl Resolved {
         if let Some(name) = deleted.first().filter(|_| is_bounded) {
             return Err(failed(format_args!("topic {name} was deleted; the output is incomplete")));
         }
-        let initial = self.initial.get_or_insert_with(|| has_leader.keys().cloned().collect());
+        let initial = self.initial.get_or_insert_with(|| leaders.keys().cloned().collect());
         initial.retain(|partition| !deleted.contains(&partition.topic));
-        (self.ids, self.has_leader) = (ids, has_leader);
+        (self.ids, self.leaders) = (ids, leaders);
         Ok(deleted)
     }
 }

@@ -1,0 +1,154 @@
+//! Sends single attempts of requests. A silent broker uses up only part of an operation's time.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use ottla_protocol::ApiKey;
+use ottla_protocol::codec::Request;
+
+use super::{Cluster, Target};
+use crate::failure::{Failure, Outcome};
+use crate::{Address, Connection, TopicPartition};
+
+/// By default an attempt gets half of an operation's time, as in Kafka, but at least this.
+const ATTEMPT_MIN: Duration = Duration::from_secs(5);
+
+impl Target {
+    /// The `request.timeout.ms`; `None` if only the connection's own timeout applies.
+    pub(super) fn attempt_timeout(&self) -> Option<Duration> {
+        // A custom transport has its own timeouts.
+        let default = self.access.dial.is_none().then(|| (self.timeout / 2).max(ATTEMPT_MIN));
+        self.access.request_timeout.or(default).filter(|limit| *limit < self.timeout)
+    }
+
+    pub(crate) async fn open(
+        &self,
+        address: &Address,
+        limit: Option<Duration>,
+    ) -> Outcome<Connection> {
+        within(limit, address, Box::pin(Connection::open(address, self.timeout, &self.access)))
+            .await
+    }
+}
+
+impl Cluster {
+    /// The time limit of an attempt that another broker can repeat. The only broker gets the operation's whole time.
+    pub(crate) fn attempt_timeout(&self) -> Option<Duration> {
+        self.target.attempt_timeout().filter(|_| self.nodes.len() > 1)
+    }
+
+    /// Takes the cached connection, unless the broker has closed it. A cancelled call thus leaves no unread response.
+    pub(super) fn take_connection(&mut self, address: &Address) -> Option<Connection> {
+        self.connections.remove(address).filter(|connection| !connection.is_closed())
+    }
+
+    /// Sends a request. If a reused connection fails, reconnects once: the broker may just have closed it. A
+    /// request that timed out is not resent, because the broker may have applied it.
+    pub(super) async fn call_address<R: Request>(
+        &mut self,
+        address: &Address,
+        request: &R,
+        max: i16,
+    ) -> Outcome<R::Response> {
+        let limit = self.attempt_timeout().filter(|_| fails_over(R::KEY));
+        loop {
+            let cached = self.take_connection(address);
+            let (is_reused, started) = (cached.is_some(), Instant::now());
+            let mut connection = match cached {
+                Some(connection) => connection,
+                None => self.target.open(address, self.attempt_timeout()).await?,
+            };
+            let response = within(limit, address, connection.call(request, max)).await;
+            if !matches!(response, Err(Failure::Unreachable(_))) {
+                self.connections.insert(address.clone(), connection);
+                return response;
+            }
+            if !is_reused || started.elapsed() >= limit.unwrap_or(self.target.timeout) {
+                return response;
+            }
+        }
+    }
+
+    /// Runs `call` for all leaders at once, each with its partitions and its connection. Returns the results in order.
+    pub(crate) async fn call_leaders<'a, T, F>(
+        &mut self,
+        leaders: &'a BTreeMap<i32, Vec<TopicPartition>>,
+        limit: Option<Duration>,
+        call: impl Fn(&'a [TopicPartition], Connection) -> F,
+    ) -> Vec<Outcome<T>>
+    where
+        F: Future<Output = Outcome<(Connection, T)>>,
+    {
+        let (target, open_limit, mut calls) =
+            (&self.target.clone(), self.attempt_timeout(), Vec::new());
+        for (&id, partitions) in leaders {
+            let address = self.check_leader(id, partitions).and_then(|()| self.address_of(id));
+            let (cached, call) =
+                (address.as_ref().ok().and_then(|it| self.take_connection(it)), &call);
+            calls.push(async move {
+                let address = address?;
+                let connection = match cached {
+                    Some(connection) => connection,
+                    None => target
+                        .open(&address, open_limit)
+                        .await
+                        .map_err(|it| advertised(it, id, &address))?,
+                };
+                within(limit, &address, call(partitions, connection)).await
+            });
+        }
+        let results = join_all(calls).await;
+        let mut keep = |(connection, value): (Connection, T)| {
+            self.connections.insert(connection.address.clone(), connection);
+            value
+        };
+        results.into_iter().map(|result| result.map(&mut keep)).collect()
+    }
+}
+
+/// Limits the time of a `call` to `address`. After a timeout, its connection is unusable.
+pub(crate) async fn within<T>(
+    limit: Option<Duration>,
+    address: &Address,
+    call: impl Future<Output = Outcome<T>>,
+) -> Outcome<T> {
+    let Some(limit) = limit else { return call.await };
+    let silent = |_| Failure::Unreachable(format!("no response from {address} within {limit:?}"));
+    tokio::time::timeout(limit, call).await.map_err(silent)?
+}
+
+/// Explains a failure to connect to an address from the metadata.
+pub(crate) fn advertised(failure: Failure, id: i32, address: &Address) -> Failure {
+    match failure {
+        Failure::Unreachable(why) => Failure::Unreachable(format!(
+            "failed to connect to broker {id} at its advertised address {address}: {why}; run \
+             `ottla doctor` to diagnose"
+        )),
+        other => other,
+    }
+}
+
+/// Whether a request is safe to repeat, and its callers do so at the broker that takes over.
+const fn fails_over(key: ApiKey) -> bool {
+    use ApiKey as K;
+    matches!(
+        key,
+        K::Metadata
+            | K::FindCoordinator
+            | K::ListOffsets
+            | K::OffsetForLeaderEpoch
+            | K::DescribeProducers
+            | K::DeleteRecords
+            | K::ListGroups
+            | K::DescribeGroups
+            | K::ConsumerGroupDescribe
+            | K::ShareGroupDescribe
+            | K::StreamsGroupDescribe
+            | K::OffsetFetch
+            | K::OffsetCommit
+            | K::DescribeShareGroupOffsets
+            | K::ListTransactions
+            | K::DescribeTransactions
+    )
+}
