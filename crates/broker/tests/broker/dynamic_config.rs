@@ -244,6 +244,7 @@ const TESTED_ALONE: &[&str] = &[
     "ottla.log.level",
     "ottla.recovery.history",
     "ottla.remote.storage.id",
+    "ottla.remote.storage.kept.until",
     "ottla.remote.storage.retention.confirmed.at",
     "ottla.schema.registry.topics.in.use",
     "ottla.remote.storage.tombstones",
