@@ -167,7 +167,11 @@ impl<'a, S: Sink> Reader<'a, S> {
                     self.resolved_at = None;
                 }
             }
-            self.delivery.run_for(PAUSE).await;
+            match self.member.is_some() && self.must_join {
+                // Other members may own the partitions by now.
+                true => tokio::time::sleep(PAUSE).await,
+                false => self.delivery.run_for(PAUSE).await,
+            }
         }
         self.delivery.end.take().unwrap_or(Ok(()))
     }
