@@ -349,7 +349,7 @@ impl Member {
                 (cluster.address_of(id)?, Target { timeout, ..cluster.target.clone() });
             target.open(&address, limit).await?
         };
-        // Only JoinGroup waits for the other members.
+        // Only JoinGroup gets the rebalance timeout.
         let (limit, address) =
             (limit.filter(|_| R::KEY != JoinGroupRequest::KEY), connection.address.clone());
         let response = within(limit, &address, connection.call(request, max)).await?;

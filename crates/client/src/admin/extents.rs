@@ -19,7 +19,7 @@ const CONCURRENCY: usize = 32;
 /// A new leader rejects requests for a moment.
 const ATTEMPTS_MAX: usize = 5;
 
-/// What a leader reported about its log; `None` is unknown.
+/// The offsets and size of a leader's log; `None` is unknown.
 #[derive(Debug, Default, Clone, Copy)]
 #[non_exhaustive]
 pub struct Extent {
@@ -73,7 +73,7 @@ impl Cluster {
                     Ok(())
                 }
             };
-            // What was found before a failure is still valid.
+            // The responses from before a failure are still valid.
             drop(tokio::time::timeout(limit, visit).await);
             found
         });

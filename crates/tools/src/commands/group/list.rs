@@ -28,7 +28,7 @@ pub(crate) struct Args {
     kind: Option<String>,
 }
 
-/// What a coordinator reports about a group.
+/// A group's member count and committed offsets.
 struct Progress {
     members: usize,
     positions: Vec<Position>,
