@@ -72,7 +72,8 @@ def topics_create_describe_list_alter_delete():
     expect_in("PartitionCount: 2", text)
     expect_in("retention.ms=3600000", text)
     expect(text.count("Leader: "), 2, "partitions with a leader")
-    expect_in(topic, tool("kafka-topics", "--describe", "--topics-with-overrides"))
+    # Kafka's tools fail if another suite deletes a topic that they have just listed, so they get the topic's name.
+    expect_in(topic, tool("kafka-topics", "--describe", "--topics-with-overrides", "--topic", topic))
     tool("kafka-topics", "--alter", "--topic", topic, "--partitions", 4)
     expect_in("PartitionCount: 4", tool("kafka-topics", "--describe", "--topic", topic))
     expect_in(topic, tool("kafka-topics", "--list", "--exclude-internal").split())
@@ -468,7 +469,7 @@ def transactions_are_listed_and_described():
     expect((row[0], row[4]), ("1", "CompleteCommit"), "coordinator and state")
     producers = tool("kafka-transactions", "describe-producers", "--topic", topic, "--partition", 0)
     expect(table(producers, row[2])[0][5], "None", "the start of an open transaction")
-    expect(topic in tool("kafka-transactions", "find-hanging", "--broker-id", 1), False, "a hanging transaction")
+    expect(topic in tool("kafka-transactions", "find-hanging", "--broker-id", 1, "--topic", topic), False, "a hanging transaction")
     expect_in("Could not find any open transactions", tool(
         "kafka-transactions", "abort", "--topic", topic, "--partition", 0, "--start-offset", 0, status=1))
 
