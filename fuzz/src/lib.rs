@@ -8,6 +8,7 @@ mod batches;
 mod broker;
 mod config;
 mod files;
+mod filter;
 mod heartbeat;
 mod input;
 mod kerberos;
@@ -24,6 +25,7 @@ pub use batches::batches;
 pub use broker::broker;
 pub use config::config;
 pub use files::files;
+pub use filter::filter;
 pub use heartbeat::heartbeat;
 pub use kerberos::kerberos;
 pub use log::log;
@@ -60,6 +62,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "trust", run: trust, seeds: trust::seeds, rounds: 10_000 },
     Target { name: "kerberos", run: kerberos, seeds: kerberos::seeds, rounds: 20_000 },
     Target { name: "records", run: records, seeds: records::seeds, rounds: 100_000 },
+    Target { name: "filter", run: filter, seeds: filter::seeds, rounds: 10_000 },
     Target { name: "schemas", run: schemas, seeds: schemas::seeds, rounds: 20_000 },
     Target { name: "heartbeat", run: heartbeat, seeds: heartbeat::seeds, rounds: 3_000 },
     Target {

@@ -409,7 +409,7 @@ def schemas_are_checked_registered_and_used_to_produce() -> None:
         browser.visit(user, "schemas").submit("Register a schema…", {"subject": "amounts-value", "schema": '"int"'})
         browser.wait_for(result)
     browser.submit("Register a new version…", {"schema": '"string"'})
-    browser.wait_for("it conflicts with version 1; the compatibility level is BACKWARD")
+    browser.wait_for("The conflict is with version 1. The compatibility level is BACKWARD")
     browser.pictures("register")
     browser.type("schema", '"long"')
     browser.press("Check compatibility")

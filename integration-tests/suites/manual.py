@@ -194,6 +194,7 @@ def self_healing(site):
     site.expect_racks()
     site.run("systemctl start ottla", on=4)
     until("self-healing fills the broker again", lambda: site.replicas_on(4) > 0, 120)
+    until("the moves complete", lambda: "reassigning" not in site.run("ottla topic list --internal"), 120)
     site.run("ottla cluster health --wait\nottla config set broker default ottla.self.healing.enable=false")
     until("the throttles are gone", lambda: "throttled" not in site.run("ottla kafka-topics $KAFKA --describe"))
 

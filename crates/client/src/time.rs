@@ -14,6 +14,8 @@ const DAY_MS: i64 = 86_400_000;
 const CYCLE_MS: i64 = 146_097 * DAY_MS;
 /// The years 1980 to 2286. Unix seconds, microseconds and dates without separators are outside this range.
 const PLAUSIBLE_MS: std::ops::Range<i64> = 315_532_800_000..10_000_000_000_000;
+/// September 2001 in Unix seconds.
+const UNIX_SECONDS_MIN: i64 = 1_000_000_000;
 
 /// Formats epoch milliseconds as RFC 3339 in UTC; `-` for a negative value.
 pub fn show_millis(millis: i64) -> String {
@@ -70,6 +72,18 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
     let (date, clock) = text.split_once(['T', ' ']).unwrap_or((text, ""));
     let millis = parse_date(date).zip(parse_clock(clock));
     millis.map(|(midnight, clock)| midnight + clock).ok_or_else(wrong)
+}
+
+/// Whether a number resembles a time that is not in milliseconds, such as Unix seconds or `20260131`.
+#[doc(hidden)]
+pub fn is_mistyped_time(number: i64) -> bool {
+    match number {
+        19_700_101..21_000_000 => {
+            let (year, month, day) = (number / 10_000, number / 100 % 100, number % 100);
+            parse_date(&format!("{year}-{month}-{day}")).is_some()
+        }
+        _ => number >= UNIX_SECONDS_MIN && !PLAUSIBLE_MS.contains(&number),
+    }
 }
 
 /// Parses `now`, `-DURATION` or `now-DURATION` into milliseconds before now.

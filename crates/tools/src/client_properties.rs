@@ -1,8 +1,13 @@
 //! What the tools do with each property of Kafka's clients. `docs/reference/client-properties.md` derives from it.
 
+mod consumer;
+mod producer;
+mod values;
+
 use self::Client::{Admin, Consumer, Producer, Share};
 use self::Kind::{Choice, Number, Text};
 use self::Rule::{Applied, Forbidden, Harmless, Only};
+pub(crate) use self::values::{Values, check_value, invalid_value};
 
 /// The kind of client that a tool is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -498,3 +498,14 @@ fn a_blank_password_is_rejected() {
     let done = crate::support::run(&["user", "add", "blank"], b" \t\n");
     assert!(done.code == 1 && done.err.contains("the password is empty"), "{}", done.err);
 }
+
+#[test]
+fn the_spellings_of_confluents_cli_work() {
+    let topic = fresh("spelled");
+    ok(&format!("topic create {topic} --config cleanup.policy=compact,delete,retention.ms=1"));
+    ok(&format!("topic update {topic} --config num.partitions=3,retention.ms=2"));
+    let want = json!({"cleanup.policy": "compact,delete", "retention.ms": "2"});
+    assert_eq!(json(&format!("topic describe {topic}"))[0]["settings"], want);
+    assert_eq!(json(&format!("topic list {topic}"))[0]["partitions"], 3);
+    assert_eq!(ok("consumer --help"), ok("group --help"));
+}

@@ -66,6 +66,7 @@ fn positions_and_conditions_select_records() {
         ("--from duration:3h --until -1h", "old"),
         ("--from offset:1 --until latest", "new"),
         ("--until 0", ""),
+        ("--property auto.offset.reset=by_duration:PT1H", "new"),
         ("--from 5", ""),
         ("--where value~ew -n 1", "new"),
         ("--property auto.offset.reset=latest", ""),
@@ -82,6 +83,9 @@ fn positions_and_conditions_select_records() {
         ("--until 20261231", "an offset or a time"),
         ("--from -1h --until -2h", "before --from"),
         ("--where amount>1", "value.FIELD"),
+        ("--from 20261231", "beyond the end"),
+        ("--where key=a&&value=b", "only `and`"),
+        ("-g b --property group.protocol=consumer", "requires --follow"),
         ("--json-values", "requires -o json"),
         ("--property print.key=yes", "true or false"),
         ("--property print.key=true -o json", "cannot be combined"),
@@ -134,7 +138,11 @@ fn a_property_takes_effect_or_is_reported() {
         ("max.request.size=1", 1, "exceeds max.request.size"),
         ("parse.key=true", 1, "No key separator"),
         ("batch.size=-1", 2, "an integer from 0"),
-        ("transactional.id=t", 2, "does not support"),
+        ("transactional.id=t", 2, "do not support transactions"),
+        ("sasl.username=a", 0, "no effect with this security.protocol"),
+        ("compression.gzip.level=1", 0, "no effect with this compression.type"),
+        ("schema.registry.url=http://127.0.0.1:1", 0, "no effect without --key-schema"),
+        ("bootstrap.servers=127.0.0.1:1", 2, "contradict"),
         ("security.protocol=SASL_PLAINTEXT", 1, "sasl.mechanism is missing"),
         ("parse.keys=true", 0, "has no effect"),
         ("key.separator=:", 0, "without parse.key=true"),
@@ -154,4 +162,31 @@ fn embedded_json_keeps_its_numbers_and_stays_on_one_line() {
         printed.trim_end().ends_with(r#""key":"{broken","value":{"n":0.12345678901234567890}}"#),
         "{printed}"
     );
+}
+
+#[test]
+fn a_start_position_that_a_commit_overrides_causes_a_warning() {
+    let topic = fresh("overridden");
+    create(&topic);
+    let consume = || run(&["topic", "consume", &topic, "-g", &topic, "--from-beginning"], b"").err;
+    assert_eq!(consume(), "");
+    assert!(consume().contains("no effect on 1 partition(s)"));
+}
+
+#[test]
+fn timestamps_in_seconds_cause_one_warning() {
+    let topic = fresh("seconds");
+    create(&topic);
+    let input = b"{\"timestamp\":1798742829}\n".repeat(2);
+    let done = run(&["topic", "produce", &topic, "-i", "json"], &input);
+    assert_eq!((done.code, done.err.matches("means 1970-01-21").count()), (0, 1), "{}", done.err);
+}
+
+#[test]
+fn a_property_selects_the_partitioner() {
+    let topic = fresh("partitioner");
+    ok(&format!("topic create {topic} -p 2"));
+    let class = "org.apache.kafka.clients.producer.RoundRobinPartitioner";
+    ok(&format!("topic produce {topic} -k same a a --property partitioner.class={class}"));
+    assert_eq!(ok(&format!("topic consume {topic} --format %o")), "00");
 }

@@ -97,9 +97,12 @@ impl<'a> Parser<'a> {
         let start = self.skip_spaces();
         let text = self.text("text or a number", |_| false)?;
         match text.as_str() {
-            _ if start.0.starts_with(QUOTES) || operator == Operator::Contains => {
-                Ok(Operand::Text(text))
+            _ if start.0.starts_with(QUOTES) => Ok(Operand::Text(text)),
+            // As text, `key=a&&value=b` would silently match nothing.
+            _ if text.contains("&&") || text.contains("||") => {
+                Err(start.expected("quoted text") + "; only `and` joins conditions")
             }
+            _ if operator == Operator::Contains => Ok(Operand::Text(text)),
             "null" if operator == EQUALS => Ok(Operand::Null),
             "null" => Err(start.expected("text or a number")),
             _ => Ok(Number::parse(text.as_bytes()).map_or(Operand::Text(text), Operand::Number)),

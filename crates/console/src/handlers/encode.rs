@@ -62,9 +62,11 @@ impl Field<'_> {
         let message = Some(message).filter(|message| !message.is_empty());
         let encoder = Encoder::new(&source, &found.subject, Some(found.version), message)
             .map_err(|error| failed(schemas::lookup_failed(error)))?;
-        let bytes = encoder
-            .encode(text, &is_late)
-            .map_err(|error| failed(ApiError::bad_request(error.to_string())))?;
+        let bytes = encoder.encode(text, &is_late).map_err(|error| {
+            let is_word = text.starts_with(char::is_alphabetic);
+            let hint = if is_word { " (a JSON string needs double quotes)" } else { "" };
+            failed(ApiError::bad_request(format!("{error}{hint}")))
+        })?;
         Ok(Encoded {
             bytes: Some(bytes),
             schema: Some(format!("{}@{}", found.subject, found.version)),

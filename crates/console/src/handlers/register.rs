@@ -2,6 +2,7 @@
 //! in the caller's name. An external registry would see only the node's login, so the console never writes to it.
 
 use axum::http::StatusCode;
+use ottla_client::incompatibility::sentence;
 use ottla_schema::records::encode_subject;
 use ottla_schema::subject;
 use ottla_security::{Operation, Resource};
@@ -56,10 +57,10 @@ pub(super) async fn handle(ctx: Context<'_>, name: &str) -> Handled<Registration
         if result.is_compatible {
             return Ok(());
         }
-        let reasons: Vec<_> = result.messages.iter().map(|message| reword(message)).collect();
+        let reasons: Vec<_> = result.messages.iter().map(|message| sentence(message)).collect();
         Err(ApiError::new(
             StatusCode::CONFLICT,
-            format!("the registry rejects the schema: {}", reasons.join("; ")),
+            format!("the registry rejects the schema: {}", reasons.join(" ")),
         ))
     };
     if !draft.apply {
@@ -101,21 +102,4 @@ fn post<T: DeserializeOwned>(ctx: Context<'_>, path: &str, body: &Value) -> Hand
         ApiError::new(StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY), message)
     })?;
     super::schemas::parse(&body)
-}
-
-/// Turns a message in Confluent's notation into words.
-fn reword(message: &str) -> String {
-    let between =
-        |start: &str, end: &str| message.strip_suffix(end)?.split_once(start).map(|(_, text)| text);
-    between(", description:'", "'}")
-        .map(str::to_owned)
-        .or_else(|| {
-            between("{oldSchemaVersion: ", "}")
-                .map(|old| format!("it conflicts with version {old}"))
-        })
-        .or_else(|| {
-            between("{compatibility: '", "'}")
-                .map(|level| format!("the compatibility level is {level}"))
-        })
-        .unwrap_or_else(|| message.to_owned())
 }

@@ -72,8 +72,15 @@ fn without_consumer(words: Vec<OsString>) -> Vec<OsString> {
     }
     let mut rest = words.clone();
     rest.remove(1);
-    let rest = command_first(rest);
-    if rest.get(1).is_some_and(|word| word == "group") { rest } else { words }
+    rest = command_first(rest);
+    match rest.get(1).and_then(|word| word.to_str()) {
+        Some("group") => rest,
+        None | Some("-h" | "--help") => {
+            rest.insert(1, "group".into());
+            rest
+        }
+        Some(_) => words,
+    }
 }
 
 /// Prints a usage error with advice, and exits.

@@ -1,18 +1,16 @@
 //! A tool's client configuration: merged from its files and options, checked against the table, and applied.
 
 mod consumer;
-mod producer;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::str::FromStr;
 use std::time::Duration;
 
-use super::invalid;
 use super::options::Options;
+use crate::client::produce::{JAVA_BATCH_BYTES, ProducerConfig, ProducerSettings};
 use crate::client::{Access, Cluster, Target};
 pub(super) use crate::client_properties::Client;
-use crate::client_properties::{self, Kind, Row, Rule, is_known_property};
+use crate::client_properties::{self, Rule, Values, check_value, is_known_property};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::Out;
 use crate::properties::Properties;
@@ -22,6 +20,8 @@ use crate::runtime::with_connected;
 const API_TIMEOUT: Duration = Duration::from_secs(60);
 /// Kafka's default for `request.timeout.ms`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Kafka's default for `delivery.timeout.ms`.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Options that name a properties file, older names first.
 const FILES: [&str; 5] =
     ["admin.config", "consumer.config", "consumer-config", "producer.config", "command-config"];
@@ -84,9 +84,9 @@ impl ClientConfig {
     pub(super) fn target(&self, options: &Options) -> Outcome<Target> {
         let controllers = options.value("bootstrap-controller");
         let servers = controllers.or(options.value("bootstrap-server"));
-        let servers = servers.or(self.text("bootstrap.servers")).unwrap_or_default();
+        let servers = servers.or(self.values().text("bootstrap.servers")).unwrap_or_default();
         let access = Access::new(&self.properties).map_err(Failure::Failed)?;
-        let access = access.with_client_id(self.text("client.id").or(self.default_id));
+        let access = access.with_client_id(self.values().text("client.id").or(self.default_id));
         // A consumer's operations have only this time, so its attempts get a part of it.
         let is_consumer = matches!(self.client, Client::Consumer | Client::Share);
         let attempt = self.millis("request.timeout.ms").unwrap_or(REQUEST_TIMEOUT);
@@ -95,34 +95,20 @@ impl ClientConfig {
         Ok(Target { are_controllers: controllers.is_some(), ..target.with_access(access) })
     }
 
-    /// The trimmed value of an applied property; `None` if it is unset or blank.
-    fn text(&self, name: &str) -> Option<&str> {
-        let applies = |row: &Row| row.rule == Rule::Applied && row.clients.contains(&self.client);
-        assert!(
-            client_properties::rows(name).any(applies),
-            "the table does not list {name} as applied"
-        );
-        self.properties.first(&[name])
-    }
-
-    fn is(&self, name: &str, value: &str) -> bool {
-        self.text(name).is_some_and(|text| text.eq_ignore_ascii_case(value))
-    }
-
-    fn number<T: FromStr>(&self, name: &str) -> Option<T> {
-        self.text(name)?.parse().ok()
+    pub(super) fn producer(&self) -> Outcome<(ProducerConfig, ProducerSettings)> {
+        let (config, mut settings) = self.values().producer()?;
+        settings.sticky_bytes = settings.batch_bytes.or(Some(JAVA_BATCH_BYTES));
+        settings.delivery_timeout = settings.delivery_timeout.or(Some(DELIVERY_TIMEOUT));
+        settings.topic_wait = Some(self.broker_wait);
+        Ok((config, settings))
     }
 
     pub(super) fn millis(&self, name: &str) -> Option<Duration> {
-        self.number(name).map(Duration::from_millis)
+        self.values().millis(name)
     }
 
-    fn set_number<T: FromStr + Copy>(&self, name: &str, setting: &mut T) {
-        *setting = self.number(name).unwrap_or(*setting);
-    }
-
-    fn set_millis(&self, name: &str, setting: &mut Duration) {
-        *setting = self.millis(name).unwrap_or(*setting);
+    const fn values(&self) -> Values<'_> {
+        Values { client: self.client, properties: &self.properties }
     }
 }
 
@@ -174,34 +160,10 @@ fn check_properties(properties: &Properties, client: Client) -> Outcome {
     Ok(())
 }
 
-fn check_value(row: &Row, name: &str, value: &str) -> Outcome {
-    let is_among = |all: &[&str], text: &str| all.iter().any(|one| one.eq_ignore_ascii_case(text));
-    let mut items = value.split(',').map(str::trim).filter(|item| !item.is_empty());
-    match (row.kind, row.rule) {
-        (Kind::Number(min, max), _) if !value.parse().is_ok_and(|n| (min..=max).contains(&n)) => {
-            Err(invalid_value(name, value, &format!("an integer from {min} to {max}")))
-        }
-        (Kind::Choice(all), _) if !is_among(all, value) => {
-            Err(invalid_value(name, value, &format!("one of {}", all.join(", "))))
-        }
-        (_, Rule::Only(all)) if items.any(|item| !is_among(all, item)) => Err(invalid(format!(
-            "Unsupported value {value} for configuration {name}. {}; remove the property",
-            row.note
-        ))),
-        (_, Rule::Forbidden) => {
-            Err(invalid(format!("{name} cannot be set when using a share group.")))
-        }
-        _ => Ok(()),
-    }
-}
-
-fn invalid_value(name: &str, value: &str, expected: &str) -> Failure {
-    invalid(format!("Invalid value {value} for configuration {name}: expected {expected}"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client_properties::Kind;
     use crate::io::consume::Stop;
 
     /// Describes everything that the tools derive from these properties.

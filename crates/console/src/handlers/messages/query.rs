@@ -2,7 +2,7 @@
 
 use ottla_client::admin::offsets::IsolationLevel;
 use ottla_client::filter::RecordFilter;
-use ottla_client::time::parse_time;
+use ottla_client::time::{is_mistyped_time, parse_time};
 
 use super::backward::Cursor;
 use super::decoders::Decoder;
@@ -16,8 +16,6 @@ use crate::handlers::{Handled, Request};
 const RECORDS: usize = 50;
 const RECORDS_MAX: usize = 1000;
 const SEARCH_BYTES_MAX: usize = 64 << 10;
-/// From here on, a number may be a time in another unit than milliseconds.
-const UNIX_SECONDS_MIN: i64 = 1_000_000_000;
 
 pub(in crate::handlers) const PARAMETERS: &[&str] = &[
     "from",
@@ -130,9 +128,24 @@ fn position(from: &str) -> Handled<Position> {
         "offset" => (value.parse().map(Position::Offset))
             .map_err(|_| invalid("from", from, "offset:N, where N is a number")),
         "time" => match value.parse() {
-            Ok(millis @ ..UNIX_SECONDS_MIN) => Ok(Position::Time(millis)),
+            Ok(millis @ 0..) if !is_mistyped_time(millis) => Ok(Position::Time(millis)),
             _ => parse_time(value).map(Position::Time).map_err(ApiError::bad_request),
         },
         _ => Err(invalid("from", from, "newest, start, end, offset:N or time:MS")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_must_be_in_milliseconds() {
+        for time in ["0", "5000", "1798742829000", "-1h"] {
+            assert!(position(&format!("time:{time}")).is_ok(), "{time}");
+        }
+        for time in ["-5", "20261231", "1798742829", "1798742829000000"] {
+            assert!(position(&format!("time:{time}")).is_err(), "{time}");
+        }
     }
 }

@@ -4,7 +4,7 @@ use ottla_schema::records::Client;
 use serde_json::Value;
 use ureq::http::Uri;
 
-use crate::client::{Address, Target, http};
+use crate::client::{Address, Target, http, incompatibility};
 use crate::failure::{Failure, Outcome};
 use crate::properties::Properties;
 
@@ -112,7 +112,7 @@ pub(super) fn call(client: &Client, method: &str, path: &str, body: &Value) -> O
         401 => Err(Failure::Access(format!("{message}; set {USER_INFO} in --client-config"))),
         403 => Err(Failure::Access(message)),
         404 => Err(Failure::NotFound(message)),
-        409 => Err(Failure::Failed(super::incompatibility::rejection(&message))),
+        409 => Err(Failure::Failed(incompatibility::rejection(&message))),
         _ => Err(Failure::Failed(message)),
     }
 }

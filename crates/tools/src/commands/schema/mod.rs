@@ -2,7 +2,6 @@
 
 mod connection;
 mod file;
-mod incompatibility;
 pub(super) mod records;
 
 use ottla_schema::records::{Client, encode_subject};
@@ -12,6 +11,7 @@ pub(super) use self::connection::is_registry_property;
 use self::connection::{RegistryArgs, call};
 use self::file::SchemaFile;
 use super::Common;
+use crate::client::incompatibility;
 use crate::failure::{Outcome, failed};
 use crate::io::output::{Out, array, cell};
 use crate::runtime::block_on;

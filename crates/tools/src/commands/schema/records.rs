@@ -35,7 +35,7 @@ pub(crate) struct EncodeArgs {
 pub(crate) struct DecodeArgs {
     /// Print the keys and values that name a schema as JSON
     #[arg(long)]
-    decode: bool,
+    pub(crate) decode: bool,
     #[command(flatten)]
     registry: RegistryArgs,
 }
@@ -50,8 +50,12 @@ pub(crate) struct Decoder<'a> {
 }
 
 impl EncodeArgs {
+    pub(crate) const fn is_enabled(&self) -> bool {
+        self.key_schema.is_some() || self.value_schema.is_some()
+    }
+
     pub(crate) async fn load(&self, settings: &Properties, target: &Target) -> Outcome<Encoders> {
-        if self.key_schema.is_none() && self.value_schema.is_none() {
+        if !self.is_enabled() {
             return Ok(Encoders::default());
         }
         let client = self.registry.connect(settings, target).await?;

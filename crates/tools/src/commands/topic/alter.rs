@@ -2,8 +2,10 @@
 
 use serde_json::json;
 
+use super::properties::agreed;
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
+use crate::client_properties::invalid_value;
 use crate::commands::min_isr;
 use crate::failure::{Failure, Outcome};
 use crate::io::input::key_value;
@@ -34,11 +36,16 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let set =
-        args.configs.iter().map(|(key, value)| AlterConfigOp::Set(key.clone(), value.clone()));
+    let (mut configs, mut partitions) = (super::split_configs(&args.configs), args.partitions);
+    // Confluent's CLI takes the partition count as a setting.
+    for (key, value) in configs.extract_if(.., |(key, _)| key == "num.partitions") {
+        let count = value.parse().map_err(|_| invalid_value(&key, &value, "an integer"))?;
+        partitions = agreed("--partitions and num.partitions", partitions, Some(count))?;
+    }
+    let set = configs.into_iter().map(|(key, value)| AlterConfigOp::Set(key, value));
     let unset = args.unset.iter().map(|key| AlterConfigOp::Delete(key.clone()));
     let changes: Vec<AlterConfigOp> = set.chain(unset).collect();
-    if args.partitions.is_none() && changes.is_empty() {
+    if partitions.is_none() && changes.is_empty() {
         return Err(Failure::Usage(
             "nothing to change; specify --partitions, --config or --unset".into(),
         ));
@@ -50,12 +57,12 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     if !changes.is_empty() {
         cluster.incremental_alter_configs(&ConfigResource::topic(&args.topic), &changes).await?;
     }
-    if let Some(count) = args.partitions {
+    if let Some(count) = partitions {
         cluster.create_partitions(&args.topic, count, None).await?;
     }
     let value = json!({
         "topic": args.topic,
-        "partitions": args.partitions,
+        "partitions": partitions,
         "settings": changes.len(),
     });
     out.report(&value, || format!("Topic {} altered.", args.topic))

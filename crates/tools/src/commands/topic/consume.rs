@@ -127,10 +127,10 @@ pub(crate) async fn run(
     cluster: &mut Cluster,
     out: &mut Out,
 ) -> Outcome {
-    let mut given = PropertyArgs::new(Client::Consumer, &args.output.properties);
+    let mut given = PropertyArgs::new(Client::Consumer, &args.output.properties)?;
     let layout = Layout::new(&args.output, &mut given, out.format)?;
     let reading = settings::read_options(&args, &mut given, properties)?;
-    let properties = given.finish(properties, cluster).await?;
+    let properties = given.finish(properties, args.output.decoding.decode, cluster).await?;
     if args.count == Some(0) {
         // A sink cannot decline a record, so only check that the topics exist.
         return match &reading.subscription {
@@ -138,6 +138,7 @@ pub(crate) async fn run(
             Subscription::Pattern(pattern) => cluster.matching_topics(pattern).await.map(drop),
         };
     }
+    settings::check_start(&args, &reading, cluster).await?;
     let registry = args.output.decoding.connect(&properties, &cluster.target).await?;
     let mut printer = Printer {
         decoder: registry.as_ref().map(Decoder::new),

@@ -57,7 +57,7 @@ async fn create(args: &Args, topic: &str, cluster: &mut Cluster) -> Outcome<Valu
         name: topic,
         partitions: args.partitions,
         replicas: args.replicas,
-        configs: &args.configs,
+        configs: &super::split_configs(&args.configs),
         validate_only: args.dry_run,
         ..NewTopic::default()
     };

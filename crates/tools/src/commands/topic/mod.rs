@@ -118,6 +118,22 @@ pub(crate) fn run(args: TopicArgs) -> Outcome {
     })
 }
 
+/// Splits `--config a=1,b=2`, as Confluent's CLI does. A comma that no `KEY=` follows belongs to a list.
+fn split_configs(configs: &[(String, String)]) -> Vec<(String, String)> {
+    let mut all = Vec::new();
+    for (key, text) in configs {
+        let (mut key, mut rest) = (key.as_str(), text.as_str());
+        while let Some((before, after)) = rest.split_once('=')
+            && let Some((value, next)) = before.rsplit_once(',')
+        {
+            all.push((key.to_owned(), value.to_owned()));
+            (key, rest) = (next.trim(), after);
+        }
+        all.push((key.to_owned(), rest.to_owned()));
+    }
+    all
+}
+
 /// Sums a value over a topic's partitions; `None` unless it is known for all.
 fn total(
     topic: &MetadataResponseTopic,

@@ -1,29 +1,53 @@
-//! The `--property` option of `topic produce`, `consume` and `tail`. A command takes the properties that it applies;
-//! each remaining one causes a warning or an error.
+//! The `--property` option of `topic produce`, `consume` and `tail`. Each property takes effect, or causes a warning
+//! or an error.
 
-use std::collections::BTreeMap;
-use std::str::FromStr;
-use std::time::Duration;
-
-use crate::client::{Access, Cluster};
-use crate::client_properties::{Client, Kind, Rule, rows};
+use crate::client::{Access, Cluster, Target};
+use crate::client_properties::{Client, Rule, Values, check_value, invalid_value, rows};
 use crate::commands::schema::is_registry_property;
 use crate::failure::{Failure, Outcome, failed, print_error};
 use crate::properties::Properties;
 
-/// The prefixes of the properties that configure the connections to the brokers.
-const CONNECTION: [&str; 6] =
-    ["client.id", "security.protocol", "sasl.", "ssl.", "enable.ssl.", "config.providers"];
+/// The properties that apply only to the `kafka-*` tools, which create topics and wait for them.
+const KAFKA_TOOLS_ONLY: [&str; 2] = ["allow.auto.create.topics", "max.block.ms"];
+/// The prefixes of the properties that need a consumer group.
+const GROUP: [&str; 7] = [
+    "group.",
+    "session.",
+    "heartbeat.",
+    "max.poll.",
+    "partition.assignment.",
+    "auto.commit.",
+    "enable.auto.commit",
+];
 
-/// The properties that the command has not taken yet.
+/// The properties on the command line, and the options that stand for one.
 pub(super) struct PropertyArgs {
     client: Client,
-    rest: BTreeMap<String, String>,
+    properties: Properties,
 }
 
 impl PropertyArgs {
-    pub(super) fn new(client: Client, pairs: &[(String, String)]) -> Self {
-        Self { client, rest: pairs.iter().cloned().collect() }
+    pub(super) fn new(client: Client, pairs: &[(String, String)]) -> Outcome<Self> {
+        for (name, value) in pairs {
+            let row = rows(name).find(|row| row.clients.contains(&client));
+            if let Some(row) = row.filter(|row| row.rule != Rule::Harmless) {
+                check_value(row, name, value.trim())?;
+            }
+        }
+        let mut properties = Properties::default();
+        properties.extend(pairs.iter().cloned());
+        Ok(Self { client, properties })
+    }
+
+    pub(super) const fn values(&self) -> Values<'_> {
+        Values { client: self.client, properties: &self.properties }
+    }
+
+    /// Sets a property unless the command line has it.
+    pub(super) fn set_default(&mut self, name: &str, value: &str) {
+        if self.values().text(name).is_none() {
+            self.properties.extend([(name.to_owned(), value.to_owned())]);
+        }
     }
 
     /// Takes the properties of a formatter or reader; `None` if there are none.
@@ -33,99 +57,74 @@ impl PropertyArgs {
         texts: &[&str],
     ) -> Outcome<Option<Properties>> {
         let mut taken = None::<Properties>;
-        for name in flags {
-            if let Some(value) = self.flag(name)? {
-                taken.get_or_insert_default().extend([((*name).to_owned(), value.to_string())]);
+        for (name, value) in std::mem::take(&mut self.properties) {
+            if flags.contains(&name.as_str()) {
+                let flag = value.trim().to_lowercase();
+                flag.parse::<bool>().map_err(|_| invalid_value(&name, &value, "true or false"))?;
+                taken.get_or_insert_default().extend([(name, flag)]);
+            } else if texts.contains(&name.as_str()) {
+                taken.get_or_insert_default().extend([(name, value)]);
+            } else {
+                self.properties.extend([(name, value)]);
             }
-        }
-        for pair in texts.iter().filter_map(|name| self.rest.remove_entry(*name)) {
-            taken.get_or_insert_default().extend([pair]);
         }
         Ok(taken)
     }
 
-    pub(super) fn text(&mut self, name: &str) -> Option<String> {
-        self.rest.remove(name).map(|value| value.trim().to_owned())
-    }
-
-    pub(super) fn choice<T: Copy>(&mut self, name: &str, all: &[(&str, T)]) -> Outcome<Option<T>> {
-        let Some(value) = self.text(name) else { return Ok(None) };
-        let found = all.iter().find(|(word, _)| word.eq_ignore_ascii_case(&value));
-        let words: Vec<_> = all.iter().map(|(word, _)| *word).collect();
-        found
-            .map(|(_, choice)| Some(*choice))
-            .ok_or_else(|| invalid(name, &value, &words.join(" or ")))
-    }
-
-    pub(super) fn flag(&mut self, name: &str) -> Outcome<Option<bool>> {
-        self.choice(name, &[("true", true), ("false", false)])
-    }
-
-    pub(super) fn number<T: FromStr>(&mut self, name: &str) -> Outcome<Option<T>> {
-        let Some(value) = self.text(name) else { return Ok(None) };
-        if let Some(Kind::Number(min, max)) = rows(name).next().map(|row| row.kind)
-            && !value.parse().is_ok_and(|number| (min..=max).contains(&number))
-        {
-            return Err(invalid(name, &value, &format!("an integer from {min} to {max}")));
-        }
-        value.parse().map(Some).map_err(|_| invalid(name, &value, "an integer"))
-    }
-
-    pub(super) fn millis(&mut self, name: &str) -> Outcome<Option<Duration>> {
-        Ok(self.number(name)?.map(Duration::from_millis))
-    }
-
-    pub(super) fn set_number<T: FromStr + Copy>(&mut self, name: &str, setting: &mut T) -> Outcome {
-        *setting = self.number(name)?.unwrap_or(*setting);
-        Ok(())
-    }
-
-    pub(super) fn set_millis(&mut self, name: &str, setting: &mut Duration) -> Outcome {
-        *setting = self.millis(name)?.unwrap_or(*setting);
-        Ok(())
-    }
-
-    /// Applies the connection's properties, and reports the rest. Returns the client configuration with its overrides.
+    /// Warns of the properties without effect, and applies those of the connection. Returns the client configuration
+    /// with its overrides.
     pub(super) async fn finish(
-        mut self,
+        self,
         file: &Properties,
+        uses_registry: bool,
         cluster: &mut Cluster,
     ) -> Outcome<Properties> {
-        let is_connection = |name: &String| CONNECTION.iter().any(|start| name.starts_with(start));
-        let timeout = self.millis("request.timeout.ms")?;
-        for name in self.rest.keys().filter(|name| !is_registry_property(name)) {
-            match rows(name).find(|row| row.clients.contains(&self.client)).map(|row| row.rule) {
-                Some(Rule::Applied) if is_connection(name) => {}
-                None if name.starts_with("config.providers.") => {}
-                None | Some(Rule::Harmless) => {
-                    print_error(format_args!(
-                        "ottla: warning: the property {name} has no effect on this command"
-                    ));
-                }
-                Some(rule) => {
-                    let remedy = match rule {
-                        _ if name == "bootstrap.servers" => "pass -b",
-                        Rule::Applied if self.client == Client::Producer => {
-                            "use `ottla kafka-console-producer`"
-                        }
-                        Rule::Applied => "use `ottla kafka-console-consumer`",
-                        _ => "remove it",
-                    };
-                    return Err(Failure::Usage(format!(
-                        "this command does not support the property {name}; {remedy}"
-                    )));
-                }
+        let (all, values) = (overridden(file, self.properties.clone())?, self.values());
+        if let Some(servers) = values.text("bootstrap.servers") {
+            let named = Target::parse(servers, cluster.target.timeout).map_err(Failure::Usage)?;
+            let names = "-b (or OTTLA_BROKERS) and bootstrap.servers";
+            agreed(names, Some(&cluster.target.brokers), Some(&named.brokers))?;
+        }
+        let protocol = all.first(&["security.protocol"]).unwrap_or_default().to_lowercase();
+        for (name, _) in self.properties.clone() {
+            if let Some(reason) = self.why_unused(&name, &protocol, uses_registry) {
+                print_error(format_args!(
+                    "ottla: warning: the property {name} has no effect {reason}"
+                ));
             }
         }
-        let reconnects = timeout.is_some() || self.rest.keys().any(is_connection);
-        let all = overridden(file, self.rest)?;
-        if reconnects {
+        let timeout = values.millis("request.timeout.ms");
+        if timeout.is_some() || values.text("client.id").is_some() {
             let access = Access::new(&all).map_err(failed)?;
             let access =
                 access.with_client_id(all.first(&["client.id"])).with_request_timeout(timeout);
             *cluster = Cluster::connect(cluster.target.clone().with_access(access)).await?;
         }
         Ok(all)
+    }
+
+    fn why_unused(&self, name: &str, protocol: &str, uses_registry: bool) -> Option<&'static str> {
+        let is_applied = !KAFKA_TOOLS_ONLY.contains(&name)
+            && rows(name)
+                .any(|row| row.rule == Rule::Applied && row.clients.contains(&self.client));
+        // The registry's client can inherit the TLS and SASL settings.
+        let lacks =
+            |layer: &str| name.contains(layer) && !protocol.contains(layer) && !uses_registry;
+        if is_registry_property(name) {
+            (!uses_registry).then_some(match self.client {
+                Client::Producer => "without --key-schema or --value-schema",
+                _ => "without --decode",
+            })
+        } else if !is_applied {
+            (!name.starts_with("config.providers.")).then_some("on this command")
+        } else if lacks("sasl") || lacks("ssl") {
+            Some("with this security.protocol")
+        } else if GROUP.iter().any(|start| name.starts_with(start)) {
+            self.values().text("group.id").is_none().then_some("without a consumer group")
+        } else {
+            let codec = name.strip_prefix("compression.")?.strip_suffix(".level")?;
+            (!self.values().is("compression.type", codec)).then_some("with this compression.type")
+        }
     }
 }
 
@@ -163,8 +162,4 @@ pub(super) fn agreed<T: PartialEq>(
         }
         (option, property) => Ok(option.or(property)),
     }
-}
-
-fn invalid(name: &str, value: &str, expected: &str) -> Failure {
-    Failure::Usage(format!("invalid property {name}={value}: expected {expected}"))
 }

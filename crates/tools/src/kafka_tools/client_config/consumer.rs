@@ -1,17 +1,11 @@
-//! Applies the consumer's properties.
+//! Combines a consumer tool's options with its properties.
 
-use super::{ClientConfig, invalid_value};
-use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
-use crate::client::member::{Assignor, MemberSettings};
+use super::ClientConfig;
 use crate::client::share::ShareSettings;
 use crate::failure::Outcome;
-use crate::io::consume::{ConsumerSettings, ReadOptions, Start, Stop, Subscription};
-use crate::kafka_tools::invalid;
+use crate::io::consume::{ConsumerSettings, ReadOptions, Stop, Subscription};
 use crate::kafka_tools::options::Options;
 use crate::pattern::Pattern;
-use crate::time::{now_millis, parse_iso_duration};
-
-const STRATEGY: &str = "partition.assignment.strategy";
 
 impl ClientConfig {
     /// The options for consuming `--topic` or `--include`.
@@ -20,23 +14,12 @@ impl ClientConfig {
         options: &Options,
         stop: Stop,
     ) -> Outcome<ReadOptions> {
-        let reset = self.offset_reset()?;
-        let mut settings = ConsumerSettings {
-            member: self.member()?,
+        let values = self.values();
+        let settings = ConsumerSettings {
             waits: true,
-            may_create_topics: !self.is("allow.auto.create.topics", "false"),
-            includes_internal: self.is("exclude.internal.topics", "false"),
-            requires_commit: reset.is_none(),
-            ..ConsumerSettings::default()
+            may_create_topics: !values.is("allow.auto.create.topics", "false"),
+            ..values.consumer()?
         };
-        let interval = self.millis("auto.commit.interval.ms").or(settings.commit_interval);
-        settings.commit_interval = interval.filter(|_| !self.is("enable.auto.commit", "false"));
-        settings.fetch.reset = reset;
-        self.set_number("fetch.min.bytes", &mut settings.fetch.bytes_min);
-        self.set_number("fetch.max.bytes", &mut settings.fetch.bytes_max);
-        self.set_number("max.partition.fetch.bytes", &mut settings.fetch.partition_bytes_max);
-        self.set_millis("fetch.max.wait.ms", &mut settings.fetch_wait);
-        self.set_millis("metadata.max.age.ms", &mut settings.metadata_age_max);
         let pattern = options.value("include").or(options.value("whitelist")).unwrap_or_default();
         Ok(ReadOptions {
             subscription: match options.value("topic") {
@@ -44,84 +27,25 @@ impl ClientConfig {
                 None => Subscription::Pattern(Pattern::topics(pattern)?),
             },
             partitions: Vec::new(),
-            start: match reset {
-                Some(OffsetSpec::Earliest) => Start::Earliest,
-                Some(OffsetSpec::Time(millis)) => Start::Time(millis),
-                Some(OffsetSpec::Latest) | None => Start::Latest,
-            },
+            start: values.start()?,
             stop,
-            isolation: match self.is("isolation.level", "read_committed") {
-                true => IsolationLevel::ReadCommitted,
-                false => IsolationLevel::ReadUncommitted,
-            },
-            group: options.value("group").or(self.text("group.id")).map(str::to_owned),
+            isolation: values.isolation(),
+            group: options.value("group").or(values.text("group.id")).map(str::to_owned),
             settings,
         })
     }
 
     /// The settings for consuming `--topic` in a share group, which is named after the tool by default.
     pub(in crate::kafka_tools) fn share_consumer(&self, options: &Options) -> ShareSettings {
+        let values = self.values();
         let tool = self.default_id.unwrap_or_default();
-        let group = options.value("group").or(self.text("group.id")).unwrap_or(tool);
+        let group = options.value("group").or(values.text("group.id")).unwrap_or(tool);
         let mut settings = ShareSettings::new(group, options.value("topic").unwrap_or_default());
-        self.text("client.id").unwrap_or(tool).clone_into(&mut settings.client_id);
-        settings.rack = self.text("client.rack").map(str::to_owned);
-        self.set_number("max.poll.records", &mut settings.records_max);
-        settings.is_record_limit = self.is("share.acquire.mode", "record_limit");
-        settings.may_create_topic = !self.is("allow.auto.create.topics", "false");
+        values.text("client.id").unwrap_or(tool).clone_into(&mut settings.client_id);
+        settings.rack = values.text("client.rack").map(str::to_owned);
+        values.set_number("max.poll.records", &mut settings.records_max);
+        settings.is_record_limit = values.is("share.acquire.mode", "record_limit");
+        settings.may_create_topic = !values.is("allow.auto.create.topics", "false");
         settings
-    }
-
-    fn offset_reset(&self) -> Outcome<Option<OffsetSpec>> {
-        match self.text("auto.offset.reset").unwrap_or("latest") {
-            // The further names are librdkafka's.
-            "earliest" | "smallest" | "beginning" => Ok(Some(OffsetSpec::Earliest)),
-            "latest" | "largest" | "end" => Ok(Some(OffsetSpec::Latest)),
-            "none" | "error" => Ok(None),
-            other => match other.strip_prefix("by_duration:").map(parse_iso_duration) {
-                Some(Ok(length @ 0..)) => {
-                    Ok(Some(OffsetSpec::Time((now_millis() - length).max(0))))
-                }
-                _ => {
-                    let expected = "earliest, latest, none or a duration such as by_duration:PT1H";
-                    Err(invalid_value("auto.offset.reset", other, expected))
-                }
-            },
-        }
-    }
-
-    fn member(&self) -> Outcome<MemberSettings> {
-        let mut member = MemberSettings::default();
-        member.is_consumer_protocol = self.is("group.protocol", "consumer");
-        let (protocol, excluded) = match member.is_consumer_protocol {
-            true => ("consumer", &[STRATEGY, "session.timeout.ms", "heartbeat.interval.ms"][..]),
-            false => ("classic", &["group.remote.assignor"][..]),
-        };
-        if let Some(name) = excluded.iter().find(|name| self.text(name).is_some()) {
-            return Err(invalid(format!("{name} cannot be set when group.protocol={protocol}")));
-        }
-        member.instance_id = self.text("group.instance.id").map(Into::into);
-        member.remote_assignor = self.text("group.remote.assignor").map(Into::into);
-        self.set_millis("session.timeout.ms", &mut member.session_timeout);
-        self.set_millis("heartbeat.interval.ms", &mut member.heartbeat_interval);
-        self.set_millis("max.poll.interval.ms", &mut member.rebalance_timeout);
-        if member.heartbeat_interval >= member.session_timeout {
-            return Err(invalid("heartbeat.interval.ms must be less than session.timeout.ms"));
-        }
-        if let Some(classes) = self.text(STRATEGY) {
-            member.assignors = classes.split(',').map(assignor).collect::<Outcome<_>>()?;
-        }
-        Ok(member)
-    }
-}
-
-/// Selects an assignor by its Java class, or by librdkafka's name.
-fn assignor(class: &str) -> Outcome<Assignor> {
-    match class.trim().trim_start_matches("org.apache.kafka.clients.consumer.") {
-        "RangeAssignor" | "range" => Ok(Assignor::Range),
-        "RoundRobinAssignor" | "roundrobin" => Ok(Assignor::RoundRobin),
-        "StickyAssignor" => Ok(Assignor::Sticky),
-        "CooperativeStickyAssignor" | "cooperative-sticky" => Ok(Assignor::CooperativeSticky),
-        _ => Err(invalid_value(STRATEGY, class, "one of Kafka's own assignors")),
     }
 }

@@ -1,10 +1,7 @@
 //! Parses `--from` and `--until`, which also accept the spellings of `group reset --to`.
 
 use crate::io::consume::{End, Start};
-use crate::time::parse_time;
-
-/// From here on, a number may be a time in another unit than milliseconds.
-const UNIX_SECONDS_MIN: i64 = 1_000_000_000;
+use crate::time::{is_mistyped_time, parse_time};
 
 pub(super) fn start(text: &str) -> Result<Start, String> {
     let number = |text: &str| text.parse::<i64>().ok().filter(|number| *number >= 0);
@@ -35,15 +32,9 @@ pub(super) fn start(text: &str) -> Result<Start, String> {
 }
 
 pub(super) fn end(text: &str) -> Result<End, String> {
-    let is_date = |n: i64| {
-        n < 21_000_000
-            && parse_time(&format!("{}-{}-{}", n / 10_000, n / 100 % 100, n % 100)).is_ok()
-    };
     match start(text) {
         // As an offset, a mistyped time would silently select all records.
-        Ok(Start::Offset(number))
-            if !text.starts_with("offset") && (number >= UNIX_SECONDS_MIN || is_date(number)) =>
-        {
+        Ok(Start::Offset(number)) if !text.starts_with("offset") && is_mistyped_time(number) => {
             Err(format!(
                 "{text} may be an offset or a time; write offset:{text}, or a time such as 2026-01-31T12:00"
             ))

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::{Args, position};
-use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
+use crate::client::Cluster;
+use crate::client::admin::offsets::IsolationLevel;
 use crate::commands::topic::properties::{PropertyArgs, agreed};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_error};
 use crate::io::consume::{ConsumerSettings, ReadOptions, Start, Stop, Subscription};
 use crate::pattern::Pattern;
 use crate::properties::Properties;
@@ -16,29 +17,34 @@ pub(super) fn read_options(
     file: &Properties,
 ) -> Outcome<ReadOptions> {
     let file_has = |key, value| file.first(&[key]).is_some_and(|it| it.eq_ignore_ascii_case(value));
-    let mut settings = ConsumerSettings { end: args.until, ..consumer_settings(given)? };
-    if !given.flag("enable.auto.commit")?.unwrap_or(!file_has("enable.auto.commit", "false")) {
-        settings.commit_interval = None;
+    given.set_default("auto.offset.reset", "earliest");
+    if args.read_committed || file_has("isolation.level", "read_committed") {
+        given.set_default("isolation.level", "read_committed");
     }
-    let reset = given
-        .choice("auto.offset.reset", &[("earliest", Start::Earliest), ("latest", Start::Latest)])?;
-    if reset == Some(Start::Latest) {
-        settings.fetch.reset = Some(OffsetSpec::Latest);
+    let named = given.values().text("group.id").map(str::to_owned);
+    let group = agreed("--group and group.id", args.group.clone(), named)?;
+    if let Some(group) = &group {
+        given.set_default("group.id", group);
+        if file_has("enable.auto.commit", "false") {
+            given.set_default("enable.auto.commit", "false");
+        }
     }
-    let reset = agreed(
-        "--from-beginning and auto.offset.reset",
-        args.from_beginning.then_some(Start::Earliest),
-        reset,
-    )?;
-    let start = args.from.or(reset).unwrap_or(Start::Earliest);
+    let values = given.values();
+    let (reset, isolation) = (values.start()?, values.isolation());
+    let beginning = args.from_beginning.then_some(Start::Earliest);
+    agreed("--from-beginning and auto.offset.reset", beginning, Some(reset))?;
+    let committed = args.read_committed.then_some(IsolationLevel::ReadCommitted);
+    agreed("--read-committed and isolation.level", committed, Some(isolation))?;
+    let mut settings = ConsumerSettings { end: args.until, ..values.consumer()? };
+    settings.requires_commit &= args.from.is_none();
+    let start = args.from.unwrap_or(reset);
     if args.until.is_some_and(|end| position::is_reversed(start, end)) {
         return Err(Failure::Usage("--until is before --from; swap them".to_owned()));
     }
-    let level = given
-        .choice("isolation.level", &[("read_committed", true), ("read_uncommitted", false)])?;
-    let is_committed =
-        agreed("--read-committed and isolation.level", args.read_committed.then_some(true), level)?;
-    let group = agreed("--group and group.id", args.group.clone(), given.text("group.id"))?;
+    // That protocol assigns partitions gradually, so a member cannot tell when it has read all of its own.
+    if group.is_some() && settings.member.is_consumer_protocol && !args.follow {
+        return Err(Failure::Usage("group.protocol=consumer requires --follow".to_owned()));
+    }
     if group.is_some() && !args.partitions.is_empty() {
         return Err(Failure::Usage("group.id cannot be combined with --partition".to_owned()));
     }
@@ -52,33 +58,36 @@ pub(super) fn read_options(
         partitions: args.partitions.clone(),
         start,
         stop: if args.follow { Stop::Never } else { Stop::AtEnds },
-        isolation: match is_committed.unwrap_or(file_has("isolation.level", "read_committed")) {
-            true => IsolationLevel::ReadCommitted,
-            false => IsolationLevel::ReadUncommitted,
-        },
+        isolation,
         group,
         settings,
     })
 }
 
-fn consumer_settings(given: &mut PropertyArgs) -> Outcome<ConsumerSettings> {
-    let mut settings = ConsumerSettings::default();
-    given.set_number("fetch.min.bytes", &mut settings.fetch.bytes_min)?;
-    given.set_number("fetch.max.bytes", &mut settings.fetch.bytes_max)?;
-    given.set_number("max.partition.fetch.bytes", &mut settings.fetch.partition_bytes_max)?;
-    given.set_millis("fetch.max.wait.ms", &mut settings.fetch_wait)?;
-    given.set_millis("metadata.max.age.ms", &mut settings.metadata_age_max)?;
-    given.set_millis("session.timeout.ms", &mut settings.member.session_timeout)?;
-    given.set_millis("heartbeat.interval.ms", &mut settings.member.heartbeat_interval)?;
-    given.set_millis("max.poll.interval.ms", &mut settings.member.rebalance_timeout)?;
-    if settings.member.heartbeat_interval >= settings.member.session_timeout {
-        return Err(Failure::Usage(
-            "heartbeat.interval.ms must be less than session.timeout.ms".to_owned(),
+/// Warns if the group's committed offsets override the requested start position.
+pub(super) async fn check_start(
+    args: &Args,
+    reading: &ReadOptions,
+    cluster: &mut Cluster,
+) -> Outcome {
+    let has_start = args.from.is_some() || args.from_beginning;
+    let Some(group) = reading.group.as_ref().filter(|_| has_start) else { return Ok(()) };
+    let committed = match cluster.list_consumer_group_offsets(group).await {
+        Err(failure) if failure.is_not_found() => return Ok(()),
+        committed => committed?,
+    };
+    let topics = match &reading.subscription {
+        Subscription::Topics(names) => names.clone(),
+        Subscription::Pattern(pattern) => {
+            cluster.matching_topics(pattern).await.unwrap_or_default()
+        }
+    };
+    let count = committed.keys().filter(|partition| topics.contains(&partition.topic)).count();
+    if count > 0 {
+        print_error(format_args!(
+            "ottla: warning: the start position has no effect on {count} partition(s) in which group \
+             {group} has committed offsets; to change those, run `ottla group reset`"
         ));
     }
-    settings.member.instance_id = given.text("group.instance.id").map(Into::into);
-    settings.commit_interval =
-        given.millis("auto.commit.interval.ms")?.or(settings.commit_interval);
-    settings.includes_internal = given.flag("exclude.internal.topics")? == Some(false);
-    Ok(settings)
+    Ok(())
 }

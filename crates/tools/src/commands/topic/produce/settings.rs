@@ -3,7 +3,7 @@
 use ottla_protocol::records::Compression;
 
 use super::{Args, Input};
-use crate::client::produce::{ProducerConfig, ProducerSettings};
+use crate::client::produce::{Partitioner, ProducerConfig, ProducerSettings};
 use crate::commands::topic::properties::{PropertyArgs, agreed};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::line_reader::Reader;
@@ -12,31 +12,20 @@ pub(super) fn producer(
     args: &Args,
     given: &mut PropertyArgs,
 ) -> Outcome<(ProducerConfig, ProducerSettings)> {
-    let acks = given.choice("acks", &[("all", -1), ("-1", -1), ("1", 1), ("0", 0)])?;
-    let acks = agreed("--acks and the property acks", args.acks.map(|acks| acks as i16), acks)?
-        .unwrap_or(-1);
-    let codec =
-        given.choice("compression.type", &Compression::ALL.map(|codec| (codec.name(), codec)))?;
-    let option = args.compression.map(Compression::from);
-    let compression =
-        agreed("--compression and compression.type", option, codec)?.unwrap_or(Compression::None);
-    let mut settings = ProducerSettings::default();
+    let (acks, codec) =
+        (args.acks.map(|acks| acks as i16), args.compression.map(Compression::from));
+    given.set_default("acks", &acks.unwrap_or(-1).to_string());
+    given.set_default("compression.type", codec.unwrap_or(Compression::None).name());
+    let (config, mut settings) = given.values().producer()?;
+    agreed("--acks and the property acks", acks, Some(config.acks))?;
+    agreed("--compression and compression.type", codec, Some(config.compression))?;
+    let partitioner = args.partition_by_key.then_some(Partitioner::KeyHash);
+    agreed("--partition-by-key and the partitioner", partitioner, Some(settings.partitioner))?;
     settings.keeps_offsets = args.print_offsets;
-    settings.batch_bytes = given.number("batch.size")?;
-    settings.delivery_timeout = given.millis("delivery.timeout.ms")?;
-    given.set_number("max.request.size", &mut settings.request_bytes_max)?;
-    given.set_number("retries", &mut settings.retries_max)?;
-    given.set_millis("retry.backoff.ms", &mut settings.retry_pause)?;
-    given.set_millis("metadata.max.age.ms", &mut settings.metadata_age_max)?;
-    let allows_idempotence = acks == -1 && settings.retries_max > 0;
-    settings.is_idempotent = given.flag("enable.idempotence")?.unwrap_or(allows_idempotence);
-    if settings.is_idempotent && !allows_idempotence {
-        return Err(usage("enable.idempotence=true requires acks=all and retries above 0"));
-    }
-    if args.print_offsets && acks == 0 {
+    if args.print_offsets && config.acks == 0 {
         return Err(usage("--print-offsets requires acknowledgements; use --acks 1 or all"));
     }
-    Ok((ProducerConfig { compression, acks }, settings))
+    Ok((config, settings))
 }
 
 /// Checks the options that describe the input. Returns the console producer's reader if a property configures it.

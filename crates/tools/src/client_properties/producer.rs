@@ -1,19 +1,13 @@
 //! Applies the producer's properties.
 
-use std::time::Duration;
-
 use ottla_protocol::records::Compression;
 
-use super::{ClientConfig, invalid_value};
-use crate::client::produce::{JAVA_BATCH_BYTES, Partitioner, ProducerConfig, ProducerSettings};
-use crate::failure::Outcome;
-use crate::kafka_tools::invalid;
+use super::{Values, invalid_value};
+use crate::client::produce::{BUFFER_BYTES, Partitioner, ProducerConfig, ProducerSettings};
+use crate::failure::{Failure, Outcome};
 
-/// Kafka's default for `delivery.timeout.ms`.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
-
-impl ClientConfig {
-    pub(in crate::kafka_tools) fn producer(&self) -> Outcome<(ProducerConfig, ProducerSettings)> {
+impl Values<'_> {
+    pub(crate) fn producer(&self) -> Outcome<(ProducerConfig, ProducerSettings)> {
         let codec =
             Compression::ALL.into_iter().find(|one| self.is("compression.type", one.name()));
         let compression = codec.unwrap_or(Compression::None);
@@ -25,17 +19,18 @@ impl ClientConfig {
             _ => None,
         };
         settings.batch_bytes = self.number("batch.size");
-        settings.sticky_bytes = settings.batch_bytes.or(Some(JAVA_BATCH_BYTES));
+        settings.buffer_bytes = BUFFER_BYTES;
         settings.partitioner = self.partitioner()?;
-        settings.delivery_timeout = self.millis("delivery.timeout.ms").or(Some(DELIVERY_TIMEOUT));
-        settings.topic_wait = Some(self.broker_wait);
+        settings.delivery_timeout = self.millis("delivery.timeout.ms");
         self.set_number("max.request.size", &mut settings.request_bytes_max);
         self.set_number("retries", &mut settings.retries_max);
         self.set_millis("retry.backoff.ms", &mut settings.retry_pause);
         self.set_millis("metadata.max.age.ms", &mut settings.metadata_age_max);
         let allows_idempotence = acks == -1 && settings.retries_max > 0;
         if self.is("enable.idempotence", "true") && !allows_idempotence {
-            return Err(invalid("enable.idempotence=true requires acks=all and retries above 0"));
+            return Err(Failure::Usage(
+                "enable.idempotence=true requires acks=all and retries above 0".to_owned(),
+            ));
         }
         settings.is_idempotent = allows_idempotence && !self.is("enable.idempotence", "false");
         Ok((ProducerConfig { compression, acks }, settings))

@@ -1,7 +1,7 @@
-//! Rewrites a registry's compatibility messages as sentences. Their format resembles JSON, but has no escapes.
+//! Rewrites a schema registry's compatibility messages as sentences. Their format resembles JSON, but has no escapes.
 
 /// Rewrites one message, or returns it unchanged if its form is unknown.
-pub(super) fn sentence(message: &str) -> String {
+pub fn sentence(message: &str) -> String {
     let unquoted = |text: &str| text.trim().trim_matches(['\'', '"']).to_owned();
     let rewrite = || match message.strip_prefix('{')?.strip_suffix('}')?.split_once(':')? {
         ("errorType", rest) => {
@@ -23,7 +23,7 @@ pub(super) fn sentence(message: &str) -> String {
 }
 
 /// Rewrites the list of messages that ends the error of a rejected registration.
-pub(super) fn rejection(error: &str) -> String {
+pub fn rejection(error: &str) -> String {
     let Some((summary, list)) = error.strip_suffix("}]").and_then(|rest| rest.split_once("[{"))
     else {
         return error.to_owned();
