@@ -13,6 +13,7 @@
 //!   responses and side effects.
 
 mod admin;
+mod assigned;
 mod classic;
 mod command;
 mod commit;

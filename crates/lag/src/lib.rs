@@ -63,6 +63,18 @@ pub struct PartitionLag {
     pub oldest: Option<Timestamp>,
 }
 
+/// The result of one measurement. Both lists are sorted by group id.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Lags {
+    /// All groups, with their committed offsets or start offsets.
+    pub groups: Arc<Vec<GroupLag>>,
+    /// The assigned partitions without a committed offset. All their records count as lag, because a member may
+    /// be stuck on the first one. They have no `offset` and no `oldest`.
+    pub uncommitted: Arc<Vec<GroupLag>>,
+}
+
 /// The latest measurement for each [`Detail`], and when it expires.
 #[derive(Debug, Default)]
 pub struct LagCache {
@@ -73,23 +85,33 @@ pub struct LagCache {
 #[derive(Debug)]
 struct Cached {
     expires: Monotonic,
-    groups: Arc<Vec<GroupLag>>,
+    lags: Lags,
 }
 
 impl LagCache {
     /// Returns the groups, sorted by id. Concurrent callers share the requests to other nodes.
     #[must_use]
     pub fn measure(&self, broker: &Broker, detail: Detail) -> Arc<Vec<GroupLag>> {
+        self.measure_all(broker, detail).groups
+    }
+
+    /// Like [`Self::measure`], with the assigned partitions that have no committed offset.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn measure_all(&self, broker: &Broker, detail: Detail) -> Lags {
         let mut cached = if detail == Detail::Time { &self.time } else { &self.records }.lock();
         if let Some(fresh) = cached.as_ref().filter(|old| broker.env().monotonic() < old.expires) {
-            return Arc::clone(&fresh.groups);
+            return fresh.lags.clone();
         }
         let mut measurement = Measurement::begin(broker);
         measurement.read_leaders(detail);
-        let groups = Arc::new(measurement.groups.into_values().collect());
+        let lags = Lags {
+            groups: Arc::new(measurement.groups.into_values().collect()),
+            uncommitted: Arc::new(measurement.uncommitted.into_values().collect()),
+        };
         let expires = broker.env().monotonic().plus_millis(FRESH_MS);
-        *cached = measurement.is_remote.then(|| Cached { expires, groups: Arc::clone(&groups) });
-        groups
+        *cached = measurement.is_remote.then(|| Cached { expires, lags: lags.clone() });
+        lags
     }
 }
 
@@ -97,6 +119,7 @@ struct Measurement<'a> {
     broker: &'a Broker,
     image: Arc<Image>,
     groups: BTreeMap<ByteString, GroupLag>,
+    uncommitted: BTreeMap<ByteString, GroupLag>,
     /// Whether another node may have been asked.
     is_remote: bool,
 }
@@ -105,7 +128,9 @@ impl<'a> Measurement<'a> {
     /// Collects the groups and their offsets. No shard's lock is held while anything else is read.
     fn begin(broker: &'a Broker) -> Self {
         let (mut summaries, mut committed, mut shares) = (Vec::new(), Vec::new(), Vec::new());
+        let (image, mut assigned) = (broker.image(), Vec::new());
         broker.groups.look(|shard| {
+            assigned.extend(shard.assigned_without_offset(&image));
             summaries.extend(shard.summaries());
             let offsets = shard.committed();
             committed.extend(offsets.map(|(g, t, index, at)| (g.clone(), t.clone(), index, at)));
@@ -115,15 +140,32 @@ impl<'a> Measurement<'a> {
             (summary.id.clone(), GroupLag { summary, topics: BTreeMap::new() })
         };
         let groups = summaries.into_iter().map(group).collect();
-        let mut this = Self { broker, image: broker.image(), groups, is_remote: false };
+        let mut this =
+            Self { broker, image, groups, uncommitted: BTreeMap::new(), is_remote: false };
         for (group, topic, index, offset) in committed {
             // A negative offset means that the group has none.
             let Some(topic) = this.image.topic(&topic).filter(|_| offset >= 0) else { continue };
             let id = (topic.id, PartitionIndex(index));
             this.add(&group, PartitionLag { id, offset: Some(offset), ..PartitionLag::default() });
         }
+        for (group, topic_id, index) in assigned {
+            this.add_uncommitted(group, (topic_id, index));
+        }
         this.read_shares(shares);
         this
+    }
+
+    fn add_uncommitted(&mut self, group: ByteString, id: PartitionId) {
+        let (Some(known), Some(topic)) = (self.groups.get(&group), self.image.topic_by_id(id.0))
+        else {
+            return;
+        };
+        let empty = || GroupLag { summary: known.summary.clone(), topics: BTreeMap::new() };
+        let topics = &mut self.uncommitted.entry(group).or_insert_with(empty).topics;
+        topics
+            .entry((&*topic.name).into())
+            .or_default()
+            .push(PartitionLag { id, ..PartitionLag::default() });
     }
 
     /// Adds a position, unless its partition was deleted.
@@ -168,23 +210,31 @@ impl<'a> Measurement<'a> {
     fn read_leaders(&mut self, detail: Detail) {
         let mut wanted = Wanted::new();
         let mut timestamps_left = if detail == Detail::Time { TIMESTAMPS_MAX } else { 0 };
-        for position in self.positions() {
+        for position in positions(&mut self.groups) {
             let Some(offset) = position.offset else { continue };
             let offsets = wanted.entry(position.id).or_default();
             if timestamps_left > 0 && offsets.insert(offset) {
                 timestamps_left -= 1;
             }
         }
+        for position in positions(&mut self.uncommitted) {
+            wanted.entry(position.id).or_default();
+        }
         let promises = self.broker.lag_lookups().leader_offsets(wanted);
         self.is_remote |= promises.len() > 1;
         let results = self.wait(&promises, LEADER_TIMEOUT_MS);
         let found: Found = results.into_iter().flatten().flatten().collect();
-        for position in self.positions() {
+        for position in positions(&mut self.groups) {
             let (Some(offset), Some(log)) = (position.offset, found.get(&position.id)) else {
                 continue;
             };
             position.lag = Some(lag(log.log_start..log.high_watermark, offset, position.completed));
             position.oldest = log.timestamps.get(&offset).copied().filter(|_| is_behind(position));
+        }
+        for position in positions(&mut self.uncommitted) {
+            position.lag = found
+                .get(&position.id)
+                .map(|log| lag(log.log_start..log.high_watermark, log.log_start, 0));
         }
         if detail == Detail::Time {
             self.read_local_times();
@@ -197,7 +247,7 @@ impl<'a> Measurement<'a> {
         let lacks_time =
             |position: &&mut PartitionLag| is_behind(position) && position.oldest.is_none();
         let mut wanted = Wanted::new();
-        for position in self.positions().filter(lacks_time).take(TIMESTAMPS_MAX) {
+        for position in positions(&mut self.groups).filter(lacks_time).take(TIMESTAMPS_MAX) {
             wanted.entry(position.id).or_default().extend(position.offset);
         }
         let mut times = RecordTimes::default();
@@ -214,13 +264,9 @@ impl<'a> Measurement<'a> {
             )]
             std::thread::sleep(DISK_POLL);
         }
-        for position in self.positions().filter(lacks_time) {
+        for position in positions(&mut self.groups).filter(lacks_time) {
             position.oldest = position.offset.and_then(|offset| times.get(position.id, offset));
         }
-    }
-
-    fn positions(&mut self) -> impl Iterator<Item = &mut PartitionLag> {
-        self.groups.values_mut().flat_map(|group| group.topics.values_mut()).flatten()
     }
 
     /// Returns the promises' values, in order; `None` for those that are incomplete after the timeout.
@@ -239,6 +285,12 @@ impl<'a> Measurement<'a> {
         }
         promises.iter().map(|promise| promise.try_take()).collect()
     }
+}
+
+fn positions(
+    groups: &mut BTreeMap<ByteString, GroupLag>,
+) -> impl Iterator<Item = &mut PartitionLag> {
+    groups.values_mut().flat_map(|group| group.topics.values_mut()).flatten()
 }
 
 fn is_behind(position: &PartitionLag) -> bool {

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use crate::support::trio::{IDS, Trio};
-use crate::support::until;
+use crate::support::{call_at, until};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages as m;
 use serde_json::{Value, json};
@@ -135,4 +135,32 @@ fn lag_is_complete_or_marked_as_unknown() {
     let family = "ottla_group_coordinators_unavailable";
     until(family, || samples(&nodes, &[2, 3], family) == [0.0, 1.0]);
     until("the groups are missing", || api(&nodes, 2, "overview")["unavailable_coordinators"] == 1);
+}
+
+#[test]
+fn assigned_partitions_without_a_commit_have_their_own_series() {
+    let mut nodes = start();
+    nodes.ok("group reset stuck --topic orders:0 --to 2 --execute");
+    nodes.ok("topic trim-prefix orders -p 1 --offset 1 --execute");
+    let join = m::ConsumerGroupHeartbeatRequest {
+        group_id: "stuck".into(),
+        member_id: "member".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["orders".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let shows = |nodes: &Trio, series: &[f64], row: Value| {
+        until("the uncommitted lag", || {
+            // Joining again keeps the member's session alive.
+            call_at(&nodes.address(1), 1, &join);
+            samples(nodes, &[1], "ottla_consumergroup_uncommitted_partitions") == [2.0]
+                && samples(nodes, &[1], "ottla_consumergroup_uncommitted_lag") == series
+                && samples(nodes, &[1], "kafka_consumergroup_lag_sum").first() == Some(&1.0)
+                && lags(&api(nodes, 2, "groups")["rows"])[1] == row
+        });
+    };
+    shows(&nodes, &[5.0], json!([6, 0]));
+    nodes.kill(3);
+    shows(&nodes, &[], json!([3, 1]));
 }

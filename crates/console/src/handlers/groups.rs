@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use ottla_broker::coordinator::group::OFFSETS_TOPIC;
 use ottla_security::{Operation, Resource};
 
-use super::{Context, Handled, uncommitted};
+use super::{Context, Handled};
 use crate::api::{GroupRow, GroupSummary, Page, WithGroups};
 use crate::error::ApiError;
 use crate::reports::groups::GroupReport;
@@ -19,16 +19,12 @@ pub(super) async fn visible(ctx: Context<'_>) -> Vec<GroupSummary> {
 /// Like [`visible`], with the unknown lag of each topic.
 pub(super) async fn reports(ctx: Context<'_>) -> Vec<GroupReport> {
     let samples = ctx.console.cluster.groups().await;
-    let mut groups = Vec::new();
-    for (node, report) in &*samples.latest {
-        let all = report.iter().flatten();
-        let visible = all.filter(|group| ctx.may(Operation::Describe, Resource::Group(&group.id)));
-        groups.extend(visible.map(|group| group.with_coordinator(*node)));
-    }
+    let all = samples.latest.values().flatten().flatten();
+    let visible = all.filter(|group| ctx.may(Operation::Describe, Resource::Group(&group.id)));
+    let mut groups: Vec<_> = visible.cloned().collect();
     groups.sort_by(|a, b| a.id.cmp(&b.id));
     // Remove duplicates: while a coordinator moves, the old and the new node may both report its groups.
     groups.dedup_by(|a, b| a.id == b.id);
-    uncommitted::add(ctx, &mut groups).await;
     for group in &mut groups {
         group.retain_topics(|topic| ctx.may_describe_topic(topic));
     }

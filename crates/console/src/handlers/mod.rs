@@ -21,7 +21,6 @@ mod schemas;
 mod session;
 mod topic;
 mod topics;
-mod uncommitted;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,11 +1,9 @@
 //! The reports of a group coordinator: group summaries and commit times.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use ottla_broker::Broker;
-use ottla_client::TopicPartition;
-use ottla_metadata::Image;
 use serde::{Deserialize, Serialize};
 
 use super::Host;
@@ -20,17 +18,11 @@ pub(crate) struct GroupReport {
     /// The number of partitions with unknown lag, by topic. Older releases report only their total.
     #[serde(default)]
     unknown_by_topic: BTreeMap<String, usize>,
-    /// For a group with members, the partitions with a committed offset in each topic that also has others.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    partly_committed: BTreeMap<String, BTreeSet<i32>>,
-    /// The node that sent the report; see [`Self::with_coordinator`].
-    #[serde(skip)]
-    pub(crate) coordinator: i32,
 }
 
 impl GroupReport {
-    fn new(group: &GroupLag, image: &Image) -> Self {
-        let summary = GroupSummary {
+    fn new(group: &GroupLag, uncommitted: Option<&GroupLag>) -> Self {
+        let mut summary = GroupSummary {
             id: group.summary.id.to_string(),
             kind: group.summary.kind.to_owned(),
             state: group.summary.state.to_owned(),
@@ -38,58 +30,19 @@ impl GroupReport {
             epoch: group.summary.epoch,
             ..GroupSummary::default()
         };
-        let mut report = Self { summary, ..Self::default() };
-        for (topic, partitions) in &group.topics {
-            let lag = partitions.iter().filter_map(|partition| partition.lag).sum();
-            report.add_lag(topic, Some(lag));
-            report.add_unknown(
-                topic,
-                partitions.iter().filter(|partition| partition.lag.is_none()).count(),
-            );
-            if report.members > 0
-                && image
-                    .topic(topic)
-                    .is_some_and(|topic| topic.partition_count() > partitions.len())
-            {
-                let indexes = partitions.iter().map(|partition| partition.id.1.0);
-                report.partly_committed.insert(topic.to_string(), indexes.collect());
+        let mut unknown_by_topic = BTreeMap::new();
+        for (topic, partitions) in uncommitted.into_iter().chain([group]).flat_map(|it| &it.topics)
+        {
+            let lag: i64 = partitions.iter().filter_map(|partition| partition.lag).sum();
+            let unknown = partitions.iter().filter(|partition| partition.lag.is_none()).count();
+            summary.lag += lag;
+            summary.unknown_lag_partitions += unknown;
+            *summary.topics.entry(topic.to_string()).or_default() += lag;
+            if unknown > 0 {
+                *unknown_by_topic.entry(topic.to_string()).or_default() += unknown;
             }
         }
-        report
-    }
-
-    pub(crate) fn with_coordinator(&self, coordinator: i32) -> Self {
-        Self { coordinator, ..self.clone() }
-    }
-
-    pub(crate) fn has_committed(&self, name: &TopicPartition) -> bool {
-        let listed = self.partly_committed.get(&name.topic);
-        self.topics.contains_key(&name.topic)
-            && listed.is_none_or(|indexes| indexes.contains(&name.partition))
-    }
-
-    /// Adds lag in a topic; `None` for one partition whose lag is unknown.
-    pub(crate) fn add_lag(&mut self, topic: &str, lag: Option<i64>) {
-        self.summary.lag += lag.unwrap_or(0);
-        *self.summary.topics.entry(topic.to_owned()).or_default() += lag.unwrap_or(0);
-        self.add_unknown(topic, usize::from(lag.is_none()));
-    }
-
-    /// Counts the lag as unknown in the uncommitted partitions of the group's topics, or in one partition if the
-    /// group has committed nothing.
-    pub(crate) fn mark_assignment_unknown(&mut self, image: &Image) {
-        self.summary.unknown_lag_partitions += usize::from(self.summary.topics.is_empty());
-        for (name, committed) in self.partly_committed.clone() {
-            let Some(topic) = image.topic(&name) else { continue };
-            self.add_unknown(&name, topic.partition_count().saturating_sub(committed.len()));
-        }
-    }
-
-    fn add_unknown(&mut self, topic: &str, partitions: usize) {
-        if partitions > 0 {
-            self.summary.unknown_lag_partitions += partitions;
-            *self.unknown_by_topic.entry(topic.to_owned()).or_default() += partitions;
-        }
+        Self { summary, unknown_by_topic }
     }
 
     /// The number of partitions of `topic` whose lag is unknown; an upper bound if the coordinator runs an
@@ -124,9 +77,12 @@ impl Deref for GroupReport {
 /// for a few seconds.
 pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> Vec<GroupReport> {
     let unshared = LagCache::default();
-    let groups = host.lag_cache().unwrap_or(&unshared).measure(broker, Detail::Records);
-    let image = broker.image();
-    groups.iter().map(|group| GroupReport::new(group, &image)).collect()
+    let lags = host.lag_cache().unwrap_or(&unshared).measure_all(broker, Detail::Records);
+    let uncommitted: BTreeMap<_, _> =
+        lags.uncommitted.iter().map(|group| (&*group.summary.id, group)).collect();
+    let report =
+        |group: &GroupLag| GroupReport::new(group, uncommitted.get(&*group.summary.id).copied());
+    lags.groups.iter().map(report).collect()
 }
 
 /// The time of a group's latest offset commit for a partition.

@@ -7,7 +7,7 @@ mod rebalance;
 mod sync;
 
 pub(crate) use group::{
-    ClassicGroup, GroupState, Member, Protocols, copy_protocols, rebalance_timeout,
+    CONSUMER, ClassicGroup, GroupState, Member, Protocols, copy_protocols, rebalance_timeout,
 };
 pub(crate) use join::{Join, MEMBER_ID_REQUIRED_FROM, SKIP_ASSIGNMENT_FROM};
 pub(crate) use rebalance::{Step, join_error};

@@ -27,6 +27,11 @@ impl GroupShard {
 }
 
 impl ConsumerGroup {
+    /// The partitions that members own, including those that are pending revocation.
+    pub(crate) fn owned_partitions(&self) -> impl Iterator<Item = (ottla_protocol::Uuid, i32)> {
+        self.owners.keys().copied()
+    }
+
     fn describe(&self, id: &ByteString, image: &Image, default: &'static str) -> DescribedGroup {
         let members = self.members.iter().map(|(member_id, member)| {
             let current = self.current.get(member_id).cloned().unwrap_or_default();

@@ -23,6 +23,19 @@ impl GroupShard {
 }
 
 impl StreamsGroup {
+    /// The topics and partition indexes that the members' active tasks read.
+    pub(crate) fn input_partitions(&self) -> impl Iterator<Item = (&ByteString, i32)> {
+        let subtopologies = self.topology.iter().flat_map(|topology| &topology.subtopologies);
+        subtopologies.flat_map(move |sub| {
+            let members = self.current.values();
+            let tasks = members.filter_map(move |it| it.assigned.active.get(&sub.subtopology_id));
+            tasks.flatten().flat_map(move |&index| {
+                let repartitioned = sub.repartition_source_topics.iter().map(|topic| &topic.name);
+                sub.source_topics.iter().chain(repartitioned).map(move |topic| (topic, index))
+            })
+        })
+    }
+
     fn describe(&self, id: &ByteString, image: &Image) -> r::DescribedGroup {
         let members = self.members.iter().map(|(member_id, member)| {
             let current = self.current.get(member_id).cloned().unwrap_or_default();

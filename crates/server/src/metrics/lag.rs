@@ -2,7 +2,7 @@
 
 use ottla_broker::Broker;
 use ottla_broker::coordinator::group::OFFSETS_TOPIC;
-use ottla_lag::{GroupLag, PartitionLag};
+use ottla_lag::{GroupLag, Lags, PartitionLag};
 use ottla_protocol::ids::Timestamp;
 
 use crate::metrics::{Labels, OTHER, Page, SERIES_MAX, reports_for_cluster};
@@ -130,10 +130,30 @@ impl Rows {
         let help = "Offsets of groups that the series limit merges into partition=other.";
         page.gauge("ottla_consumergroup_offsets_not_shown", help, self.not_shown);
     }
+
+    /// Renders the rows of assigned partitions without a committed offset, which kafka-exporter's series omit.
+    fn render_uncommitted(&self, page: &mut Page) {
+        let name = "ottla_consumergroup_uncommitted_partitions";
+        page.head(name, "gauge", "Assigned partitions in which a group has no committed offset.");
+        for (labels, sums) in &self.by_topic {
+            page.labeled(name, labels, sums.positions);
+        }
+        let name = "ottla_consumergroup_uncommitted_lag";
+        let help = "Records in the assigned partitions in which a group has no committed offset; \
+                    absent while a part is unknown.";
+        page.head(name, "gauge", help);
+        for (labels, sums) in &self.by_topic {
+            if let Some(lag) = sums.lag.filter(|_| sums.unknown_lags == 0) {
+                page.labeled(name, labels, lag);
+            }
+        }
+    }
 }
 
-pub(super) fn render(page: &mut Page, broker: &Broker, groups: &[GroupLag]) {
-    Rows::new(groups, broker.env().now().wall, SERIES_MAX).render(page);
+pub(super) fn render(page: &mut Page, broker: &Broker, lags: &Lags) {
+    let (groups, now) = (&lags.groups, broker.env().now().wall);
+    Rows::new(groups, now, SERIES_MAX).render(page);
+    Rows::new(&lags.uncommitted, now, SERIES_MAX).render_uncommitted(page);
     let (name, help) = ("kafka_consumergroup_members", "Members of a group.");
     let (shown, other) = groups.split_at(groups.len().min(SERIES_MAX));
     let members = shown.iter().map(|group| (&group.summary.id, group.summary.members));
