@@ -469,6 +469,7 @@ def a_moving_partition_and_a_cordoned_broker_are_named() -> None:
         expect_in("Replication factor\n1\nStatus\n1 reassigning", Shared.browser.text())
         pictures("moving")
         open_view("").wait_for("1 partition is being reassigned.")
+        expect(Shared.browser.text().count("being reassigned"), 1, "mentions of the move")
         admin = AdminClient({"bootstrap.servers": other.address})
         cordon = ConfigEntry("cordoned.log.dirs", "*", incremental_operation=AlterConfigOpType.SET)
         for result in admin.incremental_alter_configs([ConfigResource("broker", "3", incremental_configs=[cordon])]).values():

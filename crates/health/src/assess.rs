@@ -183,7 +183,7 @@ fn partitions(state: &ClusterState) -> Vec<Finding> {
             None => {}
             Some(PartitionState::Offline) => offline.2.push(part),
             Some(PartitionState::UnderMinIsr) => under_min_isr.2.push(part),
-            Some(_) if part.missing.iter().all(|one| one.is_moving) => moving.2.push(part),
+            Some(_) if part.is_only_moving() => moving.2.push(part),
             Some(PartitionState::UnderReplicated) => under_replicated.2.push(part),
         }
     }
@@ -205,12 +205,17 @@ fn partition_finding(cause: Cause, what: &str, parts: &[&Partition]) -> Option<F
         let known = reasons.entry(one.node).or_insert(&one.why);
         *known = (*known).min(&one.why);
     }
+    let severity = match reasons.values().any(|why| why.is_failure()) {
+        true => cause.severity.max(Severity::Degraded),
+        false => cause.severity,
+    };
     let nodes = reasons.keys().copied().collect();
     let why = match reasons.is_empty() {
         true => "no leader is elected".to_owned(),
         false => describe_replicas(reasons),
     };
     Some(Finding {
+        severity,
         partitions: parts.iter().take(PARTITIONS_NAMED_MAX).map(|part| part.name.clone()).collect(),
         partition_count: parts.len(),
         ..Finding::new(cause, nodes, format!("{subject} {what}: {why}"))
@@ -365,6 +370,23 @@ mod tests {
         assert_eq!(causes(&state), want);
         let offline = &assess(&state).findings[5];
         assert_eq!(offline.message, "partition __transaction_state-0 is offline: node 4 is down");
+    }
+
+    #[test]
+    fn a_reassignment_is_a_warning_unless_its_target_has_failed() {
+        for (why, want) in [
+            (Reason::Lag, "warning"),
+            (Reason::NoReplica, "warning"),
+            (Reason::Throttled(1), "warning"),
+            (Reason::NodeDown, "degraded"),
+            (Reason::NoResponse, "degraded"),
+            (Reason::Directory(Vec::new()), "degraded"),
+        ] {
+            let missing = vec![MissingReplica { node: 3, why, is_moving: true, behind: None }];
+            let partitions = vec![Partition { missing, ..partition("t", &[1, 2, 3], &[1, 2]) }];
+            let state = ClusterState { partitions, ..healthy() };
+            assert_eq!(assess(&state).status(), want, "{:?}", state.partitions);
+        }
     }
 
     #[test]

@@ -70,8 +70,8 @@ causes! {
     /// Partitions have replicas that are out of sync.
     UNDER_REPLICATED = "under-replicated", Degraded,
         "Restore the replicas; see docs/TROUBLESHOOTING.md#under-replicated-or-offline-partitions";
-    /// Partitions lack only replicas that a reassignment is adding.
-    REASSIGNMENT = "reassignment", Degraded,
+    /// Partitions lack only replicas that a reassignment is adding. Degraded if their broker or disk has failed.
+    REASSIGNMENT = "reassignment", Warning,
         "Wait, or raise the throttle; see docs/OPERATIONS.md#partition-reassignment-and-rebalancing";
     /// A part of the cluster's state could not be determined.
     STATE_UNKNOWN = "state-unknown", Unknown,

@@ -94,7 +94,25 @@ impl PartitionState {
     }
 }
 
+impl Reason {
+    /// Whether the replica's broker or disk has failed, so that the replica cannot catch up.
+    pub(crate) const fn is_failure(&self) -> bool {
+        match self {
+            Self::NodeDown | Self::NoResponse | Self::Directory(_) => true,
+            Self::NoReplica | Self::Throttled(_) | Self::Lag => false,
+        }
+    }
+}
+
 impl Partition {
+    /// Whether the partition lacks only replicas that a reassignment is adding.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_only_moving(&self) -> bool {
+        self.state() == Some(PartitionState::UnderReplicated)
+            && self.missing.iter().all(|one| one.is_moving)
+    }
+
     /// How the partition is unhealthy; `None` if it is healthy.
     #[must_use]
     pub fn state(&self) -> Option<PartitionState> {

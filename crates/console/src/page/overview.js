@@ -7,9 +7,14 @@ import { withManualLinks } from "./manual.js";
 import { controllers, nodeColumns } from "./nodes.js";
 import { ago, bytes, count, figures, lag, link, missingGroups, notice, rate, sign, table } from "./show.js";
 
+/** @param {any} mark */
+const isFailedMove = (mark) => mark.cause === "reassignment" && mark.severity !== "warning";
+
 /** @param {any} data */
-function marks({ marks, may_see_nodes: maySee }) {
+function marks({ marks: all, may_see_nodes: maySee, reassigning_partitions: moving }) {
   if (!maySee) return null;
+  // The notice replaces a healthy move's finding, unless the user may describe none of the moving topics.
+  const marks = all.filter((/** @type {any} */ mark) => mark.cause !== "reassignment" || isFailedMove(mark) || moving === 0);
   if (marks.length === 0) return h("ul", { class: "marks" }, h("li", null, sign("good", "No health issues.")));
   return h("ul", { class: "marks", id: "marks" }, marks.map((/** @type {any} */ mark) =>
     h("li", null, h("span", { class: `sign ${mark.grave ? "bad" : "warn"}`, title: mark.severity },
@@ -19,10 +24,11 @@ function marks({ marks, may_see_nodes: maySee }) {
 }
 
 /** Planned work, which is not a health issue. @param {any} data */
-const maintenance = ({ cordoned_brokers: cordoned, reassigning_partitions: moving }) => [
+const maintenance = ({ marks: all, cordoned_brokers: cordoned, reassigning_partitions: moving }) => [
   cordoned.map((/** @type {number} */ id) => notice([`Node ${id} is cordoned and accepts no new replicas. To undo that, run `,
     h("code", null, `ottla cluster uncordon ${id}`), "."])),
-  moving > 0 && notice([`${count(moving)} ${moving === 1 ? "partition is" : "partitions are"} being `, link("reassignments", "reassigned"), "."])];
+  moving > 0 && !all.some(isFailedMove)
+    && notice([`${count(moving)} ${moving === 1 ? "partition is" : "partitions are"} being `, link("reassignments", "reassigned"), "."])];
 
 /** @param {any} data */
 const brokers = ({ brokers: all, brokers_up: up }) => (up < all ? `${count(up)} of ${count(all)}` : count(all));

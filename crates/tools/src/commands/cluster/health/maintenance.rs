@@ -1,8 +1,6 @@
-//! Reports planned maintenance, which is cordons and reassignments, as warnings.
+//! Reports cordoned brokers and log directories as warnings.
 
-use ottla_health::{
-    Assessment, Finding, Partition, PartitionState, Reason, Severity, assess, cause,
-};
+use ottla_health::{Assessment, Finding, Severity, assess};
 
 use super::snapshot::Snapshot;
 
@@ -14,22 +12,9 @@ pub(super) struct Cordon {
 }
 
 impl Snapshot {
-    /// The findings of the health model, and the cordons. A reassignment is a warning unless its target has failed.
+    /// The findings of the health model, and the cordons.
     pub(in crate::commands) fn assess(&self) -> Assessment {
         let mut findings = assess(&self.state).findings;
-        let mut adding = self
-            .state
-            .partitions
-            .iter()
-            .filter(|part| is_only_moving(part))
-            .flat_map(|part| &part.missing);
-        if adding
-            .all(|one| matches!(one.why, Reason::NoReplica | Reason::Throttled(_) | Reason::Lag))
-        {
-            for finding in findings.iter_mut().filter(|one| one.cause == cause::REASSIGNMENT.name) {
-                finding.severity = Severity::Warning;
-            }
-        }
         findings.extend(self.cordons.iter().map(|(node, cordon)| cordon.finding(*node)));
         Assessment { findings }
     }
@@ -55,10 +40,4 @@ impl Cordon {
             issue: None,
         }
     }
-}
-
-/// Whether a partition lacks only replicas that a reassignment is adding.
-pub(super) fn is_only_moving(part: &Partition) -> bool {
-    part.state() == Some(PartitionState::UnderReplicated)
-        && part.missing.iter().all(|one| one.is_moving)
 }

@@ -8,7 +8,6 @@ use ottla_health::{
 };
 use serde_json::{Value, json};
 
-use super::maintenance::is_only_moving;
 use super::snapshot::Snapshot;
 use super::versions;
 use crate::client::text::escape;
@@ -58,7 +57,7 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
     let problems = assessment.findings.iter();
     let problems =
         problems.filter(|one| one.severity > Severity::Warning && one.partition_count == 0);
-    let partitions = faults(cluster).filter(|(part, _)| !is_only_moving(part));
+    let partitions = faults(cluster).filter(|(part, _)| !part.is_only_moving());
     let problems: Vec<_> = problems.map(Finding::summary).chain(partitions.map(line)).collect();
     let nodes = impacts.iter().map(|(node, impact)| node_value(*node, impact, snapshot));
     let value = json!({
@@ -127,7 +126,7 @@ fn faults(cluster: &ClusterState) -> impl Iterator<Item = (&Partition, State)> {
 }
 
 fn state_name(part: &Partition, state: State) -> &'static str {
-    if is_only_moving(part) { "reassigning" } else { state.name() }
+    if part.is_only_moving() { "reassigning" } else { state.name() }
 }
 
 fn line((part, state): (&Partition, State)) -> String {
@@ -213,7 +212,7 @@ fn faults_text(cluster: &ClusterState) -> String {
     let mut counts: BTreeMap<_, usize> = BTreeMap::new();
     let mut groups: BTreeMap<_, Group<'_>> = BTreeMap::new();
     for (part, state) in faults(cluster) {
-        let state = (is_only_moving(part), state, state_name(part, state));
+        let state = (part.is_only_moving(), state, state_name(part, state));
         *counts.entry(state).or_default() += 1;
         let missing = part.missing.iter().map(Some);
         for one in missing.chain(part.missing.is_empty().then_some(None)) {
