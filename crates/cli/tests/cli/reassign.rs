@@ -241,6 +241,10 @@ fn a_user_without_access_to_topic_configs_plans_and_adds_replicas() {
         until("the ACLs", || nodes.ask(&line).err.contains("TOPIC_AUTHORIZATION_FAILED"));
     }
     nodes.ok("cluster balance");
+    assert_has(
+        &nodes.ask("topic replicas 2 shown --rate 1000000 --dry-run").err,
+        "AlterConfigs topic",
+    );
     let done = nodes.ask("topic replicas 2 shown --rate 1000000");
     assert_eq!(done.code, 1);
     assert_has(&done.err, "--rate requires AlterConfigs");
@@ -251,6 +255,12 @@ fn a_user_without_access_to_topic_configs_plans_and_adds_replicas() {
     assert_has(&done.err, "topic shown, so its moves run unthrottled");
     // Without min.insync.replicas, removing a replica is not known to be safe.
     assert_has(&nodes.ask("topic replicas 1 hidden --decrease").err, "TOPIC_AUTHORIZATION_FAILED");
+
+    nodes.ok("topic create spread -p 3 -r 1");
+    nodes.ok("acl add ANONYMOUS describe,describe-configs,cluster-action cluster");
+    for line in ["topic replicas 3 shown --dry-run", "cluster drain 3"] {
+        until(line, || nodes.ask(line).err.contains("not authorized to Alter the cluster"));
+    }
 }
 
 #[test]

@@ -8,6 +8,11 @@ use crate::support::{
     call, fails, fresh, json, node, ok, run_command, scratch, start_on, start_with, txn, until,
 };
 
+const AUTHORIZER: [(&str, &str); 2] = [
+    ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+    ("allow.everyone.if.no.acl.found", "true"),
+];
+
 /// A topic with the offsets 1 to 3, and a new group id.
 fn topic_and_group() -> (String, String) {
     let topic = fresh("status");
@@ -116,11 +121,7 @@ fn a_pattern_keeps_internal_topics_and_those_of_a_registry() {
 
 #[test]
 fn a_restricted_user_gets_listings_and_the_denials_of_a_real_run() {
-    let settings = [
-        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
-        ("allow.everyone.if.no.acl.found", "true"),
-    ];
-    let node = start_with(scratch("restricted"), 0, &settings);
+    let node = start_with(scratch("restricted"), 0, &AUTHORIZER);
     let at = |line: &str| format!("{line} -b {}", node.address);
     ok(&at("topic create open closed"));
     ok(&at("group reset closed -t open --to earliest --execute"));
@@ -139,6 +140,48 @@ fn a_restricted_user_gets_listings_and_the_denials_of_a_real_run() {
         assert!(fails(&at(line)).1.contains("not authorized"), "{line}");
         fails(&at(&format!("{line} --execute")));
         ok(&at(&line.replace("reset closed", "reset open -t open").replace("closed", "open")));
+    }
+}
+
+#[test]
+fn the_dry_run_of_a_deletion_agrees_with_the_real_run() {
+    let node = start_with(scratch("deletion"), 0, &AUTHORIZER);
+    let at = |line: &str| format!("{line} -b {}", node.address);
+    ok(&at("topic create twice closed"));
+    // No permission on the cluster overrides a topic's ACLs.
+    ok(&at("acl add ANONYMOUS all cluster"));
+    ok(&at("acl add ANONYMOUS describe topic closed"));
+    until("the ACLs", || ok(&at("acl list")).contains("closed"));
+    for mode in [" --dry-run", ""] {
+        assert_eq!(fails(&at(&format!("topic delete closed{mode}"))).0, 1);
+        ok(&at(&format!("topic delete twice twice{mode}")));
+        ok(&at(&format!("topic delete missing --if-exists{mode}")));
+    }
+}
+
+#[test]
+fn disabled_deletion_fails_the_dry_run_of_every_user() {
+    let settings = [AUTHORIZER[0], AUTHORIZER[1], ("delete.topic.enable", "false")];
+    let node = start_with(scratch("undeletable"), 0, &settings);
+    let at = |line: &str| format!("{line} --timeout-ms 300000 -b {}", node.address);
+    ok(&at("topic create t"));
+    assert!(fails(&at("topic delete t --dry-run")).1.contains("delete.topic.enable=false"));
+    ok(&at("acl add ANONYMOUS cluster-action cluster"));
+    until("the ACL", || json(&at("topic list"))[0]["size_bytes"].is_null());
+    assert!(fails(&at("topic delete t --dry-run")).1.contains("delete.topic.enable=false"));
+    assert!(fails(&at("topic delete t")).1.contains("TOPIC_DELETION_DISABLED"));
+}
+
+#[test]
+fn implausible_group_options_are_rejected_or_get_a_warning() {
+    for options in ["--max=-1", "--watch --interval 0"] {
+        assert_eq!(fails(&format!("group lag missing {options}")).0, 2, "{options}");
+    }
+    for (option, value, warns) in
+        [("--state", "stabel", true), ("--type", "shared", true), ("--state", "stable", false)]
+    {
+        let done = crate::support::run(&["group", "list", "missing", option, value], b"");
+        assert_eq!(done.err.contains("expected one of"), warns, "{value}: {}", done.err);
     }
 }
 
@@ -169,6 +212,9 @@ fn a_move_and_a_cordon_are_visible_and_healthy() {
         health.contains("broker 2 is cordoned") && health.contains("1 reassigning"),
         "{health}"
     );
+    until("the console's status", || {
+        nodes.get(1, "/api/v1/overview").contains(r#""status":"warning""#)
+    });
 
     nodes.ok("topic create wide -p 9 -r 2");
     nodes.kill(3);

@@ -1,16 +1,24 @@
 //! Looks up what the user may do (KIP-430), for dry runs and for optional requests.
 
+use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
 use ottla_protocol::messages::{
-    DescribeClusterRequest, DescribeGroupsRequest, DescribeGroupsResponse, MetadataRequest,
+    DeleteTopicsRequest, DescribeClusterRequest, DescribeGroupsRequest, DescribeGroupsResponse,
+    MetadataRequest,
 };
+use ottla_protocol::{ErrorCode, Uuid};
 use ottla_security::Operation;
 
+use super::configs::ConfigResource;
 use crate::cluster::request_topics;
-use crate::failure::{Outcome, check};
+use crate::failure::{Failure, Outcome, check};
 use crate::{Cluster, Coordinator, topic_names};
 
 /// The last version of DescribeGroups that returns the authorized operations for an unknown group.
 const DESCRIBE_GROUPS_MAX: i16 = 5;
+/// The first version of DeleteTopics with topic ids.
+const DELETE_BY_ID_FROM: i16 = 6;
+/// An id that no topic has: it is not a valid random UUID.
+const UNUSED_TOPIC_ID: Uuid = Uuid::from_u128(u128::MAX);
 
 impl Cluster {
     /// Whether the user is known to lack a permission on the cluster.
@@ -26,6 +34,44 @@ impl Cluster {
         let response = self.call_any(&request).await?;
         check("DescribeCluster", response.error_code, response.error_message.as_deref())?;
         Ok(denies(response.cluster_authorized_operations, operation))
+    }
+
+    /// Fails a dry run if the user is known to lack a permission on the cluster.
+    #[doc(hidden)]
+    pub async fn require_on_cluster(&mut self, operation: Operation) -> Outcome {
+        match self.is_denied_on_cluster(operation).await? {
+            true => Err(Failure::Failed(format!(
+                "the change would be denied: the user is not authorized to {operation:?} the \
+                 cluster; `ottla acl why` explains the decision"
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether a broker is known to have `delete.topic.enable=false`. Needs no permission.
+    #[doc(hidden)]
+    pub async fn is_topic_deletion_disabled(&mut self, broker: i32) -> Outcome<bool> {
+        // Prefer the configuration, because an administrator's DeleteTopics reaches the audit log.
+        if !self.is_denied_on_cluster(Operation::DescribeConfigs).await? {
+            let entries = self.describe_config(&ConfigResource::broker(broker), false).await?;
+            let entry = entries.iter().find(|entry| entry.name == "delete.topic.enable");
+            return Ok(entry.is_some_and(|entry| entry.value.as_deref() == Some("false")));
+        }
+        // Brokers check the setting before they look up or authorize a topic.
+        let request = DeleteTopicsRequest {
+            topics: vec![DeleteTopicState {
+                name: None,
+                topic_id: UNUSED_TOPIC_ID,
+                ..Default::default()
+            }],
+            timeout_ms: self.timeout_ms(),
+            ..Default::default()
+        };
+        let response = self.call_broker(broker, &request, DELETE_BY_ID_FROM).await?;
+        Ok(response
+            .responses
+            .iter()
+            .any(|it| it.error_code == ErrorCode::TopicDeletionDisabled.code()))
     }
 
     /// Whether the user may describe a group, but is known to lack another permission on it.

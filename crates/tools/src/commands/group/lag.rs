@@ -41,7 +41,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0, requires = "watch")]
     interval: f64,
     /// Fail if the lag of any group exceeds this number of records
-    #[arg(long, value_name = "RECORDS", conflicts_with = "watch")]
+    #[arg(long, value_name = "RECORDS", conflicts_with = "watch", value_parser = clap::value_parser!(i64).range(0..))]
     max: Option<i64>,
 }
 
@@ -62,8 +62,12 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         failures.extend(check_max_lag(&groups, args.max).err());
         return first_failure(failures);
     }
-    let every = Duration::try_from_secs_f64(args.interval).map_err(|_| {
-        Failure::Usage(format!("--interval {} is not a valid duration", args.interval))
+    let every = Duration::try_from_secs_f64(args.interval).ok().filter(|it| !it.is_zero());
+    let every = every.ok_or_else(|| {
+        Failure::Usage(format!(
+            "--interval {} is not a valid duration; expected seconds above 0",
+            args.interval
+        ))
     })?;
     let screen = out.format == Format::Table && std::io::stdout().is_terminal();
     until_signal(async {
@@ -95,6 +99,12 @@ async fn fetch_lag(args: &Args, cluster: &mut Cluster) -> Outcome<Report> {
     for name in names {
         match measure(&name, cluster).await {
             Ok((group, lag)) => {
+                if args.max.is_some() && lag.partitions.is_empty() {
+                    print_error(format_args!(
+                        "ottla: warning: --max checks nothing for group {name:?}: it has no \
+                         committed offset or assignment in a topic that the user may describe"
+                    ));
+                }
                 report.failures.extend(unknown_part(&name, &lag));
                 report.groups.push(value(&group, &lag, cluster).await);
             }

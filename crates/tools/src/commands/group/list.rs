@@ -16,6 +16,18 @@ use crate::pattern::Pattern;
 /// Describing the groups gets this fraction of `--timeout-ms`.
 const TIMEOUT_DIVISOR: u32 = 3;
 
+const STATES: [&str; 8] = [
+    "Stable",
+    "Empty",
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Assigning",
+    "Reconciling",
+    "NotReady",
+    "Dead",
+];
+const TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Regular expression that must match the whole group ID
@@ -44,6 +56,8 @@ struct Position {
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let matches = args.pattern.as_deref().map(Pattern::new).transpose()?;
+    warn_if_unknown("--state", args.state.as_deref(), &STATES);
+    warn_if_unknown("--type", args.kind.as_deref(), &TYPES);
     let listing = cluster.list_available_groups().await?;
     let deadline = Instant::now() + cluster.target.timeout / TIMEOUT_DIVISOR;
     let mut selected = Vec::new();
@@ -87,6 +101,18 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         warn(&format!("warning: the lag of {unknown} group(s) is unknown; run `ottla group lag`"));
     }
     first_failure(listing.failures)
+}
+
+/// A mistyped filter selects nothing. It is not an error, because a newer broker may know the value.
+fn warn_if_unknown(option: &str, value: Option<&str>, known: &[&str]) {
+    if let Some(value) =
+        value.filter(|value| !known.iter().any(|it| it.eq_ignore_ascii_case(value)))
+    {
+        warn(&format!(
+            "warning: unknown {option} {value:?}; expected one of: {}",
+            known.join(", ")
+        ));
+    }
 }
 
 impl Progress {

@@ -1,16 +1,18 @@
 //! `ottla topic delete`.
 
-use ottla_config::{REMOTE_LOG_METADATA_TOPIC, SCHEMA_TOPICS_IN_USE};
+use std::collections::BTreeSet;
+
+use ottla_config::{REMOTE_LOG_METADATA_TOPIC, RestoreState, SCHEMA_TOPICS_IN_USE};
 use ottla_protocol::ErrorCode;
 use ottla_security::Operation;
 use serde_json::json;
 
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::admin::extents::Extent;
-use crate::client::{Cluster, topic_not_found};
+use crate::client::{Cluster, topic_names, topic_not_found};
 use crate::commands::cluster::messages::warn;
 use crate::commands::{dry_run, first_failure, optional};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failed};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
 
@@ -44,10 +46,13 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let topics = match &args.matching {
+    let mut topics = match &args.matching {
         Some(pattern) => matching(&Pattern::new(pattern)?, cluster).await?,
         None => args.topics.clone(),
     };
+    // The controller rejects a topic that a request names twice.
+    let mut seen = BTreeSet::new();
+    topics.retain(|topic| seen.insert(topic.clone()));
     for topic in &topics {
         super::tiering::protect_metadata(cluster, topic, "delete").await?;
         if let Some(contents) = cluster_state_in(topic) {
@@ -130,6 +135,7 @@ async fn preview(args: &Args, topics: &[String], cluster: &mut Cluster, out: &mu
         }
     }
     let extents = cluster.probe_extents(&found, false, optional::limit(cluster)).await;
+    let existing = topic_names(&found);
     let mut found = found.iter().peekable();
     let rows =
         topics.iter().map(|name| match found.next_if(|it| it.name.as_deref() == Some(name)) {
@@ -142,12 +148,46 @@ async fn preview(args: &Args, topics: &[String], cluster: &mut Cluster, out: &mu
             None => json!({"topic": name, "state": "not there"}),
         });
     out.rows(&["topic", "partitions", "offsets", "state"], rows.collect())?;
-    // Delete on the cluster also suffices. Brokers do not report it, but All grants it along with ClusterAction.
-    if cluster.is_denied_on_cluster(Operation::ClusterAction).await? {
-        dry_run::check_topics(cluster, topics, Operation::Delete).await?;
-    }
+    check_enabled(cluster).await?;
+    dry_run::check_topics(cluster, &existing, Operation::Delete).await?;
+    check_restores(existing, cluster).await?;
     out.note(match args.dry_run {
         true => "\nNothing was deleted.",
         false => "\nNothing was deleted: add --execute to delete these topics.",
     })
+}
+
+/// Fails if the broker that would receive the request has deletion disabled.
+async fn check_enabled(cluster: &mut Cluster) -> Outcome {
+    let broker = cluster.controller;
+    match optional::fetch(cluster, async |c| c.is_topic_deletion_disabled(broker).await).await {
+        Some(true) => Err(failed(format_args!(
+            "the deletion would be rejected: broker {broker} has delete.topic.enable=false; change \
+             that in every node's configuration file, and restart the nodes"
+        ))),
+        Some(false) => Ok(()),
+        None => {
+            warn(&format!("warning: failed to check delete.topic.enable of broker {broker}"));
+            Ok(())
+        }
+    }
+}
+
+/// Fails if a topic whose settings the user may describe is still being restored from remote storage.
+async fn check_restores(mut topics: Vec<String>, cluster: &mut Cluster) -> Outcome {
+    let hidden =
+        BTreeSet::from_iter(cluster.denied_topics(&topics, Operation::DescribeConfigs).await?);
+    topics.retain(|topic| !hidden.contains(topic));
+    let settings = cluster.topic_config_values(&topics, &[RestoreState::KEY]).await?;
+    match settings
+        .iter()
+        .find(|(_, values)| RestoreState::read(values) == Some(RestoreState::Pending))
+    {
+        Some((topic, _)) => Err(failed(format_args!(
+            "the deletion would be rejected: the restore of topic {topic} is unfinished; repeat \
+             `ottla remote restore`, or first delete the topic's setting {}",
+            RestoreState::KEY
+        ))),
+        None => Ok(()),
+    }
 }

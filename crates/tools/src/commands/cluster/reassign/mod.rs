@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_planner::{Change, Goal, Layout};
+use ottla_security::Operation;
 use serde_json::{Value, json};
 
 pub(crate) use self::executor::execute;
@@ -28,6 +29,7 @@ pub(crate) use self::survey::Status;
 use self::survey::View;
 use super::messages::{list, say};
 use crate::client::Cluster;
+use crate::commands::dry_run;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out, show_bytes};
 use crate::time::parse_timeout;
@@ -90,6 +92,7 @@ pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mu
         return Ok(());
     }
     review.report(&view)?;
+    check_permissions(&job, &review.changes, cluster).await?;
     journal::warn_of_records(cluster).await;
     shown?;
     out.note(&match (review.changes.len(), review.awaited.len()) {
@@ -99,10 +102,27 @@ pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mu
     })
 }
 
-/// Plans `job` without changing anything. Prints its warnings, and fails if partitions are blocked.
+/// Plans `job` without changing anything. Prints its warnings, and fails if partitions are blocked or the user
+/// lacks a permission.
 pub(crate) async fn check(job: &Job, cluster: &mut Cluster) -> Outcome {
     let view = View::take(cluster, job).await?;
-    job.review(&view).report(&view)
+    let review = job.review(&view);
+    review.report(&view)?;
+    check_permissions(job, &review.changes, cluster).await
+}
+
+/// Fails a dry run if ACLs would deny the reassignment, or the throttle of `--rate`.
+async fn check_permissions(job: &Job, changes: &[Change], cluster: &mut Cluster) -> Outcome {
+    if !changes.is_empty() {
+        cluster.require_on_cluster(Operation::Alter).await?;
+    }
+    if job.options.rate.is_some() {
+        cluster.require_on_cluster(Operation::AlterConfigs).await?;
+        let copied = changes.iter().filter(|change| change.adding().next().is_some());
+        let topics: BTreeSet<_> = copied.map(|change| change.topic.to_string()).collect();
+        dry_run::check_topics(cluster, &Vec::from_iter(topics), Operation::AlterConfigs).await?;
+    }
+    Ok(())
 }
 
 /// Rejects a broker that is neither registered nor assigned any replica.
