@@ -13,6 +13,16 @@ x-node: &node
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s
+  # The data is in the volumes secure1 to secure3. The volumes node1 to node3 belong to compose.cluster.yaml, but
+  # Ottla 0.2.0 kept this cluster there too: a node that finds this cluster's id in one continues to use it.
+  command:
+    - bash-static
+    - -c
+    - |
+      if grep -qsxF "cluster.id=$$CLUSTER_ID" /var/lib/kafka/data/meta.properties; then
+        export KAFKA_LOG_DIRS=/var/lib/kafka/data
+      fi
+      exec /etc/kafka/docker/run
   depends_on:
     secrets:
       condition: service_completed_successfully
@@ -49,7 +59,7 @@ x-environment: &environment
   KAFKA_CONTROLLER_PASSWORD_FILE: /etc/kafka/secrets/password
   KAFKA_AUTHORIZER_CLASS_NAME: org.apache.kafka.metadata.authorizer.StandardAuthorizer
   KAFKA_SUPER_USERS: User:admin
-  KAFKA_LOG_DIRS: /var/lib/kafka/data
+  KAFKA_LOG_DIRS: /kafka/data
   KAFKA_DEFAULT_REPLICATION_FACTOR: 3
   KAFKA_MIN_INSYNC_REPLICAS: 2
   KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: 3
@@ -70,22 +80,9 @@ services:
         RUST_IMAGE: ${OTTLA_RUST_IMAGE:-}
         PROFILE: ${OTTLA_PROFILE:-optimized}
         SOURCE_COMMIT: ${SOURCE_COMMIT:-}
-    # The file .own-volumes marks secrets whose cluster is in secure1 to secure3. Other secrets belong to a cluster in
-    # node1 to node3, whose nodes must not start on empty volumes.
-    command:
-      - bash-static
-      - -c
-      - |
-        cd /etc/kafka/secrets || exit
-        if [[ -e password && ! -e .own-volumes && ! -e /var/lib/kafka/data/meta.properties ]]; then
-          echo "ottla: this cluster's data is in the volumes node1 to node3; add -f docker/compose.secure-0.2.yaml" >&2
-          exit 1
-        fi
-        : > .own-volumes || exit
-        exec ottla container secrets --hosts node1,node2,node3 -b localhost:9092,localhost:9093,localhost:9094
+    command: ["ottla", "container", "secrets", "--hosts", "node1,node2,node3", "-b", "localhost:9092,localhost:9093,localhost:9094"]
     volumes:
       - secrets:/etc/kafka/secrets
-      - secure1:/var/lib/kafka/data
 
   node1:
     <<: *node
@@ -99,7 +96,8 @@ services:
       KAFKA_ADVERTISED_LISTENERS: INSIDE://node1:29092,OUTSIDE://localhost:9092,CONTROLLER://node1:29093
     volumes:
       - secrets:/etc/kafka/secrets
-      - secure1:/var/lib/kafka/data
+      - secure1:/kafka/data
+      - node1:/var/lib/kafka/data
 
   node2:
     <<: *node
@@ -113,7 +111,8 @@ services:
       KAFKA_ADVERTISED_LISTENERS: INSIDE://node2:29092,OUTSIDE://localhost:9093,CONTROLLER://node2:29093
     volumes:
       - secrets:/etc/kafka/secrets
-      - secure2:/var/lib/kafka/data
+      - secure2:/kafka/data
+      - node2:/var/lib/kafka/data
 
   node3:
     <<: *node
@@ -127,10 +126,14 @@ services:
       KAFKA_ADVERTISED_LISTENERS: INSIDE://node3:29092,OUTSIDE://localhost:9094,CONTROLLER://node3:29093
     volumes:
       - secrets:/etc/kafka/secrets
-      - secure3:/var/lib/kafka/data
+      - secure3:/kafka/data
+      - node3:/var/lib/kafka/data
 
 volumes:
   secrets:
   secure1:
   secure2:
   secure3:
+  node1:
+  node2:
+  node3:

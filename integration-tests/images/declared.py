@@ -3,7 +3,6 @@ nothing of the files goes untested unnoticed."""
 
 import re
 from dataclasses import dataclass, field
-from pathlib import Path
 
 import yaml
 
@@ -40,14 +39,10 @@ def take(settings, *names):
     return [settings.get(name) for name in names]
 
 
-def services(path: Path, override: Path | None = None) -> list[Declared]:
+def services(path):
     """The services of a compose file that go on running; the others are in their `after`."""
     found, first = {}, {}
-    changes = yaml.safe_load(override.read_text())["services"] if override else {}
     for name, service in yaml.safe_load(path.read_text())["services"].items():
-        # An override replaces the command, and each volume that has the same target.
-        new_command, new_volumes = take(changes.get(name, {}), "command", "volumes")
-        service.update(command=new_command or service.get("command"), volumes=service["volumes"] + (new_volumes or []))
         ports, env, volumes, check, stop, command, before = take(
             service, "ports", "environment", "volumes", "healthcheck", "stop_grace_period", "command", "depends_on")
         command = command and [word.replace("$$", "$") for word in command]

@@ -186,17 +186,12 @@ def the_readme_commands_work_and_the_secure_cluster_has_its_own_volumes() -> Non
 def the_secure_cluster_keeps_the_volumes_of_an_older_release() -> None:
     older = services(DOCKER / "compose.secure.yaml")
     for one in older:
-        one.volumes["/var/lib/kafka/data"] = one.name
-    older[0].after[0].command = ["ottla", "container", "secrets", "--hosts", "node1,node2,node3", "-b", HOST]
+        one.command, one.env["KAFKA_LOG_DIRS"] = None, "/var/lib/kafka/data"
+        one.volumes = {"/etc/kafka/secrets": "secrets", "/var/lib/kafka/data": one.name}
     with Project(FOLDERS, []) as project:
         with started(project, older):
             cli(project, "node1", f"{AS_ADMIN} topic create kept")
-        check = project.member(services(DOCKER / "compose.secure.yaml")[0].after[0])
-        expect(check.process.wait(SECONDS), 1, "exit status without the override")
-        expect_in("add -f docker/compose.secure-0.2.yaml", check.text())
-        check.remove()
-        project.completed.clear()
-        with started(project, services(DOCKER / "compose.secure.yaml", DOCKER / "compose.secure-0.2.yaml")):
+        with started(project, services(DOCKER / "compose.secure.yaml")):
             expect_in("kept", cli(project, "node1", f"{AS_ADMIN} topic list"))
 
 
