@@ -27,9 +27,9 @@ def run(node: Broker, line: str, text: str = "") -> str:
 
 
 @contextmanager
-def consuming(node: Broker, options: str) -> Iterator[Callable[[], list[str]]]:
-    path = node.directory / "consumed"
-    with path.open("w") as file, subprocess.Popen(command(node, f"kafka-console-consumer --from-beginning {options}"), stdout=file) as tool:
+def consuming(node: Broker, options: str, name: str = "kafka-console-consumer --from-beginning") -> Iterator[Callable[[], list[str]]]:
+    path = node.directory / name.split()[0]
+    with path.open("w") as file, subprocess.Popen(command(node, f"{name} {options}"), stdout=file) as tool:
         try:
             yield lambda: path.read_text().split()
         finally:
@@ -79,6 +79,35 @@ def tools_get_past_a_frozen_leader() -> None:
         frozen.pause()
         expect_in("isFenced: false) -> ERROR", run(node, f"kafka-broker-api-versions --command-config {config}"))
         expect(run(node, f"kafka-get-offsets --topic events --command-config {config}"), "events:0:3\n")
+
+
+@scenario
+def a_frozen_leader_delays_only_its_own_partitions() -> None:
+    """The producer has also bootstrapped from that broker, which stays unfenced."""
+    settings = {"broker.session.timeout.ms": 120_000, "share.coordinator.state.topic.num.partitions": 3}
+    with tiering.running("frozen-partition", settings, controllers=["ottla"]) as cluster:
+        node, _, frozen = cluster.brokers
+        for name in ("__consumer_offsets", "__share_group_state"):
+            Topic([node], name, PLAIN, [[node.id]] * 3)
+        Topic([node, frozen], "events", PLAIN, [[frozen.id], [node.id]])
+        run(node, "kafka-configs --alter --entity-type groups --entity-name queue --add-config share.auto.offset.reset=earliest")
+        alternating = "--producer-property partitioner.class=org.apache.kafka.clients.producer.RoundRobinPartitioner"
+        line = command(frozen, f"kafka-console-producer --topic events --producer-property metadata.max.age.ms=100 {alternating}")
+        with (subprocess.Popen(line, stdin=subprocess.PIPE, text=True) as producer,
+              consuming(node, "--topic events --group queue", "kafka-console-share-consumer") as shared):
+            print("0\n1", file=producer.stdin, flush=True)
+            until("the first records", lambda: len(shared()) == 2, 60)
+            frozen.pause()
+            with consuming(node, "--topic events") as consumed:
+                try:
+                    for number in (3, 5, 7):
+                        print(f"{number - 1}\n{number}", file=producer.stdin, flush=True)
+                        until(f"record {number} before any timeout", lambda n=str(number): n in consumed() and n in shared(), 12)
+                finally:
+                    frozen.resume()
+                producer.communicate(timeout=45)
+                expect(producer.returncode, 0)
+                until("all records, once and in order", lambda: consumed() == list("13570246"), 30)
 
 
 @scenario

@@ -4,13 +4,16 @@ pub(crate) mod attempt;
 mod bootstrap;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::codec::Request;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
-use ottla_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
+use ottla_protocol::messages::{
+    DescribeQuorumRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
+};
 use ottla_protocol::{ErrorCode, Uuid};
 
 use crate::admin::cluster::EndpointType;
@@ -83,36 +86,12 @@ pub struct Cluster {
 impl Cluster {
     /// Connects to the first bootstrap server that responds, and discovers the other nodes.
     pub async fn connect(target: Target) -> Outcome<Self> {
-        let mut errors = Vec::new();
-        for address in &target.brokers {
-            let limit = target.attempt_timeout().filter(|_| target.brokers.len() > 1);
-            match target.open(address, limit).await {
-                Ok(connection) => {
-                    let mut cluster = Self {
-                        bootstrap: address.clone(),
-                        nodes: BTreeMap::new(),
-                        controller: -1,
-                        id: None,
-                        connections: BTreeMap::from([(address.clone(), connection)]),
-                        coordinators: BTreeMap::new(),
-                        target: target.clone(),
-                    };
-                    let discovered = match target.are_controllers {
-                        true => cluster.find_active_controller().await,
-                        false => cluster.metadata(Some(&[])).await.map(drop),
-                    };
-                    let Err(failure) = discovered else { return Ok(cluster) };
-                    let diagnosis = sasl::diagnose_missing_sasl(address, &target).await;
-                    return Err(diagnosis.unwrap_or(failure));
-                }
-                // Do not try the other bootstrap servers: they would reject the same credentials.
-                Err(failure @ Failure::Access(_)) => return Err(failure),
-                Err(failure) => match sasl::diagnose_plaintext_server(address, &target).await {
-                    Some(failure) => return Err(failure),
-                    None => errors.push(failure.to_string()),
-                },
-            }
-        }
+        let attempts =
+            target.brokers.iter().map(|address| Self::connect_at(address, &target)).collect();
+        let errors = match bootstrap::race(attempts).await {
+            Break(result) => return result,
+            Continue(errors) => errors,
+        };
         let list = target.brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         let errors = errors.join("; ");
         Err(Failure::Unreachable(format!(
@@ -121,6 +100,34 @@ impl Cluster {
             errors.trim_start_matches(&format!("failed to connect to {list}: ")),
             text::shell_word(&list)
         )))
+    }
+
+    async fn connect_at(address: &Address, target: &Target) -> bootstrap::Attempt {
+        let connection = match target.open(address, None).await {
+            Ok(connection) => connection,
+            // Do not try the other bootstrap servers: they would reject the same credentials.
+            Err(failure @ Failure::Access(_)) => return Break(Err(failure)),
+            Err(failure) => {
+                let diagnosis = sasl::diagnose_plaintext_server(address, target).await;
+                return diagnosis
+                    .map_or_else(|| Continue(failure.to_string()), |it| Break(Err(it)));
+            }
+        };
+        let mut cluster = Self {
+            bootstrap: address.clone(),
+            nodes: BTreeMap::new(),
+            controller: -1,
+            id: None,
+            connections: BTreeMap::from([(address.clone(), connection)]),
+            coordinators: BTreeMap::new(),
+            target: target.clone(),
+        };
+        let discovered = match target.are_controllers {
+            true => cluster.find_active_controller().await,
+            false => cluster.metadata(Some(&[])).await.map(drop),
+        };
+        let Err(failure) = discovered else { return Break(Ok(cluster)) };
+        Break(Err(sasl::diagnose_missing_sasl(address, target).await.unwrap_or(failure)))
     }
 
     /// Discovers the controllers, and sends all further requests to the active one.
@@ -217,14 +224,16 @@ impl Cluster {
         Err(failure)
     }
 
-    /// Sends a request to the node that the metadata names as the controller. In KRaft, that node is a
-    /// broker, which forwards the request.
+    /// Sends a request to the controller. In KRaft, the metadata names a random broker instead, which may be frozen,
+    /// so the bootstrap broker forwards the request.
     pub async fn call_controller<R: Request>(
         &mut self,
         request: &R,
         max: i16,
     ) -> Outcome<R::Response> {
-        let address = self.nodes.get(&self.controller).unwrap_or(&self.bootstrap).clone();
+        let is_kraft = self.connections.values().any(Connection::supports::<DescribeQuorumRequest>);
+        let named = self.nodes.get(&self.controller).filter(|_| !is_kraft);
+        let address = named.unwrap_or(&self.bootstrap).clone();
         match self.connection(&address).await.map(drop) {
             // The metadata names a dead broker until the controller fences it.
             Err(Failure::Unreachable(_)) => self.call_any_max(request, max).await,
@@ -308,7 +317,7 @@ impl Cluster {
         allow_auto_topic_creation: bool,
     ) -> Outcome<MetadataResponse> {
         let request = MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() };
-        let response = self.call_any(&request).await?;
+        let response = self.look_up(&request, i16::MAX).await?;
         check("Metadata", response.error_code, None)?;
         self.controller = response.controller_id;
         self.id = response.cluster_id.as_ref().map(ToString::to_string);
@@ -476,7 +485,7 @@ impl Cluster {
         let request =
             FindCoordinatorRequest { key: key.into(), key_type: kind as i8, ..Default::default() };
         loop {
-            let response = self.call_any_max(&request, FIND_COORDINATOR_MAX).await?;
+            let response = self.look_up(&request, FIND_COORDINATOR_MAX).await?;
             let what = format!("failed to find the coordinator of {key}");
             match check(what, response.error_code, response.error_message.as_deref()) {
                 Ok(()) => {

@@ -22,6 +22,8 @@ pub mod failure;
 pub mod filter;
 pub mod http;
 mod https;
+#[doc(hidden)]
+pub mod incompatibility;
 pub mod java;
 pub mod member;
 mod murmur2;
@@ -30,6 +32,7 @@ pub mod pattern;
 pub mod produce;
 pub mod properties;
 pub mod providers;
+mod requests;
 mod retry;
 pub mod share;
 pub mod text;

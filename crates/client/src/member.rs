@@ -17,7 +17,7 @@ use ottla_protocol::messages::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, HeartbeatRequest, JoinGroupRequest,
     JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
 };
-use ottla_protocol::{ByteString, ErrorCode};
+use ottla_protocol::{ApiKey, ByteString, ErrorCode};
 
 pub use self::assignor::Assignor;
 use self::assignor::{PartitionCounts, Subscriber};
@@ -349,9 +349,13 @@ impl Member {
                 (cluster.address_of(id)?, Target { timeout, ..cluster.target.clone() });
             target.open(&address, limit).await?
         };
-        // Only JoinGroup gets the rebalance timeout.
-        let (limit, address) =
-            (limit.filter(|_| R::KEY != JoinGroupRequest::KEY), connection.address.clone());
+        // JoinGroup waits for the other members, and SyncGroup for the group's leader.
+        let limit = match R::KEY {
+            ApiKey::JoinGroup => None,
+            ApiKey::SyncGroup => Some(cluster.target.timeout),
+            _ => limit,
+        };
+        let address = connection.address.clone();
         let response = within(limit, &address, connection.call(request, max)).await?;
         self.connection = Some(connection);
         Ok(response)

@@ -1,9 +1,10 @@
 //! Sends single attempts of requests. A silent broker uses up only part of an operation's time.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
+use futures_util::future::{Either, join_all, pending, select};
 use ottla_protocol::ApiKey;
 use ottla_protocol::codec::Request;
 
@@ -13,6 +14,9 @@ use crate::{Address, Connection, TopicPartition};
 
 /// By default an attempt gets half of an operation's time, as in Kafka, but at least this.
 const ATTEMPT_MIN: Duration = Duration::from_secs(5);
+/// How long a lookup waits for one broker before it also goes to another. If the first is only slow, that costs one
+/// more request.
+const SECOND_LOOKUP_AFTER: Duration = Duration::from_secs(2);
 
 impl Target {
     /// The `request.timeout.ms`; `None` if only the connection's own timeout applies.
@@ -70,6 +74,80 @@ impl Cluster {
         }
     }
 
+    /// Returns a client of the same cluster without connections, for calls that run beside this one's.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fork(&self) -> Self {
+        Self {
+            target: self.target.clone(),
+            bootstrap: self.bootstrap.clone(),
+            nodes: self.nodes.clone(),
+            controller: self.controller,
+            id: self.id.clone(),
+            connections: BTreeMap::new(),
+            coordinators: BTreeMap::new(),
+        }
+    }
+
+    /// Like [`Self::call_any_max`], for the lookups that all other requests depend on. If the next broker responds
+    /// first, it replaces the bootstrap broker.
+    pub(crate) async fn look_up<R: Request>(
+        &mut self,
+        request: &R,
+        max: i16,
+    ) -> Outcome<R::Response> {
+        let may_switch = self.nodes.len() > 1
+            && !self.target.are_controllers
+            && self.target.access.dial.is_none();
+        let next =
+            self.nodes.values().min_by_key(|address| (**address <= self.bootstrap, *address));
+        let other =
+            next.filter(|_| may_switch).map(|next| Self { bootstrap: next.clone(), ..self.fork() });
+        let second = Box::pin(async move {
+            let Some(mut other) = other else { return pending().await };
+            tokio::time::sleep(SECOND_LOOKUP_AFTER).await;
+            match other.call_any_max(request, max).await {
+                Ok(response) => (other, response),
+                Err(_) => pending().await,
+            }
+        });
+        let (other, response) = match select(pin!(self.call_any_max(request, max)), second).await {
+            Either::Left((response, _)) => return response,
+            Either::Right((found, _)) => found,
+        };
+        self.bootstrap = other.bootstrap;
+        Ok(response)
+    }
+
+    /// Returns the connection to the leader of `partitions`: `kept` if it is usable, the cached one or a new one.
+    pub(crate) fn connect_leader(
+        &mut self,
+        id: i32,
+        partitions: &[TopicPartition],
+        kept: Option<Connection>,
+    ) -> impl Future<Output = Outcome<Connection>> + use<> {
+        let address = self.check_leader(id, partitions).and_then(|()| self.address_of(id));
+        let cached = address.as_ref().ok().and_then(|address| {
+            kept.filter(|it| it.address == *address && !it.is_closed())
+                .or_else(|| self.take_connection(address))
+        });
+        let (target, limit) = (self.target.clone(), self.attempt_timeout());
+        async move {
+            let address = address?;
+            match cached {
+                Some(connection) => Ok(connection),
+                None => {
+                    target.open(&address, limit).await.map_err(|it| advertised(it, id, &address))
+                }
+            }
+        }
+    }
+
+    /// Caches an idle connection.
+    pub(crate) fn keep_connection(&mut self, connection: Connection) {
+        self.connections.insert(connection.address.clone(), connection);
+    }
+
     /// Runs `call` for all leaders at once, each with its partitions and its connection. Returns the results in order.
     pub(crate) async fn call_leaders<'a, T, F>(
         &mut self,
@@ -80,27 +158,18 @@ impl Cluster {
     where
         F: Future<Output = Outcome<(Connection, T)>>,
     {
-        let (target, open_limit, mut calls) =
-            (&self.target.clone(), self.attempt_timeout(), Vec::new());
+        let mut calls = Vec::new();
         for (&id, partitions) in leaders {
-            let address = self.check_leader(id, partitions).and_then(|()| self.address_of(id));
-            let (cached, call) =
-                (address.as_ref().ok().and_then(|it| self.take_connection(it)), &call);
+            let (connecting, call) = (self.connect_leader(id, partitions, None), &call);
             calls.push(async move {
-                let address = address?;
-                let connection = match cached {
-                    Some(connection) => connection,
-                    None => target
-                        .open(&address, open_limit)
-                        .await
-                        .map_err(|it| advertised(it, id, &address))?,
-                };
+                let connection = connecting.await?;
+                let address = connection.address.clone();
                 within(limit, &address, call(partitions, connection)).await
             });
         }
         let results = join_all(calls).await;
         let mut keep = |(connection, value): (Connection, T)| {
-            self.connections.insert(connection.address.clone(), connection);
+            self.keep_connection(connection);
             value
         };
         results.into_iter().map(|result| result.map(&mut keep)).collect()

@@ -158,6 +158,33 @@ async fn a_large_batch_is_split_and_only_oversized_records_are_rejected() {
 }
 
 #[tokio::test]
+async fn buffered_batches_keep_their_order_through_retries_splits_and_rejections() {
+    let mut values: Vec<_> =
+        (0..200).map(|n| vec![n; if n % 40 == 7 { 2000 } else { 50 }]).collect();
+    let (mock, mut cluster) = Mock::start().await;
+    mock.state().batch_bytes_max = Some(1000);
+    let mut settings =
+        ProducerSettings { batch_bytes: Some(3000), buffer_bytes: 10_000, ..Default::default() };
+    mock.state().timeouts = 1;
+    assert!(produce(&mut cluster, settings, &values).await.is_err());
+    assert_eq!(std::mem::take(&mut mock.state().values), values[..7]);
+
+    (mock.state().timeouts, settings.on_rejected) = (1, Some(|_| ()));
+    let producer = produce(&mut cluster, settings, &values).await.unwrap();
+    assert_eq!((producer.sent, producer.rejected), (195, 5));
+    values.retain(|value| value.len() == 50);
+    assert_eq!(mock.state().values, values);
+}
+
+#[tokio::test]
+async fn waiting_for_a_leader_uses_no_retries() {
+    let (mock, mut cluster) = Mock::start().await;
+    mock.state().leaderless = 3;
+    let settings = ProducerSettings { retries_max: 0, ..ProducerSettings::default() };
+    assert_eq!(produce(&mut cluster, settings, &[vec![1]]).await.unwrap().sent, 1);
+}
+
+#[tokio::test]
 async fn the_producer_stops_at_its_retry_limit() {
     let (mock, mut cluster) = Mock::start().await;
     mock.state().errors = [ErrorCode::NotEnoughReplicas; 3].into();

@@ -8,6 +8,7 @@ use ottla_protocol::{ByteString, ErrorCode};
 
 use super::{PartitionId, ShareSettings};
 use crate::failure::{Failure, Outcome, check};
+use crate::requests::Requests;
 use crate::{Cluster, Connection, Coordinator, RETRY_PAUSE, is_retriable};
 
 /// The member epochs that join and leave the group.
@@ -25,10 +26,20 @@ pub(super) struct Membership {
     pub(super) id: ByteString,
     pub(super) assignment: BTreeSet<PartitionId>,
     epoch: i32,
-    connection: Option<Connection>,
+    /// `None` before the first heartbeat, and while one is in flight.
+    link: Option<Link>,
+    /// The heartbeat in flight, by its start.
+    heartbeat: Requests<Instant, (Link, Outcome<ShareGroupHeartbeatResponse>)>,
     next_heartbeat: Instant,
     /// The start of the current run of failed heartbeats.
     failing_since: Option<Instant>,
+}
+
+/// The heartbeats' own connections, so that they run beside the fetches.
+#[derive(Debug)]
+struct Link {
+    cluster: Cluster,
+    coordinator: Option<Connection>,
 }
 
 impl Membership {
@@ -37,23 +48,37 @@ impl Membership {
             id: crate::random_id()?,
             assignment: BTreeSet::new(),
             epoch: JOIN_EPOCH,
-            connection: None,
+            link: None,
+            heartbeat: Requests::default(),
             next_heartbeat: Instant::now(),
             failing_since: None,
         })
     }
 
-    /// Sends a heartbeat if one is due. Returns a failure that the next heartbeat retries as `Ok(Some)`.
-    pub(super) async fn heartbeat(
-        &mut self,
-        cluster: &mut Cluster,
-        settings: &ShareSettings,
-    ) -> Outcome<Option<Failure>> {
-        if Instant::now() < self.next_heartbeat {
-            return Ok(None);
+    /// Starts a heartbeat if one is due.
+    pub(super) fn send_heartbeat(&mut self, cluster: &Cluster, settings: &ShareSettings) {
+        if self.heartbeat.is_empty() && Instant::now() >= self.next_heartbeat {
+            let (mut link, request, settings) =
+                (self.take_link(cluster), self.request(settings, self.epoch), settings.clone());
+            self.heartbeat.insert(Instant::now(), async move {
+                let response = link.call(&settings, &request).await;
+                (link, response)
+            });
         }
-        let started = Instant::now();
-        match self.call(cluster, settings, self.epoch).await {
+    }
+
+    fn take_link(&mut self, cluster: &Cluster) -> Link {
+        self.link.take().unwrap_or_else(|| Link { cluster: cluster.fork(), coordinator: None })
+    }
+
+    /// Waits for the heartbeat in flight, and can be cancelled without loss. Returns a failure that the next heartbeat
+    /// retries as `Ok(Some)`.
+    pub(super) async fn receive_heartbeat(&mut self) -> Outcome<Option<Failure>> {
+        let Some((started, (link, response))) = self.heartbeat.completed().await.pop() else {
+            return Ok(None);
+        };
+        let timeout = self.link.insert(link).cluster.target.timeout;
+        match response {
             Ok(response) => self.accept(response),
             Err(failure) if is_fenced(&failure) => {
                 self.epoch = JOIN_EPOCH;
@@ -61,7 +86,7 @@ impl Membership {
             }
             Err(failure) => {
                 let failing_for = self.failing_since.get_or_insert(started).elapsed();
-                if !is_retriable(&failure) || failing_for >= cluster.target.timeout {
+                if !is_retriable(&failure) || failing_for >= timeout {
                     return Err(failure);
                 }
                 self.next_heartbeat = Instant::now() + RETRY_PAUSE;
@@ -95,42 +120,50 @@ impl Membership {
         cluster: &mut Cluster,
         settings: &ShareSettings,
     ) -> Outcome {
+        let deadline = Instant::now() + LEAVE_TIMEOUT;
+        if self.epoch == JOIN_EPOCH && !self.heartbeat.is_empty() {
+            // If this join fails, there is nothing to leave.
+            let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.receive_heartbeat()).await;
+        }
         if self.epoch == JOIN_EPOCH {
             return Ok(());
         }
-        let deadline = Instant::now() + LEAVE_TIMEOUT;
-        let leave = async || self.call(cluster, settings, LEAVE_EPOCH).await;
+        let (mut link, request) = (self.take_link(cluster), self.request(settings, LEAVE_EPOCH));
+        let leave = async || link.call(settings, &request).await;
         match crate::retry_until(deadline, leave).await {
             Err(failure) if !is_fenced(&failure) => Err(failure),
             _ => Ok(()),
         }
     }
 
-    /// Sends one heartbeat. After a failure, the next one looks the coordinator up again.
-    async fn call(
-        &mut self,
-        cluster: &mut Cluster,
-        settings: &ShareSettings,
-        member_epoch: i32,
-    ) -> Outcome<ShareGroupHeartbeatResponse> {
-        let group = settings.group.as_str();
-        let request = ShareGroupHeartbeatRequest {
-            group_id: group.into(),
+    fn request(&self, settings: &ShareSettings, member_epoch: i32) -> ShareGroupHeartbeatRequest {
+        ShareGroupHeartbeatRequest {
+            group_id: settings.group.as_str().into(),
             member_id: self.id.clone(),
             member_epoch,
             rack_id: settings.rack.as_deref().map(Into::into),
             subscribed_topic_names: (member_epoch == JOIN_EPOCH)
                 .then(|| vec![settings.topic.as_str().into()]),
             ..Default::default()
-        };
-        let mut connection = match self.connection.take() {
+        }
+    }
+}
+
+impl Link {
+    /// Sends one heartbeat. After a failure, the next one looks the coordinator up again.
+    async fn call(
+        &mut self,
+        settings: &ShareSettings,
+        request: &ShareGroupHeartbeatRequest,
+    ) -> Outcome<ShareGroupHeartbeatResponse> {
+        let mut connection = match self.coordinator.take().filter(|it| !it.is_closed()) {
             Some(connection) => connection,
-            None => connect(cluster, settings).await?,
+            None => connect(&mut self.cluster, settings).await?,
         };
-        let response = connection.call(&request, i16::MAX).await?;
-        let what = format_args!("heartbeat to share group {group} failed");
+        let response = connection.call(request, i16::MAX).await?;
+        let what = format_args!("heartbeat to share group {} failed", settings.group);
         check(what, response.error_code, response.error_message.as_deref())?;
-        self.connection = Some(connection);
+        self.coordinator = Some(connection);
         Ok(response)
     }
 }

@@ -1,35 +1,35 @@
 //! A share consumer (KIP-932): group membership, one share session per partition leader, and acknowledgements.
 //!
 //! [`ShareConsumer::poll`] acknowledges records only after the sink has flushed them, so delivery is at least
-//! once. Do not cancel a poll: a broker ends a share session when its connection closes.
+//! once. Requests progress only during a poll.
 
 mod delivery;
+mod leaders;
 mod membership;
 mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use futures_util::future::{Either, select};
 use ottla_protocol::messages::MetadataRequest;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
-use ottla_protocol::messages::share_fetch_response::ShareFetchResponse;
 use ottla_protocol::records::{Record, TimestampType};
 use ottla_protocol::{ByteString, ErrorCode, Uuid};
+use tokio::time::timeout;
 
 use self::delivery::Acknowledgements;
+use self::leaders::Leaders;
 use self::membership::Membership;
-use self::session::Session;
 use crate::consume::Next;
 use crate::failure::{Failure, Outcome, check};
 use crate::{Address, Cluster, Connection, Target, TopicPartition, is_retriable};
 
-/// How long a leader waits for records.
-const WAIT: Duration = Duration::from_millis(500);
-/// The wait while records are arriving. A poll ends with its slowest leader, so an idle leader must not hold
-/// up a busy one.
-const BUSY_WAIT: Duration = Duration::from_millis(10);
+/// How long a poll waits for its acknowledgements. Later polls receive the late ones.
+const ACKNOWLEDGE_WAIT: Duration = Duration::from_millis(500);
 /// The longest wait for one broker. It is well below the default session timeout of 45 s, so that a silent
-/// leader does not cost the membership.
+/// coordinator does not cost the membership.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The shortest time between two metadata requests.
 const METADATA_PAUSE: Duration = Duration::from_millis(250);
@@ -112,9 +112,7 @@ pub struct ShareConsumer {
     leaders: BTreeMap<PartitionId, Address>,
     metadata_at: Option<Instant>,
     is_metadata_stale: bool,
-    sessions: BTreeMap<Address, Session>,
-    /// Whether the latest poll acquired records.
-    is_busy: bool,
+    sessions: Leaders,
     warnings: BTreeSet<String>,
 }
 
@@ -151,14 +149,13 @@ impl ShareConsumer {
             leaders: BTreeMap::new(),
             metadata_at: None,
             is_metadata_stale: true,
-            sessions: BTreeMap::new(),
-            is_busy: false,
+            sessions: Leaders::default(),
             warnings: BTreeSet::new(),
         })
     }
 
-    /// Sends a heartbeat if one is due, fetches once from every leader, passes the records to `sink` and
-    /// acknowledges them. Unavailable partitions are retried without limit.
+    /// Sends a heartbeat if one is due, fetches from every leader, passes the records that arrive first to `sink`
+    /// and acknowledges them. Unavailable partitions are retried without limit.
     ///
     /// # Errors
     /// A broker rejected a request for good, the coordinator was unavailable for the cluster's timeout, or
@@ -173,27 +170,44 @@ impl ShareConsumer {
             let refreshed = self.refresh_metadata(cluster).await;
             self.tolerate(refreshed, sink)?;
         }
-        if let Some(failure) = self.membership.heartbeat(cluster, &self.settings).await? {
+        self.membership.send_heartbeat(cluster, &self.settings);
+        let routes = self.route();
+        self.sessions.fetch(routes, &cluster.target, &self.settings, &self.membership.id);
+        if let Some(failure) = self.receive().await? {
             self.tolerate(Err(failure), sink)?;
         }
-        let responses = self.fetch(&cluster.target, sink).await?;
-        if responses.is_empty() {
-            tokio::time::sleep(METADATA_PAUSE).await;
-        }
         let mut handled = BTreeMap::new();
-        let next = self.deliver(responses, &mut handled, sink);
-        self.is_busy = !handled.is_empty();
+        let next = self.deliver(&mut handled, sink);
         sink.flush()?;
-        self.acknowledge(handled, sink).await;
+        let leaders = handled.keys().cloned().collect();
+        for (leader, partitions) in handled {
+            self.sessions.acknowledge(leader, partitions, self.settings.topic.clone());
+        }
+        let _ = timeout(ACKNOWLEDGE_WAIT, self.sessions.await_acknowledgements(&leaders)).await;
+        for failure in self.sessions.lost.drain(..) {
+            self.is_metadata_stale = true;
+            sink.warn(&failure);
+        }
         next
     }
 
-    /// Closes the share sessions, which releases unacknowledged records, and leaves the group.
-    pub async fn close(mut self, cluster: &mut Cluster) -> Outcome {
-        for session in std::mem::take(&mut self.sessions).into_values() {
-            session.close().await;
+    /// Waits for a response of the coordinator or a leader. Returns a heartbeat's retriable failure.
+    async fn receive(&mut self) -> Outcome<Option<Failure>> {
+        let fetch = async {
+            if self.sessions.fetched.is_empty() {
+                let _ = timeout(METADATA_PAUSE, self.sessions.receive()).await;
+            }
+        };
+        match select(pin!(self.membership.receive_heartbeat()), pin!(fetch)).await {
+            Either::Left((heartbeat, _)) => heartbeat,
+            Either::Right(_) => Ok(None),
         }
-        self.membership.leave(cluster, &self.settings).await
+    }
+
+    /// Closes the share sessions, which releases unacknowledged records, and leaves the group.
+    pub async fn close(self, cluster: &mut Cluster) -> Outcome {
+        let closed = self.sessions.close().await;
+        closed.and(self.membership.leave(cluster, &self.settings).await)
     }
 
     /// Turns a transient failure into a warning, and requests new metadata.
@@ -220,7 +234,7 @@ impl ShareConsumer {
             allow_auto_topic_creation: self.settings.may_create_topic,
             ..Default::default()
         };
-        let response = cluster.call_any(&request).await?;
+        let response = cluster.look_up(&request, i16::MAX).await?;
         let address = |id| {
             let broker = response.brokers.iter().find(|broker| broker.node_id == id)?;
             Some(Address { host: broker.host.to_string(), port: broker.port.try_into().ok()? })
@@ -240,8 +254,8 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// Groups the assignment by leader, and closes the sessions with brokers that lead none of it.
-    async fn route(&mut self) -> BTreeMap<Address, BTreeSet<PartitionId>> {
+    /// Groups the assignment by leader.
+    fn route(&mut self) -> BTreeMap<Address, BTreeSet<PartitionId>> {
         let mut routes: BTreeMap<Address, BTreeSet<PartitionId>> = BTreeMap::new();
         for partition in &self.membership.assignment {
             match self.leaders.get(partition) {
@@ -249,61 +263,20 @@ impl ShareConsumer {
                 None => self.is_metadata_stale = true,
             }
         }
-        let unused = self.sessions.extract_if(.., |leader, _| !routes.contains_key(leader));
-        for (_, session) in unused.collect::<Vec<_>>() {
-            session.close().await;
-        }
         routes
-    }
-
-    /// Sends a ShareFetch to every leader, and then reads the responses. A session that fails is dropped.
-    async fn fetch(
-        &mut self,
-        target: &Target,
-        sink: &mut impl ShareSink,
-    ) -> Outcome<Vec<(Address, ShareFetchResponse)>> {
-        let wait = if self.is_busy { BUSY_WAIT } else { WAIT };
-        let (mut sent, mut failures) = (Vec::new(), Vec::new());
-        for (leader, partitions) in self.route().await {
-            let session = self.sessions.remove(&leader);
-            let sending = async {
-                let mut session = match session {
-                    Some(session) => session,
-                    None => {
-                        let connection = self.settings.connect(target, &leader).await?;
-                        Session::new(connection, &self.settings.group, &self.membership.id)
-                    }
-                };
-                let in_flight = session.send_fetch(partitions, &self.settings, wait).await?;
-                Ok((session, in_flight))
-            };
-            match sending.await {
-                Ok((session, in_flight)) => sent.push((leader, session, in_flight)),
-                Err(failure) => failures.push(failure),
-            }
-        }
-        let mut responses = Vec::new();
-        for (leader, mut session, in_flight) in sent {
-            match session.receive_fetch(in_flight).await {
-                Ok(response) => {
-                    self.sessions.insert(leader.clone(), session);
-                    responses.push((leader, response));
-                }
-                Err(failure) => failures.push(failure),
-            }
-        }
-        failures.into_iter().try_for_each(|failure| self.tolerate(Err(failure), sink))?;
-        Ok(responses)
     }
 
     /// Passes the acquired records to `sink`, and collects their acknowledgements in `handled`.
     fn deliver(
         &mut self,
-        responses: Vec<(Address, ShareFetchResponse)>,
         handled: &mut BTreeMap<Address, BTreeMap<PartitionId, Acknowledgements>>,
         sink: &mut impl ShareSink,
     ) -> Outcome<Next> {
-        for (leader, response) in responses {
+        while let Some((leader, response)) = self.sessions.fetched.pop_first() {
+            let Ok(response) = response else {
+                self.tolerate(response.map(drop), sink)?;
+                continue;
+            };
             let parts = (response.responses.iter())
                 .flat_map(|topic| topic.partitions.iter().map(|part| (topic.topic_id, part)));
             for (topic_id, part) in parts {
@@ -321,29 +294,6 @@ impl ShareConsumer {
             }
         }
         Ok(Next::More)
-    }
-
-    /// Sends acknowledgements to the leaders that delivered the records. They cannot be retried elsewhere: a
-    /// new leader or session does not know the acquisition, and delivers the records again.
-    async fn acknowledge(
-        &mut self,
-        handled: BTreeMap<Address, BTreeMap<PartitionId, Acknowledgements>>,
-        sink: &mut impl ShareSink,
-    ) {
-        for (leader, partitions) in handled {
-            let Some(session) = self.sessions.get_mut(&leader) else { continue };
-            let failures = session.acknowledge(partitions, &self.settings.topic).await;
-            let failures = failures.unwrap_or_else(|failure| {
-                self.sessions.remove(&leader);
-                vec![failure]
-            });
-            for failure in failures {
-                self.is_metadata_stale = true;
-                sink.warn(&Failure::Failed(format!(
-                    "failed to acknowledge records, which may be delivered again: {failure}"
-                )));
-            }
-        }
     }
 }
 

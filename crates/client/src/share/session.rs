@@ -11,7 +11,6 @@ use ottla_protocol::{ByteString, Uuid};
 use super::delivery::Acknowledgements;
 use super::{PartitionId, ShareSettings};
 use crate::Connection;
-use crate::connection::InFlight;
 use crate::failure::{Failure, Outcome, check};
 
 /// The session epochs that open and close a session.
@@ -39,12 +38,12 @@ impl Session {
     }
 
     /// Sends a ShareFetch that changes the session's partitions to `wanted`.
-    pub(super) async fn send_fetch(
+    pub(super) async fn fetch(
         &mut self,
         wanted: BTreeSet<PartitionId>,
         settings: &ShareSettings,
         wait: Duration,
-    ) -> Outcome<InFlight> {
+    ) -> Outcome<ShareFetchResponse> {
         let added = wanted.difference(&self.partitions).map(|&(topic, partition_index)| {
             (topic, FetchPartition { partition_index, ..Default::default() })
         });
@@ -73,11 +72,7 @@ impl Session {
             ..Default::default()
         };
         self.partitions = wanted;
-        self.connection.send(&request, i16::MAX).await
-    }
-
-    pub(super) async fn receive_fetch(&mut self, sent: InFlight) -> Outcome<ShareFetchResponse> {
-        let response = self.connection.receive::<ShareFetchRequest>(sent).await?;
+        let response = self.connection.call(&request, i16::MAX).await?;
         let what = format_args!("failed to fetch from {}", self.connection.address);
         check(what, response.error_code, response.error_message.as_deref())?;
         Ok(response)

@@ -1,6 +1,7 @@
 //! The consumer loop of the commands that read topics, with or without a group.
 
 mod delivery;
+mod lookups;
 mod positions;
 mod subscription;
 
@@ -10,8 +11,9 @@ use std::time::{Duration, Instant};
 use ottla_protocol::ErrorCode;
 
 use self::delivery::Delivery;
+use self::lookups::Lookups;
+use self::positions::Bounds;
 pub(crate) use self::positions::{End, Start};
-use self::positions::{end_positions, start_positions};
 use self::subscription::Resolved;
 pub(crate) use self::subscription::Subscription;
 use crate::client::admin::offsets::IsolationLevel;
@@ -26,8 +28,10 @@ use crate::runtime::until_signal;
 const PAUSE: Duration = Duration::from_millis(100);
 /// The maximum age of the metadata while a subscription has a missing topic or no partitions.
 const INCOMPLETE_AGE_MAX: Duration = Duration::from_millis(500);
-/// How long after [`Stop::Idle`] a leader may still confirm that it has no records.
+/// How long after [`Stop::Idle`] and one more fetch a leader may still confirm that it has no records.
 const IDLE_GRACE: Duration = Duration::from_secs(5);
+/// After this time without a partition's offsets, its leader counts as unavailable. The lookup continues.
+const LOOKUP_OVERDUE: Duration = Duration::from_secs(5);
 /// How long a failure lasts before the consumer warns of it.
 const WARN_AFTER: Duration = Duration::from_secs(2);
 
@@ -115,6 +119,7 @@ struct Reader<'a, S> {
     resolved_at: Option<Instant>,
     member: Option<Member>,
     must_join: bool,
+    lookups: Lookups<'a>,
     delivery: Delivery<'a, S>,
     /// The offsets that were written but rejected as a commit. A blocked output stops the heartbeats, so the
     /// group may evict the member and then assign it the same partitions.
@@ -131,6 +136,7 @@ impl<'a, S: Sink> Reader<'a, S> {
             resolved_at: None,
             member: reading.group.as_deref().map(member),
             must_join: true,
+            lookups: Lookups::default(),
             delivery,
             uncommitted: Offsets::new(),
             committed_at: Instant::now(),
@@ -143,6 +149,9 @@ impl<'a, S: Sink> Reader<'a, S> {
             let started = (Instant::now(), self.delivery.blocked);
             match self.update(cluster).await {
                 _ if self.delivery.end.is_some() => break,
+                Ok(()) if self.lookups.oldest().is_some() => {
+                    failing_since.get_or_insert(started);
+                }
                 Ok(()) if self.is_finished()? => break,
                 Ok(()) if self.delivery.pipeline.failing_partition().is_some() => {}
                 Ok(()) => (failing_since, has_warned) = (None, false),
@@ -190,9 +199,11 @@ impl<'a, S: Sink> Reader<'a, S> {
         let pipeline = &self.delivery.pipeline;
         let silent = pipeline.silent_leader(self.delivery.active_at).map(ToString::to_string);
         match silent.or_else(|| pipeline.failing_partition().map(ToString::to_string)) {
-            Some(source) if excess >= IDLE_GRACE => Err(Failure::Unreachable(format!(
-                "failed to fetch from {source}, so records may be missing; run `ottla cluster health`"
-            ))),
+            Some(source) if excess >= IDLE_GRACE + self.delivery.fetch_wait => {
+                Err(Failure::Unreachable(format!(
+                    "failed to fetch from {source}, so records may be missing; run `ottla cluster health`"
+                )))
+            }
             silent => Ok(silent.is_none()),
         }
     }
@@ -206,6 +217,7 @@ impl<'a, S: Sink> Reader<'a, S> {
         self.rebalance(cluster).await?;
         let offline = self.start_assignment(cluster).await?;
         self.reset_positions(cluster).await?;
+        self.receive_offsets().await?;
         let failure = self.delivery.pipeline.failure.take();
         if let Some(partition) = offline {
             let what = format!("partition {partition} has no leader");
@@ -240,6 +252,8 @@ impl<'a, S: Sink> Reader<'a, S> {
         self.resolved_at = None;
         let deleted = self.delivery.during(self.resolved.update(cluster, self.reading)).await?;
         self.delivery.pipeline.route(cluster, &self.resolved.leaders);
+        self.lookups
+            .retain(|partition, leader| self.resolved.leaders.get(partition) == Some(&leader));
         self.retain(|partition| !deleted.contains(&partition.topic));
         if let Some(member) = &mut self.member {
             self.must_join |=
@@ -277,6 +291,8 @@ impl<'a, S: Sink> Reader<'a, S> {
 
     async fn join(&mut self, cluster: &mut Cluster) -> Outcome {
         if let Some(member) = self.member.as_mut().filter(|_| self.must_join) {
+            // Another member may commit later offsets meanwhile.
+            self.lookups.retain(|_, _| false);
             member.rejoin(cluster).await?;
             let assigned = BTreeSet::from_iter(member.assignment.clone());
             self.retain(|partition| assigned.contains(partition));
@@ -291,12 +307,13 @@ impl<'a, S: Sink> Reader<'a, S> {
     /// Forgets the positions of all other partitions.
     fn retain(&mut self, keeps: impl Fn(&TopicPartition) -> bool) {
         self.delivery.retain(&keeps);
+        self.lookups.retain(|partition, _| keeps(partition));
         self.uncommitted.retain(|partition, _| keeps(partition));
     }
 
-    /// Starts the assigned partitions that have no position yet. Returns an unfinished one that has no leader.
+    /// Looks up the assigned partitions that have no position yet. Returns an unfinished one that has no leader.
     async fn start_assignment(&mut self, cluster: &mut Cluster) -> Outcome<Option<TopicPartition>> {
-        let Self { reading, resolved, delivery, uncommitted, .. } = self;
+        let Self { reading, resolved, delivery, uncommitted, lookups, .. } = self;
         let assigned: Vec<_> = match &self.member {
             Some(member) => {
                 member.assignment.iter().filter_map(|p| resolved.leaders.get_key_value(p)).collect()
@@ -310,25 +327,48 @@ impl<'a, S: Sink> Reader<'a, S> {
                 && (is_new || delivery.pipeline.fetcher.positions.contains_key(partition))
             {
                 offline = Some(partition.clone());
-            } else if is_new {
+            } else if is_new && !lookups.contains(partition) {
                 ready.push(partition.clone());
             }
         }
         if ready.is_empty() {
             return Ok(offline);
         }
-        let positions = delivery
-            .during(start_positions(reading, resolved, uncommitted, cluster, &ready))
-            .await?;
-        if reading.stop == Stop::AtEnds {
-            let ends = delivery.during(end_positions(reading, cluster, &ready)).await?;
-            let left = positions.iter().filter_map(|(p, at)| Some(ends.get(p)? - at));
-            delivery.sink.expect(left.map(|left| u64::try_from(left).unwrap_or(0)).sum());
-            delivery.pipeline.fetcher.ends.extend(ends);
-        }
-        uncommitted.retain(|partition, _| !positions.contains_key(partition));
-        delivery.start(positions);
+        let committed = match &reading.group {
+            Some(group) => delivery.during(cluster.list_consumer_group_offsets(group)).await?,
+            None => Default::default(),
+        };
+        let with_offset = |partition: TopicPartition| {
+            let offset = committed
+                .get(&partition)
+                .map(|it| it.offset)
+                .max(uncommitted.get(&partition).copied());
+            (partition, offset)
+        };
+        lookups.start(reading, resolved, cluster, ready.into_iter().map(with_offset))?;
         Ok(offline)
+    }
+
+    /// Starts the partitions whose offsets have arrived. Fails while a lookup is overdue.
+    async fn receive_offsets(&mut self) -> Outcome {
+        let (Bounds { starts, ends }, failure) = self.delivery.during(self.lookups.collect()).await;
+        if !ends.is_empty() {
+            let fetcher = &mut self.delivery.pipeline.fetcher;
+            fetcher.ends.extend(ends);
+            let left = starts
+                .iter()
+                .chain(&fetcher.positions)
+                .filter_map(|(p, at)| Some(fetcher.ends.get(p)? - at));
+            self.delivery.sink.expect(left.map(|left| u64::try_from(left).unwrap_or(0)).sum());
+        }
+        if !starts.is_empty() {
+            self.uncommitted.retain(|partition, _| !starts.contains_key(partition));
+            self.delivery.start(starts);
+        }
+        let overdue = self.lookups.oldest().filter(|(_, age)| *age >= LOOKUP_OVERDUE).map(|(partition, _)| {
+            Failure::Unreachable(format!("the leader of {partition} has not returned its offsets; run `ottla doctor` to diagnose"))
+        });
+        failure.or(overdue).map_or(Ok(()), Err)
     }
 
     /// Commits the written offsets. The delivery pauses for the last commit of an assignment.

@@ -20,6 +20,8 @@ pub(crate) struct Lines<R> {
     input: BufReader<R>,
     encoding: Option<Encoding>,
     line: Vec<u8>,
+    /// Whether `line` is already the next line.
+    is_read_ahead: bool,
     number: u64,
 }
 
@@ -36,10 +38,24 @@ pub(crate) struct Line<'a> {
 impl<R: Read> Lines<R> {
     pub(crate) fn new(input: R) -> Self {
         let input = BufReader::with_capacity(1 << 20, input);
-        Self { input, encoding: None, line: Vec::new(), number: 0 }
+        Self { input, encoding: None, line: Vec::new(), is_read_ahead: false, number: 0 }
     }
 
-    pub(crate) fn next(&mut self) -> Outcome<Option<Line<'_>>> {
+    /// Waits for the next line on another thread, so that requests progress meanwhile. The thread does not belong to the
+    /// runtime, which would wait for it after a failure.
+    pub(crate) async fn await_line(mut self) -> Outcome<Self>
+    where
+        R: Send + 'static,
+    {
+        let failed =
+            |why: &dyn std::fmt::Display| Failure::Failed(format!("standard input: {why}"));
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let read = move || drop(sender.send(self.read_ahead().map(|_| self)));
+        std::thread::Builder::new().spawn(read).map_err(|error| failed(&error))?;
+        receiver.await.map_err(|error| failed(&error))?
+    }
+
+    fn read_ahead(&mut self) -> Outcome<Encoding> {
         let failed = |error: std::io::Error| Failure::Failed(format!("standard input: {error}"));
         let encoding = match self.encoding {
             Some(encoding) => encoding,
@@ -51,8 +67,16 @@ impl<R: Read> Lines<R> {
                 *self.encoding.insert(encoding)
             }
         };
-        self.line.clear();
-        self.read_line(encoding).map_err(failed)?;
+        if !std::mem::replace(&mut self.is_read_ahead, true) {
+            self.line.clear();
+            self.read_line(encoding).map_err(failed)?;
+        }
+        Ok(encoding)
+    }
+
+    pub(crate) fn next(&mut self) -> Outcome<Option<Line<'_>>> {
+        let encoding = self.read_ahead()?;
+        self.is_read_ahead = false;
         if self.line.is_empty() {
             return Ok(None);
         }

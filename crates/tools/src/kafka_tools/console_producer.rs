@@ -87,7 +87,7 @@ fn run(options: &Options) -> Outcome {
     config.default_id = Some("console-producer");
     let (producer_config, mut settings) = config.producer()?;
     if options.has("sync") {
-        settings.batch_bytes = Some(0);
+        (settings.batch_bytes, settings.buffer_bytes) = (Some(0), 0);
     } else {
         settings.on_rejected = Some(print_rejection);
     }
@@ -137,12 +137,19 @@ async fn lines(
 ) -> Outcome {
     let stdin = std::io::stdin();
     let prompt = stdin.is_terminal();
-    let mut input = Lines::new(stdin.lock());
+    let mut input = Lines::new(stdin);
     let mut number = 0;
     loop {
         if prompt {
             print!(">");
             let _ = std::io::stdout().flush();
+        }
+        if input.has_to_wait() {
+            let mut line = std::pin::pin!(input.await_line());
+            input = match producer.flush_until(cluster, line.as_mut()).await? {
+                Some(input) => input?,
+                None => line.await?,
+            };
         }
         let Some(line) = input.next()? else { return Ok(()) };
         // Java also treats a lone CR as a line ending.
@@ -151,9 +158,6 @@ async fn lines(
             producer
                 .append(cluster, topic, None, reader.record(number, text).map_err(parse_error)?)
                 .await?;
-        }
-        if input.has_to_wait() {
-            producer.flush(cluster).await?;
         }
     }
 }

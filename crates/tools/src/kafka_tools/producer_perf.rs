@@ -238,7 +238,7 @@ async fn run(plan: &Plan, cluster: &mut Cluster, out: &mut Out) -> Outcome {
             }
             Payload::Counting => Cow::Owned(number.to_string().into_bytes()),
         };
-        meter.appended(value.len());
+        let appended = (std::time::Instant::now(), value.len());
         let record = Record {
             offset: Offset::ZERO,
             timestamp: Timestamp(now_millis()),
@@ -246,16 +246,19 @@ async fn run(plan: &Plan, cluster: &mut Cluster, out: &mut Out) -> Outcome {
             value: Some(value),
             headers: Vec::new(),
         };
-        producer.append(cluster, &plan.topic, None, record).await?;
-        meter.acknowledged(producer.sent, out)?;
+        if let Some(partition) = producer.enqueue(cluster, &plan.topic, None, record).await? {
+            meter.appended(partition, appended);
+        }
+        meter.acknowledged(&producer, out)?;
         if let Some(pause) = meter.ahead(number + 1, plan.throughput) {
-            producer.flush(cluster).await?;
-            meter.acknowledged(producer.sent, out)?;
-            tokio::time::sleep(pause).await;
+            let mut pause = std::pin::pin!(tokio::time::sleep(pause));
+            producer.flush_until(cluster, pause.as_mut()).await?;
+            meter.acknowledged(&producer, out)?;
+            pause.await;
         }
     }
     producer.flush(cluster).await?;
-    meter.acknowledged(producer.sent, out)?;
+    meter.acknowledged(&producer, out)?;
     meter.finish(out)
 }
 

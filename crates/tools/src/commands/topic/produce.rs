@@ -22,7 +22,7 @@ use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
 use crate::io::record::{Line, from_json};
 use crate::properties::Properties;
-use crate::time::now_millis;
+use crate::time::{is_mistyped_time, now_millis, show_millis};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic produce orders hello world          # two records
@@ -134,10 +134,10 @@ pub(crate) async fn run(
     cluster: &mut Cluster,
     out: &mut Out,
 ) -> Outcome {
-    let mut given = PropertyArgs::new(Client::Producer, &args.properties);
+    let mut given = PropertyArgs::new(Client::Producer, &args.properties)?;
     let reader = settings::reader(args, &mut given)?;
     let (config, settings) = settings::producer(args, &mut given)?;
-    let properties = given.finish(properties, cluster).await?;
+    let properties = given.finish(properties, args.encoding.is_enabled(), cluster).await?;
     cluster.topic_without_waiting(&args.topic).await.map_err(|failure| match failure {
         Failure::NotFound(_) => Failure::NotFound(format!(
             "topic {0} does not exist; create it with `ottla topic create {1}`, or run `ottla \
@@ -149,7 +149,16 @@ pub(crate) async fn run(
     })?;
     let encoders = args.encoding.load(&properties, &cluster.target).await?;
     let producer = Producer::with_settings(cluster, config, settings).await?;
-    let mut writer = Writer { args, reader, encoders, producer, cluster, out, printed: 0 };
+    let mut writer = Writer {
+        args,
+        reader,
+        encoders,
+        producer,
+        cluster,
+        out,
+        printed: 0,
+        has_warned_of_time: false,
+    };
     let added = writer.write_input().await;
     // Flush even after an invalid line, so that the records before it are sent.
     writer.flush().await.and(added)?;
@@ -177,6 +186,7 @@ struct Writer<'a> {
     out: &'a mut Out,
     /// The number of offsets printed.
     printed: u64,
+    has_warned_of_time: bool,
 }
 
 impl Writer<'_> {
@@ -194,13 +204,13 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Sends each line of standard input as a record. Flushes the producer before waiting for more input.
+    /// Sends each line of standard input as a record. The producer flushes while it waits for more input.
     async fn write_lines(&mut self) -> Outcome {
         let (args, stdin) = (self.args, std::io::stdin());
         if stdin.is_terminal() {
             eprintln!("ottla: enter one record per line; press Ctrl-D to finish");
         }
-        let mut input = Lines::new(stdin.lock());
+        let mut input = Lines::new(stdin);
         let mut progress = Progress::of_input();
         while let Some(line) = input.next()? {
             let (number, taken) = (line.number, line.taken);
@@ -217,7 +227,12 @@ impl Writer<'_> {
                 self.append(parsed, |why| Failure::Failed(format!("line {number}: {why}"))).await?;
             }
             if input.has_to_wait() {
-                self.flush().await?;
+                let mut line = std::pin::pin!(input.await_line());
+                let flushed = self.producer.flush_until(self.cluster, line.as_mut()).await;
+                input = match self.report(flushed)? {
+                    Some(input) => input?,
+                    None => line.await?,
+                };
             }
             progress.add(taken);
         }
@@ -237,17 +252,35 @@ impl Writer<'_> {
         invalid: impl Fn(String) -> Failure,
     ) -> Outcome {
         let Line { partition, mut record, .. } = parsed.map_err(&invalid)?;
+        self.check_timestamp(record.timestamp);
         record.value.take_if(|value| self.args.tombstone && value.is_empty());
         let record = self.encoders.encode(record).map_err(invalid)?;
         self.producer.append(self.cluster, &self.args.topic, partition, record).await
     }
 
+    /// Warns once of a timestamp in another unit. It stays valid, because a replay must copy every record.
+    fn check_timestamp(&mut self, Timestamp(millis): Timestamp) {
+        if !self.has_warned_of_time && is_mistyped_time(millis) {
+            self.has_warned_of_time = true;
+            print_error(format_args!(
+                "ottla: warning: the timestamp {millis} means {}, and retention counts from then; \
+                 use Unix milliseconds or a date",
+                show_millis(millis)
+            ));
+        }
+    }
+
     async fn flush(&mut self) -> Outcome {
         let flushed = self.producer.flush(self.cluster).await;
+        self.report(flushed)
+    }
+
+    /// Prints the new offsets, also after a failed flush.
+    fn report<T>(&mut self, flushed: Outcome<T>) -> Outcome<T> {
         match self.print_offsets() {
             // A closed output ends a command with exit code 0, which would hide the unwritten input.
             Err(Failure::OutputClosed) => flushed,
-            printed => flushed.and(printed),
+            printed => flushed.and_then(|output| printed.map(|()| output)),
         }
     }
 

@@ -25,7 +25,7 @@ pub(super) struct Delivery<'a, S> {
     pub(super) end: Option<Outcome>,
     /// The total time in the sink, in which no request could progress.
     pub(super) blocked: Duration,
-    fetch_wait: Duration,
+    pub(super) fetch_wait: Duration,
 }
 
 impl<'a, S: Sink> Delivery<'a, S> {

@@ -1,14 +1,12 @@
 //! Resolves where a consumer starts and ends in each partition.
 
-use super::ReadOptions;
 use super::subscription::Resolved;
+use super::{ReadOptions, Stop};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Outcome, failed, print_error};
 use crate::io::offsets_file::Offsets;
-
-/// From here on, an offset that no partition has reached is probably a mistyped time.
-const UNIX_SECONDS_MIN: i64 = 1_000_000_000;
+use crate::time::is_mistyped_time;
 
 /// The start position in each partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,48 +31,84 @@ pub(crate) enum End {
     Time(i64),
 }
 
-/// The committed or written offset of each partition, or else the requested start position.
-pub(super) async fn start_positions(
-    reading: &ReadOptions,
-    resolved: &Resolved,
-    uncommitted: &Offsets,
-    cluster: &mut Cluster,
-    partitions: &[TopicPartition],
-) -> Outcome<Offsets> {
-    let ReadOptions { group, start, isolation, settings, .. } = reading;
-    let committed = match group {
-        Some(group) => cluster.list_consumer_group_offsets(group).await?,
-        None => Default::default(),
-    };
-    let (mut positions, mut initial, mut added) = (Offsets::new(), Vec::new(), Vec::new());
-    for partition in partitions.iter().cloned() {
-        let committed = committed.get(&partition).map(|committed| committed.offset);
-        if let Some(offset) = committed.max(uncommitted.get(&partition).copied()) {
-            positions.insert(partition, offset);
-        } else if settings.requires_commit {
+/// Where partitions start, as far as that is known without their leaders.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    known: Offsets,
+    /// The partitions that start at the requested position.
+    initial: Vec<TopicPartition>,
+    /// The partitions that appeared later, and start at their first record.
+    added: Vec<TopicPartition>,
+}
+
+/// The offsets at which partitions start and, for [`Stop::AtEnds`], end.
+#[derive(Debug, Default)]
+pub(super) struct Bounds {
+    pub(super) starts: Offsets,
+    pub(super) ends: Offsets,
+}
+
+impl Plan {
+    /// Adds a partition with its committed or written offset.
+    pub(super) fn add(
+        &mut self,
+        reading: &ReadOptions,
+        resolved: &Resolved,
+        partition: TopicPartition,
+        offset: Option<i64>,
+    ) -> Outcome {
+        if let Some(offset) = offset {
+            self.known.insert(partition, offset);
+        } else if reading.settings.requires_commit {
             return Err(failed(format_args!(
                 "{partition} has no committed offset, and auto.offset.reset is none"
             )));
-        } else if resolved.is_initial(&partition) || matches!(start, Start::Time(_)) {
-            initial.push(partition);
+        } else if resolved.is_initial(&partition) || matches!(reading.start, Start::Time(_)) {
+            self.initial.push(partition);
         } else {
-            added.push(partition);
+            self.added.push(partition);
         }
+        Ok(())
     }
-    for (partitions, start) in [(initial, *start), (added, Start::Earliest)] {
-        if !partitions.is_empty() {
-            positions.extend(starts(cluster, &partitions, start, *isolation).await?);
+
+    pub(super) fn partitions(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.known.keys().chain(&self.initial).chain(&self.added)
+    }
+
+    /// Requests the missing offsets from the leaders.
+    pub(super) async fn look_up(
+        self,
+        reading: &ReadOptions,
+        mut cluster: Cluster,
+    ) -> Outcome<Bounds> {
+        let all: Vec<_> = self.partitions().cloned().collect();
+        let mut bounds = Bounds { starts: self.known, ends: Offsets::new() };
+        for (partitions, start) in [(self.initial, reading.start), (self.added, Start::Earliest)] {
+            if !partitions.is_empty() {
+                bounds
+                    .starts
+                    .extend(starts(&mut cluster, &partitions, start, reading.isolation).await?);
+            }
         }
+        if reading.stop == Stop::AtEnds {
+            bounds.ends = end_positions(reading, &mut cluster, &all).await?;
+        }
+        Ok(bounds)
     }
-    Ok(positions)
 }
 
 /// The end offset of each partition, or the requested end if that comes first.
-pub(super) async fn end_positions(
+async fn end_positions(
     reading: &ReadOptions,
     cluster: &mut Cluster,
     partitions: &[TopicPartition],
 ) -> Outcome<Offsets> {
+    let high_watermarks = match (reading.settings.end, reading.isolation) {
+        (Some(_), IsolationLevel::ReadCommitted) => {
+            ends(cluster, partitions, IsolationLevel::ReadUncommitted).await?
+        }
+        _ => Offsets::new(),
+    };
     let mut ends = ends(cluster, partitions, reading.isolation).await?;
     let requested = match reading.settings.end {
         None => Offsets::new(),
@@ -83,6 +117,14 @@ pub(super) async fn end_positions(
             cluster.list_offsets_at(partitions, OffsetSpec::Time(millis)).await?
         }
     };
+    for (partition, last) in high_watermarks {
+        let wanted = requested.get(&partition).map_or(last, |offset| last.min(*offset));
+        if let Some(stable) = ends.get(&partition).filter(|stable| **stable < wanted) {
+            print_error(format_args!(
+                "ottla: warning: {partition}: an open transaction ends the output at offset {stable} instead of {wanted}"
+            ));
+        }
+    }
     for (partition, offset) in requested {
         ends.entry(partition).and_modify(|end| *end = offset.min(*end));
     }
@@ -113,7 +155,7 @@ async fn starts(
                 "offset {offset} is beyond the end offset {}",
                 last.values().max().unwrap_or(&0)
             );
-            if offset >= UNIX_SECONDS_MIN {
+            if is_mistyped_time(offset) {
                 return Err(failed(format_args!(
                     "{finding}; for a time, use a date or Unix milliseconds"
                 )));

@@ -1,9 +1,10 @@
 //! The throughput and latency statistics of `kafka-producer-perf-test`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use super::Plan;
+use crate::client::produce::Producer;
 use crate::failure::Outcome;
 use crate::io::output::Out;
 
@@ -87,8 +88,8 @@ pub(super) struct Meter {
     warmup: u64,
     records: u64,
     interval: Duration,
-    /// The append time and size of each unacknowledged record.
-    open: VecDeque<(Instant, usize)>,
+    /// The append time and size of each unacknowledged record, by partition.
+    open: BTreeMap<i32, VecDeque<(Instant, usize)>>,
 }
 
 impl Meter {
@@ -102,18 +103,24 @@ impl Meter {
             warmup: plan.warmup,
             records: plan.records,
             interval: plan.interval,
-            open: VecDeque::new(),
+            open: BTreeMap::new(),
         }
     }
 
-    pub(super) fn appended(&mut self, bytes: usize) {
-        self.open.push_back((Instant::now(), bytes));
+    pub(super) fn appended(&mut self, partition: i32, record: (Instant, usize)) {
+        self.open.entry(partition).or_default().push_back(record);
     }
 
-    /// Updates the statistics, given that `sent` records have been acknowledged in total.
-    pub(super) fn acknowledged(&mut self, sent: u64, out: &mut Out) -> Outcome {
-        while self.all.records < sent {
-            let Some((added, bytes)) = self.open.pop_front() else { break };
+    /// Adds the records that were acknowledged since the last call.
+    pub(super) fn acknowledged(&mut self, producer: &Producer, out: &mut Out) -> Outcome {
+        let mut done = Vec::new();
+        if self.all.records < producer.sent {
+            for (partition, left) in producer.unacknowledged() {
+                let open = self.open.entry(partition.partition).or_default();
+                done.extend(open.drain(..open.len().saturating_sub(left)));
+            }
+        }
+        for (added, bytes) in done {
             let latency = added.elapsed();
             if self.warmup > 0 && self.all.records == self.warmup {
                 self.steady = Some(Count::new(self.records - self.warmup));
