@@ -205,6 +205,8 @@ async fn remove_all(user: &str, execute: bool, cluster: &mut Cluster, out: &mut 
     }
     if execute {
         cluster.delete_acls(&[filter]).await?;
+    } else {
+        cluster.require_on_cluster(ottla_security::Operation::Alter).await?;
     }
     show(&found, out)?;
     out.note(if execute {

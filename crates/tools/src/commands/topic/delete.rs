@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use ottla_config::{REMOTE_LOG_METADATA_TOPIC, RestoreState, SCHEMA_TOPICS_IN_USE};
+use ottla_config::{REMOTE_LOG_METADATA_TOPIC, RestoreState};
 use ottla_protocol::ErrorCode;
 use ottla_security::Operation;
 use serde_json::json;
 
-use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::admin::extents::Extent;
 use crate::client::{Cluster, topic_names, topic_not_found};
 use crate::commands::cluster::messages::warn;
@@ -84,7 +83,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
 async fn matching(pattern: &Pattern, cluster: &mut Cluster) -> Outcome<Vec<String>> {
     let mut topics = cluster.matching_topics(pattern).await?;
     topics.retain(|topic| topic != REMOTE_LOG_METADATA_TOPIC);
-    let protected = registry_topics(cluster).await?;
+    let protected = cluster.registry_topics().await?;
     for topic in topics.extract_if(.., |topic| protected.contains(topic)) {
         warn(&format!(
             "skipped {topic}, which stores a schema registry; to delete it, give its name"
@@ -96,23 +95,6 @@ async fn matching(pattern: &Pattern, cluster: &mut Cluster) -> Outcome<Vec<Strin
         }
         false => Ok(topics),
     }
-}
-
-/// `_schemas` and, if the user may look them up, the other topics that the built-in registry has used.
-async fn registry_topics(cluster: &mut Cluster) -> Outcome<Vec<String>> {
-    let mut topics = vec![SCHEMAS_TOPIC.to_owned()];
-    if cluster.is_denied_on_cluster(Operation::DescribeConfigs).await? {
-        return Ok(topics);
-    }
-    let defaults = ConfigResource { kind: ConfigType::Broker, name: String::new() };
-    let entries = cluster.describe_config(&defaults, false).await?;
-    let names = entries
-        .into_iter()
-        .find(|entry| entry.name == SCHEMA_TOPICS_IN_USE)
-        .and_then(|entry| entry.value);
-    topics
-        .extend(names.iter().flat_map(|names| names.split(',')).map(|name| name.trim().to_owned()));
-    Ok(topics)
 }
 
 fn cluster_state_in(topic: &str) -> Option<&'static str> {

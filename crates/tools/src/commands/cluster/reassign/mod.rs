@@ -60,7 +60,7 @@ pub(super) struct Args {
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct Options {
     /// Number of partitions to reassign concurrently [default: 5, or up to 100 nearly empty ones]
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
     at_a_time: Option<usize>,
     /// Replication throttle per broker in bytes per second; by default, the rate adapts to keep the
     /// brokers responsive
