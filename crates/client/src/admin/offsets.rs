@@ -11,7 +11,7 @@ use ottla_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
 };
 
-use crate::failure::{Outcome, check, failed};
+use crate::failure::{Failure, Outcome, check, failed};
 use crate::partition::topic_entries;
 use crate::retry::retry_at_leader;
 use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_at_leader};
@@ -54,6 +54,18 @@ pub enum IsolationLevel {
 /// A partition, its error code, and its offset if it has one.
 type PartitionResult = (TopicPartition, i16, Option<i64>);
 
+/// The results of an offset lookup.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct OffsetListing {
+    /// The offsets, as [`Cluster::list_offsets`] returns them.
+    pub found: BTreeMap<TopicPartition, Option<i64>>,
+    /// The error code of each other partition.
+    pub errors: BTreeMap<TopicPartition, i16>,
+    /// The failure of a leader that was still unreachable at the deadline.
+    pub unreachable: Option<Failure>,
+}
+
 impl Cluster {
     /// Looks up offsets, retrying leaderless partitions up to the deadline. An offset is `None` if no record
     /// is as recent as the timestamp.
@@ -75,11 +87,23 @@ impl Cluster {
         wanted: &[(TopicPartition, OffsetSpec)],
         isolation: IsolationLevel,
     ) -> Outcome<(BTreeMap<TopicPartition, Option<i64>>, BTreeMap<TopicPartition, i16>)> {
+        let OffsetListing { found, errors, unreachable } =
+            self.list_available_offsets(wanted, isolation).await?;
+        unreachable.map_or(Ok((found, errors)), Err)
+    }
+
+    /// Like [`Self::list_offsets_partial`], but keeps the other leaders' offsets if one is unreachable.
+    #[doc(hidden)]
+    pub async fn list_available_offsets(
+        &mut self,
+        wanted: &[(TopicPartition, OffsetSpec)],
+        isolation: IsolationLevel,
+    ) -> Outcome<OffsetListing> {
         let deadline = self.deadline();
         let mut pending: BTreeMap<TopicPartition, OffsetSpec> = wanted.iter().cloned().collect();
         let mut found = BTreeMap::new();
         loop {
-            let mut errors = BTreeMap::new();
+            let (mut errors, mut unreachable) = (BTreeMap::new(), None);
             let partitions: Vec<_> = pending.keys().cloned().collect();
             for (leader, partitions) in self.find_leaders(&partitions, false).await? {
                 let specs = partitions.iter().filter_map(|p| Some((p, *pending.get(p)?)));
@@ -89,7 +113,8 @@ impl Cluster {
                     continue;
                 }
                 let response = match self.call_broker(leader, &request, i16::MAX).await {
-                    Err(failure) if is_retriable(&failure) && Instant::now() < deadline => {
+                    Err(failure) if is_retriable(&failure) => {
+                        unreachable = Some(failure);
                         errors.extend(partitions.into_iter().map(|p| (p, NO_LEADER)));
                         continue;
                     }
@@ -106,7 +131,7 @@ impl Cluster {
             }
             let should_retry = errors.values().any(|code| is_retriable_at_leader(*code));
             if !should_retry || Instant::now() >= deadline {
-                return Ok((found, errors));
+                return Ok(OffsetListing { found, errors, unreachable });
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }

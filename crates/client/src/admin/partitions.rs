@@ -162,11 +162,24 @@ impl Cluster {
                     results.insert(partition.clone(), unknown.map(|()| 0));
                     pending.remove(partition);
                 }
+                Err(denied) if denied.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                    results.insert(partition.clone(), Err(denied));
+                    pending.remove(partition);
+                }
                 Err(failure) => return Err(failure),
             }
         }
         for (leader, offsets) in by_leader {
-            for (partition, result) in self.delete_records_at(leader, offsets).await? {
+            let of_leader = match self.delete_records_at(leader, offsets.clone()).await {
+                Err(Failure::Unreachable(why)) => {
+                    for (partition, _) in offsets {
+                        results.insert(partition.clone(), Err(Failure::Unreachable(why.clone())));
+                    }
+                    continue;
+                }
+                other => other?,
+            };
+            for (partition, result) in of_leader {
                 if !result.as_ref().is_err_and(is_retriable_leader_failure) {
                     pending.remove(&partition);
                 }

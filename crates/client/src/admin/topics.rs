@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use ottla_config::SCHEMA_TOPICS_IN_USE;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use ottla_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest};
+use ottla_security::Operation;
 
+use super::configs::{ConfigResource, ConfigType};
 use crate::Cluster;
 use crate::cluster::request_topics;
 use crate::failure::{Failure, Outcome, check};
@@ -99,6 +102,22 @@ impl Cluster {
         if tokio::time::timeout(limit, wait).await.is_err() {
             self.disconnect();
         }
+    }
+
+    /// Returns `_schemas` and, if the user may look them up, the other topics that the built-in registry has used.
+    #[doc(hidden)]
+    pub async fn registry_topics(&mut self) -> Outcome<Vec<String>> {
+        let mut topics = vec!["_schemas".to_owned()];
+        if self.is_denied_on_cluster(Operation::DescribeConfigs).await? {
+            return Ok(topics);
+        }
+        let defaults = ConfigResource { kind: ConfigType::Broker, name: String::new() };
+        let entries = self.describe_config(&defaults, false).await?;
+        let entry = entries.into_iter().find(|entry| entry.name == SCHEMA_TOPICS_IN_USE);
+        if let Some(names) = entry.and_then(|entry| entry.value) {
+            topics.extend(names.split(',').map(|name| name.trim().to_owned()));
+        }
+        Ok(topics)
     }
 
     /// Deletes topics, and returns the result for each.

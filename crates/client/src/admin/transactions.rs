@@ -102,6 +102,19 @@ impl Cluster {
         replica: Option<i32>,
         only_open: bool,
     ) -> Outcome<Vec<ActiveProducer>> {
+        let mut found = self.producer_states(partitions, replica).await?;
+        found.retain(|one| !only_open || one.producer.current_txn_start_offset >= 0);
+        self.resolve_transactions(&mut found).await?;
+        Ok(found)
+    }
+
+    /// Like [`Self::describe_producers`], but leaves `transaction` empty, and so needs no coordinator.
+    #[doc(hidden)]
+    pub async fn producer_states(
+        &mut self,
+        partitions: &[TopicPartition],
+        replica: Option<i32>,
+    ) -> Outcome<Vec<ActiveProducer>> {
         let mut found = match replica {
             Some(id) => self.producers_at([(id, partitions.to_vec())].into()).await?,
             None => {
@@ -113,8 +126,6 @@ impl Cluster {
                 .await?
             }
         };
-        found.retain(|one| !only_open || one.producer.current_txn_start_offset >= 0);
-        self.resolve_transactions(&mut found).await?;
         found.sort_by(|a, b| {
             (&a.partition, a.producer.producer_id).cmp(&(&b.partition, b.producer.producer_id))
         });
@@ -150,7 +161,8 @@ impl Cluster {
     }
 
     /// Adds the coordinator's state to each producer that has an open transaction.
-    async fn resolve_transactions(&mut self, found: &mut [ActiveProducer]) -> Outcome {
+    #[doc(hidden)]
+    pub async fn resolve_transactions(&mut self, found: &mut [ActiveProducer]) -> Outcome {
         let open = |found: &ActiveProducer| found.producer.current_txn_start_offset >= 0;
         let ids: BTreeSet<i64> =
             found.iter().filter(|f| open(f)).map(|f| f.producer.producer_id).collect();

@@ -1,7 +1,7 @@
 //! `kafka-client-metrics`.
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, exit, invalid, parse, usage, validate, with_cluster};
+use super::{Exit, exit_command, invalid, parse, usage, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource, ConfigType};
 use crate::failure::Outcome;
@@ -36,7 +36,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     let actions = ["alter", "delete", "describe", "list"];
     let action = options.action(&actions).or_else(|error| usage(&SPEC, &error))?;
     validate(&SPEC, options.missing(&["bootstrap-server"]))?;
-    exit(run(&options, action))
+    exit_command("client metrics", run(&options, action))
 }
 
 fn run(options: &Options, action: &str) -> Outcome {

@@ -76,9 +76,12 @@ fn list_endpoints(options: &Options) -> Exit {
         let racks = racks.map(str::len).fold(10, usize::max);
         let mut line = |cells: [&str; 6]| {
             let [id, name, port, rack, state, kind] = cells;
-            out.line(&format!(
-                "{id:<10} {name:<host$} {port:<10} {rack:<racks$} {state:<10} {kind:<15}"
-            ))
+            // Controllers are never fenced.
+            let state = match options.has("bootstrap-controller") {
+                true => String::new(),
+                false => format!("{state:<10} "),
+            };
+            out.line(&format!("{id:<10} {name:<host$} {port:<10} {rack:<racks$} {state}{kind:<15}"))
         };
         line(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"])?;
         for broker in &response.brokers {

@@ -4,6 +4,8 @@ mod entity;
 
 use std::path::Path;
 
+use ottla_protocol::ErrorCode;
+
 pub(super) use self::entity::Entity;
 use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{Exit, error, exit, invalid, join_with, parse, quotas, scram, usage, with_cluster};
@@ -212,31 +214,43 @@ async fn change(entity: &Entity, options: &Options, cluster: &mut Cluster) -> Ou
 
 async fn show(entity: &Entity, all: bool, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let kind = kind_of(entity);
-    let known = known(cluster, kind).await?;
     let wanted = match &entity.name {
-        Some(name) if !known.contains(name) => {
+        Some(name) if !all && !may_exist(cluster, kind, name).await? => {
             return out.line(&format!(
                 "The {} '{name}' doesn't exist and doesn't have dynamic config.",
                 singular(entity)
             ));
         }
         Some(name) => vec![name.clone()],
-        None => known,
+        None => known(cluster, kind).await?,
     };
     for name in wanted {
-        let entries =
-            cluster.describe_config(&ConfigResource { kind, name: name.clone() }, false).await?;
         let own = |entry: &&ConfigEntry| all || dynamic(kind, &name, entry);
         out.line(&match (name.as_str(), all) {
             ("", _) => format!("Default configs for {} in the cluster are:", entity.kind),
             (name, true) => format!("All configs for {} {name} are:", singular(entity)),
             (name, false) => format!("Dynamic configs for {} {name} are:", singular(entity)),
         })?;
+        let entries =
+            cluster.describe_config(&ConfigResource { kind, name: name.clone() }, false).await?;
         for entry in entries.iter().filter(own) {
             out.line(&line(entry))?;
         }
     }
     Ok(())
+}
+
+/// False if the entity is known not to exist. Describing one group needs no permission on the cluster.
+async fn may_exist(cluster: &mut Cluster, kind: ConfigType, name: &str) -> Outcome<bool> {
+    match known(cluster, kind).await {
+        Err(failure)
+            if kind == ConfigType::Group
+                && failure.code() == Some(ErrorCode::ClusterAuthorizationFailed) =>
+        {
+            Ok(true)
+        }
+        names => Ok(names?.iter().any(|one| one == name)),
+    }
 }
 
 /// Lists the existing entities of a type. For brokers, the list includes "", the cluster-wide default.

@@ -9,7 +9,7 @@ use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{Exit, exit, parse, validate, with_cluster};
 use crate::client::TopicPartition;
 use crate::failed;
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 
 pub(super) const SPEC: Spec = Spec {
     about: "Deletes the records before an offset in each given partition.",
@@ -43,13 +43,14 @@ fn run(options: &Options) -> Outcome {
         out.line("Executing records delete operation")?;
         let done = cluster.delete_records(&offsets).await?;
         out.line("Records delete operation completed:")?;
-        for (partition, result) in done {
+        for (partition, result) in &done {
             out.line(&match result {
                 Ok(low) => format!("partition: {partition}\tlow_watermark: {low}"),
-                Err(error) => format!("partition: {partition}\terror: {}", with_class(&error)),
+                Err(error) => format!("partition: {partition}\terror: {}", with_class(error)),
             })?;
         }
-        Ok(())
+        let mut failures = done.into_values().filter_map(Result::err);
+        failures.find(|failure| matches!(failure, Failure::Unreachable(_))).map_or(Ok(()), Err)
     })
 }
 

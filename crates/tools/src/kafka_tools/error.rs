@@ -2,7 +2,24 @@
 
 use ottla_protocol::ErrorCode;
 
-use crate::failure::{ApiError, Failure};
+use crate::failure::{ApiError, Failure, print_tool_error};
+use crate::io::output::Out;
+
+/// Prints Kafka's `line` about a failure on standard output, and the failure itself on standard error.
+pub(super) fn print_on_both(line: &str, failure: &Failure) {
+    let mut out = Out::for_kafka_tool();
+    // The tool fails whether or not its output is still open.
+    let _ = out.line(line).and_then(|()| out.flush());
+    print_tool_error(format_args!("ERROR {}", with_class(failure)));
+}
+
+/// Prints a failure as Kafka's topic, groups and client metrics commands do.
+pub(super) fn print_for_command(name: &str, failure: &Failure) {
+    print_on_both(
+        &format!("Error while executing {name} command : {}", message_of(failure)),
+        failure,
+    );
+}
 
 /// Formats a failure like a Java exception: `package.Class: message`.
 pub(super) fn with_class(failure: &Failure) -> String {
@@ -66,6 +83,15 @@ fn message(error: &ApiError) -> String {
         Some(ErrorCode::UnknownMemberId) => "The coordinator is not aware of this member.",
         Some(ErrorCode::GroupSubscribedToTopic) => {
             "The consumer group is actively subscribed to the topic."
+        }
+        Some(ErrorCode::TopicAuthorizationFailed) => "Topic authorization failed.",
+        Some(ErrorCode::GroupAuthorizationFailed) => "Group authorization failed.",
+        Some(ErrorCode::ClusterAuthorizationFailed) => "Cluster authorization failed.",
+        Some(ErrorCode::TransactionalIdAuthorizationFailed) => {
+            "Transactional Id authorization failed."
+        }
+        Some(ErrorCode::DelegationTokenAuthorizationFailed) => {
+            "Delegation Token authorization failed."
         }
         _ => return error.message_with_fallback(),
     };

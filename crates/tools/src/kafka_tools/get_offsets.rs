@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::error::with_class;
 use super::options::{BOOTSTRAP_SERVER, BROKER_LIST, COMMAND_CONFIG, Options, Spec};
 use super::{Exit, exit_with, invalid, parse, validate, with_cluster};
-use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
+use crate::client::admin::offsets::{IsolationLevel, OffsetListing, OffsetSpec};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, check};
 use crate::io::output::Out;
@@ -166,7 +166,8 @@ async fn print(cluster: &mut Cluster, at: OffsetSpec, rules: &Rules, out: &mut O
         let text = "Could not match any topic-partitions with the specified filters";
         return Err(Failure::NotFound(text.to_owned()));
     }
-    let (found, errors) = cluster.list_offsets_partial(&wanted, IsolationLevel::default()).await?;
+    let OffsetListing { found, errors, unreachable } =
+        cluster.list_available_offsets(&wanted, IsolationLevel::default()).await?;
     for (partition, offset) in found {
         if let Some(offset) = offset {
             out.line(&format!("{}:{}:{offset}", partition.topic, partition.partition))?;
@@ -179,7 +180,7 @@ async fn print(cluster: &mut Cluster, at: OffsetSpec, rules: &Rules, out: &mut O
             eprintln!("Skip getting offsets for topic-partition {partition} due to error: {why}");
         }
     }
-    Ok(())
+    unreachable.map_or(Ok(()), Err)
 }
 
 #[cfg(test)]

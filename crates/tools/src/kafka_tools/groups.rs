@@ -4,7 +4,7 @@ use ottla_protocol::messages::list_groups_response::ListedGroup;
 
 use super::group_tool::{GroupKind, capitalize, group_type};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, exit, invalid, parse, validate, with_cluster};
+use super::{Exit, exit_command, invalid, parse, validate, with_cluster};
 use crate::failure::Outcome;
 
 pub(super) const SPEC: Spec = Spec {
@@ -31,7 +31,7 @@ const WIDTH: usize = 20;
 pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
     validate(&SPEC, usage_error(&options))?;
-    exit(list(&options))
+    exit_command("groups", list(&options))
 }
 
 fn usage_error(options: &Options) -> Option<String> {

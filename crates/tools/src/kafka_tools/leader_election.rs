@@ -86,7 +86,15 @@ fn elect(options: &Options) -> Outcome {
     let partitions = partitions(options)?;
     with_cluster(options, async |cluster, out| {
         let (mut done, mut valid, mut failed) = (Vec::new(), Vec::new(), Vec::new());
-        for (partition, result) in cluster.elect_leaders(kind, partitions.as_deref()).await? {
+        let results = cluster.elect_leaders(kind, partitions.as_deref()).await;
+        match &results {
+            Err(Failure::Unreachable(_)) => out.line("Timeout waiting for election results")?,
+            Err(failure) if failure.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+                out.line("Not authorized to perform leader election")?;
+            }
+            _ => {}
+        }
+        for (partition, result) in results? {
             match result {
                 Ok(()) => done.push(partition.to_string()),
                 Err(failure) if failure.code() == Some(ErrorCode::ElectionNotNeeded) => {

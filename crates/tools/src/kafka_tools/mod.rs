@@ -182,6 +182,14 @@ fn exit(done: Outcome) -> Exit {
     }
 }
 
+/// Like [`exit`], for a tool that also prints its failures on standard output, except those of its arguments.
+fn exit_command(name: &str, done: Outcome) -> Exit {
+    match done {
+        Err(Failure::Usage(_)) => exit(done),
+        _ => exit_with(done, |failure| error::print_for_command(name, failure)),
+    }
+}
+
 /// Prints a failure with `print` and returns exit code 1. A closed output counts as success.
 fn exit_with(done: Outcome, print: impl FnOnce(&Failure)) -> Exit {
     match done {

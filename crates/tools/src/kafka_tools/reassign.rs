@@ -9,7 +9,7 @@ use std::time::Duration;
 use self::cluster::{assign, assigned, move_replicas};
 use self::plan::{Directories, Plan, render, repeated};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, exit, join, join_with, parse, usage, with_cluster};
+use super::{Exit, error, exit_with, invalid, join, join_with, parse, usage, with_cluster};
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
 use crate::client::admin::log_dirs::{Replica, ReplicaLogDirs};
 use crate::client::admin::reassignments::{Assignment, PartitionReassignment};
@@ -92,13 +92,18 @@ const MOVE_MS: u64 = 10_000;
 pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
     let action = action(&options).or_else(|error| usage(&SPEC, &error))?;
-    exit(with_cluster(&options, async |cluster, out| match action {
+    let done = with_cluster(&options, async |cluster, out| match action {
         "generate" => generate(&options, cluster, out).await,
         "execute" => execute(&options, cluster, out).await,
         "verify" => verify(&options, cluster, out).await,
         "cancel" => cancel(&options, cluster, out).await,
         _ => list(cluster, out).await,
-    }))
+    });
+    exit_with(done, |failure| {
+        // Kafka's tool prints the rejection of a plan without a prefix.
+        let prefix = if matches!(failure, Failure::Usage(_)) { "" } else { "Error: " };
+        error::print_on_both(&format!("{prefix}{}", error::with_class(failure)), failure);
+    })
 }
 
 /// The selected action. Fails if a required option is missing or an unrelated one is given.
@@ -214,7 +219,7 @@ async fn execute(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
     let wanted = plan.checked()?;
     let moving = cluster.list_partition_reassignments().await?;
     if !options.has("additional") && !moving.is_empty() {
-        return Err(failed(
+        return Err(invalid(
             "Cannot execute because there is an existing partition assignment.  Use --additional to \
              override this and create a new partition assignment in addition to the existing one. The \
              --additional flag can also be used to change the throttle by resubmitting the current \
@@ -259,7 +264,7 @@ async fn execute(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
     let may_change_factor = !options.has("disallow-replication-factor-change");
     let errors = assign(cluster, &targets.collect(), may_change_factor).await?;
     if !errors.is_empty() {
-        return Err(failed(format!("Error reassigning partition(s):\n{}", errors.join("\n"))));
+        return Err(invalid(format!("Error reassigning partition(s):\n{}", errors.join("\n"))));
     }
     let s = if wanted.len() == 1 { "" } else { "s" };
     let names = join(wanted.keys());
@@ -359,7 +364,7 @@ async fn cancel(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
         let errors = assign(cluster, &back, true).await?;
         if !errors.is_empty() {
             let (s, errors) = (if errors.len() == 1 { "" } else { "s" }, errors.join("\n"));
-            return Err(failed(format!(
+            return Err(invalid(format!(
                 "Error cancelling partition reassignment{s} for:\n{errors}"
             )));
         }

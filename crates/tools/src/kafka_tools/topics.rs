@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
-use ottla_config::Kind;
+use ottla_config::{Kind, REMOTE_LOG_METADATA_TOPIC};
 use ottla_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -101,10 +101,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         Some(error) => Err(Failure::Usage(error)),
         None => with_cluster(&options, work),
     };
-    exit_with(done, |failure| {
-        println!("Error while executing topic command : {}", error::message_of(failure));
-        eprintln!("ERROR {}", error::with_class(failure));
-    })
+    exit_with(done, |failure| error::print_for_command("topic", failure))
 }
 
 fn missing(options: &Options, action: &str) -> Option<String> {
@@ -265,11 +262,29 @@ async fn alter(options: &Options, cluster: &mut Cluster) -> Outcome {
 
 async fn delete(options: &Options, cluster: &mut Cluster) -> Outcome {
     let found = chosen(options, cluster).await?;
-    let names = crate::client::topic_names(&found);
+    let mut names = crate::client::topic_names(&found);
+    let list = options.value("topic").unwrap_or_default();
+    if names.iter().any(|name| !is_named(name, list)) {
+        let mut protected = cluster.registry_topics().await?;
+        protected.push(REMOTE_LOG_METADATA_TOPIC.to_owned());
+        let internal: Vec<_> = found.into_iter().filter(|topic| topic.is_internal).collect();
+        protected.extend(crate::client::topic_names(&internal));
+        for name in names.extract_if(.., |name| protected.contains(name) && !is_named(name, list)) {
+            print_error(format_args!(
+                "WARN Skipped {name}, which is internal or stores schemas; to delete it, give its name"
+            ));
+        }
+    }
     if names.is_empty() {
         return Ok(());
     }
     cluster.delete_topics(&names).await?.into_iter().try_for_each(|(_, done)| done)
+}
+
+/// Whether one of the alternatives of `--topic` is the literal name. Inside brackets, it is part of a pattern.
+fn is_named(name: &str, list: &str) -> bool {
+    !list.contains(['(', '['])
+        && list.split([',', '|']).any(|part| part.trim_matches([' ', '\'', '"']) == name)
 }
 
 /// Topics can be described without a quorum, so the tool waits only this long for the controller.

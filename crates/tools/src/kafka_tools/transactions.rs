@@ -139,7 +139,7 @@ async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Ou
 async fn producers(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let partition = partition(options)?;
     let broker = options.number::<i32>("broker-id")?;
-    let producers = cluster.describe_producers(&[partition], broker, false).await?;
+    let producers = cluster.producer_states(&[partition], broker).await?;
     let rows = producers.into_iter().map(|found| {
         let open = found.producer.current_txn_start_offset;
         vec![
@@ -167,8 +167,10 @@ async fn abort(options: &Options, cluster: &mut Cluster) -> Outcome {
     let Some(start) = options.number::<i64>("start-offset")? else {
         return Err(invalid("The transaction to abort must be identified with --start-offset"));
     };
-    let open = cluster.describe_producers(std::slice::from_ref(&partition), None, true).await?;
-    let found = open.iter().find(|found| found.producer.current_txn_start_offset == start);
+    let producers = cluster.producer_states(std::slice::from_ref(&partition), None).await?;
+    let found = producers
+        .iter()
+        .find(|found| start >= 0 && found.producer.current_txn_start_offset == start);
     let found = found.ok_or_else(|| {
         Failure::NotFound(format!(
             "Could not find any open transactions starting at offset {start} on partition {partition}"
@@ -204,9 +206,11 @@ async fn hanging(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Out
         partitions.extend(here.map(|part| TopicPartition::new(name, part.partition_index)));
     }
     let minutes = options.number::<i64>("max-transaction-timeout")?.unwrap_or(15);
-    let open = cluster.describe_producers(&partitions, broker, true).await?;
+    let mut open = cluster.producer_states(&partitions, broker).await?;
     let age = |found: &ActiveProducer| (now_millis() - found.producer.last_timestamp) / 60_000;
-    let hanging = open.iter().filter(|found| found.is_hanging() && age(found) >= minutes);
+    open.retain(|found| found.producer.current_txn_start_offset >= 0 && age(found) >= minutes);
+    cluster.resolve_transactions(&mut open).await?;
+    let hanging = open.iter().filter(|found| found.is_hanging());
     let rows = hanging.map(|found| {
         vec![
             found.partition.topic.clone(),

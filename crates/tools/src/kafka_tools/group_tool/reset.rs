@@ -101,6 +101,7 @@ impl Reset {
         }
         let from_file = offsets_of(self.file.as_ref(), group)?;
         let partitions = from_file.map_or(partitions, |file| file.keys().cloned().collect());
+        check_leaders(cluster, &partitions).await?;
         let plan =
             cluster.plan_partition_resets(group, partitions, current, &self.to, from_file).await;
         let plan = plan.map_err(|failure| match (&self.to, failure) {
@@ -211,6 +212,23 @@ pub(in crate::kafka_tools) async fn existing_partitions(
     match join(selected.difference(&existing)) {
         missing if missing.is_empty() => Ok(selected.into_iter().collect()),
         missing => Err(failed(format_args!("The partitions \"{missing}\" do not exist"))),
+    }
+}
+
+/// Fails at once if a partition is offline, as Kafka's tools do.
+async fn check_leaders(cluster: &mut Cluster, partitions: &[TopicPartition]) -> Outcome {
+    let wanted = BTreeSet::from_iter(partitions);
+    let topics: BTreeSet<_> = partitions.iter().map(|partition| partition.topic.clone()).collect();
+    let topics = cluster.topics_without_waiting(&Vec::from_iter(topics)).await?;
+    let offline = topics.iter().flat_map(|topic| {
+        let parts = topic.partitions.iter().filter(|part| part.leader_id < 0);
+        parts.map(|part| {
+            TopicPartition::new(topic.name.as_deref().unwrap_or_default(), part.partition_index)
+        })
+    });
+    match join(offline.filter(|partition| wanted.contains(partition))) {
+        names if names.is_empty() => Ok(()),
+        names => Err(failed(format_args!("The partitions \"{names}\" have no leader"))),
     }
 }
 

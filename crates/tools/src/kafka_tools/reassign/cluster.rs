@@ -24,7 +24,13 @@ pub(super) async fn assign(
     wanted: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
     may_change_factor: bool,
 ) -> Outcome<Vec<String>> {
-    let rejected = cluster.alter_partition_reassignments(wanted, may_change_factor).await?;
+    let rejected = match cluster.alter_partition_reassignments(wanted, may_change_factor).await {
+        Err(Failure::Refused(error)) => wanted
+            .keys()
+            .map(|partition| (partition.clone(), Failure::Refused(error.clone())))
+            .collect(),
+        rejected => rejected?,
+    };
     let line = |(partition, failure): &(_, _)| format!("{partition}: {}", message_of(failure));
     Ok(rejected.iter().map(line).collect())
 }
