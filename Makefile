@@ -194,6 +194,11 @@ restore-sequences: ## drawn sequences of backups, restores, takeovers and store 
 tiered-kafka:   ## tiered topics move between Ottla and Apache Kafka with Aiven's plug-in, also in a mixed cluster
 	integration-tests/run --only tiered-kafka
 
+.PHONY: hard-lines
+hard-lines:     ## the kafka-* tools beside Kafka's, on degraded clusters and as restricted users
+	integration-tests/run --only hard-lines
+	@tail -n 1 .build/integration-logs/hard-lines.log
+
 manual:         ## the manual's command blocks under load on eight nodes, also with a node dead, and its recovery procedures; needs root
 	integration-tests/run --only manual,manual-recovery
 

@@ -64,6 +64,8 @@ NEEDS = {
     "tools": ["tools"],
     "command": ["venv", "tools"],
     "command-lines": ["venv", "tools"],
+    "hard-lines": ["venv", "tools"],
+    "hard-lines-sample": ["venv", "tools"],
     "command-more": ["tools"],
     "secure-tools": ["venv", "kcat", "tools"],
     "image": ["venv"],

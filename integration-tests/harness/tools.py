@@ -1,8 +1,10 @@
-"""Kafka's console tools: those that administer in one JVM, one after the other, and clients each in its own."""
+"""Kafka's console tools: those that administer in one JVM, and clients each in its own."""
 
 import base64
 import subprocess
 import threading
+import uuid
+from queue import Empty, SimpleQueue
 
 from harness import install
 
@@ -48,25 +50,29 @@ class _Tools:
     def __init__(self):
         source = install.CLIENTS / "tools" / "Tools.java"
         self.process = subprocess.Popen([*JVM, str(source)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.waiting: dict[str, SimpleQueue[list[bytes]]] = {}
+        threading.Thread(target=self.dispatch, daemon=True).start()
 
-    def run(self, tool, *arguments, stdin=""):
-        """Exit status and what was printed, to both streams."""
-        words = [tool, stdin, *arguments]
-        timer = threading.Timer(SECONDS, self.process.kill)
-        timer.start()
+    def dispatch(self) -> None:
+        for line in self.process.stdout:
+            run, *response = (base64.b64decode(word) for word in line.rstrip("\n").split(" "))
+            self.waiting.pop(run.decode()).put(response)
+
+    def run(self, words: list[str], seconds: float) -> tuple[int, str, str]:
+        """The exit status and both outputs, given the class, its standard input and its arguments."""
+        run = uuid.uuid4().hex
+        response = self.waiting[run] = SimpleQueue()
+        with _lock:
+            print(*(base64.b64encode(word.encode()).decode() for word in [run, *words]), file=self.process.stdin, flush=True)
         try:
-            self.process.stdin.write(" ".join(base64.b64encode(word.encode()).decode() for word in words) + "\n")
-            self.process.stdin.flush()
-            answer = self.process.stdout.readline().rstrip("\n").split(" ")
-        finally:
-            timer.cancel()
-        if len(answer) != 3:
-            raise AssertionError(f"{words}: the JVM of the tools ended, or took more than {SECONDS} s")
-        status, out, err = (base64.b64decode(word).decode() for word in answer)
-        return int(status), out, err
+            status, out, err = response.get(timeout=seconds)
+        except Empty:
+            raise AssertionError(f"{words}: the JVM of the tools ended, or took more than {seconds} s") from None
+        return int(status), out.decode(), err.decode()
 
 
 _tools = []
+_lock = threading.Lock()
 
 
 def arguments_of(broker, name, arguments):
@@ -78,11 +84,12 @@ def arguments_of(broker, name, arguments):
     return ["--bootstrap-server", broker, *words]
 
 
-def run_in_jvm(name, *words, stdin=""):
-    """Runs a tool in the shared JVM; returns its exit status and what it printed to both streams."""
-    if not _tools:
-        _tools.append(_Tools())
-    return _tools[0].run(CLASSES[name], *map(str, words), stdin=stdin)
+def run_in_jvm(name: str, *words: object, stdin: str = "", seconds: float = SECONDS) -> tuple[int, str, str]:
+    """Runs a tool in the shared JVM, from any thread; returns its exit status and what it printed to both streams."""
+    with _lock:
+        if not _tools:
+            _tools.append(_Tools())
+    return _tools[0].run([CLASSES[name], stdin, *map(str, words)], seconds)
 
 
 def run_tool(broker, name, *arguments, status=0):

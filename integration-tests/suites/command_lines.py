@@ -5,7 +5,6 @@ After each line, it compares the exit code, the standard output and the state of
 
 import os
 import re
-import shlex
 import socket
 import subprocess
 from pathlib import Path
@@ -13,8 +12,9 @@ from pathlib import Path
 from confluent_kafka import Consumer
 from harness import install
 from harness.broker import Broker
+from harness.command_lines import comparable, kafka, ottla, split, unmatched, without_measurements
 from harness.report import expect, expect_in, run_scenarios, scenario, scenarios, until
-from harness.tools import JVM, run_in_jvm
+from harness.tools import JVM
 
 SETTINGS = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:ANONYMOUS", "offsets.topic.num.partitions": "1",
@@ -49,35 +49,15 @@ PROBES = {
     "configs": [f"configs @ --describe --entity-type {kind}" for kind in
                 ("topics", "brokers", "users", "clients", "users --entity-type clients", "groups --entity-name queue")],
 }
-# What differs between two brokers or two runs: ids, times and epochs.
-VOLATILE = re.compile(r"(?<=TopicId: )\S+|\b\d{13}\b|[0-9a-f]{8}-[0-9a-f-]{27}|(?<=Epoch: )\d+")
-# Kafka's deprecation notices, and the groups that its consumers generate.
-KAFKA_ONLY = re.compile(r"is deprecated|has been deprecated|^console-consumer-\d+( |$)")
 
 
 def parse(line: str, broker: Broker) -> tuple[list[str], str]:
     """The words and the standard input of a line."""
-    words = shlex.split("kafka-" + re.sub(r" @(?= |$)", " --bootstrap-server {address}", line))
-    words = [word.format(address=broker.address, port=broker.port, **VARIABLES) for word in words]
-    if "<<<" not in words:
-        return words, ""
-    return words[:-2], words[-1].replace("\\n", "\n").replace("\\t", "\t").replace("\\r", "\r")
-
-
-def ottla(words: list[str], stdin: str = "") -> tuple[int, str, str]:
-    done = subprocess.run([os.environ["OTTLA_BIN"], *words], input=stdin, capture_output=True, text=True, timeout=120)
-    return done.returncode, done.stdout, done.stderr
-
-
-def kafka(words: list[str], stdin: str = "") -> tuple[int, str, str]:
-    return run_in_jvm(*words, stdin=stdin)
+    return split(line, "--bootstrap-server {address}", {"address": broker.address, "port": broker.port, **VARIABLES})
 
 
 def rows(text: str, broker: Broker) -> list[str]:
-    """The lines that a script reads, without padding, and sorted because Kafka prints hash maps."""
-    text = VOLATILE.sub("*", text.replace(broker.address, "ADDRESS").replace(str(broker.data), "DATA"))
-    text = re.sub(r"(?<=Configs: )\S+", lambda found: ",".join(sorted(found[0].split(","))), text)
-    return sorted(" ".join(row.split()) for row in text.splitlines() if row.strip() and not KAFKA_ONLY.search(row))
+    return comparable(text.replace(broker.address, "ADDRESS").replace(str(broker.data), "DATA"))
 
 
 def state(line: str, broker: Broker) -> list[str]:
@@ -95,11 +75,10 @@ def differences(line: str) -> dict[str, object]:
     if code != their_code:
         found["code"] = (code, errors[:200], their_code, their_errors[:200])
     if "-perf-test" in line:
-        # Keep the leading record count, and hide the measurements.
-        out, their_out = (re.sub(r"(?<=[ (:-])-?\d[\d.]*", "N", text) for text in (out, their_out))
+        out, their_out = without_measurements(out), without_measurements(their_out)
     got, want = rows(out, OURS), rows(their_out, THEIRS)
     if got != want:
-        found["output"] = ([row for row in got if row not in want][:3], [row for row in want if row not in got][:3])
+        found["output"] = unmatched(got, want)
     try:
         until("the same state", lambda: state(line, OURS) == state(line, THEIRS), seconds=3)
     except AssertionError:
@@ -185,6 +164,24 @@ def a_group_is_shared_with_librdkafka(name: str) -> None:
         other.close()
         tool.kill()
         tool.wait()
+
+
+@scenario
+def a_pattern_deletes_neither_schemas_nor_internal_topics() -> None:
+    def listed() -> set[str]:
+        return set(ottla(*parse("topics @ --list --topic _.*", OURS))[1].split())
+
+    for topic in ("_schemas", "__consumer_offsets", "_other"):
+        ottla(*parse(f"topics @ --create --if-not-exists --topic {topic}", OURS))
+    until("the topics", lambda: "_other" in listed())
+    protected = listed() - {"_other"}
+    for pattern in ("_.*", "_schema.", "(a|_schemas|b).*"):
+        code, _, errors = ottla(*parse(f"topics @ --delete --topic {pattern}", OURS))
+        expect(code, 0, errors)
+        expect_in("WARN Skipped _schemas", errors)
+    until("only protected topics", lambda: listed() == protected)
+    expect(ottla(*parse("topics @ --delete --topic _.*,_schemas", OURS))[0], 0)
+    until("the deletion by name", lambda: listed() == protected - {"_schemas"})
 
 
 @scenario

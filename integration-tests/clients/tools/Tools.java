@@ -1,5 +1,6 @@
 import java.io.ByteArrayInputStream;
 import java.io.ByteArrayOutputStream;
+import java.io.InputStream;
 import java.io.OutputStream;
 import java.io.PrintStream;
 import java.lang.reflect.InvocationTargetException;
@@ -8,28 +9,61 @@ import java.util.ArrayList;
 import java.util.Base64;
 import java.util.List;
 import java.util.Scanner;
+import java.util.function.Function;
 import java.util.stream.Stream;
 import org.apache.kafka.common.utils.internals.Exit;
 
 /**
- * Runs Kafka's console tools one after the other in one JVM, each as its command line would.
+ * Runs Kafka's console tools in one JVM, each in its own thread and as its command line would.
  *
- * A line of input is a class, its standard input and its arguments; a line of output is the exit status, what
- * the tool printed and what it printed as errors. All words are in base64, separated by spaces.
+ * A line of input is an id, a class, its standard input and its arguments; a line of output is the id, the exit
+ * status, the standard output and the standard error. All words are in base64, separated by spaces.
  */
 public final class Tools {
-    /** What a tool prints goes to where this points now: some keep the stream that they saw first. */
-    private static final class Switch extends OutputStream {
-        OutputStream target = OutputStream.nullOutputStream();
+    /** What a tool would have to itself in its own process. */
+    private static final class Run {
+        final ByteArrayOutputStream out = new ByteArrayOutputStream();
+        final ByteArrayOutputStream err = new ByteArrayOutputStream();
+        /** The shutdown hooks: the console producer sends its last records in one. */
+        final List<Runnable> atExit = new ArrayList<>();
+        ByteArrayInputStream in;
+        /** The status of the tool's first call of exit, if any. */
+        volatile Integer exited;
+    }
 
-        @Override
-        public synchronized void write(int one) throws java.io.IOException {
-            target.write(one);
+    /** The threads that a tool starts inherit its run. */
+    private static final InheritableThreadLocal<Run> RUN = new InheritableThreadLocal<>();
+
+    /** Writes to a stream of the calling thread's run. */
+    private static final class Output extends OutputStream {
+        private final Function<Run, ByteArrayOutputStream> stream;
+
+        Output(Function<Run, ByteArrayOutputStream> stream) {
+            this.stream = stream;
         }
 
         @Override
-        public synchronized void write(byte[] bytes, int from, int length) throws java.io.IOException {
-            target.write(bytes, from, length);
+        public void write(int one) {
+            write(new byte[] {(byte) one}, 0, 1);
+        }
+
+        @Override
+        public void write(byte[] bytes, int from, int length) {
+            Run run = RUN.get();
+            if (run != null && run.exited == null) stream.apply(run).write(bytes, from, length);
+        }
+    }
+
+    /** Reads the standard input of the calling thread's run. */
+    private static final class Input extends InputStream {
+        @Override
+        public int read() {
+            return RUN.get().in.read();
+        }
+
+        @Override
+        public int read(byte[] bytes, int from, int length) {
+            return RUN.get().in.read(bytes, from, length);
         }
     }
 
@@ -40,55 +74,46 @@ public final class Tools {
         }
     }
 
-    /** The status that the tool that runs now wanted to exit with first, if it did. */
-    private static Integer exited;
-
-    /** What the tool that runs now does when its process ends: the console producer sends the rest. */
-    private static final List<Runnable> atExit = new ArrayList<>();
-
     public static void main(String[] args) {
-        PrintStream answers = System.out;
+        PrintStream responses = System.out;
         Scanner in = new Scanner(System.in);
-        Switch out = new Switch();
-        Switch err = new Switch();
-        System.setOut(new PrintStream(out, true));
-        System.setErr(new PrintStream(err, true));
+        System.setIn(new Input());
+        System.setOut(new PrintStream(new Output(run -> run.out), true));
+        System.setErr(new PrintStream(new Output(run -> run.err), true));
         Exit.setExitProcedure((status, message) -> {
-            if (exited == null) exited = status;
-            out.target = OutputStream.nullOutputStream();
-            err.target = OutputStream.nullOutputStream();
+            if (RUN.get().exited == null) RUN.get().exited = status;
             throw new Exited(status);
         });
-        Exit.setShutdownHookAdder((name, hook) -> atExit.add(hook));
+        Exit.setShutdownHookAdder((name, hook) -> RUN.get().atExit.add(hook));
         while (in.hasNextLine()) {
             String[] words = Stream.of(in.nextLine().split(" ", -1)).map(Tools::decode).toArray(String[]::new);
-            System.setIn(new ByteArrayInputStream(words[1].getBytes(StandardCharsets.UTF_8)));
-            ByteArrayOutputStream printed = new ByteArrayOutputStream();
-            ByteArrayOutputStream complained = new ByteArrayOutputStream();
-            out.target = printed;
-            err.target = complained;
-            int status = run(words[0], Stream.of(words).skip(2).toArray(String[]::new));
-            answers.println(Stream.of(String.valueOf(status).getBytes(), printed.toByteArray(), complained.toByteArray())
-                .map(Base64.getEncoder()::encodeToString).reduce((a, b) -> a + " " + b).get());
+            new Thread(() -> responses.println(respond(words))).start();
         }
         Runtime.getRuntime().halt(0);
     }
 
-    private static int run(String tool, String[] arguments) {
-        exited = null;
+    private static String respond(String[] words) {
+        Run run = new Run();
+        run.in = new ByteArrayInputStream(words[2].getBytes(StandardCharsets.UTF_8));
+        RUN.set(run);
+        int status = invoke(run, words[1], Stream.of(words).skip(3).toArray(String[]::new));
+        return Stream.of(words[0].getBytes(), String.valueOf(status).getBytes(), run.out.toByteArray(), run.err.toByteArray())
+            .map(Base64.getEncoder()::encodeToString).reduce((a, b) -> a + " " + b).get();
+    }
+
+    private static int invoke(Run run, String tool, String[] arguments) {
         try {
             Class.forName(tool).getMethod("main", String[].class).invoke(null, (Object) arguments);
-            return exited == null ? 0 : exited;
+            return run.exited == null ? 0 : run.exited;
         } catch (InvocationTargetException error) {
-            if (exited != null) return exited;
+            if (run.exited != null) return run.exited;
             error.getCause().printStackTrace();
             return 1;
         } catch (ReflectiveOperationException error) {
             error.printStackTrace();
             return 127;
         } finally {
-            atExit.forEach(Runnable::run);
-            atExit.clear();
+            run.atExit.forEach(Runnable::run);
         }
     }
 
