@@ -1,6 +1,7 @@
 //! HTTP connections of the admin listener and the schema registry, bounded in number, time and memory.
 //!
-//! At the limit a new connection evicts an old one, so idle or slow clients cannot delay a health check.
+//! At the limit a new connection evicts an old one, so idle or slow clients cannot delay a health check. With
+//! [`Limits::queue`], it waits for a slot instead, and evicts only a connection that has stalled.
 
 mod thread;
 
@@ -9,6 +10,7 @@ use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -17,16 +19,17 @@ use axum::body::HttpBody;
 use axum::extract::ConnectInfo;
 use hyper::Request;
 use hyper::body::Incoming;
+use hyper::header::{self, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use ottla_net::ListenerTls;
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
 pub(crate) use self::thread::ListenerThread;
@@ -45,6 +48,16 @@ pub(crate) struct Limits {
     response_time: Duration,
     /// The memory budget for all unread responses. A single response may exceed it.
     unread_bytes: u64,
+    pub(crate) queue: Option<Queue>,
+}
+
+/// How a listener serves more clients than it has connections. It keeps at most half of them alive, so the others turn over.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Queue {
+    /// How long a connection may stay in one phase while others wait.
+    pub(crate) grace: Duration,
+    /// The JSON body of the status 503, for a connection that is closed before its response.
+    pub(crate) busy: &'static str,
 }
 
 impl Limits {
@@ -54,6 +67,7 @@ impl Limits {
             head_time: Duration::from_secs(10),
             response_time: Duration::from_secs(60),
             unread_bytes: 64 << 20,
+            queue: None,
         }
     }
 }
@@ -75,20 +89,36 @@ pub(crate) async fn serve(
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
+        if let Some(Queue { grace, .. }) = limits.queue {
+            await_slot(&table, &descriptors, grace).await;
+        }
         let changed = table.lock().admit(id);
         let (slot, router) = (Slot { id, table: Arc::clone(&table), changed }, router.clone());
         let tls = tls.as_ref().map(|tls| TlsAcceptor::from(tls.current()));
         tokio::spawn(async move {
-            tokio::select! {
-                // Errors are the client's fault: a malformed request or a broken connection.
-                _ = handle_connection(stream, peer, router, tls, &slot) => {}
-                () = slot.closed() => {}
-            }
+            // Errors are the client's fault: a malformed request or a broken connection.
+            let _ = handle_connection(stream, peer, router, tls, &slot).await;
             slot.table.lock().close(id);
             drop(descriptor);
         });
         // Yield, so that the new connection reads its request before a flood of connections can evict it.
         tokio::task::yield_now().await;
+    }
+}
+
+/// Waits until a connection has ended, or has stalled and is evicted.
+async fn await_slot(table: &Mutex<ConnectionTable>, descriptors: &Semaphore, grace: Duration) {
+    let oldest = || {
+        let table = table.lock();
+        let since = table.open.values().map(|entry| entry.since);
+        (since.len() >= table.limits.connections).then(|| since.min()).flatten()
+    };
+    while let Some(since) = oldest() {
+        if since.elapsed() >= grace {
+            table.lock().close_oldest(|_, _| true);
+        } else {
+            let _ = timeout_at(since + grace, descriptors.acquire()).await;
+        }
     }
 }
 
@@ -100,9 +130,12 @@ async fn handle_connection(
     slot: &Slot,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let (certificate, stream): (_, Box<dyn Stream>) = match tls {
+    let (certificate, mut stream): (_, Box<dyn Stream>) = match tls {
         Some(tls) => {
-            let stream = tls.accept(stream).await?;
+            let stream = tokio::select! {
+                stream = tls.accept(stream) => stream?,
+                () = slot.closed() => return Ok(()),
+            };
             (
                 stream
                     .get_ref()
@@ -115,7 +148,9 @@ async fn handle_connection(
         None => (None, Box::new(stream)),
     };
     let router = TowerToHyperService::new(router);
+    let (queue, owes_response) = (slot.table.lock().limits.queue, &AtomicBool::new(true));
     let service = service_fn(|mut request: Request<Incoming>| {
+        owes_response.store(slot.is_flushed(), Ordering::Relaxed);
         slot.enter(Phase::Handling);
         request.extensions_mut().insert(ConnectInfo(peer));
         if let Some(certificate) = &certificate {
@@ -123,16 +158,39 @@ async fn handle_connection(
         }
         let response = router.call(request);
         async move {
-            let response = response.await;
+            let mut response = response.await;
+            owes_response.store(false, Ordering::Relaxed);
+            // Evicting an idle connection later could hit the client's next request.
+            if let (Ok(response), true) = (&mut response, queue.is_some() && slot.is_crowded()) {
+                response
+                    .headers_mut()
+                    .insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
             let bytes = response.as_ref().map_or(0, |response| response.body().size_hint().lower());
             slot.enter(Phase::Writing { bytes });
             response
         }
     });
-    let stream = TokioIo::new(FlushTracker { stream, slot });
-    let connection =
-        http1::Builder::new().max_buf_size(HEAD_BYTES_MAX).serve_connection(stream, service);
-    connection.await.map_err(io::Error::other)
+    let tracked = TokioIo::new(FlushTracker { stream: &mut stream, slot });
+    tokio::select! {
+        done = http1::Builder::new().max_buf_size(HEAD_BYTES_MAX).serve_connection(tracked, service) => {
+            return done.map_err(io::Error::other);
+        }
+        () = slot.closed() => {}
+    }
+    match queue.filter(|_| owes_response.load(Ordering::Relaxed)) {
+        Some(Queue { busy, .. }) => timeout(ACCEPT_PAUSE, reject(stream, busy)).await?,
+        None => Ok(()),
+    }
+}
+
+async fn reject(mut stream: Box<dyn Stream>, body: &str) -> io::Result<()> {
+    let head =
+        "HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Type: application/json";
+    stream
+        .write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())
+        .await?;
+    stream.shutdown().await
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -237,6 +295,15 @@ impl Slot {
         self.table.lock().enter(self.id, phase);
     }
 
+    fn is_flushed(&self) -> bool {
+        self.table.lock().open.get(&self.id).is_none_or(|entry| entry.unread_bytes == 0)
+    }
+
+    fn is_crowded(&self) -> bool {
+        let table = self.table.lock();
+        2 * table.open.len() > table.limits.connections
+    }
+
     /// Completes when the connection is evicted or misses its deadline.
     async fn closed(&self) {
         let deadline = || self.table.lock().deadline(self.id);
@@ -248,7 +315,7 @@ impl Slot {
 
 /// A socket wrapper that detects when a response is fully written: hyper flushes once its buffer is empty.
 struct FlushTracker<'a> {
-    stream: Box<dyn Stream>,
+    stream: &'a mut Box<dyn Stream>,
     slot: &'a Slot,
 }
 
@@ -297,7 +364,7 @@ impl AsyncWrite for FlushTracker<'_> {
 #[cfg(test)]
 mod tests {
     use axum::routing::get;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::io::AsyncReadExt;
 
     use super::*;
 
@@ -305,8 +372,13 @@ mod tests {
     const LARGE: usize = 40 << 20;
     const SHORT: Duration = Duration::from_millis(200);
     const NEVER: Duration = Duration::from_secs(3600);
-    const NO_TIMEOUTS: Limits =
-        Limits { connections: 4, head_time: NEVER, response_time: NEVER, unread_bytes: u64::MAX };
+    const NO_TIMEOUTS: Limits = Limits {
+        connections: 4,
+        head_time: NEVER,
+        response_time: NEVER,
+        unread_bytes: u64::MAX,
+        queue: None,
+    };
 
     async fn start(limits: Limits) -> SocketAddr {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -314,6 +386,7 @@ mod tests {
         let router = Router::new()
             .route("/livez", get(async || "alive"))
             .route("/large", get(async || vec![0_u8; LARGE]))
+            .route("/slow", get(async || sleep(SHORT / 10).await))
             .route("/stuck", get(std::future::pending::<()>));
         tokio::spawn(serve(socket, router, limits, None));
         address
@@ -367,6 +440,39 @@ mod tests {
             held.push(send(address, "").await);
         }
         assert!(read_until_closed(reader).await.len() > LARGE);
+    }
+
+    #[tokio::test]
+    async fn a_queue_serves_a_burst_of_persistent_connections() {
+        let address =
+            start(Limits { queue: Some(Queue { grace: NEVER, busy: "{}" }), ..NO_TIMEOUTS }).await;
+        let mut held = Vec::new();
+        for _ in 0..20 {
+            held.push(send(address, "GET /slow HTTP/1.1\r\n\r\n").await);
+        }
+        for stream in &mut held {
+            let mut status = [0; 12];
+            timeout(Duration::from_secs(30), stream.read_exact(&mut status))
+                .await
+                .unwrap()
+                .unwrap();
+            assert_eq!(&status, b"HTTP/1.1 200");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_queue_responds_to_the_stalled_connections_that_it_evicts() {
+        for text in [String::new(), request("/stuck")] {
+            let address =
+                start(Limits { queue: Some(Queue { grace: SHORT, busy: "{}" }), ..NO_TIMEOUTS })
+                    .await;
+            let mut held = Vec::new();
+            for _ in 0..12 {
+                held.push(send(address, &text).await);
+            }
+            let response = read_until_closed(held.remove(0)).await;
+            assert!(response.starts_with(b"HTTP/1.1 503") && response.ends_with(b"{}"), "{text}");
+        }
     }
 
     #[tokio::test]

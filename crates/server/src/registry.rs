@@ -16,11 +16,16 @@ pub(crate) use self::disabled::{RegistryListener, check_settings};
 pub(crate) use self::enabled::{RegistryListener, check_settings};
 use crate::error::StartError;
 
+/// How many connections the kernel queues, for when many producers start at once.
+const BACKLOG: i32 = 4096;
+
 /// Binds `ottla.schema.registry.listener`, if this node serves the registry.
 pub(crate) fn bind(config: &BrokerConfig) -> Result<Option<TcpListener>, StartError> {
     let Some(address) = address(config).filter(|_| config.is_broker()) else { return Ok(None) };
-    let socket =
-        TcpListener::bind(address).and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
+    let socket = TcpListener::bind(address).and_then(|socket| {
+        socket2::SockRef::from(&socket).listen(BACKLOG)?;
+        socket.set_nonblocking(true).map(|()| socket)
+    });
     socket.map(Some).map_err(|error| StartError::Listen {
         listener: format!("ottla.schema.registry.listener={address}"),
         error,

@@ -307,6 +307,12 @@ handles! {
     OTTLA_SCHEMA_REGISTRY_SECURITY_LISTENER_NAME: String = "ottla.schema.registry.security.listener.name";
     OTTLA_SCHEMA_REGISTRY_TOPIC: String = "ottla.schema.registry.topic";
     OTTLA_SCHEMA_REGISTRY_TOPICS_IN_USE: Option<String> = "ottla.schema.registry.topics.in.use";
+    OTTLA_SCHEMA_REGISTRY_COMPATIBILITY_LEVEL: String = "ottla.schema.registry.compatibility.level";
+    OTTLA_SCHEMA_REGISTRY_RESPONSE_FORMAT: String = "ottla.schema.registry.response.format";
+    OTTLA_SCHEMA_REGISTRY_RIVAL_GROUPS: Vec<String> = "ottla.schema.registry.rival.groups";
+    OTTLA_SCHEMA_REGISTRY_READ_ONLY: bool = "ottla.schema.registry.read.only";
+    OTTLA_SCHEMA_REGISTRY_REGISTER_OPERATION: String = "ottla.schema.registry.register.operation";
+    OTTLA_SCHEMA_REGISTRY_CORS_ALLOWED_ORIGINS: Vec<String> = "ottla.schema.registry.cors.allowed.origins";
     OTTLA_SCHEMA_REGISTRY_URL: String = "ottla.schema.registry.url";
     OTTLA_SCHEMA_REGISTRY_LOGIN: Option<String> = "ottla.schema.registry.login";
     OTTLA_LOG_BACKGROUND_FLUSH_MS: i64 = "ottla.log.background.flush.ms";

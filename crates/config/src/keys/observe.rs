@@ -114,6 +114,51 @@ pub(super) const KEYS: &[KeyDef] = &[
     .cluster_wide()
     .read(),
     KeyDef::string(
+        "ottla.schema.registry.compatibility.level",
+        Is("BACKWARD"),
+        "The compatibility level of the built-in schema registry where `/config` sets none.",
+    )
+    .valid(OneOf(&["NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE"]))
+    .read(),
+    KeyDef::string(
+        "ottla.schema.registry.response.format",
+        Is("current"),
+        "With `legacy`, the built-in schema registry omits the fields that Confluent 7 omits and older \
+         clients reject, unless a request has the header `Confluent-Accept-Unknown-Properties`.",
+    )
+    .valid(OneOf(&["current", "legacy"]))
+    .read(),
+    KeyDef::list(
+        "ottla.schema.registry.rival.groups",
+        Is(""),
+        "The election groups of other registries that use the same topic. While one has a member, the \
+         built-in schema registry rejects changes. By default, `schema-registry` if the topic is \
+         `_schemas`, and any registry's group while another registry has written the topic's last record.",
+    )
+    .read(),
+    KeyDef::boolean(
+        "ottla.schema.registry.read.only",
+        Is("false"),
+        "Whether the built-in schema registry rejects all changes and never writes to its topic, as a \
+         standby with a mirrored topic must.",
+    )
+    .read(),
+    KeyDef::string(
+        "ottla.schema.registry.register.operation",
+        Is("Write"),
+        "The ACL operation that a new schema version requires on its subject's topic. With `Alter`, \
+         producers can use existing versions but add none.",
+    )
+    .valid(OneOf(&["Write", "Alter"]))
+    .read(),
+    KeyDef::list(
+        "ottla.schema.registry.cors.allowed.origins",
+        Is(""),
+        "The origins of the web pages that may call the built-in schema registry, such as \
+         `https://ui.example.com`. `*` allows every page, but without the browser's stored credentials.",
+    )
+    .read(),
+    KeyDef::string(
         "ottla.schema.registry.url",
         Is(""),
         "Comma-separated URLs of a schema registry, such as Confluent's, that the console uses to \

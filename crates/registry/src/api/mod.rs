@@ -4,6 +4,7 @@ mod access;
 mod compatibility;
 mod contract;
 mod delete;
+mod grant;
 mod lookup;
 mod read;
 mod register;
@@ -18,6 +19,7 @@ use ottla_security::{Operation, Resource};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use self::grant::Purpose;
 pub(crate) use self::request::Request;
 use crate::error::{Result, fail};
 use crate::record::{Record, to_json};
@@ -32,19 +34,34 @@ pub(crate) struct Call<'a> {
     pub(crate) request: &'a Request,
     /// Whether the ACLs allow the caller an operation.
     pub(crate) is_allowed: &'a dyn Fn(Operation, Resource<'_>) -> bool,
+    /// Whether a deny ACL matches the caller and an operation.
+    pub(crate) is_denied: &'a dyn Fn(Operation, Resource<'_>) -> bool,
     pub(crate) is_late: IsLate<'a>,
     pub(crate) cluster_id: &'a str,
     /// Nothing is added to a state of this size.
     pub(crate) state_bytes_max: usize,
+    pub(crate) options: Options<'a>,
+}
+
+/// The node's settings that apply to a request.
+#[derive(Clone, Copy)]
+pub(crate) struct Options<'a> {
+    /// The compatibility level where no config sets one.
+    pub(crate) default_level: &'a str,
+    /// Whether the response has only the fields of Confluent 7.
+    pub(crate) is_legacy: bool,
+    /// The operation that a new version requires.
+    pub(crate) register_operation: Operation,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Reply {
     /// Empty for the status 204.
     pub(crate) body: Vec<u8>,
-    /// Whether only a deletion can outdate the response, so that a lagging node may give it. A producer's lookup is
-    /// never lasting: records with a deleted id would be unreadable.
+    /// Whether only a deletion can outdate the response, so that any copy may give it.
     pub(crate) is_lasting: bool,
+    /// Whether an outdated response could change the meaning of a record, so that not even an outage permits it.
+    pub(crate) must_be_current: bool,
     /// The response holds only once this is committed.
     pub(crate) change: Option<Change>,
 }
@@ -109,11 +126,11 @@ impl Call<'_> {
             "GET", ["schemas", "guids", guid] => read::by_guid(self, guid),
             "GET", ["schemas", "guids", guid, "ids"] => read::ids_of_guid(self, guid),
             "GET", ["subjects"] => read::subjects(self),
-            "POST", ["subjects", name] => lookup::handle(self, name),
+            "POST", ["subjects", name] => self.with_grant(name, Purpose::Read, lookup::handle),
             "DELETE", ["subjects", name] => delete::subject(self, name),
             "GET", ["subjects", name, "metadata"] => read::by_metadata(self, name),
             "GET", ["subjects", name, "versions"] => read::versions(self, name),
-            "POST", ["subjects", name, "versions"] => register::handle(self, name),
+            "POST", ["subjects", name, "versions"] => self.with_grant(name, Purpose::Register, register::handle),
             "GET", ["subjects", name, "versions", number] => read::version(self, name, number, read::View::Entry),
             "GET", ["subjects", name, "versions", number, "schema"] => read::version(self, name, number, read::View::Text),
             "GET", ["subjects", name, "versions", number, "referencedby"] => read::referrers(self, name, number),
@@ -148,7 +165,7 @@ impl Call<'_> {
         }
         if self.state.bytes() + bytes > self.state_bytes_max {
             fail!(
-                TooLarge,
+                Store,
                 "the registry has reached its {} MiB of memory; delete schemas permanently, or give the node more memory",
                 self.state_bytes_max >> 20
             );

@@ -64,6 +64,12 @@ impl Request {
         matches!((&*self.method, self.path.len()), ("PUT" | "DELETE", _) | ("POST", 3))
     }
 
+    /// Whether this is a read, a lookup or a registration, which may find its schema in an outdated copy.
+    pub(crate) fn may_use_copy(&self) -> bool {
+        self.method == "GET"
+            || (self.method == "POST" && self.path.first().is_some_and(|first| first == "subjects"))
+    }
+
     pub(crate) fn parses_schemas(&self) -> bool {
         self.method == "POST" || self.param("format").is_some()
     }

@@ -12,11 +12,12 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
+use ottla_config::keys;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{Job, Registry, audit};
+use super::{Job, Registry, audit, cors};
 use crate::api::Request;
 use crate::error::{Code, Error, Result, error, fail};
 use crate::record::to_json;
@@ -32,6 +33,8 @@ const BODY_BYTES_MAX: usize = 4 << 20;
 pub(super) const BODIES_BYTES_MAX: usize = 4 * BODY_BYTES_MAX;
 const SMALL_BODY_BYTES: usize = 16 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a body waits for the budget. That time is not the client's.
+const SPACE_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Registry {
     /// Responds to a request. `certificate` is the client's verified certificate, in DER.
@@ -42,7 +45,17 @@ impl Registry {
         request: axum::extract::Request,
     ) -> Response {
         let (head, mut body) = request.into_parts();
-        let (status, bytes) = match self.accept(peer, certificate, &head, &mut body).await {
+        let (headers, is_preflight) = cors::headers(
+            self.topic.broker.config().get(keys::OTTLA_SCHEMA_REGISTRY_CORS_ALLOWED_ORIGINS),
+            &head,
+        );
+        // A browser sends no credentials with a preflight request.
+        let result = if is_preflight {
+            Ok(Vec::new())
+        } else {
+            self.accept(peer, certificate, &head, &mut body).await
+        };
+        let (status, bytes) = match result {
             Ok(bytes) => (if bytes.is_empty() { 204 } else { 200 }, bytes),
             Err(Error { code, message }) => {
                 // A client that is still sending would see a connection reset instead of the error.
@@ -61,6 +74,7 @@ impl Registry {
         };
         counter.fetch_add(1, Ordering::Relaxed);
         let mut response = Response::new(Body::from(bytes));
+        *response.headers_mut() = headers;
         *response.status_mut() =
             StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let mut set =
@@ -92,16 +106,18 @@ impl Registry {
         check_media_types(head, !body.is_end_stream())?;
         let (bytes, _body_space) = match body.is_end_stream() {
             true => Default::default(),
-            false => timeout(BODY_TIMEOUT, read_body(body, &self.bodies))
-                .await
-                .map_err(|_| error!(SlowBody, "failed to receive the body in time; try again"))??,
+            false => read_body(body, &self.bodies).await?,
         };
         let request = Request::new(
             head.method.as_str(),
             head.uri.path_and_query().map_or("/", |target| target.as_str()),
             bytes,
         )?;
-        self.execute(Job { request, client: Some(client), _body_space }).await
+        let accepts_unknown_fields =
+            text(head, HeaderName::from_static("confluent-accept-unknown-properties"))
+                .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        self.execute(Job { request, client: Some(client), accepts_unknown_fields, _body_space })
+            .await
     }
 }
 
@@ -160,7 +176,9 @@ async fn read_body(
         .upper()
         .map_or(BODY_BYTES_MAX, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
     let (mut bytes, mut space) = (Vec::new(), None);
-    while let Some(chunk) = next_chunk(body).await? {
+    let mut deadline = Instant::now() + BODY_TIMEOUT;
+    let slow = |_| error!(SlowBody, "failed to receive the body in time; try again");
+    while let Some(chunk) = timeout_at(deadline, next_chunk(body)).await.map_err(slow)?? {
         let size = bytes.len() + chunk.len();
         if size.max(declared) > BODY_BYTES_MAX {
             fail!(
@@ -170,7 +188,14 @@ async fn read_body(
             );
         }
         if size > SMALL_BODY_BYTES && space.is_none() {
-            space = Arc::clone(budget).acquire_many_owned(declared as u32).await.ok();
+            let begun = Instant::now();
+            let Ok(permit) =
+                timeout(SPACE_TIMEOUT, Arc::clone(budget).acquire_many_owned(declared as u32))
+                    .await
+            else {
+                fail!(Busy, "the registry is busy with other large requests; try again")
+            };
+            (space, deadline) = (permit.ok(), deadline + begun.elapsed());
         }
         bytes.extend_from_slice(&chunk);
     }

@@ -3,6 +3,7 @@
 mod audit;
 mod auth;
 mod brokers;
+mod cors;
 mod freshness;
 mod http;
 mod maintenance;
@@ -20,8 +21,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use ottla_broker::{Broker, ForwardedClient};
+use ottla_config::keys;
 use ottla_schema::IsLate;
 use ottla_schema::records::{LookupError, Source};
+use ottla_security::Operation;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
@@ -33,7 +36,7 @@ use self::replica::Replica;
 pub use self::status::Statistics;
 use self::topic::Topic;
 use self::writer::{Plan, Writer};
-use crate::api::{Call, Reply, Request};
+use crate::api::{Call, Options, Reply, Request};
 use crate::error::{Error, Result, error, fail};
 
 /// The time limit of parsing and comparing the schemas of one request.
@@ -65,6 +68,7 @@ struct Job {
     request: Request,
     /// `None` for the console, which checks the ACLs itself.
     client: Option<ForwardedClient>,
+    accepts_unknown_fields: bool,
     _body_space: Option<OwnedSemaphorePermit>,
 }
 
@@ -108,19 +112,27 @@ impl Registry {
         Box::new(LocalSource(Arc::clone(self)))
     }
 
-    /// Handles a POST request of a client that the caller has authenticated, under that client's ACLs. Blocks the
+    /// Handles a request of a client that the caller has authenticated, under that client's ACLs. Blocks the
     /// calling thread. An error has an HTTP status and a message.
     #[doc(hidden)]
-    pub fn post(
+    pub fn call(
         self: &Arc<Self>,
         client: &ForwardedClient,
+        method: &str,
         path: &str,
         body: Bytes,
     ) -> Result<Vec<u8>, (u16, String)> {
         let (this, client) = (Arc::clone(self), Some(client.clone()));
-        let request = Request::new("POST", path, body);
-        let execute =
-            async move { this.execute(Job { request: request?, client, _body_space: None }).await };
+        let request = Request::new(method, path, body);
+        let execute = async move {
+            this.execute(Job {
+                request: request?,
+                client,
+                accepts_unknown_fields: true,
+                _body_space: None,
+            })
+            .await
+        };
         let (sender, response) = mpsc::channel();
         self.runtime.get().map(|runtime| runtime.spawn(async move { sender.send(execute.await) }));
         let late = |_| {
@@ -163,17 +175,19 @@ impl Registry {
             if self.reader.failure(CACHE_DELAY).is_some() { Duration::ZERO } else { CACHE_DELAY };
         let mut current = self.reader.current(begun + delay).await;
         if current.is_err() {
-            if job.request.method == "GET"
+            // Only a success counts: the copy may lack a schema, and clients take a 404 as final.
+            if job.request.may_use_copy()
                 && let Some(replica) = self.reader.cached()
                 && let Ok(Plan { reply, .. }) = planner(replica).await
-                && reply.is_lasting
+                && reply.change.is_none()
+                && (reply.is_lasting || (!reply.must_be_current && self.reader.is_cache_usable()))
             {
                 return Ok(reply);
             }
-            current = self
-                .reader
-                .current(if job.request.is_change() { deadline } else { begun + READ_TIMEOUT })
-                .await;
+            let wait = if job.request.is_change() { REQUEST_TIMEOUT } else { READ_TIMEOUT };
+            // In a longer outage, waiting would only hold the connection.
+            let wait = if self.reader.failure(wait).is_some() { CACHE_DELAY } else { wait };
+            current = self.reader.current(begun + wait).await;
         }
         let plan = planner(current?).await?;
         if plan.reply.change.is_none() {
@@ -204,15 +218,32 @@ impl Registry {
 
     fn handle(&self, job: &Job, replica: &Replica) -> Result<Reply> {
         let (broker, begun) = (&self.topic.broker, Instant::now());
+        let config = broker.config();
         let call = Call {
             state: &replica.state,
             request: &job.request,
             is_allowed: &|operation, resource| {
                 job.client.as_ref().is_none_or(|client| broker.may(client, operation, resource))
             },
+            is_denied: &|operation, resource| {
+                job.client
+                    .as_ref()
+                    .is_some_and(|client| auth::is_denied(broker, client, operation, resource))
+            },
             is_late: &|| begun.elapsed() > CHECK_TIMEOUT,
             cluster_id: broker.cluster_id(),
             state_bytes_max: self.state_bytes_max,
+            options: Options {
+                default_level: config.get(keys::OTTLA_SCHEMA_REGISTRY_COMPATIBILITY_LEVEL),
+                is_legacy: !job.accepts_unknown_fields
+                    && config.get(keys::OTTLA_SCHEMA_REGISTRY_RESPONSE_FORMAT) == "legacy",
+                register_operation: match config.get(keys::OTTLA_SCHEMA_REGISTRY_REGISTER_OPERATION)
+                    == "Write"
+                {
+                    true => Operation::Write,
+                    false => Operation::Alter,
+                },
+            },
         };
         call.handle()
     }
@@ -222,7 +253,14 @@ impl Source for LocalSource {
     fn get(&self, path: &str, _: IsLate<'_>) -> Result<Vec<u8>, LookupError> {
         let (registry, request) = (Arc::clone(&self.0), Request::new("GET", path, Bytes::new()));
         let execute = async move {
-            registry.execute(Job { request: request?, client: None, _body_space: None }).await
+            registry
+                .execute(Job {
+                    request: request?,
+                    client: None,
+                    accepts_unknown_fields: true,
+                    _body_space: None,
+                })
+                .await
         };
         let (sender, response) = mpsc::channel();
         self.0

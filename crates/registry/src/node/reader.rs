@@ -38,6 +38,8 @@ struct Progress {
     /// The last round that succeeded, and its result.
     round: u64,
     replica: Option<Arc<Replica>>,
+    /// Whether the topic is known to have lost records of that copy, or to have outgrown it.
+    is_superseded: bool,
     /// Since when rounds have failed, and the latest reason.
     failure: Option<(Instant, String)>,
 }
@@ -56,6 +58,17 @@ impl Reader {
     /// The copy after the last successful round.
     pub(super) fn cached(&self) -> Option<Arc<Replica>> {
         self.progress.borrow().replica.clone()
+    }
+
+    /// Whether the cached copy may stand in for a topic that cannot be read.
+    pub(super) fn is_cache_usable(&self) -> bool {
+        let Progress { replica, is_superseded, .. } = &*self.progress.borrow();
+        !is_superseded && replica.as_ref().is_some_and(|replica| replica.leader.is_some())
+    }
+
+    fn supersede(&self) {
+        self.progress
+            .send_if_modified(|progress| !std::mem::replace(&mut progress.is_superseded, true));
     }
 
     /// Whether the broker has yet to serve clients. Until then, its metadata may lack users, ACLs and the topic.
@@ -112,6 +125,7 @@ impl Reader {
             self.progress.send_replace(Progress {
                 round,
                 replica: Some(Arc::new(replica.clone())),
+                is_superseded: false,
                 failure: None,
             });
             let _ = timeout(IDLE_INTERVAL, self.wanted.notified()).await;
@@ -122,11 +136,17 @@ impl Reader {
         let (is_awaited, was_in_use) =
             (self.progress.receiver_count() > 0, self.topic.was_in_use());
         let Some(leader) = self.topic.leader()? else {
+            replica.missing_at = Some(self.topic.broker.env().now().wall);
             if was_in_use || replica.leader.is_some() {
+                self.supersede();
                 return Err("it was deleted; restore it from a backup, or create it to begin without schemas".to_owned());
             }
             return if is_awaited { confirm_absence(&self.topic).await } else { Ok(()) };
         };
+        if replica.leader.is_some_and(|known| known.topic_id != leader.topic_id) {
+            self.supersede();
+        }
+        let is_compacted = self.topic.check_policy().is_ok();
         let (end, ()) =
             try_join(self.topic.offset(leader, LATEST), confirm_leader(&self.topic, leader))
                 .await?;
@@ -135,6 +155,7 @@ impl Reader {
         }
         while replica.end < end || replica.leader != Some(leader) {
             if replica.state.bytes() > self.bytes_max {
+                self.supersede();
                 return Err(format!(
                     "its schemas need more than {} MiB; give the node more memory",
                     self.bytes_max >> 20
@@ -157,10 +178,12 @@ impl Reader {
             }
             tokio::task::yield_now().await;
         }
+        replica.missing_at.take_if(|_| is_compacted);
         Ok(())
     }
 
     async fn restart(&self, replica: &mut Replica, leader: Leader) -> Result<(), String> {
+        self.supersede();
         let start = self.topic.offset(leader, EARLIEST).await?;
         replica.restart(leader, start);
         // Two large states would not fit into the budget.

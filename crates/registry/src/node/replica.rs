@@ -3,16 +3,18 @@
 use std::collections::VecDeque;
 
 use ottla_client::aborted::Aborted;
-use ottla_protocol::Records;
-use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset};
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset, Timestamp};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::records::{Record, RecordHeader, WalkLimits, batches, records};
+use ottla_protocol::{Records, Uuid};
 
 use super::topic::Leader;
 use crate::record::Key;
 use crate::state::{Logged, State};
 
 const WRITER_HEADER: &[u8] = b"ottla.writer";
+/// The id of the topic that a record was written to. A mirror or a restore copies it into a topic with another id.
+const TOPIC_HEADER: &[u8] = b"ottla.topic.id";
 const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 64 << 20 };
 /// How long the other nodes yield to one that has asked for a turn.
 pub(super) const TURN_MS: i64 = 2000;
@@ -31,7 +33,11 @@ pub(super) struct Replica {
     /// The nodes that wait to append, and until when.
     turns: VecDeque<(BrokerId, Monotonic)>,
     pub(super) has_own_records: bool,
-    pub(super) has_foreign_records: bool,
+    /// Whether a registry other than Ottla has written the last record.
+    pub(super) is_last_foreign: bool,
+    /// When the topic was last seen missing, until it is compacted, which a restore sets last. Older records that arrive
+    /// meanwhile are copies, and no sign of a running registry.
+    pub(super) missing_at: Option<Timestamp>,
     /// When another registry's record last arrived.
     pub(super) foreign_write: Option<Monotonic>,
     pub(super) skipped: u64,
@@ -53,19 +59,27 @@ pub(super) enum Continuity {
 }
 
 impl Stamp {
-    pub(super) fn header(self) -> RecordHeader<'static> {
-        RecordHeader {
-            key: WRITER_HEADER.into(),
-            value: Some(format!("{}:{}", self.node, self.token).into_bytes().into()),
-        }
+    pub(super) fn headers(self, topic_id: Uuid) -> Vec<RecordHeader<'static>> {
+        [
+            (WRITER_HEADER, format!("{}:{}", self.node, self.token)),
+            (TOPIC_HEADER, topic_id.to_string()),
+        ]
+        .map(|(key, value)| RecordHeader {
+            key: key.into(),
+            value: Some(value.into_bytes().into()),
+        })
+        .into()
     }
 
     fn of(record: &Record<'_>) -> Option<Self> {
-        let value =
-            record.headers.iter().find(|header| *header.key == *WRITER_HEADER)?.value.as_deref()?;
+        let value = header(record, WRITER_HEADER)?;
         let (node, token) = str::from_utf8(value).ok()?.split_once(':')?;
         Some(Self { node: BrokerId(node.parse().ok()?), token: token.parse().ok()? })
     }
+}
+
+fn header<'a>(record: &'a Record<'_>, key: &[u8]) -> Option<&'a [u8]> {
+    record.headers.iter().find(|header| *header.key == *key)?.value.as_deref()
 }
 
 impl Replica {
@@ -79,7 +93,8 @@ impl Replica {
             last_token: None,
             turns: VecDeque::new(),
             has_own_records: false,
-            has_foreign_records: false,
+            is_last_foreign: false,
+            missing_at: None,
             foreign_write: None,
             skipped: 0,
             first_skipped: None,
@@ -93,6 +108,7 @@ impl Replica {
         *self = Self {
             is_loaded,
             foreign_write: self.foreign_write,
+            missing_at: self.missing_at,
             ..Self::new(self.state.emptied(), Some(leader), start)
         };
     }
@@ -157,9 +173,15 @@ impl Replica {
             self.first_skipped
                 .get_or_insert_with(|| format!("offset {}: {reason:.1000}", record.offset));
         }
-        let Some(Stamp { node, token }) = stamp else {
-            self.has_foreign_records = true;
-            self.foreign_write = self.is_loaded.then_some(now).or(self.foreign_write);
+        self.is_last_foreign = stamp.is_none();
+        // The nodes of Ottla 0.2.0 name no topic, and may write beside this one during an upgrade.
+        let is_copy = header(record, TOPIC_HEADER)
+            .zip(self.leader)
+            .is_some_and(|(id, leader)| id != leader.topic_id.to_string().as_bytes());
+        let Some(Stamp { node, token }) = stamp.filter(|_| !is_copy) else {
+            if self.is_loaded && self.missing_at.is_none_or(|missing| record.timestamp > missing) {
+                self.foreign_write = Some(now);
+            }
             return;
         };
         self.has_own_records = true;

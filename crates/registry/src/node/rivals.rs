@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_config::keys;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{DescribeGroupsRequest, ListGroupsRequest};
 use serde_json::Value;
@@ -36,16 +37,30 @@ struct Member {
 
 impl Rivals {
     pub(super) async fn check(&mut self, topic: &Topic, replica: &Replica) -> Result<(), String> {
-        if self.listed.is_none_or(|listed| listed.elapsed() > LISTING_LIFETIME) {
+        self.refresh(topic, LISTING_LIFETIME).await;
+        self.check_listed(topic, replica)
+    }
+
+    /// Lists the groups, unless the last listing is younger than `lifetime`.
+    pub(super) async fn refresh(&mut self, topic: &Topic, lifetime: Duration) {
+        if self.listed.is_none_or(|listed| listed.elapsed() > lifetime) {
             self.list(topic).await;
         }
-        // A group does not name its topic.
-        let may_write = |member: &&Member| {
-            replica.has_foreign_records || (&*member.group, &*topic.name) == DEFAULTS
+    }
+
+    pub(super) fn check_listed(&self, topic: &Topic, replica: &Replica) -> Result<(), String> {
+        let config = topic.broker.config();
+        let named = config.get(keys::OTTLA_SCHEMA_REGISTRY_RIVAL_GROUPS);
+        // A group does not name its topic. By default, an unrelated one therefore blocks Ottla's first change, and a
+        // renamed rival that starts later is noticed only at its first record. The setting corrects both.
+        let may_write = |member: &&Member| match named.is_empty() {
+            true => replica.is_last_foreign || (&*member.group, &*topic.name) == DEFAULTS,
+            false => named.contains(&member.group),
         };
         if let Some(Member { group, host }) = self.members.values().flatten().find(may_write) {
             return Err(format!(
-                "another schema registry runs at {host} in group {group:.200}; stop it, or send changes to it"
+                "another schema registry runs at {host} in group {group:.200}; stop it, or send changes to it. If it uses another topic, \
+                 set ottla.schema.registry.rival.groups to the group of the replaced registry"
             ));
         }
         check_records(topic, replica)
@@ -68,13 +83,14 @@ impl Rivals {
     }
 }
 
-pub(super) fn check_records(topic: &Topic, replica: &Replica) -> Result<(), String> {
+fn check_records(topic: &Topic, replica: &Replica) -> Result<(), String> {
     if replica
         .foreign_write
         .is_some_and(|time| topic.broker.env().monotonic() < time.plus_millis(QUIET_MS))
     {
         return Err(format!(
-            "another schema registry has written to it in the last {} s; stop it, or send changes to it",
+            "another schema registry has written to it in the last {} s; stop it, or send changes to it. On a standby, set \
+             ottla.schema.registry.read.only=true",
             QUIET_MS / 1000
         ));
     }

@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use ottla_client::text::escape;
 
-use super::{Registry, rivals};
+use super::Registry;
+use super::rivals::Rivals;
 
 /// A shorter failure is an ordinary change of leader.
 const FAILURE_GRACE: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How often health lists the groups of other registries.
+const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The metrics of a node's registry.
 pub struct Statistics {
@@ -43,18 +46,26 @@ impl Registry {
     }
 
     pub(super) async fn report_health(&self) -> ! {
+        let mut rivals = Rivals::default();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            self.topic.broker.report_schema_registry(self.health_issues());
+            if self.reader.cached().is_some() && !self.topic.is_read_only() {
+                rivals.refresh(&self.topic, LISTING_INTERVAL).await;
+            }
+            self.topic.broker.report_schema_registry(self.health_issues(&rivals));
         }
     }
 
-    fn health_issues(&self) -> BTreeMap<String, String> {
+    fn health_issues(&self, rivals: &Rivals) -> BTreeMap<String, String> {
         let name = &self.topic.name;
         let mut issues = vec![("reads", self.reader.failure(FAILURE_GRACE))];
         if let Some(replica) = self.reader.cached() {
-            let obstacle =
-                self.topic.check_policy().and(rivals::check_records(&self.topic, &replica)).err();
+            // A standby expects another writer.
+            let rival = rivals
+                .check_listed(&self.topic, &replica)
+                .err()
+                .filter(|_| !self.topic.is_read_only());
+            let obstacle = self.topic.check_policy().err().or(rival);
             let is_full = replica.state.bytes() > self.state_bytes_max / 10 * 9;
             let skipped = replica.first_skipped.as_ref();
             issues.extend([

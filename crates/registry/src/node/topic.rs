@@ -72,6 +72,10 @@ impl Topic {
         }))
     }
 
+    pub(super) fn is_read_only(&self) -> bool {
+        self.broker.config().get(keys::OTTLA_SCHEMA_REGISTRY_READ_ONLY)
+    }
+
     /// Fails if retention may delete schemas. A broker's default does not count, since it can differ between brokers.
     pub(super) fn check_policy(&self) -> Result<(), String> {
         let (image, name) = (self.broker.image(), &self.name);

@@ -19,7 +19,7 @@ use super::brokers::check;
 use super::reader::Reader;
 use super::replica::{Replica, Stamp, TURN_MS};
 use super::rivals::Rivals;
-use super::topic::Topic;
+use super::topic::{Leader, Topic};
 use crate::api::Reply;
 use crate::error::{Result, error, fail};
 use crate::record::{Key, Record};
@@ -69,6 +69,12 @@ impl Writer {
         deadline: Instant,
     ) -> Result<Reply> {
         let Topic { broker, name } = &self.topic;
+        if self.topic.is_read_only() {
+            fail!(
+                NotPermitted,
+                "this registry is read-only; send changes to the primary, or unset ottla.schema.registry.read.only"
+            );
+        }
         let Ok(mut rivals) = timeout_at(deadline, self.rivals.lock()).await else {
             fail!(Timeout, "earlier changes are still being written to topic {name}; try again")
         };
@@ -125,7 +131,11 @@ impl Commit<'_> {
         };
         let turn = replica.turn(now.monotonic);
         let code = match turn.is_none_or(|node| node == self.stamp.node) {
-            true => topic.append(leader, Some(replica.end), self.batch(records, now.wall)?).await,
+            true => {
+                topic
+                    .append(leader, Some(replica.end), self.batch(leader, records, now.wall)?)
+                    .await
+            }
             false => Ok(CONDITION_FAILED.code()),
         };
         if code != Ok(CONDITION_FAILED.code()) {
@@ -146,7 +156,11 @@ impl Commit<'_> {
             self.ask_for_turn_at = Instant::now() + Duration::from_millis(TURN_MS.unsigned_abs());
             // A lost request only delays this change.
             let _ = topic
-                .append(leader, None, self.batch(&[Record::tombstone(&Key::Turn)], now.wall)?)
+                .append(
+                    leader,
+                    None,
+                    self.batch(leader, &[Record::tombstone(&Key::Turn)], now.wall)?,
+                )
                 .await;
         }
         sleep(CONFLICT_BACKOFF).await;
@@ -161,7 +175,7 @@ impl Commit<'_> {
         Ok(())
     }
 
-    fn batch(&self, records: &[Record], timestamp: Timestamp) -> Result<Vec<u8>> {
+    fn batch(&self, leader: Leader, records: &[Record], timestamp: Timestamp) -> Result<Vec<u8>> {
         let compression =
             if records.iter().map(Record::bytes).sum::<usize>() > UNCOMPRESSED_BYTES_MAX {
                 Compression::Gzip
@@ -171,8 +185,11 @@ impl Commit<'_> {
         let mut batch = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
         let failed = |cause| error!(Internal, "failed to encode the records: {cause}");
         for Record { key, value } in records {
-            let (key, value, headers) =
-                (Some(key.into()), value.as_ref().map(Into::into), vec![self.stamp.header()]);
+            let (key, value, headers) = (
+                Some(key.into()),
+                value.as_ref().map(Into::into),
+                self.stamp.headers(leader.topic_id),
+            );
             batch
                 .append_record(&records::Record {
                     offset: batch.next_offset(),

@@ -149,13 +149,14 @@ impl Host for NodeStatus {
     }
 
     #[cfg(feature = "schema-registry")]
-    fn post_to_registry(
+    fn call_registry(
         &self,
         client: &ottla_broker::ForwardedClient,
+        method: &str,
         path: &str,
         body: Bytes,
     ) -> Option<Result<Vec<u8>, (u16, String)>> {
-        self.registry.get().map(|registry| registry.post(client, path, body))
+        self.registry.get().map(|registry| registry.call(client, method, path, body))
     }
 
     fn history(&self) -> Option<&ottla_console::History> {

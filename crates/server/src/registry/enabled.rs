@@ -23,6 +23,12 @@ use crate::status::NodeStatus;
 const SECURITY_KEY: &str = "ottla.schema.registry.security.listener.name";
 /// Longer than the usual clients keep an idle connection, so that they do not reuse a closed one.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The grace is longer than a request takes from an outdated copy. A slower client must retry, but only while all
+/// connections are in use.
+const QUEUE: http::Queue = http::Queue {
+    grace: Duration::from_secs(5),
+    busy: r#"{"error_code":503,"message":"the request did not finish in time; try again. A change may still take effect"}"#,
+};
 
 /// The running registry. Dropping it closes the socket.
 pub(crate) struct RegistryListener {
@@ -49,7 +55,7 @@ impl RegistryListener {
             Arc::clone(status.registry.get_or_init(|| Registry::new(&status.broker, security)));
         let (tls, mut limits) =
             (status.keys.listener(name), http::Limits::new(descriptors.admin_connections()));
-        limits.head_time = IDLE_TIMEOUT;
+        (limits.head_time, limits.queue) = (IDLE_TIMEOUT, Some(QUEUE));
         let local = socket
             .local_addr()
             .map_err(StartError::system("read the schema registry's address"))?;
@@ -111,6 +117,16 @@ pub(crate) fn check_settings(config: &BrokerConfig) -> Result<(), StartError> {
     if validate_topic_name(topic).is_err() || is_internal_topic(topic) {
         return Err(invalid(format!(
             "ottla.schema.registry.topic={topic}: expected the name of an ordinary topic"
+        )));
+    }
+    let is_origin = |text: &str| {
+        text.split_once("://")
+            .is_some_and(|(_, host)| !host.is_empty() && !host.contains(['/', '*', ' ']))
+    };
+    let origins = config.get(keys::OTTLA_SCHEMA_REGISTRY_CORS_ALLOWED_ORIGINS);
+    if let Some(origin) = origins.iter().find(|origin| *origin != "*" && !is_origin(origin)) {
+        return Err(invalid(format!(
+            "ottla.schema.registry.cors.allowed.origins={origin}: expected * or SCHEME://HOST[:PORT] without a path"
         )));
     }
     let name = security_listener(config)?;
