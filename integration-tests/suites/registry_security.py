@@ -2,8 +2,11 @@
 
 import base64
 import json
+import shlex
 import ssl
 import time
+from urllib.parse import quote
+from urllib.request import ProxyHandler, Request, build_opener
 
 from harness import install
 from harness.broker import free_ports
@@ -93,6 +96,71 @@ def a_client_certificate_names_the_user():
         expect(response, None, "without a certificate:")
         broker.tls.load_cert_chain(broker.pem)
         expect_writer(broker, broker.client())
+
+
+def with_password(settings: dict[str, str]) -> Secured:
+    module = f"org.apache.kafka.common.security.{MODULES['plain']};"
+    return Secured("SASL_SSL", {"sasl.enabled.mechanisms": "PLAIN", "listener.name.secure.plain.sasl.jaas.config": module, **settings})
+
+
+def console_session(broker: Secured) -> Client:
+    console = Client(f"127.0.0.1:{broker.admin_port}")
+    login = json.dumps({"user": "writer", "password": "plain-secret"}).encode()
+    request = Request(f"http://{console.address}/api/v1/session", login, console.headers)
+    with build_opener(ProxyHandler({})).open(request, timeout=40) as response:
+        console.headers["Cookie"] = response.headers["Set-Cookie"].split(";")[0]
+    return console
+
+
+@scenario
+def a_producer_uses_referenced_versions_but_adds_none() -> None:
+    with with_password({"ottla.schema.registry.register.operation": "Alter"}) as broker:
+        client, console = broker.client(basic("writer:plain-secret")), console_session(broker)
+        order = {"schema": '["null","F"]', "references": [{"name": "F", "subject": "money", "version": 1}]}
+        broker.cli("acl", "add", "writer", "alter", "topic", "*")
+        until("the ACL", lambda: client.register("money", fixed(1))[0] == 200)
+        expect(client.register("money", fixed(2))[0], 200)
+        console.ok("POST", "/api/v1/schemas/orders-value", {**order, "apply": True})
+        broker.cli("acl", "add", "writer", "write", "topic", "orders")
+        broker.cli("acl", "remove", "writer", "alter", "topic", "*")
+
+        def statuses(version: int) -> set[int]:
+            return {client.call("GET", f"/subjects/money/versions/{version}")[0], client.call("GET", f"/schemas/ids/{version}")[0],
+                    client.register("money", fixed(version))[0], console.call("GET", f"/api/v1/schemas/money/{version}")[0]}
+
+        until("the removal", lambda: statuses(2) == {403})
+        expect(statuses(1), {200})
+        expect(console.ok("GET", "/api/v1/schemas/money/1")["versions"], [1])
+        expect(client.register("orders-value", **order)[0], 200)
+        expect(client.register("orders-key", fixed(3))[0], 403)
+        expect(console.call("POST", "/api/v1/schemas/orders-key", {"schema": fixed(3), "apply": True})[0], 403)
+        broker.cli("acl", "add", "*", "describe", "topic", "mon*", "--deny")
+        until("the deny ACL", lambda: statuses(1) == {403})
+
+
+@scenario
+def the_cli_grants_any_subject_and_warns_of_likely_typos() -> None:
+    with with_password({}) as broker:
+        client = broker.client(basic("writer:plain-secret"))
+
+        def check(subject: str, add: list[str], remove: list[str], warns: bool) -> None:
+            path = f"/subjects/{quote(subject, safe='')}/versions"
+            broker.cli(*add)
+            until(f"the effect of {add}", lambda: client.call("GET", path)[0] == 404)
+            expect(["warning" in row for row in json.loads(broker.cli("acl", "list", "-o", "json"))], [warns], subject)
+            broker.cli(*remove)
+            until(f"the effect of {remove}", lambda: client.call("GET", path)[0] == 403)
+
+        tool = ["kafka-acls", "--bootstrap-server", broker.address, "--allow-principal", "User:writer", "--force", "--topic"]
+        for subject in ("shop/money.proto", "https://example.com/a.json", "orders/", "a,b", "Order Line", "urn:a", "a*", "a "):
+            advice = shlex.split(broker.cli("acl", "why", "writer", "describe", "topic", subject).split("`")[1])[3:]
+            check(subject, ["acl", "add", *advice], ["acl", "remove", *advice], "." not in subject)
+        for prefix, warns in (("shop/", False), ("a, b:", True)):
+            rule = ["writer", "describe", "topic", f"{prefix}*"]
+            check(f"{prefix}x", ["acl", "add", *rule], ["acl", "remove", *rule], warns)
+            for subject, pattern in ((f"{prefix}x.proto", "literal"), (prefix, "prefixed")):
+                words = [*tool, subject, "--resource-pattern-type", pattern]
+                check(f"{prefix}x.proto", [*words, "--add"], [*words, "--remove"], warns)
 
 
 run_scenarios()

@@ -106,7 +106,8 @@ pub(crate) struct Entry<'a> {
     pub(crate) id: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) guid: Option<String>,
-    pub(crate) schema_type: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) schema_type: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) references: Option<&'a [Reference]>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -196,7 +197,7 @@ impl Version {
             version: Some(self.slot.version),
             id: Some(self.id),
             guid: Some(ottla_schema::records::uuid(&self.guid)),
-            schema_type: format,
+            schema_type: Some(format),
             references: Some(&references[..]).filter(|all| !all.is_empty()),
             metadata: contract.metadata.as_deref(),
             rule_set: contract.rule_set.as_deref(),
@@ -204,6 +205,21 @@ impl Version {
             max_id: None,
             ts: Some(self.timestamp_ms),
             deleted: Some(self.is_deleted),
+        }
+    }
+}
+
+impl Entry<'_> {
+    /// Keeps the fields of Confluent 7, where a response without an id has no subject or version either.
+    pub(crate) fn into_legacy(self) -> Self {
+        Self {
+            subject: self.id.and(self.subject),
+            version: self.id.and(self.version),
+            guid: None,
+            schema_type: self.schema_type.filter(|name| *name != "AVRO"),
+            ts: None,
+            deleted: None,
+            ..self
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use axum::http::StatusCode;
 use ottla_client::incompatibility::sentence;
+use ottla_config::keys;
 use ottla_schema::records::encode_subject;
 use ottla_schema::subject;
 use ottla_security::{Operation, Resource};
@@ -51,7 +52,7 @@ pub(super) async fn handle(ctx: Context<'_>, name: &str) -> Handled<Registration
     let body = json!({"schema": draft.schema, "schemaType": kind, "references": draft.references});
     let path = format!("subjects/{}/versions", encode_subject(name));
     let check = || -> Handled<()> {
-        ctx.check(Operation::Write, Resource::Topic(subject::topic(name)))?;
+        authorize(ctx, name)?;
         let result: Compatibility =
             post(ctx, &format!("compatibility/{path}?verbose=true"), &body)?;
         if result.is_compatible {
@@ -86,20 +87,18 @@ pub(super) async fn handle(ctx: Context<'_>, name: &str) -> Handled<Registration
     ctx.change(Action::Administer(&change), register).await
 }
 
+/// Write is enough to repeat a registration. The registry decides whether the version is new.
+fn authorize(ctx: Context<'_>, name: &str) -> Handled<()> {
+    let (config, topic) =
+        (ctx.console.cluster.broker.config(), Resource::Topic(subject::topic(name)));
+    let needs_alter = config.get(keys::OTTLA_SCHEMA_REGISTRY_REGISTER_OPERATION) != "Write"
+        && !ctx.may(Operation::Write, topic);
+    ctx.check(if needs_alter { Operation::Alter } else { Operation::Write }, topic)
+}
+
 fn post<T: DeserializeOwned>(ctx: Context<'_>, path: &str, body: &Value) -> Handled<T> {
-    let send = || {
-        ctx.console.cluster.host.post_to_registry(
-            &ctx.caller.identity,
-            path,
-            body.to_string().into(),
-        )
-    };
-    let response = ctx.console.has_builtin_registry.then(send).flatten().ok_or_else(|| {
+    super::schemas::request_as_caller(ctx, "POST", path, body.to_string()).ok_or_else(|| {
         let message = "the console registers schemas only in its node's built-in registry; use `ottla schema register`";
         ApiError::new(StatusCode::CONFLICT, message)
-    })?;
-    let body = response.map_err(|(status, message)| {
-        ApiError::new(StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY), message)
-    })?;
-    super::schemas::parse(&body)
+    })?
 }

@@ -1,5 +1,5 @@
 //! `GET schemas`: the subjects of the schema registry, and their versions. The ACLs of a subject's topic apply, also
-//! for an external registry.
+//! for an external registry. The built-in one also allows the versions that a readable version references.
 
 use axum::http::StatusCode;
 use ottla_schema::records::{LookupError, Source, encode_subject};
@@ -59,22 +59,31 @@ pub(super) fn is_version(text: &str) -> bool {
 
 /// Looks up a version that the caller may see, without its subject's details.
 pub(super) fn resolve(ctx: Context<'_>, name: &str, version: &str) -> Handled<SchemaVersion> {
-    ctx.check(Operation::Describe, Resource::Topic(subject::topic(name)))?;
     if !is_version(version) {
         return Err(ApiError::bad_request("the version must be a number or \"latest\""));
     }
-    let found: SchemaVersion =
-        request(ctx, &format!("subjects/{}/versions/{version}", encode_subject(name)))?;
+    let path = format!("subjects/{}/versions/{version}", encode_subject(name));
+    let check = |name: &str| ctx.check(Operation::Describe, Resource::Topic(subject::topic(name)));
+    let as_referenced = |denial| match request_as_caller(ctx, "GET", &path, String::new()) {
+        Some(Err(error)) if error.status == StatusCode::FORBIDDEN => Err(denial),
+        response => response.unwrap_or(Err(denial)),
+    };
+    if let Err(denial) = check(name) {
+        return as_referenced(denial);
+    }
+    let found: SchemaVersion = request(ctx, &path)?;
     // The name may be an alias.
-    ctx.check(Operation::Describe, Resource::Topic(subject::topic(&found.subject)))?;
-    Ok(found)
+    check(&found.subject).map(|()| found).or_else(as_referenced)
 }
 
 pub(super) fn get(ctx: Context<'_>, name: &str, version: &str) -> Handled<SchemaVersion> {
     let mut found = resolve(ctx, name, version)?;
     let (topic, name) =
         (Resource::Topic(subject::topic(&found.subject)), encode_subject(&found.subject));
-    found.versions = request(ctx, &format!("subjects/{name}/versions"))?;
+    found.versions = match ctx.may(Operation::Describe, topic) {
+        true => request(ctx, &format!("subjects/{name}/versions"))?,
+        false => vec![found.version],
+    };
     if ctx.may(Operation::DescribeConfigs, topic) {
         let config = request::<Value>(ctx, &format!("config/{name}?defaultToGlobal=true"));
         found.compatibility =
@@ -95,7 +104,24 @@ pub(super) fn lookup_failed(error: LookupError) -> ApiError {
     }
 }
 
-pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Handled<T> {
+/// Sends a request under the caller's ACLs; `None` unless the console uses the built-in registry.
+pub(super) fn request_as_caller<T: DeserializeOwned>(
+    ctx: Context<'_>,
+    method: &str,
+    path: &str,
+    body: String,
+) -> Option<Handled<T>> {
+    let host = ctx.console.has_builtin_registry.then_some(&ctx.console.cluster.host)?;
+    Some(match host.call_registry(&ctx.caller.identity, method, path, body.into())? {
+        Ok(body) => parse(&body),
+        Err((status, message)) => Err(ApiError::new(
+            StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY),
+            message,
+        )),
+    })
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Handled<T> {
     serde_json::from_slice(body).map_err(|_| {
         ApiError::new(StatusCode::BAD_GATEWAY, "the schema registry sent an invalid response")
     })

@@ -52,12 +52,13 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
-    /// Sends a POST request to the built-in schema registry in a user's name, and blocks for the response body, or
+    /// Sends a request to the built-in schema registry in a user's name, and blocks for the response body, or
     /// the status and message of an error. `None` if the registry does not run.
     #[doc(hidden)]
-    fn post_to_registry(
+    fn call_registry(
         &self,
         _client: &ForwardedClient,
+        _method: &str,
         _path: &str,
         _body: Bytes,
     ) -> Option<Result<Vec<u8>, (u16, String)>> {

@@ -12,6 +12,7 @@ use crate::record::Key;
 const SUBJECT_BYTES_MAX: usize = 2000;
 
 impl<'a> Call<'a> {
+    /// Whether the ACLs of the version's own subject allow reading it.
     pub(super) fn may_read(&self, version: &Version) -> bool {
         (self.is_allowed)(Operation::Describe, resource(&version.slot.subject))
     }
@@ -32,14 +33,14 @@ impl<'a> Call<'a> {
     pub(super) fn subject(&self, name: &str, operation: Operation) -> Result<String> {
         let subject = self.request.qualify(name);
         self.authorize(operation, &subject)?;
-        let alias = self
-            .state
-            .setting(&Key::Config(subject.clone()))
-            .and_then(|config| config.get("alias")?.as_str());
-        let Some(alias) = alias.filter(|alias| !alias.is_empty()) else { return Ok(subject) };
-        let target = subject::qualify(subject::split(&subject).0, alias);
+        let Some(target) = self.alias_target(&subject) else { return Ok(subject) };
         self.authorize(operation, &target)?;
         Ok(target)
+    }
+
+    pub(super) fn alias_target(&self, subject: &str) -> Option<String> {
+        let alias = self.state.setting(&Key::Config(subject.to_owned()))?.get("alias")?.as_str()?;
+        (!alias.is_empty()).then(|| subject::qualify(subject::split(subject).0, alias))
     }
 
     /// A subject's versions in order. Fails if there are none.
@@ -72,7 +73,7 @@ impl<'a> Call<'a> {
 }
 
 /// The settings of a whole context belong to the cluster.
-fn resource(subject: &str) -> Resource<'_> {
+pub(super) fn resource(subject: &str) -> Resource<'_> {
     if is_context(subject) { Resource::Cluster } else { Resource::Topic(subject::topic(subject)) }
 }
 

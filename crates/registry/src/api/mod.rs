@@ -4,8 +4,10 @@ mod access;
 mod compatibility;
 mod contract;
 mod delete;
+mod equivalence;
 mod grant;
 mod lookup;
+mod offline;
 mod read;
 mod register;
 mod request;
@@ -13,6 +15,7 @@ mod resolve;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod validation;
 
 use ottla_schema::{Format, IsLate};
 use ottla_security::{Operation, Resource};
@@ -20,6 +23,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use self::grant::Purpose;
+pub use self::offline::OfflineRegistry;
 pub(crate) use self::request::Request;
 use crate::error::{Result, fail};
 use crate::record::{Record, to_json};

@@ -1,16 +1,18 @@
 //! The GET requests for schemas, subjects and contexts. Lists omit what the caller may not describe.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_schema::{Form, json_size, subject};
 use ottla_security::Operation;
 use serde::Serialize;
 use serde_json::json;
 
+use super::grant::{Purpose, Search};
 use super::request::Selector;
 use super::{Call, Reply, resolve};
-use crate::error::{Result, error, fail};
+use crate::error::{Result, fail};
 use crate::model::{Content, Entry, Reference, Version};
+use crate::record::Key;
 
 const LIST_BYTES_MAX: usize = 32 << 20;
 
@@ -22,9 +24,38 @@ pub(super) enum View {
 }
 
 #[derive(Serialize)]
+struct AliasedEntry<'a> {
+    #[serde(flatten)]
+    entry: Entry<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    aliases: Option<&'a Vec<String>>,
+}
+
+#[derive(Serialize)]
 struct SubjectVersion<'a> {
     subject: &'a str,
     version: i32,
+}
+
+/// The version that an id stands for.
+struct Resolved<'a> {
+    version: &'a Version,
+    /// Whether no later registration can select another context.
+    is_certain: bool,
+}
+
+impl Resolved<'_> {
+    /// Keeps an outdated copy from choosing between contexts.
+    fn guard(&self, call: &Call<'_>, reply: Reply) -> Reply {
+        Reply {
+            must_be_current: !self.is_certain && call.state.contexts().nth(1).is_some(),
+            ..reply
+        }
+    }
+}
+
+fn in_response_format<'a>(call: &Call<'_>, entry: Entry<'a>) -> Entry<'a> {
+    if call.options.is_legacy { entry.into_legacy() } else { entry }
 }
 
 /// Applies `format` and `referenceFormat` to the entry of a version.
@@ -35,7 +66,7 @@ pub(super) fn render(
     view: View,
 ) -> Result<Reply> {
     let form = match (
-        entry.schema_type,
+        &*version.content.format,
         call.request.param("format").map(str::to_ascii_lowercase).as_deref(),
     ) {
         ("AVRO", Some("resolved")) => Some(Form::Resolved),
@@ -43,126 +74,149 @@ pub(super) fn render(
         _ => None,
     };
     let schema = match form {
-        Some(form) => &resolve::parse_stored(call, version)?.print(form, call.is_late)?,
+        Some(form) => &resolve::print_stored(call, version, form)?,
         None => entry.schema,
     };
     if view == View::Text {
         return Ok(Reply { body: schema.into(), ..Reply::default() });
     }
     let qualify = |reference: &Reference| Reference {
-        subject: reference.slot(version.slot.context()).subject.to_string(),
+        // Without its `:.:`, a subject of the default context would resolve in the referrer's.
+        subject: match reference.subject.starts_with(":.") {
+            true if version.slot.context() != subject::DEFAULT_CONTEXT => reference.subject.clone(),
+            _ => reference.slot(version.slot.context()).subject.to_string(),
+        },
         ..reference.clone()
     };
     let qualified =
         entry.references.filter(|_| call.request.param("referenceFormat") == Some("qualified"));
     let Some(references) = qualified.map(|all| all.iter().map(qualify).collect()) else {
-        return Ok(Reply::json(&Entry { schema, ..entry }));
+        return Ok(Reply::json(&in_response_format(call, Entry { schema, ..entry })));
     };
     // As in Confluent's registry, the GUID is that of the schema with these references.
     let content = Content { references, ..Content::clone(&version.content) };
     let guid = Some(ottla_schema::records::uuid(&content.guid()));
-    Ok(Reply::json(&Entry { schema, guid, references: Some(&content.references), ..entry }))
+    let entry = Entry { schema, guid, references: Some(&content.references), ..entry };
+    Ok(Reply::json(&in_response_format(call, entry)))
 }
 
 pub(super) fn by_id(call: &Call<'_>, id: &str, view: View) -> Result<Reply> {
-    let (version, is_certain) = find_id(call, id)?;
+    let found = find_id(call, id)?;
+    let version = found.version;
     let max_id =
         call.request.flag("fetchMaxId").then(|| call.state.highest_id(version.slot.context()));
-    Ok(render(call, version, Entry { id: None, max_id, ..version.entry() }, view)?
-        .lasting(is_certain && max_id.is_none()))
+    let reply = render(call, version, Entry { id: None, max_id, ..version.entry() }, view)?;
+    Ok(found.guard(call, reply).lasting(found.is_certain && max_id.is_none()))
 }
 
-/// The `subject` parameter is only a hint, but it selects the context. Also returns whether no later registration can
-/// select another one.
-fn find_id<'a>(call: &Call<'a>, id: &str) -> Result<(&'a Version, bool)> {
+/// The qualified `subject` parameter, and whether it may stand for a subject of that name in any context.
+fn hint(call: &Call<'_>) -> (String, bool) {
+    let given = call.request.param("subject").unwrap_or_default();
+    let given = given.strip_prefix(":*:").unwrap_or(given);
+    let is_open = !given.is_empty() && !given.starts_with(":.") && call.request.context.is_none();
+    (call.request.qualify(given), is_open)
+}
+
+/// The `subject` parameter is only a hint, but it selects the context.
+fn find_id<'a>(call: &Call<'a>, id: &str) -> Result<Resolved<'a>> {
     let Ok(id) = id.parse() else {
         fail!(UnknownPath, "the schema id '{id:.100}' is not a number")
     };
-    let (state, given) = (call.state, call.request.param("subject").unwrap_or_default());
-    let hint = call.request.qualify(given);
-    let (mut context, name) = subject::split(&hint);
-    let mut hinted = if name.is_empty() { None } else { state.with_id_in(&hint, id) };
-    let is_certain =
-        hinted.is_some() || name.is_empty() || name != given || call.request.context.is_some();
-    if !is_certain {
-        hinted = state
-            .contexts()
-            .find_map(|context| state.with_id_in(&subject::qualify(context, name), id));
-        context = hinted.map_or(context, |version| version.slot.context());
-    }
-    let found = match hinted.filter(|version| call.may_read(version)) {
-        Some(version) => version,
-        None => best(call, &mut state.with_id(context, id), &id)?,
+    let (state, (hint, is_open)) = (call.state, hint(call));
+    let (context, name) = subject::split(&hint);
+    // A producer that registers under an alias gets an id of the target's context.
+    let target = call.alias_target(&hint).filter(|_| !name.is_empty());
+    let first = state.with_id_in(target.as_ref().unwrap_or(&hint), id);
+    let is_certain = first.is_some() || (!is_open && target.is_none());
+    let hinted = first.or_else(|| state.with_id_in(&hint, id)).or_else(|| {
+        let mut contexts = state.contexts().take_while(|_| is_open);
+        contexts.find_map(|context| state.with_id_in(&subject::qualify(context, name), id))
+    });
+    let context = hinted.map_or(context, |version| version.slot.context());
+    let version = match hinted {
+        Some(version) if Search::new(call, Purpose::Read).allows(version)? => version,
+        _ => best(call, state.with_id(context, id), &id)?,
     };
-    Ok((found, is_certain || state.contexts().nth(1).is_none()))
+    Ok(Resolved { version, is_certain })
 }
 
 /// The first readable version, preferably a live one.
 fn best<'a>(
-    call: &Call<'_>,
-    versions: &mut dyn Iterator<Item = &'a Version>,
+    call: &Call<'a>,
+    versions: impl Iterator<Item = &'a Version>,
     name: &dyn std::fmt::Display,
 ) -> Result<&'a Version> {
     let mut versions = versions.peekable();
     if versions.peek().is_none() {
         fail!(SchemaNotFound, "Schema {name:.100} not found");
     }
-    let mut readable = versions.filter(|version| call.may_read(version));
-    let first = readable.next().ok_or_else(|| {
-        error!(Denied, "the user is not authorized to describe any subject of schema {name}")
-    })?;
-    Ok([first].into_iter().chain(readable).find(|version| !version.is_deleted).unwrap_or(first))
+    let (mut search, mut deleted) = (Search::new(call, Purpose::Read), None);
+    for version in versions {
+        if search.allows(version)? {
+            if !version.is_deleted {
+                return Ok(version);
+            }
+            deleted = deleted.or(Some(version));
+        }
+    }
+    let Some(version) = deleted else {
+        fail!(Denied, "the user is not authorized to describe any subject of schema {name}")
+    };
+    Ok(version)
 }
 
-fn users_of_id<'a>(call: &Call<'a>, id: &str) -> Result<Vec<&'a Version>> {
-    let (found, _) = find_id(call, id)?;
-    Ok(call
-        .state
-        .with_id(found.slot.context(), found.id)
-        .filter(|version| is_listed(call, version))
-        .collect())
+fn users_of_id<'a>(call: &Call<'a>, found: &Version) -> Result<Vec<&'a Version>> {
+    let all = call.state.with_id(found.slot.context(), found.id);
+    Search::new(call, Purpose::Read)
+        .filter(all.filter(|version| !version.is_deleted || call.request.flag("deleted")))
 }
 
 pub(super) fn subjects_of_id(call: &Call<'_>, id: &str) -> Result<Reply> {
-    list(
-        call,
-        users_of_id(call, id)?
-            .iter()
-            .map(|version| &*version.slot.subject)
-            .collect::<BTreeSet<_>>(),
-    )
+    let found = find_id(call, id)?;
+    let users = users_of_id(call, found.version)?;
+    let subjects: BTreeSet<_> = users.iter().map(|version| &*version.slot.subject).collect();
+    Ok(found.guard(call, list(call, subjects)?))
 }
 
 pub(super) fn versions_of_id(call: &Call<'_>, id: &str) -> Result<Reply> {
-    list(
-        call,
-        users_of_id(call, id)?.iter().map(|Version { slot, .. }| SubjectVersion {
-            subject: &slot.subject,
-            version: slot.version,
-        }),
-    )
+    let found = find_id(call, id)?;
+    let versions = users_of_id(call, found.version)?.into_iter().map(|Version { slot, .. }| {
+        SubjectVersion { subject: &slot.subject, version: slot.version }
+    });
+    Ok(found.guard(call, list(call, versions)?))
 }
 
-fn find_guid<'a>(call: &Call<'a>, text: &str) -> Result<&'a Version> {
-    let guid = u128::from_str_radix(&text.replace('-', ""), 16).map(u128::to_be_bytes);
-    best(call, &mut guid.into_iter().flat_map(|guid| call.state.with_guid(guid)), &text)
+/// A GUID is the same in all contexts, but its references may name other schemas in each.
+fn find_guid<'a>(call: &Call<'a>, text: &str) -> Result<Resolved<'a>> {
+    let guid = u128::from_str_radix(&text.replace('-', ""), 16).map(u128::to_be_bytes).ok();
+    let all = || guid.into_iter().flat_map(|guid| call.state.with_guid(guid));
+    let any = best(call, all(), &text)?;
+    if any.content.references.is_empty() {
+        return Ok(Resolved { version: any, is_certain: true });
+    }
+    let (hint, is_open) = hint(call);
+    let hint = call.alias_target(&hint).unwrap_or(hint);
+    let (context, name) = subject::split(&hint);
+    let misses = |version: &Version| {
+        let own = subject::split(&version.slot.subject);
+        (is_open && own.1 != name, own.0 != context)
+    };
+    let readable = Search::new(call, Purpose::Read).filter(all())?.into_iter();
+    let version = readable.min_by_key(|it| (misses(it), it.is_deleted)).unwrap_or(any);
+    Ok(Resolved { version, is_certain: hint.is_empty() || misses(version) == (false, false) })
 }
 
 pub(super) fn by_guid(call: &Call<'_>, guid: &str) -> Result<Reply> {
-    let version = find_guid(call, guid)?;
-    Ok(render(
-        call,
-        version,
-        Entry { subject: None, version: None, id: None, ..version.entry() },
-        View::Entry,
-    )?
-    .lasting(true))
+    let found = find_guid(call, guid)?;
+    let entry = Entry { subject: None, version: None, id: None, ..found.version.entry() };
+    let reply = render(call, found.version, entry, View::Entry)?;
+    Ok(found.guard(call, reply).lasting(found.is_certain))
 }
 
 pub(super) fn ids_of_guid(call: &Call<'_>, guid: &str) -> Result<Reply> {
-    let versions =
-        call.state.with_guid(find_guid(call, guid)?.guid).filter(|version| call.may_read(version));
-    let ids: BTreeSet<_> = versions.map(|version| (version.slot.context(), version.id)).collect();
+    let all = call.state.with_guid(find_guid(call, guid)?.version.guid);
+    let versions = Search::new(call, Purpose::Read).filter(all)?;
+    let ids: BTreeSet<_> = versions.iter().map(|it| (it.slot.context(), it.id)).collect();
     list(call, ids.into_iter().map(|(context, id)| json!({"context": context, "id": id})))
 }
 
@@ -181,7 +235,32 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<Reply> {
                 .any(|rule| rule.get("type").is_some_and(|kind| kind == wanted))
         });
     }
-    list(call, versions.into_iter().map(Version::entry))
+    let aliases = if call.request.flag("aliases") { aliases(call) } else { BTreeMap::new() };
+    list(
+        call,
+        versions.into_iter().map(|version| AliasedEntry {
+            entry: in_response_format(call, version.entry()),
+            aliases: aliases.get(&*version.slot.subject),
+        }),
+    )
+}
+
+/// The aliases whose configs the caller may read, by their target.
+fn aliases(call: &Call<'_>) -> BTreeMap<String, Vec<String>> {
+    let mut found = BTreeMap::<_, Vec<_>>::new();
+    for key in call.state.setting_keys() {
+        if let Key::Config(alias) = key
+            && let Some(target) =
+                call.state.setting(key).and_then(|config| config.get("alias")?.as_str())
+            && call.authorize(Operation::DescribeConfigs, alias).is_ok()
+        {
+            found
+                .entry(subject::qualify(subject::split(alias).0, target))
+                .or_default()
+                .push(alias.clone());
+        }
+    }
+    found
 }
 
 pub(super) fn subjects(call: &Call<'_>) -> Result<Reply> {
@@ -215,7 +294,10 @@ pub(super) fn versions(call: &Call<'_>, name: &str) -> Result<Reply> {
 }
 
 pub(super) fn version(call: &Call<'_>, name: &str, number: &str, view: View) -> Result<Reply> {
-    let (subject, selector) = (call.subject(name, Operation::Describe)?, Selector::parse(number)?);
+    let (subject, selector) = (call.follow_alias(name, Purpose::Read)?, Selector::parse(number)?);
+    // Clients repeat the request for a soft-deleted reference with `deleted`, but only after a 404.
+    Search::new(call, Purpose::Read)
+        .authorize(&subject, call.select(&subject, selector, true).ok())?;
     let version = call.select(&subject, selector, call.request.flag("deleted"))?;
     Ok(render(call, version, version.entry(), view)?.lasting(selector != Selector::Latest))
 }

@@ -31,9 +31,11 @@ fn inherited<'a>(state: &'a State, key: fn(String) -> Key, subject: &str) -> Vec
     scopes.into_iter().filter_map(|scope| state.setting(&key(scope))).collect()
 }
 
-pub(super) fn config(state: &State, subject: &str) -> Object {
-    let mut config = Object::from_iter([(LEVEL.to_owned(), "BACKWARD".into())]);
-    config.extend(inherited(state, Key::Config, subject).into_iter().rev().flat_map(Object::clone));
+pub(super) fn config(call: &Call<'_>, subject: &str) -> Object {
+    let mut config = Object::from_iter([(LEVEL.to_owned(), call.options.default_level.into())]);
+    config.extend(
+        inherited(call.state, Key::Config, subject).into_iter().rev().flat_map(Object::clone),
+    );
     config
 }
 
@@ -66,39 +68,48 @@ fn scope(call: &Call<'_>, operation: Operation) -> Result<String> {
 }
 
 /// The fields that a scope sets itself, and its level; `None` if a subject sets nothing.
-fn own_config(state: &State, scope: &str) -> Option<Object> {
-    let mut own = state
+fn own_config(call: &Call<'_>, scope: &str) -> Option<Object> {
+    let mut own = call
+        .state
         .setting(&Key::Config(scope.to_owned()))
         .cloned()
         .or_else(|| scope.is_empty().then(Object::new))?;
-    own.extend(config(state, scope).remove_entry(LEVEL));
+    own.extend(config(call, scope).remove_entry(LEVEL));
     Some(own)
+}
+
+fn config_reply(call: &Call<'_>, mut config: Object) -> Reply {
+    if call.options.is_legacy {
+        config.retain(|name, _| !matches!(&**name, "compatibilityPolicy" | "validateNewSchemas"));
+    }
+    Reply::json(&config)
 }
 
 pub(super) fn get_config(call: &Call<'_>) -> Result<Reply> {
     let scope = scope(call, Operation::DescribeConfigs)?;
     if call.request.flag("defaultToGlobal") || call.request.path.len() == 1 {
-        return Ok(Reply::json(&config(call.state, &scope)));
+        return Ok(config_reply(call, config(call, &scope)));
     }
-    let Some(own) = own_config(call.state, &scope) else {
+    let Some(own) = own_config(call, &scope) else {
         fail!(
             ConfigNotFound,
             "Subject '{scope}' does not have subject-level compatibility configured"
         )
     };
-    Ok(Reply::json(&own))
+    Ok(config_reply(call, own))
 }
 
 pub(super) fn put_config(call: &Call<'_>) -> Result<Reply> {
     let subject = scope(call, Operation::AlterConfigs)?;
     check_name(&subject)?;
     let mut config = call.state.setting(&Key::Config(subject.clone())).cloned().unwrap_or_default();
-    let mut changed = Vec::new();
+    let (mut changed, mut sent) = (Vec::new(), Vec::new());
     for (name, value) in call.request.json::<Object>()? {
         let name = if name == "compatibility" { LEVEL.to_owned() } else { name };
         let Some(value) = config_value(&name, value)? else { continue };
         // Rules and metadata may hold secrets.
         changed.push(if value.is_object() { name.clone() } else { format!("{name}={value}") });
+        sent.push(name.clone());
         config.insert(name, value);
     }
     config.retain(|_, value| !value.is_null());
@@ -111,9 +122,11 @@ pub(super) fn put_config(call: &Call<'_>) -> Result<Reply> {
     }
     check_writable(call.state, &subject)?;
     let records = vec![call.admit(Record::setting(Key::Config, &subject, config.clone()))?];
+    // An older client may know only the fields that it has sent.
+    config.retain(|name, _| !call.options.is_legacy || sent.contains(name));
     let level = config.remove(LEVEL);
     config.extend(level.map(|level| ("compatibility".to_owned(), level)));
-    Ok(Reply::json(&config).after(Change {
+    Ok(config_reply(call, config).after(Change {
         records,
         action: "AlterSchemaConfig",
         subject,
@@ -154,10 +167,10 @@ fn one_of(value: &Value, allowed: &[&'static str]) -> Option<&'static str> {
 
 pub(super) fn delete_config(call: &Call<'_>) -> Result<Reply> {
     let subject = scope(call, Operation::AlterConfigs)?;
-    let old = own_config(call.state, &subject).ok_or_else(|| subject_not_found(&subject))?;
+    let old = own_config(call, &subject).ok_or_else(|| subject_not_found(&subject))?;
     check_writable(call.state, &subject)?;
     let records = call.state.tombstones(&Key::Config(subject.clone()));
-    Ok(Reply::json(&old).after(Change {
+    Ok(config_reply(call, old).after(Change {
         records,
         action: "AlterSchemaConfig",
         subject,

@@ -1,26 +1,37 @@
+mod access;
+mod matching;
+mod responses;
+
 use std::collections::BTreeMap;
 
+use ottla_security::Operation;
 use ottla_testkit::Rng;
 use serde_json::{Value, json};
 
-use super::{Call, Request};
+use super::{Call, Options, Request};
 use crate::record::Record;
 use crate::state::{Logged, State};
+
+const DEFAULTS: Options<'_> =
+    Options { default_level: "BACKWARD", is_legacy: false, register_operation: Operation::Write };
 
 /// A registry whose topic is a vector.
 #[derive(Default)]
 struct Registry {
     state: State,
     log: Vec<Record>,
-    /// The allowed operations, such as `WRITE orders`; `None` allows all.
+    /// The allowed operations, such as `WRITE orders`, and the denied ones, such as `!READ orders`; `None` allows all.
     acls: Option<&'static [&'static str]>,
     bytes_max: Option<usize>,
+    /// How often a request can read the clock before it is late.
+    readings_max: Option<u32>,
+    options: Option<Options<'static>>,
 }
 
 impl Registry {
-    /// Returns the body, or the error code.
-    fn send(&mut self, line: &str, body: &Value) -> Value {
+    fn handle(&self, line: &str, body: &Value) -> crate::error::Result<super::Reply> {
         let (method, target) = line.split_once(' ').unwrap();
+        let readings = std::cell::Cell::new(0);
         let call = Call {
             state: &self.state,
             request: &Request::new(method, target, body.to_string().into()).unwrap(),
@@ -29,11 +40,23 @@ impl Registry {
                     acls.contains(&&*format!("{} {}", operation.name(), resource.name()))
                 })
             },
-            is_late: &|| false,
+            is_denied: &|operation, resource| {
+                let acl = format!("!{} {}", operation.name(), resource.name());
+                self.acls.is_some_and(|acls| acls.contains(&&*acl))
+            },
+            is_late: &|| {
+                self.readings_max.is_some_and(|max| readings.replace(readings.get() + 1) >= max)
+            },
             cluster_id: "",
             state_bytes_max: self.bytes_max.unwrap_or(usize::MAX),
+            options: self.options.unwrap_or(DEFAULTS),
         };
-        call.handle().map_or_else(
+        call.handle()
+    }
+
+    /// Returns the body, or the error code.
+    fn send(&mut self, line: &str, body: &Value) -> Value {
+        self.handle(line, body).map_or_else(
             |error| json!(error.code as u16),
             |reply| {
                 reply
@@ -318,7 +341,7 @@ fn a_full_registry_still_deletes() {
     let mut registry = Registry::default();
     registry.register("a", &schema(1));
     registry.bytes_max = Some(registry.state.bytes());
-    assert_eq!(registry.register("b", &schema(2)), 42209);
+    assert_eq!(registry.register("b", &schema(2)), 50001);
     registry.call("DELETE /subjects/a");
     registry.call("DELETE /subjects/a?permanent=true");
     assert_eq!(registry.register("b", &schema(2))["id"], 2);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
+use ottla_console::acl_check;
 use ottla_protocol::Uuid;
 use ottla_security::acl::CLUSTER_NAME;
 use ottla_security::{ANY, Acl, Filter, MATCH, Operation, PatternType, Permission, ResourceType};
@@ -12,7 +13,7 @@ use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Opt
 use super::{Exit, invalid, join_with, parse, usage, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::acls::{ANY_FILTER, supported_operations};
-use crate::client::admin::validate::{acl_warning, is_operation_of};
+use crate::client::admin::validate::is_operation_of;
 use crate::failed;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -158,7 +159,7 @@ fn run(options: &Options) -> Outcome {
 /// Warns of mistyped ACLs, which Kafka's tool accepts.
 fn warn(acls: &Acls) {
     let all = acls.iter().flat_map(|(resource, all)| all.iter().map(|one| acl(resource, one)));
-    for warning in all.filter_map(|acl| acl_warning(&acl)).collect::<BTreeSet<_>>() {
+    for warning in all.filter_map(|acl| acl_check::warning(&acl)).collect::<BTreeSet<_>>() {
         eprintln!("WARN An ACL may never match: {warning}");
     }
 }

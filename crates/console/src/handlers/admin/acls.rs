@@ -2,13 +2,13 @@
 
 use axum::http::StatusCode;
 use ottla_client::admin::acls::{ANY_FILTER, exact_filter, supported_operations};
-use ottla_client::admin::validate;
 use ottla_metadata::Image;
 use ottla_protocol::Uuid;
 use ottla_security::{Acl, Operation, PatternType, Permission, Resource, ResourceType};
 use serde::Deserialize;
 
 use super::{Context, Handled, check_confirmed, check_length, check_required, rejection};
+use crate::acl_check;
 use crate::admin_api::{AclRow, Acls, Changed};
 use crate::audit::Change;
 use crate::error::ApiError;
@@ -63,11 +63,13 @@ pub(super) async fn create(ctx: Context<'_>) -> Handled<Changed> {
     let work = async {
         parsed?;
         let acls = body.acls()?;
-        acls.iter().try_for_each(validate::acl).map_err(ApiError::bad_request)?;
+        acls.iter()
+            .try_for_each(|acl| acl_check::check(acl, false))
+            .map_err(ApiError::bad_request)?;
         ctx.kafka().await?.create_acls(&acls).await.map_err(rejection)?;
         ctx.await_metadata(|image| acls.iter().all(|acl| exists(image, acl))).await;
         let added = format!("Added {} for {}.", counted(acls.len()), body.principal);
-        Ok(match acls.iter().find_map(validate::acl_warning) {
+        Ok(match acls.iter().find_map(acl_check::warning) {
             Some(warning) => format!("{added} Warning: {warning}."),
             None => added,
         })
@@ -157,7 +159,7 @@ fn row(acl: Acl) -> AclRow {
         from_code(code).map_or_else(|| code.to_string(), |known| known.to_string())
     }
     AclRow {
-        warning: validate::acl_warning(&acl),
+        warning: acl_check::warning(&acl),
         principal: acl.principal,
         host: acl.host,
         permission: name(Permission::from_code, acl.permission),

@@ -2,8 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use ottla_console::acl_check;
+use ottla_security::acl::EVERY_NAME;
 use ottla_security::{
-    Acl, Ask, Authorizer, Decision, Filter, MATCH, Operation, Reason, Resource, Rules,
+    Acl, Ask, Authorizer, Decision, Filter, MATCH, Operation, PatternType, Reason, Resource, Rules,
 };
 use serde_json::json;
 
@@ -77,6 +79,16 @@ fn other_hosts<'a>(found: &'a [Acl], ask: &Ask<'_>) -> Option<&'a Acl> {
     })
 }
 
+/// The option that a command needs to take the name of a schema subject as it is.
+fn literal_flag(resource: Resource<'_>) -> &'static str {
+    match resource {
+        Resource::Topic(name) if name != EVERY_NAME && acl_check::is_misleading(name) => {
+            " --literal"
+        }
+        _ => "",
+    }
+}
+
 fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> String {
     let (user, operation) = (syntax::user(ask.principal), syntax::operation(ask.operation.code()));
     let kind = syntax::word(ask.resource.kind());
@@ -86,7 +98,7 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
             (format!("{kind} {}", other.name()), format!("{kind} {}", shell_word(other.name())))
         }
     };
-    let missing = format!("{} {operation} {line}", shell_word(user));
+    let missing = format!("{} {operation} {line}{}", shell_word(user), literal_flag(ask.resource));
     let may = if decision.allowed { "may" } else { "may not" };
     let mut text = format!("{user} {may} {operation} {what}: ");
     text.push_str(&match decision.reason {
@@ -99,9 +111,13 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
             let denied = syntax::operation(acl.operation);
             let host = (acl.host != "*").then(|| format!(" --host {}", shell_word(&acl.host)));
             let host = host.unwrap_or_default();
+            let literal = match acl.pattern_type == PatternType::Literal.code() {
+                true => literal_flag(Resource::new(ask.resource.kind(), &acl.resource_name)),
+                false => "",
+            };
             format!(
                 "denied by the ACL \"{}\", which takes precedence over allow ACLs. To remove it, \
-                 run `ottla acl remove {principal} {denied} {kind}{}{host} --deny`",
+                 run `ottla acl remove {principal} {denied} {kind}{}{literal}{host} --deny`",
                 syntax::describe_acl(acl),
                 name.unwrap_or_default()
             )

@@ -3,6 +3,7 @@
 mod explain;
 mod syntax;
 
+use ottla_console::acl_check;
 use ottla_security::{Acl, Filter, MATCH, Permission};
 use serde_json::json;
 
@@ -10,7 +11,6 @@ use self::syntax::{AclRow, ResourceArgs, principal};
 use super::{Common, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::acls::{ANY_FILTER, exact_filter};
-use crate::client::admin::validate;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
@@ -175,7 +175,7 @@ async fn add(rule: &AddArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let (host, permission) = (&rule.how.host, rule.how.permission());
     let acls = syntax::new_acls(&rule.user, &rule.operations, &rule.subject, host, permission)?;
     cluster.create_acls(&acls).await?;
-    if let Some(warning) = acls.iter().find_map(validate::acl_warning) {
+    if let Some(warning) = acls.iter().find_map(acl_check::warning) {
         eprintln!("warning: the ACL may never match: {warning}");
     }
     let descriptions: Vec<_> = acls.iter().map(syntax::describe_acl).collect();

@@ -1,5 +1,6 @@
 //! Converts between ACLs and the `USER OPERATION TYPE NAME` syntax of `ottla acl`.
 
+use ottla_console::acl_check;
 use ottla_protocol::Uuid;
 use ottla_security::acl::{CLUSTER_NAME, EVERY_NAME};
 use ottla_security::{Acl, Operation, PatternType, Permission, ResourceType};
@@ -143,7 +144,9 @@ pub(super) fn new_acls(
     permission: Permission,
 ) -> Outcome<Vec<Acl>> {
     let acls = acls(user, parse_operations(operations, subject.kind)?, subject, host, permission)?;
-    acls.iter().try_for_each(validate::acl).map_err(Failure::Usage)?;
+    acls.iter()
+        .try_for_each(|acl| acl_check::check(acl, subject.literal))
+        .map_err(Failure::Usage)?;
     Ok(acls)
 }
 
@@ -218,7 +221,7 @@ impl<'a> AclRow<'a> {
 
     pub(super) fn differs_only_in_operation(&self, acl: &Acl) -> bool {
         *self.acl == Acl { id: self.acl.id, operation: self.acl.operation, ..acl.clone() }
-            && validate::acl_warning(self.acl) == validate::acl_warning(acl)
+            && acl_check::warning(self.acl) == acl_check::warning(acl)
     }
 
     pub(super) fn value(&self) -> Value {
@@ -232,7 +235,7 @@ impl<'a> AclRow<'a> {
             "name": name(acl),
             "host": acl.host,
         });
-        if let (Some(fields), Some(warning)) = (row.as_object_mut(), validate::acl_warning(acl)) {
+        if let (Some(fields), Some(warning)) = (row.as_object_mut(), acl_check::warning(acl)) {
             fields.insert("warning".into(), warning.into());
         }
         row

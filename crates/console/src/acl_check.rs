@@ -1,0 +1,76 @@
+//! Validates ACLs for the console and the CLI. Topic ACLs also guard schema subjects, whose names are free text.
+
+use ottla_client::admin::validate::{self, Validated};
+use ottla_schema::subject;
+use ottla_security::acl::EVERY_NAME;
+use ottla_security::{Acl, Operation, PatternType, ResourceType};
+
+const SCHEMA_EXTENSIONS: [&str; 3] = ["proto", "avsc", "json"];
+
+/// Rejects an ACL that does not match what it appears to name. With `is_verbatim`, a topic may have any name.
+///
+/// # Errors
+/// The message says what is invalid, and what to do.
+pub fn check(acl: &Acl, is_verbatim: bool) -> Validated {
+    if is_topic(acl) && (is_verbatim || !is_misleading(&acl.resource_name)) {
+        validate::acl(&without_name(acl))
+    } else {
+        validate::acl(acl)
+    }
+}
+
+/// Why an ACL may never match.
+#[must_use]
+pub fn warning(acl: &Acl) -> Option<String> {
+    let (warning, name) = (validate::acl_warning(acl)?, &acl.resource_name);
+    if !is_topic(acl) || is_misleading(name) {
+        return Some(warning);
+    }
+    validate::acl_warning(&without_name(acl)).or_else(|| {
+        if name.starts_with(":.") {
+            let topic = subject::topic(name);
+            return Some(format!(
+                "{name:?} has a schema context, but its subject has the ACLs of the topic {topic:?}"
+            ));
+        }
+        (!is_import_path(acl)).then(|| format!("{warning}, so it can match only a schema subject"))
+    })
+}
+
+/// Whether a topic ACL's name looks like a pattern, or like another name.
+#[must_use]
+pub fn is_misleading(name: &str) -> bool {
+    // A group id is free text too.
+    let group = Acl {
+        id: ottla_protocol::Uuid::ZERO,
+        resource_type: ResourceType::Group.code(),
+        resource_name: name.to_owned(),
+        pattern_type: PatternType::Literal.code(),
+        principal: "User:*".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::All.code(),
+        permission: ottla_security::Permission::Allow.code(),
+    };
+    name.contains('*') || name.contains(char::is_control) || validate::acl(&group).is_err()
+}
+
+fn is_topic(acl: &Acl) -> bool {
+    acl.resource_type == ResourceType::Topic.code()
+}
+
+fn without_name(acl: &Acl) -> Acl {
+    Acl {
+        resource_name: EVERY_NAME.to_owned(),
+        pattern_type: PatternType::Literal.code(),
+        ..acl.clone()
+    }
+}
+
+/// Whether the name is the path of a schema file, or a prefix with a directory. Neither is a likely typo.
+fn is_import_path(acl: &Acl) -> bool {
+    let name = &acl.resource_name;
+    let is_file = name.rsplit_once('.').is_some_and(|(_, end)| SCHEMA_EXTENSIONS.contains(&end));
+    name.contains('/')
+        && !name.contains([',', ' '])
+        && (is_file || acl.pattern_type == PatternType::Prefixed.code())
+}
