@@ -17,4 +17,6 @@ mod record;
 mod state;
 
 #[doc(hidden)]
+pub use api::OfflineRegistry;
+#[doc(hidden)]
 pub use node::{Registry, Security, Statistics};

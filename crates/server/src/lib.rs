@@ -54,6 +54,9 @@ pub use memory::cgroup_memory_limit;
 pub use network::acceptor::BrokerAcceptor;
 #[doc(hidden)]
 pub use ottla_broker::quorum::recovery;
+#[cfg(feature = "schema-registry")]
+#[doc(hidden)]
+pub use ottla_registry::OfflineRegistry;
 #[doc(hidden)]
 pub use process::run::run_fixture;
 pub use process::run::{Launch, run, run_loaded, run_with};

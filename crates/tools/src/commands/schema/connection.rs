@@ -9,10 +9,10 @@ use crate::failure::{Failure, Outcome};
 use crate::properties::Properties;
 
 const DEFAULT_PORT: u16 = 8081;
-const PREFIX: &str = "schema.registry.";
-const USER_INFO: &str = "basic.auth.user.info";
-const TOKEN: &str = "bearer.auth.token";
-const SOURCE: &str = "basic.auth.credentials.source";
+pub(super) const PREFIX: &str = "schema.registry.";
+pub(super) const USER_INFO: &str = "basic.auth.user.info";
+pub(super) const TOKEN: &str = "bearer.auth.token";
+pub(super) const SOURCE: &str = "basic.auth.credentials.source";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RegistryArgs {

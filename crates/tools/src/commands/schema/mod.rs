@@ -2,7 +2,12 @@
 
 mod connection;
 mod file;
+mod import;
+mod inventory;
 pub(super) mod records;
+mod rest;
+mod source;
+mod takeover;
 
 use ottla_schema::records::{Client, encode_subject};
 use serde_json::{Map, Value, json};
@@ -27,7 +32,19 @@ pub(crate) struct SchemaArgs {
     #[command(flatten)]
     registry: RegistryArgs,
     #[command(subcommand)]
-    command: Command,
+    job: Job,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Job {
+    #[command(flatten)]
+    Request(Command),
+    /// Check what would differ if Ottla took over another registry's topic
+    #[command(after_help = takeover::EXAMPLES)]
+    CheckTakeover(takeover::Args),
+    /// Copy the schemas and settings of another registry, with their ids
+    #[command(after_help = import::EXAMPLES)]
+    Import(import::Args),
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -99,6 +116,9 @@ struct ConfigArgs {
     /// Whether to normalize all schemas
     #[arg(long, value_name = "BOOLEAN", conflicts_with = "reset")]
     normalize: Option<bool>,
+    /// Whether to reject new schemas with invalid names or defaults, which older registries accept
+    #[arg(long, value_name = "BOOLEAN", conflicts_with = "reset")]
+    validate_new_schemas: Option<bool>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -114,12 +134,20 @@ struct ModeArgs {
 }
 
 pub(crate) fn run(args: &SchemaArgs) -> Outcome {
+    let mut out = Out::new(args.common.output);
+    let result = match &args.job {
+        Job::Request(command) => execute(command, &connect(args)?, &mut out),
+        Job::CheckTakeover(check) => takeover::run(check, &args.common),
+        Job::Import(import) => import::run(import, connect(args)?, args.common.timeout(), &mut out),
+    };
+    result.and(out.flush())
+}
+
+fn connect(args: &SchemaArgs) -> Outcome<Client> {
     let selection = args.common.servers.select()?;
     let settings = selection.settings()?;
     let target = selection.target_with(&settings, args.common.timeout())?;
-    let client = block_on(args.registry.connect(&settings, &target))??;
-    let mut out = Out::new(args.common.output);
-    execute(&args.command, &client, &mut out).and(out.flush())
+    block_on(args.registry.connect(&settings, &target))?
 }
 
 fn execute(command: &Command, client: &Client, out: &mut Out) -> Outcome {
@@ -171,9 +199,14 @@ fn execute(command: &Command, client: &Client, out: &mut Out) -> Outcome {
                 format!("{verb} version(s) {} of {subject}.", cell(Some(&versions)))
             })
         }
-        Command::Config(ConfigArgs { scope, compatibility, policy, normalize }) => {
-            let fields = json!({"compatibility": upper(compatibility), "compatibilityPolicy": upper(policy), "normalize": normalize});
-            scope.update(client, "config", "", &fields, out)
+        Command::Config(args) => {
+            let fields = json!({
+                "compatibility": upper(&args.compatibility),
+                "compatibilityPolicy": upper(&args.policy),
+                "normalize": args.normalize,
+                "validateNewSchemas": args.validate_new_schemas,
+            });
+            args.scope.update(client, "config", "", &fields, out)
         }
         Command::Mode(ModeArgs { scope, set, force }) => scope.update(
             client,
