@@ -68,6 +68,12 @@ impl Code {
 
 impl From<ottla_schema::Error> for Error {
     fn from(cause: ottla_schema::Error) -> Self {
-        error!(InvalidSchema, "Invalid schema: {cause}")
+        match cause {
+            ottla_schema::Error::Late => error!(
+                Timeout,
+                "the registry ran out of time to parse and compare the schemas; try again, and simplify them if this persists"
+            ),
+            cause => error!(InvalidSchema, "Invalid schema: {cause}"),
+        }
     }
 }

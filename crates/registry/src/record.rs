@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::model::{Entry, Object, Slot, Version};
 
+const DELETED_ID: &str = "__ottla_deleted_id_";
 const HIGHEST_ID: &str = "__ottla_highest_id";
 const REJECTED: &str = "__ottla_rejected";
 const TURN: &str = "__ottla_turn";
@@ -24,6 +25,8 @@ pub(crate) enum Key {
     ClearSubject(String),
     /// Keeps the highest id of a context after compaction has removed its schema.
     HighestId(String),
+    /// Keeps a hash of the schema that an id of a context named before its permanent deletion.
+    DeletedId(String, i32),
     /// Asks the other nodes to let the record's writer append next.
     Turn,
     Noop,
@@ -72,7 +75,10 @@ impl Key {
             ("CLEAR_SUBJECT", _) => Self::ClearSubject(subject),
             ("NOOP", (context, HIGHEST_ID)) => Self::HighestId(context.to_owned()),
             ("NOOP", (_, TURN)) => Self::Turn,
-            ("NOOP", _) => Self::Noop,
+            ("NOOP", (context, name)) => name
+                .strip_prefix(DELETED_ID)
+                .and_then(|id| id.parse().ok())
+                .map_or(Self::Noop, |id| Self::DeletedId(context.to_owned(), id)),
             (other, _) => return Err(format!("the key type {other:.100} is not supported")),
         };
         Ok((key, fields.seq))
@@ -98,6 +104,9 @@ impl Key {
             Self::DeleteSubject(subject) => of("DELETE_SUBJECT", subject),
             Self::ClearSubject(subject) => of("CLEAR_SUBJECT", subject),
             Self::HighestId(context) => of("NOOP", &subject::qualify(context, HIGHEST_ID)),
+            Self::DeletedId(context, id) => {
+                of("NOOP", &subject::qualify(context, &format!("{DELETED_ID}{id}")))
+            }
             Self::Turn => of("NOOP", TURN),
             Self::Noop => of("NOOP", ""),
         })
@@ -105,7 +114,7 @@ impl Key {
 }
 
 impl Record {
-    fn new(key: &Key, value: &impl Serialize) -> Self {
+    pub(crate) fn new(key: &Key, value: &impl Serialize) -> Self {
         Self { key: key.encode(), value: Some(to_json(value)) }
     }
 

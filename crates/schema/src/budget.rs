@@ -1,6 +1,7 @@
 //! Bounds the time, memory and stack that one parse or check may use.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 /// The estimated memory of one schema with its references, and of one check.
 const MEMORY_BYTES_MAX: usize = 32 << 20;
@@ -12,13 +13,19 @@ const CLOCK_INTERVAL: u32 = 256;
 /// Why a schema was rejected, or a check has no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The schema is invalid, or exceeds a limit.
+    /// The schema is invalid.
     #[error("{0}")]
     Invalid(String),
     /// The caller's time limit has passed.
     #[error("parsing and checking the schemas takes too long; simplify the schema")]
     Late,
+    /// The schema may be valid, but exceeds a limit.
+    #[error("{0}")]
+    Limit(String),
 }
+
+/// The rules for new schemas that a schema breaks: the name of each, and the message for its first violation.
+pub type Violations = BTreeMap<String, String>;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -26,7 +33,12 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 macro_rules! reject {
     ($($message:tt)+) => { return Err($crate::Error::Invalid(format!($($message)+)).into()) };
 }
-pub(crate) use reject;
+
+/// Returns [`Error::Limit`] from the function.
+macro_rules! exceed {
+    ($($message:tt)+) => { return Err($crate::Error::Limit(format!($($message)+)).into()) };
+}
+pub(crate) use {exceed, reject};
 
 /// Returns whether the caller's time limit has passed.
 pub type IsLate<'a> = &'a dyn Fn() -> bool;
@@ -36,6 +48,7 @@ pub(crate) struct Budget<'a> {
     steps: Cell<u32>,
     bytes: Cell<usize>,
     depth: Cell<usize>,
+    violations: RefCell<Violations>,
 }
 
 /// One level of recursion, until it is dropped.
@@ -43,7 +56,27 @@ pub(crate) struct Level<'a>(&'a Cell<usize>);
 
 impl<'a> Budget<'a> {
     pub(crate) fn new(is_late: IsLate<'a>) -> Self {
-        Self { is_late, steps: Cell::new(0), bytes: Cell::new(0), depth: Cell::new(0) }
+        Self {
+            is_late,
+            steps: Cell::new(0),
+            bytes: Cell::new(0),
+            depth: Cell::new(0),
+            violations: RefCell::default(),
+        }
+    }
+
+    /// Notes a violation of a rule for new schemas. The parse continues, as it does for a stored schema.
+    pub(crate) fn report(&self, rule: &str, message: String) -> Result<()> {
+        let mut violations = self.violations.borrow_mut();
+        if !violations.contains_key(rule) {
+            self.allocate(96 + rule.len() + message.len())?;
+            violations.insert(rule.to_owned(), message);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn take_violations(&self) -> Violations {
+        self.violations.take()
     }
 
     /// Counts a small amount of work.
@@ -59,7 +92,7 @@ impl<'a> Budget<'a> {
     pub(crate) fn allocate(&self, bytes: usize) -> Result<()> {
         self.bytes.set(self.bytes.get().saturating_add(bytes));
         if self.bytes.get() > MEMORY_BYTES_MAX {
-            reject!(
+            exceed!(
                 "the schema needs more than {} MiB of memory; simplify it",
                 MEMORY_BYTES_MAX >> 20
             );
@@ -67,10 +100,14 @@ impl<'a> Budget<'a> {
         self.step()
     }
 
+    pub(crate) fn allocated_bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
     pub(crate) fn nest(&self) -> Result<Level<'_>> {
         self.step()?;
         if self.depth.get() >= DEPTH_MAX {
-            reject!("the schema's types are cyclic, or nest more than {DEPTH_MAX} levels");
+            exceed!("the schema's types are cyclic, or nest more than {DEPTH_MAX} levels");
         }
         self.depth.set(self.depth.get() + 1);
         Ok(Level(&self.depth))

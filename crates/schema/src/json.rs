@@ -7,7 +7,7 @@ use std::fmt::{self, Write};
 
 use indexmap::IndexMap;
 
-use crate::budget::{Budget, Result, reject};
+use crate::budget::{Budget, Result, exceed, reject};
 
 const NESTING_MAX: usize = 256;
 const NUMBER_BYTES_MAX: usize = 1000;
@@ -29,6 +29,8 @@ pub(crate) enum Dialect {
     /// Allows comments, and rounds fractions to doubles.
     Avro,
     Exact,
+    /// Exact, and keeps the sign of -0.0.
+    Record,
 }
 
 struct Parser<'a> {
@@ -138,7 +140,7 @@ impl fmt::Display for Json {
 impl Parser<'_> {
     fn value(&mut self, depth: usize) -> Result<Json> {
         if depth > NESTING_MAX {
-            reject!("the JSON text nests more than {NESTING_MAX} levels");
+            exceed!("the JSON text nests more than {NESTING_MAX} levels");
         }
         self.budget.allocate(128)?;
         if self.take("[") {
@@ -198,6 +200,9 @@ impl Parser<'_> {
         serde_json::from_str::<serde::de::IgnoredAny>(digits).ok()?;
         let number = match self.dialect {
             Dialect::Avro if digits.contains(['.', 'e', 'E']) => Json::double(digits.parse().ok()?),
+            Dialect::Record if digits.trim_end_matches('0') == "-0." => {
+                Json::Number(digits.to_owned())
+            }
             _ => Json::Number(decimal(digits)?),
         };
         self.rest = rest;
@@ -212,7 +217,7 @@ impl Parser<'_> {
     fn skip_space(&mut self) {
         self.rest = match self.dialect {
             Dialect::Avro => skip_comments(self.rest),
-            Dialect::Exact => self.rest.trim_ascii_start(),
+            Dialect::Exact | Dialect::Record => self.rest.trim_ascii_start(),
         };
     }
 

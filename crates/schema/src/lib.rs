@@ -8,7 +8,6 @@
 
 mod avro;
 mod budget;
-mod footprint;
 mod json;
 mod json_schema;
 #[doc(hidden)]
@@ -26,7 +25,7 @@ mod tests;
 mod verdict;
 
 #[doc(hidden)]
-pub use budget::{Error, IsLate};
+pub use budget::{Error, IsLate, Violations};
 #[doc(hidden)]
 pub use schema::{Form, Format, Origin, Policy, Schema, Sources};
 #[doc(hidden)]

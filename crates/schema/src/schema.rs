@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::budget::{Budget, IsLate, Result};
+use crate::budget::{Budget, Error, IsLate, Result, Violations};
 use crate::verdict::{Incompatibility, Stop, violation};
 use crate::{avro, json_schema, protobuf};
 
@@ -22,7 +22,8 @@ pub enum Format {
 pub struct Sources<'a> {
     /// The schema itself.
     pub text: &'a str,
-    /// The name and text of each direct or indirect reference, after those that it references itself.
+    /// The name and text of each direct or indirect reference, after those that it references itself. Of several
+    /// with one name, the caller passes only the first that a depth-first traversal meets.
     pub references: &'a [(&'a str, &'a str)],
     /// Selects how strictly `text` is validated.
     pub origin: Origin,
@@ -42,7 +43,7 @@ pub enum Origin {
 pub enum Form {
     /// The text that a registry stores.
     Canonical,
-    /// The same with `normalize=true`.
+    /// The same with `normalize=true`. It reorders nothing whose order has a meaning.
     Normalized,
     /// Canonical, with the referenced Avro types inlined.
     Resolved,
@@ -62,9 +63,9 @@ pub enum Policy {
 }
 
 /// A valid schema, with its references resolved.
-pub struct Schema(Parsed);
+pub struct Schema(pub(crate) Parsed);
 
-enum Parsed {
+pub(crate) enum Parsed {
     Avro(avro::Schema),
     Json(json_schema::Schema),
     Protobuf(Box<protobuf::Schema>),
@@ -98,13 +99,56 @@ impl Form {
 impl Schema {
     /// Parses and validates a schema. It never fetches anything.
     pub fn parse(format: Format, sources: Sources<'_>, is_late: IsLate<'_>) -> Result<Self> {
+        let (schema, mut violations) = Self::parse_with_violations(format, sources, is_late)?;
+        violations.pop_first().map_or(Ok(schema), |(_, message)| Err(Error::Invalid(message)))
+    }
+
+    /// Accepts whatever [`Origin::Stored`] accepts, and returns the further rules of the origin that the schema breaks.
+    pub fn parse_with_violations(
+        format: Format,
+        sources: Sources<'_>,
+        is_late: IsLate<'_>,
+    ) -> Result<(Self, Violations)> {
         let budget = &Budget::new(is_late);
+        Ok((Self::parse_within(format, sources, budget)?, budget.take_violations()))
+    }
+
+    pub(crate) fn parse_within(
+        format: Format,
+        sources: Sources<'_>,
+        budget: &Budget<'_>,
+    ) -> Result<Self> {
         let sources = Sources { text: sources.text.trim_start_matches('\u{feff}'), ..sources };
         Ok(Self(match format {
             Format::Avro => Parsed::Avro(avro::parse(sources, budget)?),
             Format::Json => Parsed::Json(json_schema::parse(sources, budget)?),
             Format::Protobuf => Parsed::Protobuf(protobuf::Schema::parse(sources, budget)?.into()),
         }))
+    }
+
+    /// Replaces the explicit entry types in a Protobuf text with maps, although that renumbers the later messages.
+    /// Confluent's Java serializer, which sends such texts, skips these types when it requests normalization. The
+    /// clients that send descriptors always count them.
+    pub fn drop_map_entries(&mut self) {
+        if let Parsed::Protobuf(schema) = &mut self.0 {
+            schema.drop_map_entries();
+        }
+    }
+
+    /// [`Form::Comparable`] with the custom options of a Protobuf descriptor, which all forms omit. `None` for other
+    /// schemas, and if the options cannot be decoded.
+    pub fn print_with_custom_options(&self, is_late: IsLate<'_>) -> Result<Option<String>> {
+        let Parsed::Protobuf(schema) = &self.0 else { return Ok(None) };
+        schema.print_with_custom_options(&Budget::new(is_late))
+    }
+
+    /// Whether a name has several definitions, so that the order of the references matters.
+    pub fn is_ambiguous(&self) -> bool {
+        match &self.0 {
+            Parsed::Avro(_) => false,
+            Parsed::Json(schema) => schema.is_ambiguous,
+            Parsed::Protobuf(schema) => schema.is_ambiguous(),
+        }
     }
 
     /// Prints the schema.

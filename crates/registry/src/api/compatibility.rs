@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::lookup::Draft;
 use super::request::Selector;
-use super::{Call, Reply, resolve, settings};
-use crate::error::{Code, Result, fail};
+use super::{Call, Reply, resolve, settings, validation};
+use crate::error::{Code, Error, Result, error, fail};
 use crate::model::{Contract, Version};
 
 pub(super) fn handle(call: &Call<'_>, name: &str, number: Option<&str>) -> Result<Reply> {
@@ -24,12 +24,9 @@ pub(super) fn handle(call: &Call<'_>, name: &str, number: Option<&str>) -> Resul
         },
     };
     let problems = Draft::new(call, subject, false).and_then(|draft| {
-        check(
-            call,
-            &draft,
-            &resolve::parse(call, &draft.subject, &draft.content, draft.origin())?,
-            earlier,
-        )
+        let parsed = resolve::parse(call, &draft.subject, &draft.content, draft.origin())??;
+        validation::check(call, &draft.subject, &parsed)?;
+        check(call, &draft, &parsed.schema, earlier)
     });
     Ok(Reply::json(&match (problems, call.request.flag("verbose")) {
         (Err(error), true) if error.code == Code::InvalidSchema => {
@@ -72,7 +69,9 @@ pub(super) fn check(
             [("FORWARD", schema, old, "reader"), ("BACKWARD", old, schema, "writer")]
         {
             if !level.starts_with(skipped_by)
-                && let Some(found) = reader.check_reads(writer, policy, call.is_late)?
+                && let Some(found) = reader
+                    .check_reads(writer, policy, call.is_late)
+                    .map_err(|cause| undecided(version, cause))?
             {
                 let Incompatibility { rule, path, description } = *found;
                 problems.push(format!("{{errorType:'{rule}', description:'At #{path}, with the new schema as the {role}: {description}'}}"));
@@ -87,6 +86,18 @@ pub(super) fn check(
         }
     }
     Ok(problems)
+}
+
+/// Both schemas are valid, so a check without a verdict has reached one of the registry's limits.
+fn undecided(version: &Version, cause: ottla_schema::Error) -> Error {
+    match cause {
+        ottla_schema::Error::Late => cause.into(),
+        cause => error!(
+            Store,
+            "failed to compare the schema with {}: {cause}. To register it unchecked, set the compatibility level to NONE",
+            version.slot
+        ),
+    }
 }
 
 /// A field that the property `confluent:reserved` lists must stay unused and reserved.

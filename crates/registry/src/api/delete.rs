@@ -98,7 +98,11 @@ pub(super) fn purge(call: &Call<'_>, versions: &[&Version]) -> Result<Vec<Record
     let tombstones = versions
         .iter()
         .flat_map(|version| call.state.tombstones(&Key::Schema(version.slot.clone())));
-    Ok(highest.into_iter().chain(tombstones).collect())
+    Ok(highest
+        .into_iter()
+        .chain(call.state.deleted_id_records(versions))
+        .chain(tombstones)
+        .collect())
 }
 
 fn settings_tombstones(call: &Call<'_>, subject: &str) -> Vec<Record> {

@@ -1,14 +1,14 @@
 //! Finds the schema of a request among the versions of a subject.
 
-use ottla_schema::{Form, Origin, Schema};
-use ottla_security::Operation;
-use sha2::{Digest, Sha256};
+use ottla_schema::{Form, Origin};
 
 use super::contract::VERSION_PROPERTY;
+use super::grant::Grant;
 use super::read::{View, render};
-use super::{Call, Reply, resolve, settings};
+use super::resolve::{self, Parsed};
+use super::{Call, Reply, equivalence, settings};
 use crate::error::{Code, Result, fail};
-use crate::model::{Content, Contract, Document, Entry, Fingerprint, Object, Version};
+use crate::model::{Content, Contract, Document, Entry, Object, Version};
 
 /// The schema of a request, for one subject.
 pub(super) struct Draft {
@@ -32,13 +32,14 @@ pub(super) struct Match<'a> {
     pub(super) is_exact: bool,
 }
 
-pub(super) fn handle(call: &Call<'_>, name: &str) -> Result<Reply> {
-    let subject = call.subject(name, Operation::Describe)?;
-    let versions = call.existing(&subject, call.request.flag("deleted"))?;
+pub(super) fn handle(call: &Call<'_>, grant: &Grant<'_>) -> Result<Reply> {
+    let subject = grant.subject.clone();
+    let mut versions = call.existing(&subject, call.request.flag("deleted"))?;
+    versions.retain(|version| grant.covers(version));
     match find(call, subject, &versions) {
         Ok(Some(found)) => render(call, found.version, found.entry(), View::Entry),
         Ok(None) => fail!(SchemaNotFound, "Schema not found"),
-        Err(error) if error.code == Code::InvalidSchema && !(call.is_late)() => {
+        Err(error) if error.code == Code::InvalidSchema => {
             fail!(SchemaNotFound, "Schema not found: {}", error.message)
         }
         Err(error) => Err(error),
@@ -60,9 +61,9 @@ fn find<'a>(
     {
         return Ok(Some(found));
     }
-    let schema = draft.parse(call, Origin::Stored)?;
+    let parsed = draft.parse(call, Origin::Stored)?;
     match draft.find_exact(&candidates) {
-        None => draft.find_equivalent(call, &schema, &candidates, &|_| Ok(true)),
+        None => equivalence::look_up(call, &draft, &parsed, &candidates),
         found => Ok(found),
     }
 }
@@ -102,7 +103,7 @@ impl Draft {
             content = Content { contract: content.contract, ..previous.clone() };
         }
         resolve::pin_references(call, &subject, &mut content, may_reference_deleted)?;
-        let config = settings::config(call.state, &subject);
+        let config = settings::config(call, &subject);
         let completed =
             content.contract.completed(previous.map(|previous| &previous.contract), &config)?;
         // An import must keep its text, and so its GUID.
@@ -120,13 +121,17 @@ impl Draft {
         }
     }
 
-    pub(super) fn parse(&mut self, call: &Call<'_>, origin: Origin) -> Result<Schema> {
-        let schema = resolve::parse(call, &self.subject, &self.content, origin)?;
-        self.content.text = schema.print(
+    pub(super) fn parse(&mut self, call: &Call<'_>, origin: Origin) -> Result<Parsed> {
+        let mut parsed = resolve::parse(call, &self.subject, &self.content, origin)??;
+        // A client does not know about the config's `normalize` when it numbers its messages.
+        if call.request.flag("normalize") {
+            parsed.schema.drop_map_entries();
+        }
+        self.content.text = parsed.schema.print(
             if self.normalizes { Form::Normalized } else { Form::Canonical },
             call.is_late,
         )?;
-        Ok(schema)
+        Ok(parsed)
     }
 
     /// The versions that fit everything but the schema itself, the best first.
@@ -165,55 +170,5 @@ impl Draft {
             .iter()
             .find(|version| is_equal(&version.content))
             .map(|version| Match { version, is_exact: true })
-    }
-
-    /// The first candidate that differs only in its spelling, and that `accepts` accepts.
-    pub(super) fn find_equivalent<'a>(
-        &self,
-        call: &Call<'_>,
-        schema: &Schema,
-        candidates: &[&'a Version],
-        accepts: &dyn Fn(&Version) -> Result<bool>,
-    ) -> Result<Option<Match<'a>>> {
-        if candidates.is_empty() {
-            return Ok(None);
-        }
-        let wanted = fingerprint(call, schema, &self.content)?;
-        for version in
-            candidates.iter().filter(|version| version.content.format == self.content.format)
-        {
-            if stored_fingerprint(call, version)? == wanted && accepts(version)? {
-                return Ok(Some(Match { version, is_exact: false }));
-            }
-        }
-        Ok(None)
-    }
-}
-
-fn fingerprint(call: &Call<'_>, schema: &Schema, content: &Content) -> Result<Fingerprint> {
-    let mut hash = Sha256::new_with_prefix(schema.print(Form::Comparable, call.is_late)?);
-    // Only Avro's text includes the referenced types.
-    if content.format != "AVRO" {
-        hash.update(crate::record::to_json(&std::collections::BTreeSet::from_iter(
-            &content.references,
-        )));
-    }
-    Ok(Some(hash.finalize().into()))
-}
-
-fn stored_fingerprint(call: &Call<'_>, version: &Version) -> Result<Fingerprint> {
-    if let Some(known) = version.fingerprint.get() {
-        return Ok(*known);
-    }
-    // All callers share the result, so it must not depend on this one's permissions.
-    let call = &Call { is_allowed: &|_, _| true, ..*call };
-    match resolve::parse_stored(call, version)
-        .and_then(|schema| fingerprint(call, &schema, &version.content))
-    {
-        Err(_) if (call.is_late)() => fail!(
-            Timeout,
-            "comparing the subject's versions takes too long; try again, which continues the work"
-        ),
-        computed => Ok(*version.fingerprint.get_or_init(|| computed.ok().flatten())),
     }
 }

@@ -1,22 +1,21 @@
 //! Registers a schema, or imports it with a given id.
 
+use ottla_schema::Schema;
 use ottla_schema::subject::{self, DEFAULT_CONTEXT};
-use ottla_schema::{Form, Origin, Schema};
 use ottla_security::Operation;
 
 use super::access::{check_name, is_context};
 use super::contract::VERSION_PROPERTY;
+use super::grant::Grant;
 use super::lookup::{Draft, Match};
 use super::read::{View, render};
-use super::{Call, Change, Reply, compatibility, resolve, settings};
+use super::{Call, Change, Reply, compatibility, equivalence, settings, validation};
 use crate::error::{Result, error, fail};
 use crate::model::{Content, Entry, Slot, Version};
 use crate::record::{Key, Record};
 
-pub(super) fn handle(call: &Call<'_>, name: &str) -> Result<Reply> {
-    let subject = call.subject(name, Operation::Write)?;
-    // The response and the errors may quote earlier versions.
-    call.authorize(Operation::Describe, &subject)?;
+pub(super) fn handle(call: &Call<'_>, grant: &Grant<'_>) -> Result<Reply> {
+    let subject = grant.subject.clone();
     check_name(&subject)?;
     if is_context(&subject) || subject.starts_with(settings::GLOBAL) {
         fail!(
@@ -28,33 +27,31 @@ pub(super) fn handle(call: &Call<'_>, name: &str) -> Result<Reply> {
     let live: Vec<_> = call.state.live_versions(&subject).collect();
     let mut draft = Draft::new(call, subject, is_import)?;
     let mut candidates = draft.candidates(&live);
-    candidates.retain(|version| draft.id.is_none_or(|id| id == version.id));
+    candidates
+        .retain(|version| grant.covers(version) && draft.id.is_none_or(|id| id == version.id));
     if let Some(found) = draft.find_exact(&candidates)
         && !draft.normalizes
     {
         return respond(call, found);
     }
-    // An inherited version may be invalid by today's rules, and its producers must still find it.
-    let (schema, invalid) = match draft.parse(call, draft.origin()) {
-        Ok(schema) => (schema, None),
-        Err(error) if candidates.is_empty() => return Err(error),
-        Err(error) => (draft.parse(call, Origin::Stored).map_err(|_| error.clone())?, Some(error)),
-    };
-    if let Some(found) = find_registered(call, &draft, &schema, candidates)? {
+    let sent = is_import.then(|| draft.content.clone());
+    let parsed = draft.parse(call, draft.origin())?;
+    if let Some(found) = equivalence::find_registered(call, &draft, &parsed, &candidates)? {
         return respond(call, found);
     }
-    invalid.map_or(Ok(()), Err)?;
+    grant.authorize_new(call, &draft.content)?;
+    validation::check(call, &draft.subject, &parsed)?;
     settings::check_writable(call.state, &draft.subject)?;
     draft.content.contract.check_rules()?;
-    let version = match (draft.id, is_import) {
-        (Some(id), true) => imported(call, draft, id)?,
-        (None, false) => evolved(call, draft, &schema, live)?,
-        (Some(_), false) => fail!(
+    let version = match (draft.id, sent) {
+        (Some(id), Some(sent)) => imported(call, draft, id, &sent)?,
+        (None, None) => evolved(call, draft, &parsed.schema, live)?,
+        (Some(_), None) => fail!(
             NotPermitted,
             "Subject '{}' is not in import mode, so a schema cannot bring its id",
             draft.subject
         ),
-        (None, true) => fail!(
+        (None, Some(_)) => fail!(
             NotPermitted,
             "Subject '{}' is in import mode, so a schema needs an id",
             draft.subject
@@ -65,35 +62,10 @@ pub(super) fn handle(call: &Call<'_>, name: &str) -> Result<Reply> {
 }
 
 fn respond(call: &Call<'_>, found: Match<'_>) -> Result<Reply> {
-    render(call, found.version, Entry { subject: None, ..found.entry() }, View::Entry)
-}
-
-/// Unlike a lookup, a registration treats another spelling as a new version. The exceptions are normalization,
-/// inlined Avro references, and the texts that another registry has printed.
-fn find_registered<'a>(
-    call: &Call<'_>,
-    draft: &Draft,
-    schema: &Schema,
-    mut candidates: Vec<&'a Version>,
-) -> Result<Option<Match<'a>>> {
-    if let Some(found) = draft.find_exact(&candidates) {
-        return Ok(Some(found));
+    if call.options.is_legacy {
+        return Ok(Reply::json(&serde_json::json!({"id": found.version.id})));
     }
-    let Content { format, references, .. } = &draft.content;
-    let may_be_inlined = |version: &Version| {
-        format == "AVRO" && references.is_empty() && !version.content.references.is_empty()
-    };
-    candidates.retain(|version| draft.normalizes || version.is_foreign || may_be_inlined(version));
-    draft.find_equivalent(call, schema, &candidates, &|version| {
-        let stored = resolve::parse_stored(call, version)?;
-        let is_equal =
-            |form| Ok(stored.print(form, call.is_late)? == schema.print(form, call.is_late)?);
-        match may_be_inlined(version) {
-            true if draft.normalizes => Ok(true),
-            true => is_equal(Form::Resolved),
-            false => is_equal(Form::Normalized),
-        }
-    })
+    render(call, found.version, Entry { subject: None, ..found.entry() }, View::Entry)
 }
 
 fn next_number(call: &Call<'_>, subject: &str) -> Result<i32> {
@@ -135,12 +107,12 @@ fn evolved(call: &Call<'_>, draft: Draft, schema: &Schema, live: Vec<&Version>) 
         .find(|other| other.slot.context() == context && other.content == version.content);
     let Some(id) = same.map(|same| same.id).or(call.state.highest_id(context).checked_add(1))
     else {
-        fail!(NotPermitted, "the context '{context}' has used all schema ids")
+        fail!(Store, "the context '{context}' has used all schema ids; use another context")
     };
     Ok(Version { id, ..version })
 }
 
-fn imported(call: &Call<'_>, draft: Draft, id: i32) -> Result<Version> {
+fn imported(call: &Call<'_>, draft: Draft, id: i32, sent: &Content) -> Result<Version> {
     // All subjects of a context share its ids.
     call.authorize(Operation::Alter, "")?;
     let number = if draft.version > 0 { draft.version } else { next_number(call, &draft.subject)? };
@@ -162,6 +134,14 @@ fn imported(call: &Call<'_>, draft: Draft, id: i32) -> Result<Version> {
             "{slot} has another schema, which records may use; delete it permanently first"
         );
     }
+    // The deleted text may have had another registry's layout.
+    let fits = |content| call.state.may_restore(slot.context(), id, content);
+    if !call.request.flag("force") && !fits(sent) && !fits(&draft.content) {
+        fail!(
+            NotPermitted,
+            "Overwrite new schema with id {id} is not permitted: records may still use the id for a schema that was permanently deleted; pass force=true to reuse it"
+        );
+    }
     Ok(Version::new(slot, id, draft.content))
 }
 
@@ -176,7 +156,10 @@ fn store(call: &Call<'_>, version: &Version) -> Result<Change> {
         .versions(&slot.subject)
         .filter(|old| old.is_deleted && old.id == *id && old.slot < *slot)
     {
-        if state.referrers(&old.slot).next().is_none() {
+        // An import copies a history, and must not shorten it.
+        if state.referrers(&old.slot).next().is_none()
+            && settings::mode(state, &slot.subject) != "IMPORT"
+        {
             records.extend(state.tombstones(&Key::Schema(old.slot.clone())));
         }
     }

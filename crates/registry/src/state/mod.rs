@@ -1,5 +1,6 @@
 //! The registry's state after some prefix of its topic. The maps are persistent, so a clone is a cheap snapshot.
 
+mod deleted_ids;
 mod repair;
 mod replay;
 
@@ -8,6 +9,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use ottla_schema::subject::{self, DEFAULT_CONTEXT};
 
+use self::deleted_ids::DeletedIds;
 pub(crate) use self::replay::Logged;
 use crate::model::{Guid, Object, Slot, Version};
 use crate::record::{Key, Record};
@@ -41,22 +43,22 @@ struct Context {
     highest_id: i32,
     /// The value of the record that keeps `highest_id`.
     saved_id: i32,
+    deleted_ids: DeletedIds,
     is_declared: bool,
 }
 
 impl State {
     /// An empty state that assigns none of the ids that this one has seen.
     pub(crate) fn emptied(&self) -> Self {
-        let empty =
-            |context: &Context| Context { highest_id: context.highest_id, ..Context::default() };
-        Self {
-            contexts: self
-                .contexts
-                .iter()
-                .map(|(name, context)| (name.clone(), empty(context)))
-                .collect(),
-            ..Self::default()
+        let mut state = Self::default();
+        for (name, context) in &self.contexts {
+            let deleted_ids = context.deleted_ids.all_unsaved();
+            state.bytes += deleted_ids.bytes();
+            let empty =
+                Context { highest_id: context.highest_id, deleted_ids, ..Context::default() };
+            state.contexts.insert(name.clone(), empty);
         }
+        state
     }
 
     /// The estimated memory.

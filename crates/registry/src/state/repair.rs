@@ -17,6 +17,11 @@ impl State {
             (stored < context.highest_id)
                 .then(|| vec![Record::highest_id(name, context.highest_id)])
         });
+        let deleted = self
+            .contexts
+            .iter()
+            .flat_map(|(name, context)| context.deleted_ids.repairs(name))
+            .map(|record| vec![record]);
         let copies = self.unsaved.values().map(|copy| vec![Record::clone(copy)]);
         let items = self
             .overruled
@@ -28,7 +33,7 @@ impl State {
             bytes += records.iter().map(Record::bytes).sum::<usize>();
             is_first || bytes < REPAIR_BYTES
         };
-        ids.chain(copies).chain(items).take_while(fits).flatten().collect()
+        ids.chain(deleted).chain(copies).chain(items).take_while(fits).flatten().collect()
     }
 
     /// The record that gives an item its current value.

@@ -70,15 +70,14 @@ impl State {
                 self.raise_highest_id(context, id);
                 self.context(context).saved_id = id;
             }
+            Key::DeletedId(context, id) => {
+                let hashes = serde_json::from_slice(record.value).map_err(invalid)?;
+                self.overruled.remove(&key);
+                let evicted = self.edit_deleted_ids(context, |ids| ids.save(*id, hashes));
+                self.overruled.extend(evicted.map(|id| Key::DeletedId(context.clone(), id)));
+            }
             Key::DeleteSubject(subject) => {
-                // Redpanda omits the version.
-                let last = document()?.version;
-                let deleted = self
-                    .live_versions(subject)
-                    .filter(|version| last == 0 || version.slot.version <= last);
-                for version in deleted.cloned().collect::<Vec<_>>() {
-                    self.insert(Version { is_deleted: true, ..version });
-                }
+                self.delete_subject(subject, document()?.version);
             }
             Key::ClearSubject(scope) => {
                 let cleared = self.in_scope(scope).into_iter().filter(|version| version.is_deleted);
@@ -95,6 +94,15 @@ impl State {
         Ok(key)
     }
 
+    /// Soft-deletes the versions up to `last`. Redpanda omits it.
+    fn delete_subject(&mut self, subject: &str, last: i32) {
+        let deleted =
+            self.live_versions(subject).filter(|version| last == 0 || version.slot.version <= last);
+        for version in deleted.cloned().collect::<Vec<_>>() {
+            self.insert(Version { is_deleted: true, ..version });
+        }
+    }
+
     fn add_spelling(&mut self, key: &Key, spelling: &[u8]) {
         let spellings = self.spellings.entry(key.clone()).or_default();
         if !spellings.iter().any(|known| known == spelling) {
@@ -107,6 +115,7 @@ impl State {
         match key {
             Key::Schema(slot) => self.remove(slot),
             Key::Context(name) => self.context(name).is_declared = false,
+            Key::DeletedId(context, id) => self.edit_deleted_ids(context, |ids| ids.forget(*id)),
             _ => self.bytes -= self.settings.remove(key).map_or(0, |old| old.1),
         }
         if let Some(mut spellings) = self.spellings.remove(key) {
@@ -152,6 +161,7 @@ impl State {
         self.remove(&version.slot);
         let (slot, version) = (version.slot.clone(), Arc::new(version));
         self.bytes += version.bytes;
+        self.edit_deleted_ids(slot.context(), |ids| ids.restore(version.id));
         self.context(slot.context()).by_id.insert((version.id, slot.clone()), Arc::clone(&version));
         self.by_guid.insert((version.guid, slot.clone()), Arc::clone(&version));
         for reference in &version.content.references {
@@ -165,6 +175,7 @@ impl State {
         let Some(version) = self.versions.remove(slot) else { return };
         self.bytes -= version.bytes;
         self.context(slot.context()).by_id.remove(&(version.id, slot.clone()));
+        self.note_removal(&version);
         self.by_guid.remove(&(version.guid, slot.clone()));
         for reference in &version.content.references {
             self.referrers.remove(&(reference.slot(slot.context()), slot.clone()));
@@ -176,7 +187,7 @@ impl State {
         context.highest_id = context.highest_id.max(id);
     }
 
-    fn context(&mut self, name: &str) -> &mut Context {
+    pub(super) fn context(&mut self, name: &str) -> &mut Context {
         self.contexts.entry(name.to_owned()).or_insert_with(|| {
             self.bytes += 10 * RECORD_BYTES + name.len();
             Context::default()

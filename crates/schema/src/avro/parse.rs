@@ -5,7 +5,7 @@ use indexmap::{IndexMap, IndexSet};
 use super::{
     Body, Definition, Field, PRIMITIVES, Properties, Schema, Type, print, split, validate,
 };
-use crate::budget::{Budget, Error, Result, reject};
+use crate::budget::{Budget, Error, Result, exceed, reject};
 use crate::json::{Dialect, Json};
 use crate::schema::Sources;
 
@@ -36,11 +36,18 @@ pub(crate) fn parse(sources: Sources<'_>, budget: &Budget<'_>) -> Result<Schema>
     for (_, text) in sources.references {
         parser.kind(&Json::parse(text, Dialect::Avro, budget)?, "")?;
     }
-    let referenced = parser.definitions.len();
+    let (referenced, repeated_by_references) = (parser.definitions.len(), parser.repeated.len());
     let root = parser.kind(&Json::parse(sources.text, Dialect::Avro, budget)?, "")?;
     let schema = Schema { root, definitions: parser.definitions, referenced };
-    for (name, second) in &parser.repeated {
-        let print = |definition| print::shallow(&schema, name, definition, budget);
+    for (index, (name, second)) in parser.repeated.iter().enumerate() {
+        let print = |definition| -> Result<Json> {
+            let mut json = print::shallow(&schema, name, definition, budget)?;
+            // As in Java, the copies of a type in two references may differ in their documentation.
+            if index < repeated_by_references {
+                remove_docs(&mut json);
+            }
+            Ok(json)
+        };
         if schema.definitions.get(name).map(print).transpose()? != Some(print(second)?) {
             reject!("the type {name} has two different definitions");
         }
@@ -135,7 +142,7 @@ impl Parser<'_> {
     fn full_name(&self, name: &str, namespace: &str) -> Result<String> {
         let (namespace, name) = name.rsplit_once('.').unwrap_or((namespace, name));
         if namespace.len() + name.len() > NAME_BYTES_MAX {
-            reject!("the full name of {name:.200} is longer than {NAME_BYTES_MAX} bytes");
+            exceed!("the full name of {name:.200} is longer than {NAME_BYTES_MAX} bytes");
         }
         self.budget.allocate(2 * namespace.len())?;
         Ok(if namespace.is_empty() { name.to_owned() } else { format!("{namespace}.{name}") })
@@ -149,11 +156,14 @@ fn enumeration(json: &Json, name: &str) -> Result<Body> {
             reject!("the enum {name} repeats the symbol {symbol:.200}");
         }
     }
-    match text(json, "default") {
-        Some(default) if !symbols.contains(&default) => {
-            reject!("the default {default:.200} is not a symbol of the enum {name}")
-        }
-        default => Ok(Body::Enum { symbols, default }),
+    Ok(Body::Enum { symbols, default: text(json, "default") })
+}
+
+fn remove_docs(json: &mut Json) {
+    let Json::Object(members) = json else { return };
+    members.shift_remove("doc");
+    if let Some(Json::Array(fields)) = members.get_mut("fields") {
+        fields.iter_mut().for_each(remove_docs);
     }
 }
 

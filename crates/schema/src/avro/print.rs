@@ -166,7 +166,9 @@ impl Printer<'_> {
     fn add_properties(&self, members: &mut Members, properties: &Properties) {
         let mut properties = properties.clone();
         if self.form == Form::Comparable {
-            properties.retain(|(key, _)| key != "avro.java.string");
+            // Avro's compiler adds this to the schema of a generated class.
+            properties
+                .retain(|(key, value)| key != "avro.java.string" || value.text() != Some("String"));
         }
         if self.form.is_normalized() {
             let rank = |key: &str| {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{Body, Schema, Type};
-use crate::budget::{Budget, Result, reject};
+use super::{Body, Schema, Type, split};
+use crate::budget::{Budget, Error, Result, reject};
 use crate::json::Json;
 use crate::schema::Origin;
 
@@ -13,27 +13,45 @@ pub(super) fn check(schema: &Schema, origin: Origin, budget: &Budget<'_>) -> Res
         if let Body::Record { fields, .. } = &definition.body {
             fields.values().try_for_each(|field| check_type(schema, &field.kind))?;
         }
-        if origin == Origin::Stored || index < schema.referenced {
-            continue;
+        if origin == Origin::New && index >= schema.referenced {
+            check_new(schema, name, &definition.body, budget)?;
         }
-        name.split('.').try_for_each(check_name)?;
-        match &definition.body {
-            Body::Fixed { .. } => {}
-            Body::Enum { symbols, .. } => {
-                symbols.iter().try_for_each(|symbol| check_name(symbol))?
+    }
+    Ok(())
+}
+
+/// The rules that older releases of Avro, or other registries, do not enforce.
+fn check_new(schema: &Schema, name: &str, body: &Body, budget: &Budget<'_>) -> Result<()> {
+    name.rsplit('.').skip(1).try_for_each(|part| check_name("namespace", part, budget))?;
+    check_name("name", split(name).1, budget)?;
+    match body {
+        Body::Fixed { .. } => {}
+        Body::Enum { symbols, default } => {
+            symbols.iter().try_for_each(|symbol| check_name("name", symbol, budget))?;
+            if let Some(default) = default.as_ref().filter(|default| !symbols.contains(*default)) {
+                budget.report(
+                    "enum default",
+                    format!("the default {default:.200} is not a symbol of the enum {name}"),
+                )?;
             }
-            Body::Record { fields, .. } => {
-                for (field_name, field) in fields {
-                    check_name(field_name)?;
-                    if let Some(default) = &field.default
-                        && !is_value(schema, &field.kind, default, budget)?
-                    {
+        }
+        Body::Record { fields, .. } => {
+            for (field_name, field) in fields {
+                check_name("name", field_name, budget)?;
+                let Some(default) = &field.default else { continue };
+                let message = match is_value(schema, &field.kind, default, budget) {
+                    Ok(true) => continue,
+                    Ok(false) => {
                         let (default, kind) = (default.to_string(), schema.label(&field.kind));
-                        reject!(
+                        format!(
                             "the default {default:.200} of {name}.{field_name:.200} is not a valid {kind}"
-                        );
+                        )
                     }
-                }
+                    // The default contains itself.
+                    Err(Error::Limit(message)) => message,
+                    Err(error) => return Err(error),
+                };
+                budget.report("default", message)?;
             }
         }
     }
@@ -60,10 +78,13 @@ fn check_type(schema: &Schema, kind: &Type) -> Result<()> {
     }
 }
 
-fn check_name(name: &str) -> Result<()> {
+fn check_name(rule: &str, name: &str, budget: &Budget<'_>) -> Result<()> {
     let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     if !is_word || !name.starts_with(|c: char| !c.is_ascii_digit()) {
-        reject!("the name \"{name:.200}\" does not match [A-Za-z_][A-Za-z0-9_]*");
+        budget.report(
+            rule,
+            format!("the name \"{name:.200}\" does not match [A-Za-z_][A-Za-z0-9_]*"),
+        )?;
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 mod compatibility;
 mod containers;
+mod meta;
 mod parse;
 mod patterns;
 mod references;
@@ -25,6 +26,8 @@ pub(crate) struct Schema {
     with_default: BTreeSet<Id>,
     /// The nodes whose type only their keywords imply. They accept the values of all other types.
     untyped: BTreeSet<Id>,
+    /// Whether a `$ref` names several subschemas. Their order then decides.
+    pub(crate) is_ambiguous: bool,
 }
 
 enum Node {
@@ -103,7 +106,7 @@ enum Additional {
 
 impl Schema {
     pub(crate) fn print(&self, form: Form) -> String {
-        if !form.is_normalized() {
+        if !form.is_normalized() || self.is_ambiguous {
             return self.document.to_string();
         }
         let mut document = self.document.clone();
@@ -163,14 +166,28 @@ impl Combination {
 
 /// A text that equal values share.
 fn identity(value: &Json) -> String {
+    let mut value = value.clone();
+    value.sort();
+    unify_numbers(&mut value);
+    value.to_string()
+}
+
+/// Gives equal numbers, such as 1 and 1.0, the same digits at every depth.
+fn unify_numbers(value: &mut Json) {
     if let (None, Some(number)) = (value.number::<i128>(), value.number::<f64>())
         && number.abs() < 1e18
     {
-        return if number.fract() == 0.0 { number.to_string() } else { format!("{number:?}") };
+        *value = Json::Number(if number.fract() == 0.0 {
+            number.to_string()
+        } else {
+            format!("{number:?}")
+        });
     }
-    let mut value = value.clone();
-    value.sort();
-    value.to_string()
+    match value {
+        Json::Array(items) => items.iter_mut().for_each(unify_numbers),
+        Json::Object(members) => members.values_mut().for_each(unify_numbers),
+        _ => {}
+    }
 }
 
 /// Allows for the rounding of decimal fractions.

@@ -50,7 +50,8 @@ struct Builder<'a> {
     ids: BTreeMap<*const Json, Id>,
     /// The subschemas whose nodes are still placeholders.
     pending: Vec<(Id, Place<'a>)>,
-    origin: Origin,
+    /// The document to which the rules for new schemas apply.
+    new_document: Option<&'a Json>,
     budget: &'a Budget<'a>,
 }
 
@@ -64,7 +65,7 @@ pub(crate) fn parse(sources: Sources<'_>, budget: &Budget<'_>) -> Result<Schema>
         .collect::<Result<Vec<_>>>()?;
     let mut index = Index::default();
     let root = index.add("", &document, budget)?;
-    for (name, other) in others.iter().rev() {
+    for (name, other) in &others {
         index.add(name, other, budget)?;
     }
     let schema = Schema {
@@ -72,13 +73,14 @@ pub(crate) fn parse(sources: Sources<'_>, budget: &Budget<'_>) -> Result<Schema>
         nodes: Vec::new(),
         with_default: BTreeSet::new(),
         untyped: BTreeSet::new(),
+        is_ambiguous: false,
     };
     let mut builder = Builder {
         schema,
         index,
         ids: BTreeMap::new(),
         pending: Vec::new(),
-        origin: sources.origin,
+        new_document: (sources.origin == Origin::New).then_some(&document),
         budget,
     };
     builder.enqueue(root)?;
@@ -88,6 +90,7 @@ pub(crate) fn parse(sources: Sources<'_>, budget: &Budget<'_>) -> Result<Schema>
         builder.schema.with_default.extend(place.json.get("default").map(|_| id));
     }
     builder.shorten_references()?;
+    builder.schema.is_ambiguous = builder.index.is_ambiguous.get();
     let schema = builder.schema;
     Ok(Schema { document, ..schema })
 }
@@ -192,14 +195,12 @@ impl<'a> Builder<'a> {
         match self.index.resolve(place, reference, self.budget)? {
             Some(target) => self.enqueue(target).map(Node::Reference),
             // Such a schema is unknown here, so it is compatible only with itself.
-            None if self.origin == Origin::Stored || reference.contains("://json-schema.org/") => {
+            None => {
+                self.report_unresolved(place, reference)?;
                 let id = self.add(Node::Const(reference.to_owned()))?;
                 self.schema.untyped.insert(id);
                 Ok(Node::Reference(id))
             }
-            None => reject!(
-                "the $ref {reference:.200} is in neither the schema nor its references, and is never fetched"
-            ),
         }
     }
 
@@ -230,7 +231,7 @@ impl<'a> Builder<'a> {
             "boolean" => Node::Boolean,
             "string" => {
                 let pattern = read(json, "pattern", Json::text)?;
-                pattern.map_or(Ok(()), |pattern| self.check_pattern(pattern))?;
+                pattern.map_or(Ok(()), |pattern| self.check_pattern(place, pattern))?;
                 Node::String {
                     length: bounds(json, "minLength", "maxLength")?,
                     pattern: pattern.map(str::to_owned),
@@ -256,7 +257,7 @@ impl<'a> Builder<'a> {
             dependent_names: BTreeMap::new(),
             dependent_schemas: BTreeMap::new(),
         };
-        object.patterns.keys().try_for_each(|pattern| self.check_pattern(pattern))?;
+        object.patterns.keys().try_for_each(|pattern| self.check_pattern(place, pattern))?;
         let keywords: &[&str] = if place.is_modern {
             &["dependentRequired", "dependentSchemas"]
         } else {
@@ -323,8 +324,29 @@ impl<'a> Builder<'a> {
             .collect()
     }
 
-    fn check_pattern(&self, pattern: &str) -> Result<()> {
-        if self.origin == Origin::New { patterns::check_syntax(pattern) } else { Ok(()) }
+    fn is_new(&self, place: &Place<'a>) -> bool {
+        self.new_document.is_some_and(|document| std::ptr::eq(document, place.document))
+    }
+
+    /// Each missing document or subschema is a rule of its own, so that an inherited one excuses no other.
+    fn report_unresolved(&self, place: &Place<'a>, reference: &str) -> Result<()> {
+        if !self.is_new(place) || reference.contains("://json-schema.org/") {
+            return Ok(());
+        }
+        let target = reference.split('#').next().filter(|uri| !uri.is_empty()).unwrap_or(reference);
+        let message = format!(
+            "the $ref {reference:.200} is in neither the schema nor its references, and is never fetched"
+        );
+        self.budget.report(&format!("$ref {target}"), message)
+    }
+
+    fn check_pattern(&self, place: &Place<'a>, pattern: &str) -> Result<()> {
+        if self.is_new(place)
+            && let Err(error) = patterns::check_syntax(pattern)
+        {
+            self.budget.report("pattern", error.to_string())?;
+        }
+        Ok(())
     }
 }
 

@@ -1,5 +1,6 @@
 //! Resolves a `$ref` among a schema and its declared references. Nothing is fetched.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -14,7 +15,7 @@ pub(super) struct Place<'a> {
     pub(super) json: &'a Json,
     /// Whether the draft is 2019-09 or later.
     pub(super) is_modern: bool,
-    document: &'a Json,
+    pub(super) document: &'a Json,
     /// The innermost schema with an `$id`, or else the document.
     resource: &'a Json,
     base: Rc<str>,
@@ -22,7 +23,12 @@ pub(super) struct Place<'a> {
 
 /// The documents, and the subschemas with an `$id` or an anchor, by URI.
 #[derive(Default)]
-pub(super) struct Index<'a>(BTreeMap<String, Place<'a>>);
+pub(super) struct Index<'a> {
+    /// The first place with each URI, and whether it hides a different one.
+    places: BTreeMap<String, (Place<'a>, bool)>,
+    /// Whether a `$ref` has led to a place that hides another.
+    pub(super) is_ambiguous: Cell<bool>,
+}
 
 impl<'a> Place<'a> {
     pub(super) fn child(&self, json: &'a Json, budget: &Budget<'_>) -> Result<Self> {
@@ -63,22 +69,33 @@ impl<'a> Index<'a> {
             Place { json, is_modern: false, document: json, resource: json, base: name.into() };
         let root = outer.child(json, budget)?;
         for name in [name.trim_end_matches('#').to_owned(), join("", name)] {
-            self.0.entry(name).or_insert_with(|| root.clone());
+            self.insert(name, &root);
         }
         self.add_identified(&root, budget)?;
         Ok(root)
     }
 
+    fn insert(&mut self, uri: String, place: &Place<'a>) {
+        let (first, hides) = self.places.entry(uri).or_insert_with(|| (place.clone(), false));
+        *hides = *hides || (!std::ptr::eq(first.json, place.json) && first.json != place.json);
+    }
+
+    fn get(&self, uri: &str) -> Option<&Place<'a>> {
+        let (place, hides) = self.places.get(uri)?;
+        self.is_ambiguous.set(self.is_ambiguous.get() || *hides);
+        Some(place)
+    }
+
     fn add_identified(&mut self, place: &Place<'a>, budget: &Budget<'_>) -> Result<()> {
         let Place { json, base, .. } = place;
         if std::ptr::eq(*json, place.resource) {
-            self.0.entry(base.to_string()).or_insert_with(|| place.clone());
+            self.insert(base.to_string(), place);
         }
         let anchors =
             ["$anchor", "$dynamicAnchor"].into_iter().filter_map(|key| json.get(key)?.text());
         for anchor in anchors.chain(id(json).and_then(|id| id.strip_prefix('#'))) {
             budget.allocate(base.len())?;
-            self.0.entry(format!("{base}#{anchor}")).or_insert_with(|| place.clone());
+            self.insert(format!("{base}#{anchor}"), place);
         }
         let members = json.members().into_iter().flat_map(|members| members.values());
         for inner in members.chain(json.items().unwrap_or_default()) {
@@ -95,9 +112,12 @@ impl<'a> Index<'a> {
     ) -> Result<Option<Place<'a>>> {
         budget.allocate(from.base.len())?;
         let (uri, fragment) = reference.split_once('#').unwrap_or((reference, ""));
-        let names =
-            [&*join(&from.base, uri), uri, &*join("", uri), reference].map(|name| self.0.get(name));
-        let found = if uri.is_empty() { Some(from) } else { names.into_iter().flatten().next() };
+        let find = || {
+            [&*join(&from.base, uri), uri, &*join("", uri), reference]
+                .into_iter()
+                .find_map(|name| self.get(name))
+        };
+        let found = if uri.is_empty() { Some(from) } else { find() };
         let Some(found) = found else { return Ok(None) };
         let fragment = percent_decode_str(fragment).decode_utf8_lossy();
         if fragment.is_empty() || fragment.starts_with('/') {
@@ -108,7 +128,7 @@ impl<'a> Index<'a> {
                 }
             }
         }
-        Ok(self.0.get(&format!("{}#{fragment}", found.base)).cloned())
+        Ok(self.get(&format!("{}#{fragment}", found.base)).cloned())
     }
 }
 

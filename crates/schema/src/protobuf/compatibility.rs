@@ -65,7 +65,8 @@ pub(crate) fn check(reader: &Schema, writer: &Schema, budget: &Budget<'_>) -> Ve
 
 impl<'a> Side<'a> {
     fn new(schema: &'a Schema) -> Self {
-        let files = schema.imports.iter().map(|(_, file)| file).chain([&schema.file]);
+        // Of two imports that define a message, the first wins.
+        let files = schema.imports.iter().rev().map(|(_, file)| file).chain([&schema.file]);
         Self { schema, messages: files.flat_map(messages).collect() }
     }
 

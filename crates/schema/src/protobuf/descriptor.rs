@@ -1,27 +1,28 @@
-//! Converts a `FileDescriptorProto`, which the Python, JavaScript and .NET clients send, to a syntax tree. Like
-//! Confluent's registry, it keeps only the standard options and those of `confluent/meta.proto`.
+//! Converts a `FileDescriptorProto`, which the Python, JavaScript and .NET clients send, to a syntax tree.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use prost_reflect::{DynamicMessage, Kind, Value as Dynamic};
+use prost_reflect::{DescriptorPool, DynamicMessage, Kind, Value as Dynamic};
 
 use super::ast::{
     Constant, Enum, Extend, FIELD_NUMBER_MAX, Field, File, Import, Message, Method, Oneof, Options,
-    Reserved, Service, TypeName, Value,
+    Reserved, Service, TypeName, Value, map_entry_option,
 };
-use super::compile::built_in;
 use super::lexer::unquote;
 use crate::budget::{Budget, Error, Result, reject};
 use crate::records::protobuf_limits;
+
+const TYPE_GROUP: i64 = 10;
 
 /// A message of `descriptor.proto`. The generated types would drop the extensions in its options.
 #[derive(Clone, Copy)]
 struct Node<'a>(&'a DynamicMessage);
 
-pub(super) fn decode(bytes: &[u8], budget: &Budget<'_>) -> Result<File> {
+/// Keeps only the options that `pool` defines.
+pub(super) fn decode(bytes: &[u8], pool: &DescriptorPool, budget: &Budget<'_>) -> Result<File> {
     budget.allocate(bytes.len())?;
-    let Some(kind) = built_in()?.get_message_by_name("google.protobuf.FileDescriptorProto") else {
+    let Some(kind) = pool.get_message_by_name("google.protobuf.FileDescriptorProto") else {
         reject!("internal error: descriptor.proto is missing")
     };
     let invalid = |error| {
@@ -31,6 +32,7 @@ pub(super) fn decode(bytes: &[u8], budget: &Budget<'_>) -> Result<File> {
     };
     let decoded = protobuf_limits::Budget::new().decode(kind, bytes, 0).map_err(invalid)?;
     let node = Node(&decoded);
+    node.children("message_type").try_for_each(Node::check_groups)?;
     let indexes =
         |field| node.list(field).iter().filter_map(Dynamic::as_i32).collect::<BTreeSet<_>>();
     let modifiers =
@@ -133,6 +135,29 @@ impl<'a> Node<'a> {
             }
         }
         message
+    }
+
+    /// A stored text numbers its groups after its messages, while the client numbers them as the descriptor does.
+    fn check_groups(self) -> Result<()> {
+        let groups: BTreeSet<_> = self
+            .children("field")
+            .chain(self.children("extension"))
+            .filter(|field| field.number("type") == TYPE_GROUP)
+            .filter_map(|field| field.text("type_name").rsplit('.').next().map(str::to_owned))
+            .collect();
+        let mut follows_group = false;
+        for nested in self.children("nested_type") {
+            let name = nested.text("name");
+            if groups.contains(&name) {
+                follows_group = true;
+            } else if follows_group && !nested.options().contains(&map_entry_option()) {
+                reject!(
+                    "the nested message {name:.200} follows a group, so its records would be read as another message; declare it before the groups"
+                );
+            }
+            nested.check_groups()?;
+        }
+        Ok(())
     }
 
     /// A group takes its body out of `siblings`.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::ast::{FIELD_NUMBER_MAX, File, Message, SCALARS, TypeName};
 use super::compile::built_in;
-use crate::budget::{Budget, Result, reject};
+use crate::budget::{Budget, Result, exceed};
 use crate::schema::Origin;
 
 const FULL_NAME_BYTES_MAX: usize = 2048;
@@ -21,7 +21,11 @@ pub(super) enum Symbol {
 
 /// The types and extensions of a schema and its references, by absolute name.
 #[derive(Default)]
-pub(super) struct Symbols(BTreeMap<String, Symbol>);
+pub(super) struct Symbols {
+    by_name: BTreeMap<String, Symbol>,
+    /// Whether a name is declared twice.
+    pub(super) is_ambiguous: bool,
+}
 
 pub(super) struct Linker<'a> {
     pub(super) symbols: &'a Symbols,
@@ -36,11 +40,11 @@ impl Symbols {
         while let Some((scope, message)) = pending.pop() {
             let mut declare = |name: &str, symbol| -> Result<String> {
                 if scope.len() + name.len() > FULL_NAME_BYTES_MAX {
-                    reject!("the full name of {name} is longer than {FULL_NAME_BYTES_MAX} bytes");
+                    exceed!("the full name of {name} is longer than {FULL_NAME_BYTES_MAX} bytes");
                 }
                 budget.allocate(2 * scope.len())?;
                 let name = format!("{scope}.{name}");
-                self.0.insert(name.clone(), symbol);
+                self.is_ambiguous |= self.by_name.insert(name.clone(), symbol).is_some();
                 Ok(name)
             };
             for field in message.extends.iter().flat_map(|extend| &extend.fields) {
@@ -56,12 +60,16 @@ impl Symbols {
         Ok(())
     }
 
+    pub(super) fn has_extensions(&self) -> bool {
+        self.by_name.values().any(|symbol| *symbol == Symbol::Extension)
+    }
+
     pub(super) fn declares(&self, absolute: &str) -> bool {
-        self.0.contains_key(absolute)
+        self.by_name.contains_key(absolute)
     }
 
     pub(super) fn get(&self, absolute: &str) -> Option<Symbol> {
-        self.0.get(absolute).copied().or_else(|| {
+        self.by_name.get(absolute).copied().or_else(|| {
             let name = absolute
                 .strip_prefix('.')
                 .filter(|name| name.starts_with("google.") || name.starts_with("confluent."))?;
@@ -97,7 +105,7 @@ impl Linker<'_> {
 
     fn message(&self, scope: &str, message: &mut Message) -> Result<()> {
         if self.origin == Origin::New {
-            check_fields(message)?;
+            check_fields(message, self.budget)?;
         }
         // Normalization resolves each option in every enclosing scope.
         let mut options = 0;
@@ -129,26 +137,30 @@ impl Linker<'_> {
         self.budget.allocate(4 * scope.len())?;
         kind.absolute = self.symbols.resolve(scope, &kind.written, false);
         if kind.absolute.is_none() && self.origin == Origin::New {
-            reject!(
-                "the type {} is undefined; define it, or add a reference for its import",
-                kind.written
+            let name = &kind.written;
+            let message = format!(
+                "the type {name} is undefined; define it, or add a reference for its import"
             );
+            self.budget.report(&format!("type {name}"), message)?;
         }
         Ok(())
     }
 }
 
-fn check_fields(message: &Message) -> Result<()> {
+fn check_fields(message: &Message, budget: &Budget<'_>) -> Result<()> {
     let (mut numbers, mut names) = (BTreeSet::new(), BTreeSet::new());
     for (_, field) in message.members() {
         let (owner, name, number) = (&message.name, &field.name, field.number);
         if !(1..=FIELD_NUMBER_MAX).contains(&number) {
-            reject!(
+            let message = format!(
                 "the number {number} of {owner}.{name} is not between 1 and {FIELD_NUMBER_MAX}"
             );
+            budget.report("field number", message)?;
         }
         if !numbers.insert(number) || !names.insert(name) {
-            reject!("{owner}.{name} = {number} repeats the name or number of another field");
+            let message =
+                format!("{owner}.{name} = {number} repeats the name or number of another field");
+            budget.report("duplicate field", message)?;
         }
     }
     Ok(())

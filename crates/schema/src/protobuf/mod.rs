@@ -11,6 +11,7 @@ mod link;
 mod normalize;
 mod options;
 mod parse;
+pub(crate) mod pool;
 mod print;
 mod serialize;
 mod wire;
@@ -19,19 +20,22 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use prost_reflect::DescriptorPool;
 
 use self::ast::File;
 pub(crate) use self::compatibility::check;
 use self::link::{Linker, Symbols};
 use self::normalize::Normalizer;
-use crate::budget::{Budget, Result};
+use crate::budget::{Budget, Error, Result};
 use crate::schema::{Form, Origin, Sources};
 
 pub(crate) struct Schema {
     file: File,
-    /// The references by import path. A later one hides an earlier one.
+    /// The references by import path.
     imports: Vec<(String, File)>,
     symbols: Symbols,
+    /// The `FileDescriptorProto`, if the schema was sent as one.
+    descriptor: Option<Vec<u8>>,
 }
 
 impl Schema {
@@ -39,10 +43,8 @@ impl Schema {
         let mut symbols = Symbols::default();
         let mut load = |text: &str, origin| -> Result<File> {
             let mut file = match STANDARD.decode(text.trim_ascii()) {
-                // Parsing the printed descriptor validates its names.
-                Ok(bytes) => {
-                    parse::parse(&print::print(&descriptor::decode(&bytes, budget)?), budget)?
-                }
+                // Like Confluent's registry, keeps only the standard options and those of `confluent/meta.proto`.
+                Ok(bytes) => from_descriptor(&bytes, compile::built_in()?, budget)?,
                 Err(_) => parse::parse(text, budget)?,
             };
             symbols.add(&file, budget)?;
@@ -54,7 +56,8 @@ impl Schema {
             .iter()
             .map(|(name, text)| Ok(((*name).to_owned(), load(text, Origin::Stored)?)));
         let imports = imports.collect::<Result<_>>()?;
-        Ok(Self { file: load(sources.text, sources.origin)?, imports, symbols })
+        let descriptor = STANDARD.decode(sources.text.trim_ascii()).ok();
+        Ok(Self { file: load(sources.text, sources.origin)?, imports, symbols, descriptor })
     }
 
     pub(crate) fn print(&self, form: Form) -> Result<String> {
@@ -67,6 +70,49 @@ impl Schema {
         }
     }
 
+    pub(crate) fn print_with_custom_options(&self, budget: &Budget<'_>) -> Result<Option<String>> {
+        let symbols = &self.symbols;
+        let Some(bytes) = self.descriptor.as_ref().filter(|_| symbols.has_extensions()) else {
+            return Ok(None);
+        };
+        let mut file = match self
+            .options_pool(budget)
+            .and_then(|pool| from_descriptor(bytes, &pool, budget))
+        {
+            Err(Error::Invalid(_)) => return Ok(None),
+            file => file?,
+        };
+        Linker { symbols, origin: Origin::Stored, budget }.file(&mut file)?;
+        Ok(Some(print::print(&Normalizer { symbols, form: Form::Comparable }.file(file))))
+    }
+
+    /// The descriptors of the options that the schema can use.
+    fn options_pool(&self, budget: &Budget<'_>) -> Result<DescriptorPool> {
+        let mut pool = pool::Pool::new(self, budget)?.descriptors;
+        // The pool for records omits the built-in extensions.
+        if let Some(meta) = compile::built_in()?.get_file_by_name("confluent/meta.proto")
+            && pool.get_file_by_name(meta.name()).is_some()
+        {
+            let mut file = meta.file_descriptor_proto().clone();
+            file.name = Some("#options".to_owned());
+            file.dependency = pool.files().map(|other| other.name().to_owned()).collect();
+            file.message_type.clear();
+            pool.add_file_descriptor_proto(file)
+                .map_err(|error| Error::Invalid(error.to_string()))?;
+        }
+        Ok(pool)
+    }
+
+    pub(crate) fn drop_map_entries(&mut self) {
+        if self.descriptor.is_none() {
+            normalize::drop_map_entries(&self.file.scope(), &mut self.file.body);
+        }
+    }
+
+    pub(crate) fn is_ambiguous(&self) -> bool {
+        self.symbols.is_ambiguous
+    }
+
     pub(crate) fn field_names(&self) -> BTreeSet<&str> {
         self.file
             .body
@@ -76,4 +122,9 @@ impl Schema {
             .map(|(_, field)| &*field.name)
             .collect()
     }
+}
+
+/// Parsing the printed descriptor validates its names.
+fn from_descriptor(bytes: &[u8], pool: &DescriptorPool, budget: &Budget<'_>) -> Result<File> {
+    parse::parse(&print::print(&descriptor::decode(bytes, pool, budget)?), budget)
 }

@@ -1,12 +1,16 @@
 //! Rewrites a linked `.proto` file so that its source text and its descriptor give the same result. Messages keep
-//! their order, because records name them by index.
+//! their indexes, because records name them by index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ast::{Extend, Field, File, Message, Options, Reserved, TypeName, Value, camel_case};
 use super::lexer::integer;
 use super::link::Symbols;
+use super::serialize::entry_name;
 use crate::schema::Form;
+
+/// The longest option name that is repeated for each member of its value.
+const FLATTENED_BYTES_MAX: usize = 128;
 
 pub(super) struct Normalizer<'a> {
     pub(super) symbols: &'a Symbols,
@@ -31,7 +35,16 @@ impl Normalizer<'_> {
     }
 
     fn message(&self, scope: &str, message: &mut Message) {
-        collapse_maps(scope, message);
+        // Groups are numbered after the messages, in the order of their fields.
+        let groups = message.nested().len() - message.messages.len();
+        if groups == 0 {
+            let entries = map_entries(scope, message);
+            let last = (0..message.messages.len())
+                .rev()
+                .map_while(|at| Some((at, *entries.get(&at)?)))
+                .collect();
+            collapse_maps(message, &last);
+        }
         let mut extends = BTreeMap::<String, Vec<Field>>::new();
         for Extend { target, fields } in message.extends.drain(..) {
             extends.entry(target.resolved().to_owned()).or_default().extend(fields);
@@ -42,7 +55,9 @@ impl Normalizer<'_> {
                 .map(|(target, fields)| Extend { target: TypeName::new(target), fields }),
         );
         for fields in message.field_lists() {
-            fields.sort_by_key(|field| field.number);
+            if groups < 2 {
+                fields.sort_by_key(|field| field.number);
+            }
             for field in fields {
                 make_absolute(&mut field.kind);
                 if self.form == Form::Comparable {
@@ -51,7 +66,9 @@ impl Normalizer<'_> {
                 }
             }
         }
-        message.oneofs.sort_by_key(|oneof| oneof.fields.first().map(|field| field.number));
+        if groups < 2 {
+            message.oneofs.sort_by_key(|oneof| oneof.fields.first().map(|field| field.number));
+        }
         split_and_sort(&mut message.reserved);
         let plain = message.extension_ranges.extract_if(.., |(_, options)| options.is_empty());
         let mut plain = plain.map(|(ranges, _)| ranges).collect();
@@ -59,12 +76,8 @@ impl Normalizer<'_> {
         message.extension_ranges.extend(plain.into_iter().map(|ranges| (ranges, Options::new())));
         for enumeration in &mut message.enums {
             split_and_sort(&mut enumeration.reserved);
-            // Negative constants come last, because proto3 requires the first one to be 0.
-            // The first one is the default in proto2, so a lookup leaves it in place.
-            let sorted = enumeration
-                .constants
-                .get_mut(usize::from(self.form == Form::Comparable)..)
-                .unwrap_or_default();
+            // The first constant is the default, so it stays in place.
+            let sorted = enumeration.constants.get_mut(1..).unwrap_or_default();
             sorted.sort_by_key(|constant| (constant.number < 0, constant.number));
         }
         message.edit_options(&mut |options| self.options(scope, options));
@@ -85,8 +98,9 @@ impl Normalizer<'_> {
             normalize_value(value);
         }
         if self.form == Form::Comparable {
-            // A descriptor loses its custom options when it is registered.
-            options.retain(|(name, _)| !name.starts_with('(') || name.starts_with("(confluent."));
+            for (name, value) in merge(std::mem::take(options)) {
+                flatten(name, value, options);
+            }
         }
         options.sort_by(|(a, _), (b, _)| a.trim_start_matches('(').cmp(b.trim_start_matches('(')));
     }
@@ -101,34 +115,91 @@ fn split_and_sort(statements: &mut Vec<Vec<Reserved>>) {
     statements.extend(all.into_iter().map(|one| vec![one]));
 }
 
-/// Replaces the explicit entry types of maps with `map<K, V>`.
-fn collapse_maps(scope: &str, message: &mut Message) {
-    let entries = message.messages.iter().filter_map(|nested| {
-        Some((format!("{scope}.{}", nested.name), (&nested.name, nested.map_entry()?)))
+/// Also collapses the entry types that precede other messages.
+pub(super) fn drop_map_entries(scope: &str, message: &mut Message) {
+    collapse_maps(message, &map_entries(scope, message));
+    for nested in message.nested_mut() {
+        drop_map_entries(&format!("{scope}.{}", nested.name), nested);
+    }
+}
+
+/// The indexes of the nested messages that a compiler would generate for a map, each with the index of its field.
+fn map_entries(scope: &str, message: &Message) -> BTreeMap<usize, usize> {
+    let fields = message.fields.iter().enumerate();
+    let repeated: BTreeMap<_, _> = fields
+        .filter(|(_, field)| field.label == Some("repeated") && field.group.is_none())
+        .map(|(at, field)| (field.kind.resolved(), (at, field)))
+        .collect();
+    let is_plain = |field: &Field, name: &str, number| {
+        let json_name = ("json_name".to_owned(), Value::Text(name.into()));
+        (&*field.name, field.number) == (name, number)
+            && matches!(field.label, None | Some("optional"))
+            && field.key.is_none()
+            && field.options.iter().all(|option| *option == json_name)
+    };
+    let entries = message.messages.iter().enumerate().filter_map(|(index, nested)| {
+        let [key, value] = nested.map_entry()?;
+        let (at, field) = repeated.get(&*format!("{scope}.{}", nested.name))?;
+        let is_generated = nested.name == entry_name(field)
+            && is_plain(key, "key", 1)
+            && is_plain(value, "value", 2)
+            && nested.options.len() == 1
+            && nested.oneofs.is_empty()
+            && nested.enums.is_empty()
+            && nested.nested().is_empty();
+        is_generated.then_some((index, *at))
     });
-    let entries: BTreeMap<_, _> = entries.collect();
-    let mut collapsed = BTreeSet::new();
-    for field in message
-        .fields
-        .iter_mut()
-        .filter(|field| field.label == Some("repeated") && field.group.is_none())
-    {
-        if let Some((name, [key, value])) = entries.get(field.kind.resolved())
-            && collapsed.insert((*name).clone())
+    entries.collect()
+}
+
+/// Replaces some of the [`map_entries`] with `map<K, V>`.
+fn collapse_maps(message: &mut Message, entries: &BTreeMap<usize, usize>) {
+    for (index, nested) in std::mem::take(&mut message.messages).into_iter().enumerate() {
+        match entries.get(&index).and_then(|at| message.fields.get_mut(*at)).zip(nested.map_entry())
         {
-            (field.label, field.key, field.kind) =
-                (None, Some(key.kind.written.clone()), value.kind.clone());
+            Some((field, [key, value])) => {
+                (field.label, field.key, field.kind) =
+                    (None, Some(key.kind.written.clone()), value.kind.clone());
+            }
+            None => message.messages.push(nested),
         }
     }
-    message.messages.retain(|nested| !collapsed.contains(&nested.name));
+}
+
+/// Spells `(a) = { b: 1 }` as `(a).b = 1`.
+fn flatten(name: String, value: Value, options: &mut Options) {
+    match value {
+        Value::Map(members) if !members.is_empty() && name.len() <= FLATTENED_BYTES_MAX => {
+            for (key, value) in members {
+                flatten(format!("{name}.{key}"), value, options);
+            }
+        }
+        value => options.push((name, value)),
+    }
+}
+
+/// Sorts members, and joins those of one name in a list.
+fn merge(members: Options) -> Options {
+    let mut merged = BTreeMap::<String, Vec<Value>>::new();
+    for (key, value) in members {
+        merged.entry(key).or_default().extend(if let Value::List(items) = value {
+            items
+        } else {
+            vec![value]
+        });
+    }
+    let unwrap =
+        |values: Vec<Value>| <[Value; 1]>::try_from(values).map_or_else(Value::List, |[only]| only);
+    merged.into_iter().map(|(key, values)| (key, unwrap(values))).collect()
 }
 
 fn normalize_value(value: &mut Value) {
     match value {
         Value::Word(word) => match (integer(word), word.parse::<f64>()) {
+            (_, Ok(number)) if number == 0.0 => *word = number.to_string(), // keeps the sign
             (Some(number), _) => *word = number.to_string(),
             (_, Ok(number)) if number.fract() == 0.0 && number.abs() < 1e15 => {
-                *word = (number + 0.0).to_string()
+                *word = number.to_string()
             }
             (_, Ok(number)) if number.is_finite() => *word = format!("{number:?}"),
             _ => {}
@@ -136,19 +207,8 @@ fn normalize_value(value: &mut Value) {
         Value::Text(_) => {}
         Value::List(items) => items.iter_mut().for_each(normalize_value),
         Value::Map(members) => {
-            let mut merged = BTreeMap::<String, Vec<Value>>::new();
-            for (key, mut value) in members.drain(..) {
-                normalize_value(&mut value);
-                merged.entry(key).or_default().extend(if let Value::List(items) = value {
-                    items
-                } else {
-                    vec![value]
-                });
-            }
-            let unwrap = |values: Vec<Value>| {
-                <[Value; 1]>::try_from(values).map_or_else(Value::List, |[only]| only)
-            };
-            members.extend(merged.into_iter().map(|(key, values)| (key, unwrap(values))));
+            members.iter_mut().for_each(|(_, value)| normalize_value(value));
+            *members = merge(std::mem::take(members));
         }
     }
 }

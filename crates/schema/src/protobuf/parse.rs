@@ -5,7 +5,7 @@ use super::ast::{
     Service, TypeName, Value,
 };
 use super::lexer::Lexer;
-use crate::budget::{Budget, Result, reject};
+use crate::budget::{Budget, Result, exceed, reject};
 
 /// The limit on open blocks. `protoc` allows 31 nested messages.
 const NESTING_MAX: usize = 40;
@@ -68,7 +68,7 @@ impl Parser<'_> {
         self.budget.allocate(128)?;
         self.depth += 1;
         if self.depth > NESTING_MAX {
-            reject!("the schema nests more than {NESTING_MAX} levels");
+            exceed!("the schema nests more than {NESTING_MAX} levels");
         }
         while !self.lexer.take(end) {
             if !self.lexer.take(";") && !self.lexer.take(",") {
@@ -251,7 +251,7 @@ impl Parser<'_> {
             }
         }
         if name.matches('.').count() > NESTING_MAX {
-            reject!("the option {name:.100} nests more than {NESTING_MAX} levels");
+            exceed!("the option {name:.100} nests more than {NESTING_MAX} levels");
         }
         self.lexer.expect("=")?;
         Ok((name, self.value()?))

@@ -160,7 +160,7 @@ impl Serializer<'_> {
     }
 }
 
-fn entry_name(map: &Field) -> String {
+pub(super) fn entry_name(map: &Field) -> String {
     camel_case(&format!("_{}_entry", map.name))
 }
 
