@@ -194,6 +194,11 @@ restore-sequences: ## drawn sequences of backups, restores, takeovers and store 
 tiered-kafka:   ## tiered topics move between Ottla and Apache Kafka with Aiven's plug-in, also in a mixed cluster
 	integration-tests/run --only tiered-kafka
 
+.PHONY: schema-collections
+schema-collections: ## registers the schemas in DIRS='a b', and round-trips generated records through the CLI and other libraries
+	SCHEMA_DIRS="$$(echo $(abspath $(DIRS)) | tr ' ' :)" integration-tests/run --only schema-collections
+	@grep -v '^PASS' .build/integration-logs/schema-collections.log
+
 .PHONY: hard-lines
 hard-lines:     ## the kafka-* tools beside Kafka's, on degraded clusters and as restricted users
 	integration-tests/run --only hard-lines

@@ -168,7 +168,7 @@ class Registry(Service):
     }
 
     def do_GET(self):
-        told = self.SCHEMAS.get(self.path)
+        told = self.SCHEMAS.get(self.path.partition("?subject=")[0])
         self.answer(200 if told else 404, told or {"error_code": 40403})
 
 

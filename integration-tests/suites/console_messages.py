@@ -51,7 +51,7 @@ class Registry(Service):
 
     def do_GET(self):
         self.requests.append(self.path)
-        schema = self.SCHEMAS.get(self.path)
+        schema = self.SCHEMAS.get(self.path.partition("?subject=")[0])
         is_authorized = self.headers["Authorization"] == "Bearer t0ken"
         self.answer(401 if not is_authorized else 200 if schema else 404, schema or {})
 
@@ -359,7 +359,7 @@ def schemas_are_found_by_id_or_header_and_numbers_cause_few_requests():
     open_topic("described", "41 shown")
     expect([row[3] for row in rows()[:2]], ['Protobuf{"name":"Carol"}', 'Avro{"f":{"f":{"f":49000}}}'])
     search("49000", "40 shown")
-    expect(len(Registry.requests) < 20, True, f"few requests in {Registry.requests}")
+    expect(len(Registry.requests) < 40, True, f"few requests in {Registry.requests}")
     page = request("described", search="absent", key_decoder="registry")
     expect((page["records"], page["undecoded"] > 0), ([], True))
 

@@ -356,7 +356,8 @@ fn public_imports_that_double_at_each_level_are_compiled() {
     };
     let schema =
         crate::protobuf::Schema::parse(sources, &crate::budget::Budget::new(&|| false)).unwrap();
-    assert_eq!(crate::protobuf::compile::pool(&schema).unwrap().all_messages().len(), 61);
+    let pool = crate::protobuf::pool::Pool::new(&schema, &crate::budget::Budget::new(&|| false));
+    assert_eq!(pool.unwrap().descriptors.all_messages().len(), 61);
 }
 
 #[test]

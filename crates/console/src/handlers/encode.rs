@@ -1,8 +1,7 @@
 //! Encodes the key or value of a record to produce, with a schema of the registry.
 
 use axum::http::StatusCode;
-use ottla_schema::IsLate;
-use ottla_schema::records::{Encoder, LookupError, Source};
+use ottla_schema::records::SchemaVersion;
 
 use super::{Context, Handled, schemas};
 use crate::error::ApiError;
@@ -24,12 +23,6 @@ pub(super) struct Encoded {
     pub(super) bytes: Option<Vec<u8>>,
     /// `SUBJECT@VERSION`; `None` for plain text and for null.
     pub(super) schema: Option<String>,
-}
-
-/// Limits the time that a schema's references take together.
-struct TimedSource<'a> {
-    source: &'a dyn Source,
-    is_late: &'a (dyn Fn() -> bool + Sync),
 }
 
 impl Field<'_> {
@@ -58,10 +51,16 @@ impl Field<'_> {
         let broker = &ctx.console.cluster.broker;
         let deadline = broker.env().monotonic().plus_millis(TIMEOUT_MS);
         let is_late = || broker.env().monotonic() >= deadline;
-        let source = TimedSource { source: schemas::source(ctx)?, is_late: &is_late };
         let message = Some(message).filter(|message| !message.is_empty());
-        let encoder = Encoder::new(&source, &found.subject, Some(found.version), message)
-            .map_err(|error| failed(schemas::lookup_failed(error)))?;
+        let encoder = SchemaVersion::fetch(
+            schemas::source(ctx)?,
+            &found.subject,
+            Some(found.version),
+            &is_late,
+        )
+        .map_err(|error| failed(schemas::lookup_failed(error)))?
+        .encoder(message)
+        .map_err(|error| failed(ApiError::bad_request(error)))?;
         let bytes = encoder.encode(text, &is_late).map_err(|error| {
             let is_word = text.starts_with(char::is_alphabetic);
             let hint = if is_word { " (a JSON string needs double quotes)" } else { "" };
@@ -71,16 +70,5 @@ impl Field<'_> {
             bytes: Some(bytes),
             schema: Some(format!("{}@{}", found.subject, found.version)),
         })
-    }
-}
-
-impl Source for TimedSource<'_> {
-    fn get(&self, path: &str, _: IsLate<'_>) -> Result<Vec<u8>, LookupError> {
-        if (self.is_late)() {
-            return Err(LookupError::Unavailable(
-                "the schema registry did not respond in time".to_owned(),
-            ));
-        }
-        self.source.get(path, self.is_late)
     }
 }

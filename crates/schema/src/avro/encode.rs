@@ -6,12 +6,15 @@ use base64::engine::general_purpose::STANDARD;
 use indexmap::IndexMap;
 use prost_reflect::prost::encoding::encode_varint;
 
+use super::logical::Logical;
 use super::{Body, Field, Properties, Schema, Type, logical};
 use crate::budget::{Budget, Result, reject};
 use crate::json::{Dialect, Json, Members};
 use crate::verdict::{Stop, Verdict, violate, violation};
 
 const RULE: &str = "INVALID_VALUE";
+/// Nested defaults can expand a small input to any size.
+const OUTPUT_BYTES_MAX: usize = 32 << 20;
 
 struct Writer<'a> {
     schema: &'a Schema,
@@ -27,7 +30,7 @@ pub(crate) fn encode(
     out: &mut Vec<u8>,
     budget: &Budget<'_>,
 ) -> Result<()> {
-    let value = Json::parse(json, Dialect::Exact, budget)?;
+    let value = Json::parse(json, Dialect::Record, budget)?;
     match violation(
         Writer { schema, out, is_in_default: false, budget }.value(&schema.root, &value),
     )? {
@@ -39,6 +42,9 @@ pub(crate) fn encode(
 impl Writer<'_> {
     fn value(&mut self, kind: &Type, value: &Json) -> Verdict {
         let _level = self.budget.nest()?;
+        if self.out.len() > OUTPUT_BYTES_MAX {
+            reject!("the record is larger than {} MiB", OUTPUT_BYTES_MAX >> 20);
+        }
         let count = match (kind, self.schema.body(kind), value) {
             (Type::Union(branches), ..) => return self.union(branches, value),
             (_, Some(Body::Record { fields, .. }), Json::Object(members)) => {
@@ -143,7 +149,7 @@ impl Writer<'_> {
                     symbols.get_index_of(value.text()?).map(|index| long(index as i64, self.out))
                 }
                 Body::Fixed { size } => {
-                    let bytes = self.bytes(&definition.properties, value, *size as usize)?;
+                    let bytes = self.bytes(&definition.properties, value, Some(*size as usize))?;
                     (bytes.len() == *size as usize).then(|| self.out.extend(bytes))
                 }
                 Body::Record { .. } => None,
@@ -175,30 +181,39 @@ impl Writer<'_> {
             "string" => sized(value.text()?.as_bytes(), self.out),
             // Confluent's serializers write a top-level value without its length.
             "bytes" if std::ptr::eq(kind, &self.schema.root) => {
-                self.out.extend(self.bytes(properties, value, 0)?)
+                self.out.extend(self.bytes(properties, value, None)?)
             }
-            "bytes" => sized(&self.bytes(properties, value, 0)?, self.out),
+            "bytes" => sized(&self.bytes(properties, value, None)?, self.out),
             _ => return None,
         }
         Some(())
     }
 
-    fn bytes(&self, properties: &Properties, value: &Json, size: usize) -> Option<Vec<u8>> {
-        match (logical::name(properties), value) {
+    fn bytes(
+        &self,
+        properties: &Properties,
+        value: &Json,
+        fixed_size: Option<usize>,
+    ) -> Option<Vec<u8>> {
+        let logical = fixed_size.map_or_else(
+            || Logical::of("bytes", properties),
+            |size| Logical::of_fixed(size, properties),
+        );
+        match (logical, value) {
             (_, Json::String(text)) if self.is_in_default => {
                 text.chars().map(|c| c.try_into().ok()).collect()
             }
-            (Some("decimal"), Json::String(text) | Json::Number(text)) => {
-                Some(logical::decimal(properties, text, size)?.0)
+            (Some(Logical::Decimal { .. }), Json::String(text) | Json::Number(text)) => {
+                Some(logical::decimal(properties, text, fixed_size.unwrap_or(0))?.0)
             }
-            (Some("big-decimal"), Json::String(text) | Json::Number(text)) => {
+            (Some(Logical::BigDecimal), Json::String(text) | Json::Number(text)) => {
                 let ((unscaled, scale), mut bytes) =
                     (logical::decimal(properties, text, 0)?, Vec::new());
                 sized(&unscaled, &mut bytes);
                 long(scale, &mut bytes);
                 Some(bytes)
             }
-            (Some("uuid"), Json::String(text)) if text.len() == 36 => {
+            (Some(Logical::Uuid), Json::String(text)) if text.len() == 36 => {
                 Some(u128::from_str_radix(&text.replace('-', ""), 16).ok()?.to_be_bytes().into())
             }
             _ => STANDARD.decode(value.text()?).ok(),

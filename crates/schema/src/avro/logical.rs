@@ -1,12 +1,58 @@
-//! Reads the readable forms of Avro's logical types. A value that would lose digits is rejected.
+//! Recognizes Avro's logical types, and parses their readable forms. A value that would lose digits is rejected.
 
 use bigdecimal::BigDecimal;
-use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
+use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, Utc};
 
 use super::Properties;
 use crate::json::Json;
 
 const SCALE_MAX: u64 = 10_000;
+
+/// A valid logical type. The specification treats an invalid one as its underlying type.
+#[derive(Clone, Copy)]
+pub(crate) enum Logical {
+    Decimal { scale: i64 },
+    BigDecimal,
+    Uuid,
+    Date,
+    Time { per_second: i64 },
+    Timestamp { per_second: i64, is_local: bool },
+}
+
+impl Logical {
+    pub(super) fn of(primitive: &str, properties: &Properties) -> Option<Self> {
+        Some(match (primitive, name(properties)?) {
+            ("bytes", "decimal") => {
+                let precision: i64 = property(properties, "precision")?.number()?;
+                let scale = property(properties, "scale").map_or(Some(0), Json::number)?;
+                (precision > 0 && (0..=precision).contains(&scale))
+                    .then_some(Self::Decimal { scale })?
+            }
+            ("bytes", "big-decimal") => Self::BigDecimal,
+            ("bytes", "uuid") => Self::Uuid,
+            ("int", "date") => Self::Date,
+            ("int", "time-millis") => Self::Time { per_second: 1000 },
+            ("long", "time-micros") => Self::Time { per_second: 1_000_000 },
+            ("long", name) => {
+                let local = name.strip_prefix("local-");
+                let per_second = match local.unwrap_or(name) {
+                    "timestamp-millis" => 1000,
+                    "timestamp-micros" => 1_000_000,
+                    "timestamp-nanos" => 1_000_000_000,
+                    _ => return None,
+                };
+                Self::Timestamp { per_second, is_local: local.is_some() }
+            }
+            _ => return None,
+        })
+    }
+
+    pub(super) fn of_fixed(size: usize, properties: &Properties) -> Option<Self> {
+        Self::of("bytes", properties).filter(|logical| {
+            matches!((logical, size), (Self::Decimal { .. }, _) | (Self::Uuid, 16))
+        })
+    }
+}
 
 fn property<'a>(properties: &'a Properties, name: &str) -> Option<&'a Json> {
     properties.iter().find(|(key, _)| key == name).map(|(_, value)| value)
@@ -25,7 +71,7 @@ pub(super) fn time(properties: &Properties, text: &str) -> Option<i64> {
     let (kind, unit) = name.rsplit_once('-')?;
     let time = match kind {
         "time" => epoch.and_time(text.parse::<NaiveTime>().ok()?).and_utc(),
-        "timestamp" => DateTime::parse_from_rfc3339(text).ok()?.to_utc(),
+        "timestamp" => text.parse::<DateTime<Utc>>().ok()?,
         "local-timestamp" => text.parse::<NaiveDateTime>().ok()?.and_utc(),
         _ => return None,
     };

@@ -3,7 +3,8 @@
 
 mod compatibility;
 mod encode;
-mod logical;
+pub(crate) mod layout;
+pub(crate) mod logical;
 mod parse;
 mod print;
 mod validate;

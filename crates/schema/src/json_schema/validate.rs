@@ -1,12 +1,12 @@
 //! Validates a record before the CLI produces it. `format`, `unevaluated*`, `minContains`, `maxContains` and dynamic
 //! references are not checked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::patterns::Patterns;
 use super::{
     Additional, Array, Bounds, Combination, Id, Node, Number, Object, ROOT, Schema, identity,
-    is_multiple,
+    is_multiple, meta,
 };
 use crate::budget::{Budget, Result, reject};
 use crate::json::{Dialect, Json, Members};
@@ -15,20 +15,24 @@ use crate::verdict::{Verdict, violate, violation};
 struct Validator<'a> {
     schema: &'a Schema,
     patterns: Patterns,
+    /// The meta-schemas so far, by `$ref`.
+    external: BTreeMap<String, Option<Schema>>,
     budget: &'a Budget<'a>,
 }
 
 pub(crate) fn validate(schema: &Schema, record: &str, budget: &Budget<'_>) -> Result<()> {
     let value = Json::parse(record, Dialect::Exact, budget)?;
-    match violation(
-        Validator { schema, patterns: Patterns::unrestricted(), budget }.value(ROOT, &value),
-    )? {
+    match violation(Validator::new(schema, budget).value(ROOT, &value))? {
         Some(found) => reject!("#{} {}", found.path, found.description),
         None => Ok(()),
     }
 }
 
-impl Validator<'_> {
+impl<'a> Validator<'a> {
+    fn new(schema: &'a Schema, budget: &'a Budget<'a>) -> Self {
+        Self { schema, patterns: Patterns::unrestricted(), external: BTreeMap::new(), budget }
+    }
+
     fn value(&mut self, id: Id, value: &Json) -> Verdict {
         let _level = self.budget.nest()?;
         let node = self.schema.node(id);
@@ -49,6 +53,11 @@ impl Validator<'_> {
                     .as_ref()
                     .map_or(Ok(true), |pattern| self.patterns.is_match(pattern, text, self.budget));
                 return require(matches?, "pattern");
+            }
+            (Node::Const(reference), _)
+                if self.schema.untyped.contains(&self.schema.target(id)) =>
+            {
+                return self.external(reference, value);
             }
             _ if self.schema.untyped.contains(&self.schema.target(id)) => true,
             (Node::Enum(values), _) => values.contains(&identity(value)),
@@ -72,6 +81,15 @@ impl Validator<'_> {
             _ => false,
         };
         require(is_valid, node.label())
+    }
+
+    /// Follows a `$ref` that the parser left unresolved. Only the meta-schemas are known.
+    fn external(&mut self, reference: &str, value: &Json) -> Verdict {
+        if !self.external.contains_key(reference) {
+            self.external.insert(reference.to_owned(), meta::find(reference, self.budget)?);
+        }
+        let Some(Some(schema)) = self.external.get(reference) else { return Ok(()) };
+        Validator::new(schema, self.budget).value(ROOT, value)
     }
 
     fn accepts(&mut self, id: Id, value: &Json) -> Result<bool> {

@@ -1,6 +1,6 @@
 //! Builds the descriptors of a schema and of the built-in files. A registry accepts unknown and missing imports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use prost_reflect::DescriptorPool;
@@ -9,12 +9,8 @@ use protox::file::{ChainFileResolver, FileResolver, GoogleFileResolver};
 
 use super::ast::{File, Import};
 use super::serialize::serialize;
-use super::wire::Wire;
 use super::{Schema, imports};
-use crate::budget::{Error, Result, reject};
-
-/// The library compares each field with each extension range, and keeps an error for each conflict.
-const RANGE_CHECKS_MAX: usize = 20_000;
+use crate::budget::{Error, Result};
 
 /// The name under which a schema is compiled, next to the files that it imports. Confluent's registry uses the same.
 pub(crate) const ROOT_FILE: &str = "default";
@@ -32,11 +28,21 @@ const GOOGLE_FILES: [&str; 11] = [
     "wrappers",
 ];
 
+/// The compiler's own copy lacks the `edition` fields.
+const API_FILE: &str = r#"syntax = "proto3"; package google.protobuf;
+    import "google/protobuf/source_context.proto"; import "google/protobuf/type.proto";
+    message Api { string name=1; repeated Method methods=2; repeated Option options=3; string version=4;
+        SourceContext source_context=5; repeated Mixin mixins=6; Syntax syntax=7; optional string edition=8; }
+    message Method { string name=1; string request_type_url=2; bool request_streaming=3; string response_type_url=4;
+        bool response_streaming=5; repeated Option options=6; Syntax syntax=7; optional string edition=8; }
+    message Mixin { string name=1; string root=2; }"#;
+
 struct BuiltInFiles;
 
 impl FileResolver for BuiltInFiles {
     fn open_file(&self, name: &str) -> Result<protox::file::File, protox::Error> {
         let (_, text) = imports::files()
+            .chain([("google/protobuf/api.proto".to_owned(), API_FILE.to_owned())])
             .find(|(known, _)| known == name)
             .ok_or_else(|| protox::Error::file_not_found(name))?;
         protox::file::File::from_source(name, &text)
@@ -47,50 +53,6 @@ impl FileResolver for BuiltInFiles {
 pub(super) fn descriptor(schema: &Schema) -> Result<Vec<u8>> {
     let file = File { imports: imports_of(schema, &schema.file)?, ..schema.file.clone() };
     Ok(serialize(ROOT_FILE, &file, &schema.symbols))
-}
-
-/// The descriptors that decode and encode the records of a schema.
-pub(crate) fn pool(schema: &Schema) -> Result<DescriptorPool> {
-    let own: Vec<_> = schema
-        .imports
-        .iter()
-        .map(|(name, file)| (if name == ROOT_FILE { "imported default" } else { name }, file))
-        .chain([(ROOT_FILE, &schema.file)])
-        .collect();
-    let (mut pending, mut files) = (Vec::new(), BTreeMap::new());
-    for (_, file) in &own {
-        pending.extend(imports_of(schema, file)?.into_iter().map(|import| import.path));
-    }
-    while let Some(path) = pending.pop() {
-        if let Some(file) = built_in()?.get_file_by_name(&path)
-            && !files.contains_key(&path)
-            && own.iter().all(|(name, _)| *name != path)
-        {
-            pending.extend(file.dependencies().map(|other| other.name().to_owned()));
-            files.insert(path, file.encode_to_vec());
-        }
-    }
-    let mut range_checks = 0;
-    for (name, file) in own {
-        // Each file imports all earlier ones, because the library takes exponential time to follow public imports.
-        let imports =
-            files.keys().map(|path| Import { modifier: "", path: path.clone() }).collect();
-        let mut file = File { imports, services: Vec::new(), ..file.clone() };
-        let mut messages = vec![&mut file.body];
-        while let Some(message) = messages.pop() {
-            message.reserved.clear();
-            message.enums.iter_mut().for_each(|enumeration| enumeration.reserved.clear());
-            range_checks += message.members().count()
-                * message.extension_ranges.iter().map(|(list, _)| list.len()).sum::<usize>();
-            messages.extend(message.nested_mut());
-        }
-        files.insert(name.to_owned(), serialize(name, &file, &schema.symbols));
-    }
-    if range_checks > RANGE_CHECKS_MAX {
-        reject!("the schema has more than {RANGE_CHECKS_MAX} pairs of fields and extension ranges");
-    }
-    DescriptorPool::decode(Wire::default().bytes(1, files.into_values()).as_ref())
-        .map_err(|error| Error::Invalid(error.to_string()))
 }
 
 /// The imports of a file that exist, and the built-in files whose types it uses without importing them.

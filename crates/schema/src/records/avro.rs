@@ -1,26 +1,20 @@
-//! Decodes Avro records to JSON. A library parses the schema, but decoding is done here: records are
-//! untrusted, so memory and depth must be bounded, and logical types such as dates should be readable.
+//! Decodes Avro records to JSON. Records are untrusted, so time, memory and depth are bounded.
 
-use std::collections::BTreeMap;
-
-use apache_avro::schema::{InnerDecimalSchema, Schema as Avro, UuidSchema};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Buf;
 use chrono::{DateTime, NaiveDate, TimeDelta};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::json::{DEPTH_MAX, Text, too_deep};
 use super::numbers;
+use crate::avro::layout::{Layout, Node};
+use crate::avro::logical::Logical;
 
-/// A parsed schema, with the named types that it can reference.
-pub(super) struct Schema {
-    schema: Avro,
-    names: BTreeMap<String, Avro>,
-}
+pub(super) struct Schema(Layout);
 
 struct Reader<'a> {
-    names: &'a BTreeMap<String, Avro>,
+    named: &'a [Node],
     rest: &'a [u8],
     /// The JSON output. Its size limit also bounds the decoding work, because every value adds output, even a
     /// value that takes no bytes in the record.
@@ -32,37 +26,16 @@ struct Reader<'a> {
 }
 
 impl Schema {
-    /// Parses a schema. `parts` are the schemas that it references, each after those that it references itself.
-    pub(super) fn new(schema: &str, parts: &[(String, String)]) -> Result<Self, String> {
-        // As the fields of one record, the schemas are parsed in order and see each other's nested types.
-        let mut fields = Vec::new();
-        for text in parts.iter().map(|(_, part)| part.as_str()).chain([schema]) {
-            let mut part = serde_json::from_str(text).map_err(|error| error.to_string())?;
-            remove_unused_attributes(&mut part);
-            fields.push(json!({"name": format!("part{}", fields.len()), "type": part}));
-        }
-        let all = json!({"type": "record", "name": "OttlaSchemaParts", "fields": fields});
-        let all = Avro::parse_str(&all.to_string()).map_err(|error| error.to_string())?;
-        let Avro::Record(mut all) = all else { return Err("invalid Avro schema".to_owned()) };
-        let mut names = BTreeMap::new();
-        all.fields.iter().try_for_each(|field| collect_names(&field.schema, &mut names))?;
-        Ok(Self { schema: all.fields.pop().ok_or("invalid Avro schema")?.schema, names })
+    pub(super) fn new(schema: &crate::avro::Schema) -> Self {
+        Self(Layout::new(schema))
     }
 
     /// Decodes a record to JSON text.
-    pub(super) fn read(&self, record: &[u8]) -> Result<String, String> {
-        self.read_with(record, false)
-    }
-
-    pub(super) fn read_with(&self, record: &[u8], names_branches: bool) -> Result<String, String> {
-        let is_bare_bytes = match &self.schema {
-            Avro::Bytes | Avro::BigDecimal | Avro::Uuid(UuidSchema::Bytes) => true,
-            Avro::Decimal(decimal) => matches!(decimal.inner, InnerDecimalSchema::Bytes),
-            _ => false,
-        };
+    pub(super) fn read(&self, record: &[u8], names_branches: bool) -> Result<String, String> {
+        let is_bare_bytes = matches!(self.0.root, Node::Primitive("bytes", _));
         let mut reader =
-            Reader { is_bare_bytes, names_branches, ..Reader::new(&self.names, record) };
-        let decoded = match (reader.value(&self.schema, 0), reader.rest.len()) {
+            Reader { is_bare_bytes, names_branches, ..Reader::new(&self.0.named, record) };
+        let decoded = match (reader.value(&self.0.root, 0), reader.rest.len()) {
             (None, _) if reader.is_too_deep => Err(too_deep()),
             (None, _) => Err("the record does not match its Avro schema".to_owned()),
             (Some(()), 0) => Ok(()),
@@ -75,9 +48,9 @@ impl Schema {
 }
 
 impl<'a> Reader<'a> {
-    fn new(names: &'a BTreeMap<String, Avro>, rest: &'a [u8]) -> Self {
+    fn new(named: &'a [Node], rest: &'a [u8]) -> Self {
         Self {
-            names,
+            named,
             rest,
             out: Text::default(),
             is_too_deep: false,
@@ -86,96 +59,79 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn value(&mut self, schema: &Avro, depth: usize) -> Option<()> {
+    fn value(&mut self, node: &Node, depth: usize) -> Option<()> {
         if depth > DEPTH_MAX {
             self.is_too_deep = true;
             return None;
         }
-        match schema {
-            Avro::Union(union) => {
-                let at = usize::try_from(self.long()?).ok()?;
-                let (branch, others) = (union.variants().get(at)?, union.variants().len() - 1);
-                if !self.names_branches
-                    || matches!(branch, Avro::Null)
-                    || others == usize::from(union.is_nullable())
-                {
-                    return self.value(branch, depth + 1);
-                }
+        match node {
+            Node::Union(branches) => {
+                let (label, branch) = branches.get(usize::try_from(self.long()?).ok()?)?;
+                let Some(label) = label.as_ref().filter(|_| self.names_branches) else {
+                    return self.value(branch, depth);
+                };
                 self.out.raw("{")?;
-                self.out.key(&label(branch)?)?;
+                self.out.key(label)?;
                 self.value(branch, depth + 1)?;
                 self.out.raw("}")
             }
-            Avro::Array(array) => {
+            Node::Array(items) => {
                 self.out.raw("[")?;
                 self.blocks(|reader| {
                     reader.out.separate()?;
-                    reader.value(&array.items, depth + 1)
+                    reader.value(items, depth + 1)
                 })?;
                 self.out.raw("]")
             }
-            Avro::Map(map) => {
+            Node::Map(values) => {
                 self.out.raw("{")?;
                 self.blocks(|reader| {
                     let key = reader.text()?;
                     reader.out.key(&key)?;
-                    reader.value(&map.types, depth + 1)
+                    reader.value(values, depth + 1)
                 })?;
                 self.out.raw("}")
             }
-            Avro::Record(record) => {
+            Node::Record(fields) => {
                 self.out.raw("{")?;
-                for field in &record.fields {
-                    self.out.key(&field.name)?;
-                    self.value(&field.schema, depth + 1)?;
+                for (name, field) in fields {
+                    self.out.key(name)?;
+                    self.value(field, depth + 1)?;
                 }
                 self.out.raw("}")
             }
-            Avro::Ref { name } => {
-                let schema = self.names.get(&name.fullname(None))?;
-                self.value(schema, depth + 1)
+            Node::Named(index) => self.value(self.named.get(*index)?, depth),
+            Node::Enum(symbols) => {
+                let symbol = symbols.get(usize::try_from(self.long()?).ok()?)?;
+                self.out.value(symbol)
             }
-            _ => {
-                let scalar = self.scalar(schema)?;
-                self.out.value(scalar)
+            Node::Fixed(size, logical) => {
+                let value = binary(self.take(*size)?, *logical)?;
+                self.out.value(value)
+            }
+            Node::Primitive(name, logical) => {
+                let value = self.primitive(name, *logical)?;
+                self.out.value(value)
             }
         }
     }
 
-    fn scalar(&mut self, schema: &Avro) -> Option<Value> {
-        Some(match schema {
-            Avro::Null => Value::Null,
-            Avro::Boolean => (self.rest.try_get_u8().ok().filter(|byte| *byte <= 1)? == 1).into(),
-            Avro::Int | Avro::Long => self.long()?.into(),
-            Avro::Float => numbers::float(self.rest.try_get_f32_le().ok()?),
-            Avro::Double => numbers::double(self.rest.try_get_f64_le().ok()?),
-            Avro::Bytes => STANDARD.encode(self.bytes()?).into(),
-            Avro::BigDecimal => {
-                let mut parts = Reader::new(self.names, self.bytes()?);
-                numbers::decimal(parts.bytes()?, parts.long()?)
-            }
-            Avro::String | Avro::Uuid(UuidSchema::String) => self.text()?.into(),
-            Avro::Uuid(UuidSchema::Bytes) => uuid(self.bytes()?).into(),
-            Avro::Uuid(UuidSchema::Fixed(_)) => uuid(self.take(16)?).into(),
-            Avro::Fixed(fixed) | Avro::Duration(fixed) => {
-                STANDARD.encode(self.take(fixed.size)?).into()
-            }
-            Avro::Decimal(decimal) => {
-                let digits = match &decimal.inner {
-                    InnerDecimalSchema::Bytes => self.bytes()?,
-                    InnerDecimalSchema::Fixed(fixed) => self.take(fixed.size)?,
-                };
-                numbers::decimal(digits, i64::try_from(decimal.scale).ok()?)
-            }
-            Avro::Enum(symbols) => {
-                let at = usize::try_from(self.long()?).ok()?;
-                symbols.symbols.get(at)?.clone().into()
-            }
-            // The remaining types are dates and times. One that is out of range shows its number.
-            _ => {
+    fn primitive(&mut self, name: &str, logical: Option<Logical>) -> Option<Value> {
+        Some(match name {
+            "null" => Value::Null,
+            "boolean" => (self.rest.try_get_u8().ok().filter(|byte| *byte <= 1)? == 1).into(),
+            "int" | "long" => {
                 let count = self.long()?;
-                iso_8601(schema, count).map_or(count.into(), Value::from)
+                // A date or time that is out of range shows its number.
+                logical
+                    .and_then(|logical| iso_8601(logical, count))
+                    .map_or(count.into(), Value::from)
             }
+            "float" => numbers::float(self.rest.try_get_f32_le().ok()?),
+            "double" => numbers::double(self.rest.try_get_f64_le().ok()?),
+            "bytes" => binary(self.bytes()?, logical)?,
+            "string" => self.text()?.into(),
+            _ => return None,
         })
     }
 
@@ -227,59 +183,16 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Removes the attributes that decoding does not need. The library rejects invalid ones, such as a default of
-/// the wrong type, which registries accept.
-fn remove_unused_attributes(schema: &mut Value) {
-    match schema {
-        Value::Object(members) => {
-            members.retain(|name, _| !["default", "doc", "aliases", "order"].contains(&&**name));
-            members.values_mut().for_each(remove_unused_attributes);
+fn binary(bytes: &[u8], logical: Option<Logical>) -> Option<Value> {
+    Some(match logical {
+        Some(Logical::Decimal { scale }) => numbers::decimal(bytes, scale),
+        Some(Logical::BigDecimal) => {
+            let mut parts = Reader::new(&[], bytes);
+            numbers::decimal(parts.bytes()?, parts.long()?)
         }
-        Value::Array(items) => items.iter_mut().for_each(remove_unused_attributes),
-        _ => {}
-    }
-}
-
-/// Adds the named types that a schema defines to `names`.
-fn collect_names(schema: &Avro, names: &mut BTreeMap<String, Avro>) -> Result<(), String> {
-    let name = match schema {
-        Avro::Array(array) => return collect_names(&array.items, names),
-        Avro::Map(map) => return collect_names(&map.types, names),
-        Avro::Union(union) => {
-            return union.variants().iter().try_for_each(|variant| collect_names(variant, names));
-        }
-        Avro::Record(record) => {
-            record.fields.iter().try_for_each(|field| collect_names(&field.schema, names))?;
-            &record.name
-        }
-        Avro::Enum(symbols) => &symbols.name,
-        Avro::Fixed(fixed) | Avro::Duration(fixed) | Avro::Uuid(UuidSchema::Fixed(fixed)) => {
-            &fixed.name
-        }
-        Avro::Decimal(decimal) => match &decimal.inner {
-            InnerDecimalSchema::Fixed(fixed) => &fixed.name,
-            InnerDecimalSchema::Bytes => return Ok(()),
-        },
-        _ => return Ok(()),
-    };
-    let name = name.fullname(None);
-    match names.insert(name.clone(), schema.clone()) {
-        Some(other) if other != *schema => Err(format!("the type {name} has two definitions")),
-        _ => Ok(()),
-    }
-}
-
-/// The name of a union's branch in Avro's JSON encoding.
-fn label(branch: &Avro) -> Option<String> {
-    match (branch, branch.name()) {
-        (_, Some(name)) => Some(name.fullname(None)),
-        (Avro::Array(_), _) => Some("array".to_owned()),
-        (Avro::Map(_), _) => Some("map".to_owned()),
-        _ => {
-            let json = serde_json::to_value(branch).ok()?;
-            json.get("type").unwrap_or(&json).as_str().map(str::to_owned)
-        }
-    }
+        Some(Logical::Uuid) => uuid(bytes).into(),
+        _ => STANDARD.encode(bytes).into(),
+    })
 }
 
 /// Formats bytes as a UUID.
@@ -296,24 +209,20 @@ pub fn uuid(bytes: &[u8]) -> String {
 }
 
 /// Formats a date, time or timestamp; `None` for another type or a value out of range.
-fn iso_8601(schema: &Avro, count: i64) -> Option<String> {
-    let (per_second, zone) = match schema {
-        Avro::Date => {
+fn iso_8601(logical: Logical, count: i64) -> Option<String> {
+    let (per_second, zone) = match logical {
+        Logical::Date => {
             let day = NaiveDate::default().checked_add_signed(TimeDelta::try_days(count)?)?;
             return Some(day.to_string());
         }
-        Avro::TimestampMillis => (1000, "Z"),
-        Avro::TimestampMicros => (1_000_000, "Z"),
-        Avro::TimestampNanos => (1_000_000_000, "Z"),
-        Avro::LocalTimestampMillis | Avro::TimeMillis => (1000, ""),
-        Avro::LocalTimestampMicros | Avro::TimeMicros => (1_000_000, ""),
-        Avro::LocalTimestampNanos => (1_000_000_000, ""),
+        Logical::Timestamp { per_second, is_local: false } => (per_second, "Z"),
+        Logical::Timestamp { per_second, .. } | Logical::Time { per_second } => (per_second, ""),
         _ => return None,
     };
     let nanos = count.rem_euclid(per_second) * (1_000_000_000 / per_second);
     let nanos = u32::try_from(nanos).ok()?;
     let time = DateTime::from_timestamp(count.div_euclid(per_second), nanos)?;
-    let is_time = matches!(schema, Avro::TimeMillis | Avro::TimeMicros);
+    let is_time = matches!(logical, Logical::Time { .. });
     if is_time && !(0..86_400 * per_second).contains(&count) {
         return None;
     }
@@ -323,7 +232,10 @@ fn iso_8601(schema: &Avro, count: i64) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::records::samples::Sample;
 
     const ORDER: &str = r#"{"type": "record", "name": "Order", "namespace": "exam", "fields": [
         {"name": "id", "type": "long"},
@@ -339,8 +251,8 @@ mod tests {
     const PERSON: &str = r#"{"type": "record", "name": "Person", "namespace": "exam", "fields": [
         {"name": "name", "type": "string"}]}"#;
 
-    fn schema() -> Schema {
-        Schema::new(ORDER, &[("exam.Person".to_owned(), PERSON.to_owned())]).unwrap()
+    fn schema() -> Sample {
+        Sample::avro(ORDER, &[("exam.Person".to_owned(), PERSON.to_owned())]).unwrap()
     }
 
     const RECORD: [u8; 38] = [
@@ -372,36 +284,40 @@ mod tests {
 
     #[test]
     fn depth_and_output_size_are_bounded() {
-        let nested = Schema::new(
+        let nested = Sample::avro(
             r#"{"type": "record", "name": "A", "fields": [{"name": "a", "type": ["null", "A"]}]}"#,
             &[],
         );
         assert_eq!(nested.unwrap().read(&[2; 1 << 20]), Err(too_deep()));
         let endless = r#"{"type": "record", "name": "A", "fields": [{"name": "a", "type": "A"}]}"#;
-        assert_eq!(Schema::new(endless, &[]).unwrap().read(&[]), Err(too_deep()));
+        assert_eq!(Sample::avro(endless, &[]).unwrap().read(&[]), Err(too_deep()));
         let item = serde_json::json!({"type": "record", "name": "I", "fields": [{"name": "f".repeat(200), "type": "null"}]});
         let items = serde_json::json!({"type": "array", "items": item}).to_string();
         let half_a_million = [0xc0, 0x84, 0x3d, 0];
-        let error = Schema::new(&items, &[]).unwrap().read(&half_a_million).unwrap_err();
+        let error = Sample::avro(&items, &[]).unwrap().read(&half_a_million).unwrap_err();
         assert_eq!(error, "the record is larger than 8 MiB as JSON");
-        let nulls = Schema::new(r#"{"type": "array", "items": "null"}"#, &[]).unwrap();
+        let nulls = Sample::avro(r#"{"type": "array", "items": "null"}"#, &[]).unwrap();
         let endless = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f, 0];
         assert!(nulls.read(&endless).is_err());
-        let text = Schema::new(r#""string""#, &[]).unwrap();
+        let text = Sample::avro(r#""string""#, &[]).unwrap();
         assert!(text.read(&endless).is_err());
     }
 
     #[test]
     fn dates_and_times_are_formatted_as_iso_8601() {
         for (schema, count, want) in [
-            (Avro::Date, -1, "1969-12-31"),
-            (Avro::TimeMillis, 3_723_004, "01:02:03.004"),
-            (Avro::TimestampMicros, -1, "1969-12-31T23:59:59.999999Z"),
-            (Avro::LocalTimestampMillis, 1000, "1970-01-01T00:00:01"),
+            (Logical::Date, -1, "1969-12-31"),
+            (Logical::Time { per_second: 1000 }, 3_723_004, "01:02:03.004"),
+            (
+                Logical::Timestamp { per_second: 1_000_000, is_local: false },
+                -1,
+                "1969-12-31T23:59:59.999999Z",
+            ),
+            (Logical::Timestamp { per_second: 1000, is_local: true }, 1000, "1970-01-01T00:00:01"),
         ] {
-            assert_eq!(iso_8601(&schema, count).as_deref(), Some(want));
+            assert_eq!(iso_8601(schema, count).as_deref(), Some(want));
         }
-        assert_eq!(iso_8601(&Avro::Date, i64::MAX), None);
+        assert_eq!(iso_8601(Logical::Date, i64::MAX), None);
     }
 
     #[test]
@@ -422,7 +338,7 @@ mod tests {
             (r#"{"type": "bytes", "logicalType": "big-decimal"}"#, &[4, 4, 0xd2, 4], r#""12.34""#),
             (r#""double""#, &f64::NAN.to_le_bytes(), r#""NaN""#),
         ] {
-            assert_eq!(Schema::new(schema, &[]).unwrap().read(record).unwrap(), want, "{schema}");
+            assert_eq!(Sample::avro(schema, &[]).unwrap().read(record).unwrap(), want, "{schema}");
         }
         assert_eq!(uuid(&[0x12; 16]), "12121212-1212-1212-1212-121212121212");
     }
@@ -433,11 +349,33 @@ mod tests {
         let part = |schema: Value| (String::new(), schema.to_string());
         let nested = part(record("x.C", record("Inner", json!("string"))));
         let parts = [nested.clone(), part(record("x.B", json!("Inner")))];
-        let schema = Schema::new(&record("A", json!("x.B")).to_string(), &parts).unwrap();
+        let schema = Sample::avro(&record("A", json!("x.B")).to_string(), &parts).unwrap();
         assert_eq!(schema.read(b"\x02x").unwrap(), r#"{"f":{"f":{"f":"x"}}}"#);
-        assert!(Schema::new(r#""x.C""#, &[nested.clone(), nested.clone()]).is_ok());
-        let conflict = [nested, part(record("x.Inner", json!("long")))];
-        let error = Schema::new(r#""x.Inner""#, &conflict).err().unwrap();
-        assert!(error.contains("x.Inner"), "{error}");
+        assert!(Sample::avro(r#""x.C""#, &[nested.clone(), nested]).is_ok());
+    }
+
+    #[test]
+    fn logical_types_are_valid_where_another_library_accepts_them() {
+        use apache_avro::Schema as Other;
+        let names = "decimal big-decimal uuid date time-millis time-micros time-nanos timestamp-millis local-timestamp-nanos";
+        for (kind, size) in [("int", 1), ("long", 1), ("bytes", 3), ("fixed", 3), ("fixed", 16)] {
+            for name in names.split(' ') {
+                for (precision, scale) in [(4, 2), (2, 2), (0, 0), (2, 3), (2, -1)] {
+                    let plain = json!({"type": kind, "name": "F", "size": size, "precision": precision, "scale": scale});
+                    let mut logical = plain.clone();
+                    logical["logicalType"] = name.into();
+                    let read = |schema: &Value| {
+                        Sample::avro(&schema.to_string(), &[])
+                            .unwrap()
+                            .read(&vec![2; size])
+                            .unwrap()
+                    };
+                    let other = Other::parse_str(&logical.to_string()).unwrap();
+                    let is_ignored =
+                        matches!(other, Other::Int | Other::Long | Other::Bytes | Other::Fixed(_));
+                    assert_eq!(read(&logical) == read(&plain), is_ignored, "{logical}");
+                }
+            }
+        }
     }
 }

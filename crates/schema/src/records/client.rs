@@ -21,6 +21,19 @@ const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 pub trait Source: Send + Sync {
     /// Returns the body for a path without a leading slash. Starts no request once `is_late` holds.
     fn get(&self, path: &str, is_late: IsLate<'_>) -> Result<Vec<u8>, LookupError>;
+
+    /// The same, but `None` for a path that does not exist. [`LookupError::Unknown`] then means that access is denied.
+    fn find(&self, path: &str, is_late: IsLate<'_>) -> Result<Option<Vec<u8>>, LookupError> {
+        match self.get(path, is_late) {
+            Err(LookupError::Unknown(_)) => Ok(None),
+            body => body.map(Some),
+        }
+    }
+
+    /// The context that the registry's URL selects.
+    fn context(&self) -> Option<String> {
+        None
+    }
 }
 
 pub struct Client {
@@ -35,6 +48,7 @@ struct Server {
     url: String,
     /// The value of the Authorization header.
     authorization: Option<String>,
+    accepts_unknown_fields: bool,
 }
 
 /// The registry's response to a lookup by id, by GUID, or by subject and version.
@@ -42,6 +56,7 @@ struct Server {
 #[serde(rename_all = "camelCase")]
 pub(super) struct SchemaResponse {
     pub(super) id: Option<i32>,
+    pub(super) subject: Option<String>,
     pub(super) schema: String,
     pub(super) schema_type: Option<String>,
     pub(super) references: Option<Vec<Reference>>,
@@ -86,6 +101,14 @@ impl Client {
         Self { servers, current: AtomicUsize::new(0), agent }
     }
 
+    /// Omits the header `Confluent-Accept-Unknown-Properties`, as older clients do.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_unknown_fields(mut self) -> Self {
+        self.servers.iter_mut().for_each(|server| server.accepts_unknown_fields = false);
+        self
+    }
+
     /// Sends any request to the first server that responds, and returns the status and the body.
     pub fn send(
         &self,
@@ -126,15 +149,30 @@ impl Client {
 impl Source for Client {
     fn get(&self, path: &str, is_late: IsLate<'_>) -> Result<Vec<u8>, LookupError> {
         self.try_each(is_late, &|server| {
-            let (status, body) = server.send(&self.agent, ("GET", path), "", SCHEMA_BYTES_MAX)?;
-            match status.as_u16() {
-                200..300 => Ok(body),
-                401 | 408 | 429 | 500.. => {
-                    Err(LookupError::Unavailable(server.describe(path, &status)))
-                }
-                _ => Err(LookupError::Unknown(server.describe(path, &status))),
-            }
+            server
+                .find(&self.agent, path)?
+                .ok_or_else(|| LookupError::Unknown(server.describe(path, &StatusCode::NOT_FOUND)))
         })
+    }
+
+    fn find(&self, path: &str, is_late: IsLate<'_>) -> Result<Option<Vec<u8>>, LookupError> {
+        self.try_each(is_late, &|server| server.find(&self.agent, path))
+    }
+
+    fn context(&self) -> Option<String> {
+        let (_, name) = self.servers.first()?.url.rsplit_once("/contexts/")?;
+        let name = percent_decode_str(name).decode_utf8_lossy();
+        let name = name.trim_matches(':');
+        Some(format!(".{}", name.strip_prefix('.').unwrap_or(name)))
+    }
+}
+
+/// Ends a series of requests, also to a source that has no time limit of its own.
+pub(super) fn check_time(is_late: IsLate<'_>) -> Result<(), LookupError> {
+    if is_late() {
+        Err(LookupError::Unavailable("the schema registry did not respond in time".to_owned()))
+    } else {
+        Ok(())
     }
 }
 
@@ -144,6 +182,7 @@ impl SchemaResponse {
         path: &str,
         is_late: IsLate<'_>,
     ) -> Result<Self, LookupError> {
+        check_time(is_late)?;
         // A parse error can quote the whole response, and failures are cached.
         let invalid = |error: serde_json::Error| {
             LookupError::Invalid(format!(
@@ -166,7 +205,17 @@ impl Server {
             Some(login) => Some(basic(login.as_bytes())),
             None => own.map(|login| basic(&percent_decode_str(login).collect::<Vec<_>>())),
         };
-        Self { url, authorization }
+        Self { url, authorization, accepts_unknown_fields: true }
+    }
+
+    fn find(&self, agent: &ureq::Agent, path: &str) -> Result<Option<Vec<u8>>, LookupError> {
+        let (status, body) = self.send(agent, ("GET", path), "", SCHEMA_BYTES_MAX)?;
+        match status.as_u16() {
+            200..300 => Ok(Some(body)),
+            404 => Ok(None),
+            401 | 408 | 429 | 500.. => Err(LookupError::Unavailable(self.describe(path, &status))),
+            _ => Err(LookupError::Unknown(self.describe(path, &status))),
+        }
     }
 
     fn describe(&self, path: &str, cause: &dyn std::fmt::Display) -> String {
@@ -188,6 +237,9 @@ impl Server {
             _ => LookupError::Unavailable(describe(&error)),
         };
         let mut request = Request::builder().method(method).uri(format!("{}/{path}", self.url));
+        if self.accepts_unknown_fields {
+            request = request.header("Confluent-Accept-Unknown-Properties", "true");
+        }
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
@@ -253,7 +305,10 @@ mod tests {
             ("https://host/a@b", None, "https://host/a@b", None),
             ("host", None, "host", None),
         ] {
-            assert_eq!(Server::new(url, login), Server { url: want.to_owned(), authorization });
+            assert_eq!(
+                Server::new(url, login),
+                Server { url: want.to_owned(), authorization, accepts_unknown_fields: true }
+            );
         }
     }
 

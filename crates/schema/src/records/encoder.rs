@@ -3,10 +3,10 @@
 use prost_reflect::MessageDescriptor;
 
 use super::client::{LookupError, SchemaResponse, Source, encode_subject};
-use super::protobuf;
-use super::registry::References;
+use super::load::{Loaded, context_of, load};
+use super::protobuf_input;
 use crate::budget::Budget;
-use crate::{Error, IsLate, Origin, Sources, avro, json_schema, subject};
+use crate::{Error, IsLate, avro, json_schema};
 
 /// Encodes the keys or the values of one schema.
 pub struct Encoder {
@@ -21,6 +21,50 @@ enum Format {
     Protobuf(MessageDescriptor),
 }
 
+/// A version of a subject, with its references.
+pub struct SchemaVersion {
+    id: i32,
+    schema: Loaded,
+}
+
+impl SchemaVersion {
+    /// Fetches a version, by default the latest.
+    pub fn fetch(
+        source: &dyn Source,
+        subject: &str,
+        version: Option<i32>,
+        is_late: IsLate<'_>,
+    ) -> Result<Self, LookupError> {
+        let version = version.map_or_else(|| "latest".to_owned(), |number| number.to_string());
+        let path = format!("subjects/{}/versions/{version}", encode_subject(subject));
+        let response = SchemaResponse::get(source, &path, is_late)?;
+        let id =
+            response.id.ok_or_else(|| LookupError::Invalid("the response has no id".to_owned()))?;
+        // The subject may be an alias of one in another context.
+        let context = response.subject.as_deref().map_or_else(
+            || context_of(source, subject),
+            |name| crate::subject::split(name).0.to_owned(),
+        );
+        Ok(Self { id, schema: load(source, &context, &response, is_late)?.0 })
+    }
+
+    /// Fails if the schema lacks the Protobuf message, which is by default the first.
+    pub fn encoder(self, message: Option<&str>) -> Result<Encoder, String> {
+        let mut prefix = [&[0][..], &self.id.to_be_bytes()].concat();
+        let format = match (self.schema, message) {
+            (Loaded::Avro(schema), None) => Format::Avro(schema),
+            (Loaded::Json(schema), None) => Format::Json(schema),
+            (Loaded::Protobuf(schema), _) => {
+                let missing =
+                    || format!("the schema has no message {:.300}", message.unwrap_or("at all"));
+                Format::Protobuf(schema.select(message, &mut prefix).ok_or_else(missing)?)
+            }
+            (_, Some(_)) => return Err("only a Protobuf schema has messages".to_owned()),
+        };
+        Ok(Encoder { prefix, format })
+    }
+}
+
 impl Encoder {
     /// Fetches a version of a subject, by default the latest. `message` selects a Protobuf message.
     pub fn new(
@@ -29,49 +73,9 @@ impl Encoder {
         version: Option<i32>,
         message: Option<&str>,
     ) -> Result<Self, LookupError> {
-        let version = version.map_or_else(|| "latest".to_owned(), |number| number.to_string());
-        let response = SchemaResponse::get(
-            source,
-            &format!("subjects/{}/versions/{version}", encode_subject(subject)),
-            &|| false,
-        )?;
-        Self::load(source, subject, response, message).map_err(LookupError::Invalid)
-    }
-
-    fn load(
-        source: &dyn Source,
-        subject: &str,
-        response: SchemaResponse,
-        message: Option<&str>,
-    ) -> Result<Self, String> {
-        let (kind, budget) =
-            (response.schema_type.as_deref().unwrap_or("AVRO"), &Budget::new(&|| false));
-        let mut prefix =
-            [&[0][..], &response.id.ok_or("the response has no id")?.to_be_bytes()].concat();
-        let mut references = References::new(source, kind, &|| false);
-        references.add(subject::split(subject).0, &response.schema, response.references)?;
-        let parts: Vec<_> =
-            references.parts.iter().map(|(name, text)| (&**name, &**text)).collect();
-        let sources =
-            Sources { text: &response.schema, references: &parts, origin: Origin::Stored };
-        let format = match (kind, message) {
-            ("AVRO", None) => {
-                Format::Avro(avro::parse(sources, budget).map_err(|error| error.to_string())?)
-            }
-            ("JSON", None) => Format::Json(
-                json_schema::parse(sources, budget).map_err(|error| error.to_string())?,
-            ),
-            ("PROTOBUF", _) => {
-                let found = protobuf::Schema::new(&response.schema, &references.parts)?
-                    .select(message, &mut prefix);
-                Format::Protobuf(found.ok_or_else(|| {
-                    format!("the schema has no message {}", message.unwrap_or("at all"))
-                })?)
-            }
-            (_, Some(_)) => return Err(format!("a schema of type {kind:.100} has no messages")),
-            (_, None) => return Err(format!("the schema type {kind:.100} is not supported")),
-        };
-        Ok(Self { prefix, format })
+        SchemaVersion::fetch(source, subject, version, &|| false)?
+            .encoder(message)
+            .map_err(LookupError::Invalid)
     }
 
     /// Fails unless `json` matches the schema.
@@ -82,8 +86,7 @@ impl Encoder {
             Format::Json(schema) => {
                 json_schema::validate(schema, json, budget).map(|()| out.extend(json.bytes()))?
             }
-            Format::Protobuf(message) => protobuf::write(message, json, &mut out)
-                .map_err(|error| Error::Invalid(error.to_string()))?,
+            Format::Protobuf(message) => protobuf_input::write(message, json, &mut out, budget)?,
         }
         Ok(out)
     }

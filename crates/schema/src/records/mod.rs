@@ -7,8 +7,11 @@ mod avro;
 mod client;
 mod encoder;
 mod json;
+mod load;
+mod locate;
 mod numbers;
 mod protobuf;
+mod protobuf_input;
 mod protobuf_json;
 pub(crate) mod protobuf_limits;
 mod registry;
@@ -23,7 +26,9 @@ use ottla_protocol::ids::Monotonic;
 
 pub use avro::uuid;
 pub use client::{Client, LookupError, Source, encode_subject};
-pub use encoder::Encoder;
+pub use encoder::{Encoder, SchemaVersion};
+use load::Loaded;
+pub use load::{REFERENCE_DEPTH_MAX, REFERENCES_MAX};
 pub use registry::Registry;
 
 /// The number of unknown ids after which a [`Reader`] that guesses stops sending requests.
@@ -53,11 +58,23 @@ pub struct Described {
 pub struct Reader<'a> {
     registry: &'a Registry,
     clock: Clock<'a>,
+    /// Selects the context of an id.
+    subject: Arc<str>,
     /// Whether the data may be in any other format. A leading zero byte is then only a hint.
     is_guessing: bool,
     names_branches: bool,
     unknown_ids: BTreeSet<SchemaId>,
 }
+
+/// The schemas that an id may stand for: one, unless several contexts fit the record equally well.
+struct Candidates {
+    schemas: Vec<Schema>,
+    contexts: Vec<String>,
+    /// The estimated memory of `schemas`.
+    bytes: usize,
+}
+
+type Decoded = Result<(&'static str, String), String>;
 
 enum Schema {
     Avro(avro::Schema),
@@ -91,13 +108,27 @@ impl fmt::Display for SchemaId {
 
 impl<'a> Reader<'a> {
     pub fn new(registry: &'a Registry, clock: Clock<'a>, is_guessing: bool) -> Self {
-        Self { registry, clock, is_guessing, names_branches: false, unknown_ids: BTreeSet::new() }
+        Self {
+            registry,
+            clock,
+            subject: "".into(),
+            is_guessing,
+            names_branches: false,
+            unknown_ids: BTreeSet::new(),
+        }
     }
 
     /// Prints `{"branch": value}` for an Avro union with several branches besides null, so that an [`Encoder`] takes the same one.
     #[must_use]
     pub fn naming_branches(self) -> Self {
         Self { names_branches: true, ..self }
+    }
+
+    /// Sets the origin of the data that follows. `part` is `key` or `value`.
+    pub fn set_topic(&mut self, topic: &str, part: &str) {
+        if self.subject.rsplit_once('-') != Some((topic, part)) {
+            self.subject = format!("{topic}-{part}").into();
+        }
     }
 
     /// Decodes a key or value; `None` if it names no schema. `header` is the value of the record's
@@ -117,7 +148,7 @@ impl<'a> Reader<'a> {
             (true, true) => UNKNOWN_NUMBERS_MAX,
         };
         let value = match self.schema(id, unknown_max) {
-            Ok(schema) => schema.read(rest, self.names_branches),
+            Ok(found) => found.read(&|schema| schema.read(rest, self.names_branches)),
             Err(LookupError::Unknown(_)) if may_be_number => return None,
             Err(error) => Err(error.into_message()),
         };
@@ -130,7 +161,7 @@ impl<'a> Reader<'a> {
             return Described { schema: None, value: Err(error.to_owned()) };
         };
         let names_branches = self.names_branches;
-        let read = |schema: Arc<Schema>| match (&*schema, indexes) {
+        let read = |schema: &Schema| match (schema, indexes) {
             (Schema::Protobuf(_), _) if data.len() + indexes.len() > DATA_BYTES_MAX => {
                 Err(too_large())
             }
@@ -139,14 +170,17 @@ impl<'a> Reader<'a> {
             _ => schema.read(data, names_branches),
         };
         let schema = self.schema(id, usize::MAX).map_err(LookupError::into_message);
-        Described { schema: Some(id), value: schema.and_then(read) }
+        Described { schema: Some(id), value: schema.and_then(|found| found.read(&read)) }
     }
 
     /// Looks up a schema. After `unknown_max` unknown ids, uses only the cache.
-    fn schema(&mut self, id: SchemaId, unknown_max: usize) -> Result<Arc<Schema>, LookupError> {
-        let found = match self.registry.cached(id, (self.clock)()) {
+    fn schema(&mut self, id: SchemaId, unknown_max: usize) -> registry::Found {
+        let key = (id, Arc::clone(&self.subject));
+        let found = match self.registry.cached(&key, (self.clock)()) {
             Some(found) => found,
-            None if self.unknown_ids.len() < unknown_max => self.registry.fetch(id, self.clock),
+            None if self.unknown_ids.len() < unknown_max || self.registry.knows(&key) => {
+                self.registry.fetch(key, self.clock)
+            }
             None => Err(LookupError::Unknown(format!(
                 "the schema was not requested, because the registry does not have the ids of \
                  {unknown_max} other records; select the schema registry decoder to request it"
@@ -160,13 +194,44 @@ impl<'a> Reader<'a> {
     }
 }
 
+impl Candidates {
+    /// Succeeds only if all schemas that can decode the record agree on its value.
+    fn read(&self, read: &dyn Fn(&Schema) -> Decoded) -> Decoded {
+        if let [only] = &self.schemas[..] {
+            return read(only);
+        }
+        let mut values = self.schemas.iter().filter_map(|schema| read(schema).ok());
+        let first = values
+            .next()
+            .ok_or("the record does not match the schema with its id in any context")?;
+        if values.all(|other| other == first) { Ok(first) } else { Err(self.ambiguity()) }
+    }
+
+    fn ambiguity(&self) -> String {
+        format!(
+            "the schema id is ambiguous between the contexts '{:.300}'; select one by appending /contexts/NAME to the registry's URL",
+            self.contexts.join("', '")
+        )
+    }
+}
+
+impl From<Loaded> for Schema {
+    fn from(loaded: Loaded) -> Self {
+        match loaded {
+            Loaded::Avro(schema) => Self::Avro(avro::Schema::new(&schema)),
+            Loaded::Protobuf(schema) => Self::Protobuf(schema),
+            Loaded::Json(_) => Self::Json,
+        }
+    }
+}
+
 impl Schema {
-    fn read(&self, data: &[u8], names_branches: bool) -> Result<(&'static str, String), String> {
+    fn read(&self, data: &[u8], names_branches: bool) -> Decoded {
         Ok(match self {
             Self::Avro(_) | Self::Protobuf(_) if data.len() > DATA_BYTES_MAX => {
                 return Err(too_large());
             }
-            Self::Avro(schema) => ("avro", schema.read_with(data, names_branches)?),
+            Self::Avro(schema) => ("avro", schema.read(data, names_branches)?),
             Self::Protobuf(schema) => ("protobuf", schema.read(data)?),
             Self::Json => ("json-schema", json::read(data)?),
         })

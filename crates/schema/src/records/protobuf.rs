@@ -1,40 +1,15 @@
-//! Converts between Protobuf records and JSON.
+//! Selects the message of a Protobuf record by its indexes or its name.
 
-use std::collections::BTreeSet;
-
-use prost_reflect::prost::Message as _;
+use prost_reflect::MessageDescriptor;
 use prost_reflect::prost::encoding::encode_varint;
-use prost_reflect::{
-    Cardinality, DescriptorPool, DynamicMessage, MessageDescriptor, ReflectMessage, Value,
-};
 
 use super::protobuf_json;
-use crate::budget::Budget;
-use crate::protobuf::compile::{ROOT_FILE, pool};
-use crate::{Origin, Sources};
+use crate::protobuf::pool::Pool;
 
 /// A compiled schema file, which may define several message types.
-pub(super) struct Schema {
-    pool: DescriptorPool,
-    /// The names of the messages that the file's text declares. Each map field adds another.
-    declared: BTreeSet<String>,
-}
+pub(super) struct Schema(pub(super) Pool);
 
 impl Schema {
-    pub(super) fn new(schema: &str, parts: &[(String, String)]) -> Result<Self, String> {
-        let words = schema.split(|c: char| !c.is_alphanumeric() && c != '_');
-        let words = words.filter(|word| !word.is_empty());
-        let declared = words.clone().zip(words.skip(1)).filter(|(word, _)| *word == "message");
-        let declared = declared.map(|(_, name)| name.to_owned()).collect();
-        let references: Vec<_> = parts.iter().map(|(name, text)| (&**name, &**text)).collect();
-        let sources = Sources { text: schema, references: &references, origin: Origin::Stored };
-        let parsed = crate::protobuf::Schema::parse(sources, &Budget::new(&|| false));
-        Ok(Self {
-            pool: parsed.and_then(|schema| pool(&schema)).map_err(|error| error.to_string())?,
-            declared,
-        })
-    }
-
     /// Decodes a record to JSON text.
     pub(super) fn read(&self, mut record: &[u8]) -> Result<String, String> {
         let message = self.message(&mut record);
@@ -44,21 +19,13 @@ impl Schema {
     }
 
     /// Reads the message indexes that precede the data: the index of a message in the file, then those of
-    /// nested messages. As in Confluent's Java serializer, they count only the messages in the text.
+    /// nested messages.
     fn message(&self, record: &mut &[u8]) -> Option<MessageDescriptor> {
         let count = varint(record).filter(|count| *count <= super::json::DEPTH_MAX)?;
         let indexes = (0..count).map(|_| varint(record)).collect::<Option<Vec<_>>>()?;
         // An empty list is the short form of `[0]`, the first message.
-        let (first, inner) = indexes.split_first().unwrap_or((&0, &[]));
-        let file = self.pool.get_file_by_name(ROOT_FILE)?;
-        let outer = file.messages().nth(*first)?;
-        inner.iter().try_fold(outer, |message, index| self.children(&message).nth(*index))
-    }
-
-    fn children(&self, parent: &MessageDescriptor) -> impl Iterator<Item = MessageDescriptor> {
-        parent
-            .child_messages()
-            .filter(|message| !message.is_map_entry() || self.declared.contains(message.name()))
+        let indexes = if indexes.is_empty() { vec![0] } else { indexes };
+        self.0.descriptors.get_message_by_name(self.0.messages.get(&indexes)?)
     }
 
     /// Finds a message by its name, by default the first one, and appends its indexes to `prefix`.
@@ -67,57 +34,16 @@ impl Schema {
         name: Option<&str>,
         prefix: &mut Vec<u8>,
     ) -> Option<MessageDescriptor> {
-        let file = self.pool.get_file_by_name(ROOT_FILE)?;
-        let in_package =
-            |name| self.pool.get_message_by_name(&format!("{}.{name}", file.package_name()));
-        let message = name.map_or_else(
-            || file.messages().next(),
-            |name| in_package(name).or(self.pool.get_message_by_name(name)),
-        )?;
-        let path = std::iter::successors(Some(message.clone()), MessageDescriptor::parent_message);
-        let indexes = path.map(|step| match step.parent_message() {
-            Some(parent) => self.children(&parent).position(|other| other == step),
-            None => file.messages().position(|other| other == step),
-        });
-        let mut indexes = indexes.collect::<Option<Vec<_>>>()?;
-        if indexes != [0] {
-            indexes.push(indexes.len());
-        }
-        indexes.into_iter().rev().for_each(|number| encode_varint(2 * number as u64, prefix));
-        Some(message)
-    }
-}
-
-/// Appends a message that is given in the standard JSON mapping.
-pub(super) fn write(
-    message: &MessageDescriptor,
-    json: &str,
-    out: &mut Vec<u8>,
-) -> Result<(), serde_json::Error> {
-    let mut input = serde_json::Deserializer::from_str(json);
-    let message = DynamicMessage::deserialize(message.clone(), &mut input)?;
-    out.extend(message.encode_to_vec());
-    match missing_field(&Value::Message(message)) {
-        Some(name) => {
-            Err(serde::de::Error::custom(format!("the required field {name} is missing")))
-        }
-        None => input.end(),
-    }
-}
-
-fn missing_field(value: &Value) -> Option<String> {
-    match value {
-        Value::List(items) => items.iter().find_map(missing_field),
-        Value::Map(entries) => entries.values().filter_map(missing_field).min(),
-        Value::Message(message) => {
-            let missing = message.descriptor().fields().find(|field| {
-                field.cardinality() == Cardinality::Required && !message.has_field(field)
-            });
-            missing
-                .map(|field| field.full_name().to_owned())
-                .or_else(|| message.fields().find_map(|(_, value)| missing_field(value)))
-        }
-        _ => None,
+        let Pool { descriptors, scope, messages } = &self.0;
+        let find = |wanted: String| messages.iter().find(|(_, name)| **name == wanted);
+        let (indexes, name) = match name {
+            Some(name) => find(format!("{scope}.{name}"))
+                .or_else(|| find(format!(".{}", name.trim_start_matches('.')))),
+            None => messages.first_key_value(),
+        }?;
+        let count = (*indexes != [0]).then_some(indexes.len());
+        count.iter().chain(indexes).for_each(|number| encode_varint(2 * *number as u64, prefix));
+        descriptors.get_message_by_name(name)
     }
 }
 
@@ -136,7 +62,8 @@ fn varint(rest: &mut &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::protobuf::compile::ROOT_FILE;
+    use crate::records::samples::Sample;
 
     const FILE: &str = r#"syntax = "proto3"; package exam;
         import "google/protobuf/timestamp.proto"; import "person.proto";
@@ -147,7 +74,7 @@ mod tests {
     #[test]
     fn a_record_is_read_by_the_message_that_it_names() {
         let parts = vec![("person.proto".to_owned(), PERSON.to_owned())];
-        let schema = Schema::new(FILE, &parts).unwrap();
+        let schema = Sample::protobuf(FILE, &parts).unwrap();
         for (record, want) in [
             (
                 &[0, 8, 7, 18, 5, 10, 3, b'B', b'o', b'b'][..],
@@ -164,11 +91,11 @@ mod tests {
         for record in [&[][..], &[4, 0], &[2, 8], &[0, 8], &[0, 18, 255, 255]] {
             assert!(schema.read(record).is_err(), "{record:?}");
         }
-        assert!(Schema::new("message", &[]).is_err());
+        assert!(Sample::protobuf("message", &[]).is_err());
     }
 
     fn read(body: &str, record: &[u8]) -> String {
-        let schema = Schema::new(&format!("syntax = 'proto3'; {body}"), &[]);
+        let schema = Sample::protobuf(&format!("syntax = 'proto3'; {body}"), &[]);
         schema.and_then(|schema| schema.read(record)).unwrap_or_else(|error| error)
     }
 
@@ -205,7 +132,7 @@ mod tests {
     fn an_import_named_like_a_common_file_does_not_replace_the_schema() {
         let root = "syntax = 'proto3'; import 'schema.proto'; message A { string a = 1; }";
         let parts = vec![("schema.proto".to_owned(), PERSON.to_owned())];
-        let schema = Schema::new(root, &parts).unwrap();
+        let schema = Sample::protobuf(root, &parts).unwrap();
         assert_eq!(schema.read(b"\0\n\x01x").unwrap(), r#"{"a":"x"}"#);
     }
 
@@ -216,7 +143,7 @@ mod tests {
                 format!("import '{name}'; message A {{ optional confluent.type.Decimal a = 1; }}");
             let parts =
                 [(name.to_owned(), "package confluent.type; message Decimal {}".to_owned())];
-            assert_eq!(Schema::new(&root, &parts).unwrap().read(&[0]).unwrap(), "{}");
+            assert_eq!(Sample::protobuf(&root, &parts).unwrap().read(&[0]).unwrap(), "{}");
         }
     }
 

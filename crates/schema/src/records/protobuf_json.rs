@@ -12,11 +12,13 @@ use serde::Serialize;
 use super::json::Text;
 use super::numbers;
 use super::protobuf_limits::Budget;
+use crate::protobuf::pool::written_name;
 
 /// The `google.protobuf` types that the library writes. None of them can contain an `Any`.
-const FORMATTED: [&str; 6] = ["Timestamp", "Duration", "FieldMask", "Struct", "ListValue", "Value"];
+pub(super) const FORMATTED: [&str; 6] =
+    ["Timestamp", "Duration", "FieldMask", "Struct", "ListValue", "Value"];
 /// The `google.protobuf` types that are written as their only field.
-const WRAPPERS: [&str; 9] = [
+pub(super) const WRAPPERS: [&str; 9] = [
     "BoolValue",
     "BytesValue",
     "DoubleValue",
@@ -77,7 +79,7 @@ impl Writer {
     fn fields(&mut self, message: &DynamicMessage, depth: usize) -> Option<()> {
         for field in message.descriptor().fields() {
             if message.has_field(&field) || !field.supports_presence() {
-                self.out.key(field.name())?;
+                self.out.key(written_name(field.name()))?;
                 self.value(&message.get_field(&field), &field.kind(), depth)?;
             }
         }
@@ -130,8 +132,10 @@ impl Writer {
                 Some(value) if value.full_name() == "google.protobuf.NULL_VALUE" => {
                     self.out.raw("null")
                 }
-                Some(value) => self.out.value(value.name()),
-                None => self.out.value(number),
+                Some(value) if !written_name(value.name()).is_empty() => {
+                    self.out.value(value.name())
+                }
+                _ => self.out.value(number),
             },
             Value::Message(message) => self.message(message, depth + 1),
             Value::List(items) => {
@@ -159,7 +163,7 @@ impl Writer {
 }
 
 /// The name of a type in the package `google.protobuf`; empty for any other type.
-fn well_known_name(descriptor: &MessageDescriptor) -> &str {
+pub(super) fn well_known_name(descriptor: &MessageDescriptor) -> &str {
     descriptor.full_name().strip_prefix("google.protobuf.").unwrap_or_default()
 }
 

@@ -1,61 +1,63 @@
-//! Fetches schemas with their references, parses them and caches them.
+//! Fetches the schemas of records, and caches them by id and subject.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_protocol::ids::Monotonic;
 use parking_lot::Mutex;
 
-use super::client::{LookupError, Reference, SchemaResponse, Source, encode_subject};
-use super::{Clock, Schema, SchemaId, avro, protobuf};
-use crate::footprint::{self, MEMORY_BYTES_MAX};
-use crate::{IsLate, subject};
+use super::client::{LookupError, SchemaResponse, Source};
+use super::load::{context_of, load};
+use super::locate::Locator;
+use super::{Candidates, Clock, Schema, SchemaId};
+use crate::IsLate;
 
 /// The maximum number of cached lookups. A full cache drops its failures or, if that is not enough, everything.
 const SCHEMAS_MAX: usize = 1000;
-/// The maximum number of schemas that one schema may reference, directly or indirectly.
-const REFERENCES_MAX: usize = 100;
-/// The time after which the lookup of one schema and its references starts no further request.
+/// The limit on the estimated memory of all cached schemas.
+const MEMORY_BYTES_MAX: usize = 64 << 20;
+/// The maximum number of schemas with which one record is decoded.
+const CANDIDATES_MAX: usize = 32;
+/// The default time after which the lookup of one schema and its references starts no further request.
 const LOOKUP_TIME_MAX_MS: i64 = 5000;
 /// How long a failure to fetch a schema is cached.
 const RETRY_BACKOFF_MS: i64 = 10_000;
+/// How long a schema is cached while the registry serves it. Another context may assign the same id later.
+const REFRESH_INTERVAL_MS: i64 = 60_000;
+
+/// An id, and the subject of the record that has it.
+pub(super) type Key = (SchemaId, Arc<str>);
+pub(super) type Found = Result<Arc<Candidates>, LookupError>;
 
 /// A Confluent-compatible schema registry, with a cache of its schemas.
 pub struct Registry {
     source: Box<dyn Source>,
+    lookup_time_max_ms: i64,
     cache: Mutex<Cache>,
 }
 
 #[derive(Default)]
 struct Cache {
-    schemas: BTreeMap<SchemaId, Result<Arc<Schema>, Failed>>,
-    /// The estimated memory of `schemas`.
-    bytes: usize,
+    schemas: BTreeMap<Key, Entry>,
     /// The last failure of all servers. Until it expires, it is the result of every uncached lookup.
-    outage: Option<Failed>,
+    outage: Option<Entry>,
 }
 
-struct Failed {
-    error: LookupError,
+struct Entry {
+    found: Found,
     until: Monotonic,
-}
-
-/// Collects the schemas that one schema references.
-pub(super) struct References<'a> {
-    source: &'a dyn Source,
-    is_late: &'a dyn Fn() -> bool,
-    seen: BTreeSet<String>,
-    estimate: fn(&str) -> usize,
-    /// The estimated memory of the schemas so far.
-    bytes: usize,
-    /// The name and text of each schema, after those that it references.
-    pub(super) parts: Vec<(String, String)>,
 }
 
 impl Registry {
     /// Starts with an empty cache.
     pub fn new(source: Box<dyn Source>) -> Self {
-        Self { source, cache: Mutex::default() }
+        Self { source, lookup_time_max_ms: LOOKUP_TIME_MAX_MS, cache: Mutex::default() }
+    }
+
+    /// Sets the time limit for loading one schema with its references.
+    #[must_use]
+    pub fn with_lookup_time_max_ms(self, lookup_time_max_ms: i64) -> Self {
+        Self { lookup_time_max_ms, ..self }
     }
 
     /// The registry itself, without the cache.
@@ -64,116 +66,110 @@ impl Registry {
     }
 
     /// The result of a lookup, if it needs no request.
-    pub(super) fn cached(
-        &self,
-        id: SchemaId,
-        now: Monotonic,
-    ) -> Option<Result<Arc<Schema>, LookupError>> {
+    pub(super) fn cached(&self, key: &Key, now: Monotonic) -> Option<Found> {
         let cache = self.cache.lock();
-        let failed = match cache.schemas.get(&id) {
-            Some(Ok(schema)) => return Some(Ok(Arc::clone(schema))),
-            Some(Err(failed)) => Some(failed),
-            None => None,
-        };
-        let failed = failed.into_iter().chain(&cache.outage).find(|failed| now < failed.until)?;
-        Some(Err(failed.error.clone()))
+        let outage = cache.outage.as_ref().filter(|outage| now < outage.until);
+        let entry = cache
+            .schemas
+            .get(key)
+            .filter(|entry| now < entry.until || (outage.is_some() && entry.found.is_ok()));
+        Some(entry.or(outage)?.found.clone())
     }
 
-    /// Requests a schema, and caches the result.
-    pub(super) fn fetch(&self, id: SchemaId, clock: Clock<'_>) -> Result<Arc<Schema>, LookupError> {
-        let deadline = clock().plus_millis(LOOKUP_TIME_MAX_MS);
-        let found = self.load(id, &|| clock() >= deadline);
-        let bytes = found.as_ref().map_or(0, |(_, bytes)| *bytes);
-        let found = found.map(|(schema, _)| Arc::new(schema));
-        let until = clock().plus_millis(RETRY_BACKOFF_MS);
+    /// Whether a lookup has succeeded, even if it is due for a refresh.
+    pub(super) fn knows(&self, key: &Key) -> bool {
+        self.cache.lock().schemas.get(key).is_some_and(|entry| entry.found.is_ok())
+    }
+
+    /// Requests a schema, and caches the result. A failed refresh keeps the earlier result.
+    pub(super) fn fetch(&self, key: Key, clock: Clock<'_>) -> Found {
+        let deadline = clock().plus_millis(self.lookup_time_max_ms);
+        let found = self.candidates(&key, &|| clock() >= deadline).map(Arc::new);
+        let entry = |found: &Found| {
+            let lifetime_ms = if found.is_ok() { REFRESH_INTERVAL_MS } else { RETRY_BACKOFF_MS };
+            Entry { found: found.clone(), until: clock().plus_millis(lifetime_ms) }
+        };
         let mut cache = self.cache.lock();
-        if cache.schemas.len() >= SCHEMAS_MAX {
-            cache.schemas.retain(|_, entry| entry.is_ok());
+        if matches!(found, Err(LookupError::Unavailable(_))) {
+            cache.outage = Some(entry(&found));
         }
-        if cache.schemas.len() >= SCHEMAS_MAX || cache.bytes + bytes > MEMORY_BYTES_MAX {
-            cache.schemas.clear();
-            cache.bytes = 0;
-        }
-        cache.bytes += bytes;
-        match found.clone().map_err(|error| Failed { error, until }) {
-            Err(failed @ Failed { error: LookupError::Unavailable(_), .. }) => {
-                cache.outage = Some(failed);
-            }
-            entry => _ = cache.schemas.insert(id, entry),
-        }
+        let earlier = cache.schemas.remove(&key).and_then(|entry| entry.found.ok());
+        let found = found.or_else(|error| earlier.ok_or(error));
+        cache.insert(key, entry(&found));
         found
     }
 
-    /// Returns the schema and its estimated memory.
-    fn load(
+    fn candidates(
         &self,
-        id: SchemaId,
-        is_late: &dyn Fn() -> bool,
+        (id, subject): &Key,
+        is_late: IsLate<'_>,
+    ) -> Result<Candidates, LookupError> {
+        let source = self.source();
+        let locator = Locator { source, subject, is_late };
+        // Without references, a GUID has the same meaning in every context.
+        let has_scope = matches!(id, SchemaId::Id(_))
+            || SchemaResponse::get(source, &locator.path(*id, None), is_late)?
+                .references
+                .is_some_and(|all| !all.is_empty());
+        let contexts = if has_scope { locator.contexts(*id)? } else { Vec::new() };
+        let mut found = Candidates { contexts: contexts.clone(), schemas: Vec::new(), bytes: 0 };
+        for context in contexts
+            .iter()
+            .map(|context| Some(&**context))
+            .chain(contexts.is_empty().then_some(None))
+        {
+            let response = SchemaResponse::get(source, &locator.path(*id, context), is_late);
+            let loaded = response.and_then(|response| self.decoder(context, &response, is_late));
+            let (schema, bytes) = loaded.map_err(|error| match error {
+                LookupError::Unknown(cause) | LookupError::Invalid(cause) if contexts.len() > 1 => {
+                    LookupError::Invalid(format!("{cause}; {}", found.ambiguity()))
+                }
+                other => other,
+            })?;
+            found.schemas.push(schema);
+            found.bytes += bytes;
+            if found.bytes > MEMORY_BYTES_MAX || contexts.len() > CANDIDATES_MAX {
+                return Err(LookupError::Invalid(found.ambiguity()));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the schema and its estimated memory.
+    fn decoder(
+        &self,
+        context: Option<&str>,
+        response: &SchemaResponse,
+        is_late: IsLate<'_>,
     ) -> Result<(Schema, usize), LookupError> {
-        let path = match id {
-            SchemaId::Id(_) => format!("schemas/ids/{id}"),
-            SchemaId::Guid(_) => format!("schemas/guids/{id}"),
-        };
-        let response = SchemaResponse::get(self.source(), &path, is_late)?;
-        let kind = response.schema_type.as_deref().unwrap_or("AVRO");
-        if kind == "JSON" {
+        if response.schema_type.as_deref() == Some("JSON") {
             return Ok((Schema::Json, 0));
         }
-        let mut references = References::new(self.source(), kind, is_late);
-        let added = references.add(subject::DEFAULT_CONTEXT, &response.schema, response.references);
-        let parsed = added.and_then(|()| match kind {
-            "AVRO" => avro::Schema::new(&response.schema, &references.parts).map(Schema::Avro),
-            "PROTOBUF" => {
-                protobuf::Schema::new(&response.schema, &references.parts).map(Schema::Protobuf)
+        let reported = context_of(self.source(), response.subject.as_deref().unwrap_or_default());
+        match load(self.source(), context.unwrap_or(&reported), response, is_late) {
+            Ok((loaded, bytes)) => Ok((loaded.into(), bytes)),
+            Err(LookupError::Invalid(cause)) => {
+                Err(LookupError::Invalid(format!("failed to load the schema: {cause}")))
             }
-            other => Err(format!("the schema type {other:.100} is not supported")),
-        });
-        parsed.map(|schema| (schema, references.bytes)).map_err(|error| {
-            LookupError::Invalid(format!("failed to load the schema: {error:.1000}"))
-        })
+            Err(other) => Err(other),
+        }
     }
 }
 
-impl<'a> References<'a> {
-    pub(super) fn new(source: &'a dyn Source, kind: &str, is_late: IsLate<'a>) -> Self {
-        let estimate = if kind == "PROTOBUF" { footprint::protobuf } else { footprint::avro };
-        Self { source, is_late, seen: BTreeSet::new(), estimate, bytes: 0, parts: Vec::new() }
-    }
-
-    /// Counts the memory of the schema `text`, and fetches its references.
-    pub(super) fn add(
-        &mut self,
-        context: &str,
-        text: &str,
-        references: Option<Vec<Reference>>,
-    ) -> Result<(), String> {
-        let references = references.unwrap_or_default();
-        let sizes =
-            references.iter().map(|r| 2 * (size_of_val(r) + r.name.len() + r.subject.len()));
-        self.bytes = (self.estimate)(text).saturating_add(self.bytes + sizes.sum::<usize>());
-        if self.bytes > MEMORY_BYTES_MAX {
-            return Err(format!("parsing it takes more than {} MiB", MEMORY_BYTES_MAX >> 20));
+impl Cache {
+    fn insert(&mut self, key: Key, entry: Entry) {
+        if self.schemas.len() >= SCHEMAS_MAX {
+            self.schemas.retain(|_, entry| entry.found.is_ok());
         }
-        for Reference { name, subject, version } in references {
-            if !self.seen.insert(name.clone()) {
-                continue;
-            }
-            if self.seen.len() > REFERENCES_MAX {
-                return Err(format!("it references more than {REFERENCES_MAX} other schemas"));
-            }
-            let subject = subject::qualify(context, &subject);
-            // A soft-deleted version still describes the records that were written with it.
-            let path = format!("subjects/{}/versions/{version}", encode_subject(&subject));
-            let part = match SchemaResponse::get(self.source, &path, self.is_late) {
-                Err(LookupError::Unknown(_)) => {
-                    SchemaResponse::get(self.source, &format!("{path}?deleted=true"), self.is_late)
-                }
-                result => result,
-            };
-            let part = part.map_err(LookupError::into_message)?;
-            self.add(subject::split(&subject).0, &part.schema, part.references)?;
-            self.parts.push((name, part.schema));
+        let sizes = self
+            .schemas
+            .values()
+            .chain([&entry])
+            .flat_map(|entry| &entry.found)
+            .map(|found| found.bytes);
+        if sizes.sum::<usize>() > MEMORY_BYTES_MAX || self.schemas.len() >= SCHEMAS_MAX {
+            self.schemas.clear();
         }
-        Ok(())
+        self.schemas.insert(key, entry);
     }
 }

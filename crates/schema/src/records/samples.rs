@@ -5,7 +5,8 @@ use std::sync::LazyLock;
 
 use prost_reflect::prost::encoding::encode_varint;
 
-use super::{avro, json, protobuf};
+use super::{Schema, json};
+use crate::Format;
 
 const AVRO: &str = r#"{"type": "record", "name": "Node", "fields": [
     {"name": "next", "type": ["null", "Node"]},
@@ -30,12 +31,35 @@ const PROTOBUF: &str = r#"syntax = "proto2";
     }
     extend Node { optional google.protobuf.Any extra = 9; }"#;
 
+/// A decoder for a schema and the names and texts of its references, without a registry.
+pub(super) struct Sample(Schema);
+
+impl Sample {
+    pub(super) fn avro(text: &str, parts: &[(String, String)]) -> Result<Self, String> {
+        Self::new(Format::Avro, text, parts)
+    }
+
+    pub(super) fn protobuf(text: &str, parts: &[(String, String)]) -> Result<Self, String> {
+        Self::new(Format::Protobuf, text, parts)
+    }
+
+    fn new(format: Format, text: &str, parts: &[(String, String)]) -> Result<Self, String> {
+        let (loaded, _) = super::load::parse(format, text, parts, &|| false)
+            .map_err(|error| error.to_string())?;
+        Ok(Self(loaded.into()))
+    }
+
+    pub(super) fn read(&self, record: &[u8]) -> Result<String, String> {
+        Ok(self.0.read(record, false)?.1)
+    }
+}
+
 /// Decodes a format byte (Avro, Protobuf or JSON) followed by a record, and asserts that the output is valid
 /// JSON within the size limit.
 pub fn decode(input: &[u8]) -> Result<String, String> {
-    static SCHEMAS: LazyLock<(avro::Schema, protobuf::Schema)> = LazyLock::new(|| {
-        let protobuf = protobuf::Schema::new(PROTOBUF, &[]);
-        (avro::Schema::new(AVRO, &[]).unwrap(), protobuf.unwrap())
+    static SCHEMAS: LazyLock<(Sample, Sample)> = LazyLock::new(|| {
+        let protobuf = Sample::protobuf(PROTOBUF, &[]);
+        (Sample::avro(AVRO, &[]).unwrap(), protobuf.unwrap())
     });
     let (format, record) = input.split_first().ok_or("no format")?;
     let text = match format % 3 {

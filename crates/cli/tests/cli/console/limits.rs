@@ -142,7 +142,8 @@ fn registry(schemas: Vec<Value>) -> String {
     let socket = TcpListener::bind("127.0.0.1:0").unwrap();
     let setting = format!("ottla.schema.registry.url=http://{}", socket.local_addr().unwrap());
     std::thread::spawn(move || {
-        for schema in schemas {
+        // Each lookup first lists the contexts.
+        for schema in schemas.into_iter().flat_map(|schema| [json!(["."]), schema]) {
             let (text, (mut stream, _)) = (schema.to_string(), socket.accept().unwrap());
             BufReader::new(&stream).lines().map(Result::unwrap).find(String::is_empty).unwrap();
             write!(stream, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{text}").unwrap();
@@ -165,8 +166,8 @@ fn a_schema_that_grows_when_parsed_is_rejected_and_a_wide_one_is_not() {
     for (record, want) in [
         (&[0, 0, 0, 0, 1, 0][..], r#""encoding":"protobuf""#),
         (&[0, 0, 0, 0, 2], r#""encoding":"avro""#),
-        (&[0, 0, 0, 0, 3, 0], "more than 64 MiB"),
-        (&[0, 0, 0, 0, 4], "more than 64 MiB"),
+        (&[0, 0, 0, 0, 3, 0], "expected a name"),
+        (&[0, 0, 0, 0, 4], "longer than 4096 bytes"),
     ] {
         produce(&node, record, Vec::new());
         let response = node.get(&format!("{RECORDS}?from=offset:{}", record[4]), "");

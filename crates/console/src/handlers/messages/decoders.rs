@@ -109,6 +109,12 @@ impl<'a> FieldDecoder<'a> {
         Self { decoder, schemas: registry.map(reader) }
     }
 
+    pub(super) fn set_topic(&mut self, topic: &str, part: &str) {
+        if let Some(reader) = &mut self.schemas {
+            reader.set_topic(topic, part);
+        }
+    }
+
     /// `header` is the value of the record header that may name the data's schema.
     pub(super) fn decode<'d>(&mut self, data: &'d [u8], header: Option<&[u8]>) -> Decoded<'d> {
         let described = self.schemas.as_mut().and_then(|reader| reader.describe(data, header));

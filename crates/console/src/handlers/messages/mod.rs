@@ -56,7 +56,8 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
     let clock = || ctx.console.cluster.broker.env().monotonic();
     let budget = &ctx.console.budget;
     let builder =
-        RowBuilder::new(&query, ctx.console.registry.as_ref(), &clock, budget.row_bytes_max);
+        RowBuilder::new(&query, ctx.console.registry.as_ref(), &clock, budget.row_bytes_max)
+            .for_topic(topic);
     let limits = Limits { bytes: budget.page_bytes(), ..Limits::new(query.limit) };
     let is_cancelled = || ctx.request.client.is_closed();
     let mut scan = Scan::new(source, builder, query.isolation, limits, &clock);

@@ -70,6 +70,13 @@ impl<'a> RowBuilder<'a> {
         }
     }
 
+    /// The topic's subjects select the context of a schema id.
+    pub(super) fn for_topic(mut self, topic: &str) -> Self {
+        self.keys.set_topic(topic, "key");
+        self.values.set_topic(topic, "value");
+        self
+    }
+
     pub(super) fn has_filter(&self) -> bool {
         self.filter.is_some() || self.conditions.is_some()
     }

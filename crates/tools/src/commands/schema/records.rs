@@ -17,6 +17,8 @@ use crate::time::now_millis;
 const PARTS: [&str; 2] = ["key", "value"];
 const ID_HEADERS: [&[u8]; 2] = [b"__key_schema_id", b"__value_schema_id"];
 const ENCODING_TIMEOUT: Duration = Duration::from_secs(10);
+/// Each reference of a schema takes a request.
+const LOOKUP_TIME_MAX_MS: i64 = 60_000;
 const WARNINGS_MAX: u64 = 10;
 
 #[derive(Debug, clap::Args)]
@@ -52,6 +54,10 @@ pub(crate) struct Decoder<'a> {
 impl EncodeArgs {
     pub(crate) const fn is_enabled(&self) -> bool {
         self.key_schema.is_some() || self.value_schema.is_some()
+    }
+
+    pub(crate) const fn encodes_values(&self) -> bool {
+        self.value_schema.is_some()
     }
 
     pub(crate) async fn load(&self, settings: &Properties, target: &Target) -> Outcome<Encoders> {
@@ -110,7 +116,8 @@ impl DecodeArgs {
         target: &Target,
     ) -> Outcome<Option<Registry>> {
         Ok(if self.decode {
-            Some(Registry::new(Box::new(self.registry.connect(settings, target).await?)))
+            let client = self.registry.connect(settings, target).await?;
+            Some(Registry::new(Box::new(client)).with_lookup_time_max_ms(LOOKUP_TIME_MAX_MS))
         } else {
             None
         })
@@ -139,6 +146,7 @@ impl<'a> Decoder<'a> {
             .zip([&mut record.key, &mut record.value])
             .zip(PARTS.iter().zip(ID_HEADERS))
         {
+            reader.set_topic(&partition.topic, part);
             let header = record
                 .headers
                 .iter()

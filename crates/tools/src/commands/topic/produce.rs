@@ -215,7 +215,7 @@ impl Writer<'_> {
         while let Some(line) = input.next()? {
             let (number, taken) = (line.number, line.taken);
             let parsed = match args.input {
-                Input::Text if line.text.is_empty() && args.key_separator.is_some() => None,
+                Input::Text if args.skips(line.text) => None,
                 Input::Text => Some(self.parse_text(number, line.text)),
                 Input::Json if line.text.trim_ascii().is_empty() => None,
                 Input::Json => {
@@ -305,6 +305,13 @@ impl Writer<'_> {
 }
 
 impl Args {
+    /// Whether a line of text holds no record. White space is not JSON, but it may separate a tombstone's empty key and value.
+    fn skips(&self, line: &[u8]) -> bool {
+        let is_blank = line.is_empty() || (!self.tombstone && line.trim_ascii().is_empty());
+        (line.is_empty() && self.key_separator.is_some())
+            || (is_blank && self.encoding.encodes_values())
+    }
+
     fn text(&self, line: &[u8]) -> Result<Line, String> {
         let (key, value) = match &self.key_separator {
             None => (self.key.as_ref().map(|key| key.as_bytes()), line),
