@@ -169,7 +169,8 @@ async fn buffered_batches_keep_their_order_through_retries_splits_and_rejections
     assert!(produce(&mut cluster, settings, &values).await.is_err());
     assert_eq!(std::mem::take(&mut mock.state().values), values[..7]);
 
-    (mock.state().timeouts, settings.on_rejected) = (1, Some(|_| ()));
+    mock.state().timeouts = 1;
+    settings.on_rejected = Some(|_| ());
     let producer = produce(&mut cluster, settings, &values).await.unwrap();
     assert_eq!((producer.sent, producer.rejected), (195, 5));
     values.retain(|value| value.len() == 50);
