@@ -139,6 +139,48 @@ def a_producer_uses_referenced_versions_but_adds_none() -> None:
 
 
 @scenario
+def a_deny_on_a_reference_stops_the_console_from_decoding_and_encoding() -> None:
+    with with_password({}) as broker:
+        client, console, path = broker.client(basic("writer:plain-secret")), console_session(broker), "/api/v1/topics/orders/messages"
+        broker.cli("topic", "create", "orders")
+        for topic in ("orders", "*"):
+            broker.cli("acl", "add", "writer", "all", "topic", topic)
+        until("the ACL", lambda: client.register("money", {"type": "enum", "name": "T0", "symbols": ["EUR"]})[0] == 200)
+        for depth, (subject, inner) in enumerate((("line", "money"), ("orders-value", "line"))):
+            schema = {"type": "record", "name": f"T{depth + 1}", "fields": [{"name": "f", "type": f"T{depth}"}]}
+            expect(client.register(subject, schema, references=[{"name": f"T{depth}", "subject": inner, "version": 1}])[0], 200)
+        broker.cli("acl", "remove", "writer", "all", "topic", "*")
+        until("the removal", lambda: client.call("GET", "/subjects/money/versions")[0] == 403)
+        record = {"value": '{"f":{"f":"EUR"}}'}
+        console.ok("POST", path, record)
+        expect_in("EUR", str(console.ok("GET", path)))
+        broker.cli("acl", "add", "writer", "read", "topic", "money", "--deny")
+        until("the deny ACL", lambda: client.call("GET", "/schemas/ids/1")[0] == 403)
+        expect_in("not authorized", str(console.ok("GET", path)["records"][0]["value"]))
+        expect(console.call("POST", path, record)[0], 403)
+
+
+@scenario
+def an_import_fails_if_the_source_hides_subjects() -> None:
+    with with_password({}) as old, RegistryBroker() as broker:
+        client, config = old.client(basic("writer:plain-secret")), old.directory / "source.properties"
+        config.write_text(f"basic.auth.user.info=writer:plain-secret\nssl.ca.location={old.pem}\n")
+        command = ["schema", "import", "--from", f"https://{old.registry.address}", "--from-config", config]
+        for rule in (["describe-configs", "cluster"], ["all", "topic", "shown"], ["all", "topic", "*"]):
+            old.cli("acl", "add", "writer", *rule)
+        until("the ACL", lambda: all(client.register(name, fixed(name))[0] == 200 for name in ("shown", "hidden")))
+        expect(client.call("PUT", "/ottla/max-id", {"maxId": 9})[0], 403)
+        broker.cli(*command, "--dry-run")
+        old.cli("acl", "add", "writer", "all", "topic", "hidden", "--deny")
+        until("the deny ACL", lambda: client.ok("GET", "/subjects") == ["shown"])
+        expect_in("hides schema 2", broker.cli(*command, code=1))
+        old.cli("acl", "remove", "writer", "all", "topic", "*")
+        until("the removal", lambda: client.call("GET", "/subjects/other/versions")[0] == 403)
+        expect_in("may hide subjects", broker.cli(*command, "--skip-conflicts", code=1))
+        expect(broker.registry.ok("GET", "/subjects"), ["shown"])
+
+
+@scenario
 def the_cli_grants_any_subject_and_warns_of_likely_typos() -> None:
     with with_password({}) as broker:
         client = broker.client(basic("writer:plain-secret"))
@@ -151,11 +193,12 @@ def the_cli_grants_any_subject_and_warns_of_likely_typos() -> None:
             broker.cli(*remove)
             until(f"the effect of {remove}", lambda: client.call("GET", path)[0] == 403)
 
+        expect_in("--literal", broker.cli("acl", "add", "writer", "read", "topic", "a,b", "--deny", code=2))
         tool = ["kafka-acls", "--bootstrap-server", broker.address, "--allow-principal", "User:writer", "--force", "--topic"]
         for subject in ("shop/money.proto", "https://example.com/a.json", "orders/", "a,b", "Order Line", "urn:a", "a*", "a "):
             advice = shlex.split(broker.cli("acl", "why", "writer", "describe", "topic", subject).split("`")[1])[3:]
             check(subject, ["acl", "add", *advice], ["acl", "remove", *advice], "." not in subject)
-        for prefix, warns in (("shop/", False), ("a, b:", True)):
+        for prefix, warns in (("shop/", False), ("a b:", True)):
             rule = ["writer", "describe", "topic", f"{prefix}*"]
             check(f"{prefix}x", ["acl", "add", *rule], ["acl", "remove", *rule], warns)
             for subject, pattern in ((f"{prefix}x.proto", "literal"), (prefix, "prefixed")):

@@ -108,6 +108,35 @@ def conflicts_are_named_before_anything_is_written() -> None:
 
 
 @scenario
+def an_import_reserves_the_ids_that_the_source_has_deleted() -> None:
+    with RegistryBroker() as old, RegistryBroker() as broker:
+        for context in ("", ":.shop:"):
+            for name in ("kept", "gone"):
+                old.registry.register(context + name, fixed(name))
+            for query in ("", "?permanent=true"):
+                old.registry.ok("DELETE", f"/subjects/{context}gone{query}")
+        expect([len(run(broker, "import", old.url)["changes"]) for _ in range(2)], [2, 0])
+        expect(broker.registry.ok("PUT", "/ottla/max-id", {"maxId": 1}), {"maxId": 2})
+        expect([broker.registry.register(name, fixed("new"))[1]["id"] for name in ("new", ":.shop:new")], [3, 3])
+
+
+@scenario
+def the_own_schemas_of_the_destination_keep_their_history_and_settings() -> None:
+    with OldRegistry([entry("own", 1, 10), entry("own", 2, 11), entry("locked", 1, 12)], karapace=True) as old, RegistryBroker() as broker:
+        registry = broker.registry
+        registry.register("own", fixed("own"))
+        registry.ok("PUT", "/mode/locked", {"mode": "READONLY"})
+        registry.ok("PUT", "/mode?force=true", {"mode": "IMPORT"})
+        old.settings["config"] = {scope: {"compatibilityLevel": "NONE"} for scope in ("", "own", "locked")}
+        for flags, count, level in (([], 3, "BACKWARD"), (["--overwrite-settings"], 1, "NONE")):
+            expect(len(run(broker, "import", old.url, "--skip-conflicts", *flags, code=1)["conflicts"]), count)
+            levels = [registry.ok("GET", f"/config/{scope}?defaultToGlobal=true")["compatibilityLevel"] for scope in old.settings["config"]]
+            expect(levels, [level, level, "NONE"])
+            expect([registry.ok("GET", f"/mode/{scope}")["mode"] for scope in ("", "locked")], ["IMPORT", "READONLY"])
+            expect(registry.ok("GET", "/subjects/own/versions"), [1])
+
+
+@scenario
 def karapace_is_imported_with_its_own_credentials() -> None:
     entries = [entry("a", 1, 1, deleted=True), entry("a", 2, 2, schema='{"type": "int"}', references=None), entry("b", 1, 3, deleted=True)]
     with RegistryBroker() as broker:

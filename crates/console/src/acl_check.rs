@@ -14,6 +14,8 @@ const SCHEMA_EXTENSIONS: [&str; 3] = ["proto", "avsc", "json"];
 pub fn check(acl: &Acl, is_verbatim: bool) -> Validated {
     if is_topic(acl) && (is_verbatim || !is_misleading(&acl.resource_name)) {
         validate::acl(&without_name(acl))
+    } else if is_topic(acl) && acl.resource_name.contains(',') {
+        validate::acl(acl).map_err(|error| format!("{error}; add one ACL per topic, or use `ottla acl add --literal` for a schema subject"))
     } else {
         validate::acl(acl)
     }
@@ -37,7 +39,7 @@ pub fn warning(acl: &Acl) -> Option<String> {
     })
 }
 
-/// Whether a topic ACL's name looks like a pattern, or like another name.
+/// Whether a topic ACL's name looks like a pattern, a list or another name.
 #[must_use]
 pub fn is_misleading(name: &str) -> bool {
     // A group id is free text too.
@@ -51,7 +53,7 @@ pub fn is_misleading(name: &str) -> bool {
         operation: Operation::All.code(),
         permission: ottla_security::Permission::Allow.code(),
     };
-    name.contains('*') || name.contains(char::is_control) || validate::acl(&group).is_err()
+    name.contains(['*', ',']) || name.contains(char::is_control) || validate::acl(&group).is_err()
 }
 
 fn is_topic(acl: &Acl) -> bool {
@@ -71,6 +73,6 @@ fn is_import_path(acl: &Acl) -> bool {
     let name = &acl.resource_name;
     let is_file = name.rsplit_once('.').is_some_and(|(_, end)| SCHEMA_EXTENSIONS.contains(&end));
     name.contains('/')
-        && !name.contains([',', ' '])
+        && !name.contains(' ')
         && (is_file || acl.pattern_type == PatternType::Prefixed.code())
 }

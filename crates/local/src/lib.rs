@@ -4,9 +4,12 @@
 //! This crate is internal to Ottla, and its interface may change in any release.
 
 mod connection;
+mod deny;
 mod login;
 
 #[doc(hidden)]
 pub use connection::{LocalConnection, completion};
+#[doc(hidden)]
+pub use deny::is_denied;
 #[doc(hidden)]
 pub use login::{Password, log_in, requires_authentication, requires_certificate, secret};

@@ -106,16 +106,18 @@ pub(crate) async fn serve(
     }
 }
 
-/// Waits until a connection has ended, or has stalled and is evicted.
+/// Waits until a connection has ended, or has stalled and is evicted. One that is between two requests stays, because its
+/// client may be sending the next, and would get no response.
 async fn await_slot(table: &Mutex<ConnectionTable>, descriptors: &Semaphore, grace: Duration) {
+    let may_evict = |entry: &Entry| !entry.is_kept_alive || entry.phase != Phase::Waiting;
     let oldest = || {
         let table = table.lock();
-        let since = table.open.values().map(|entry| entry.since);
-        (since.len() >= table.limits.connections).then(|| since.min()).flatten()
+        let since = table.open.values().filter(|entry| may_evict(entry)).map(|entry| entry.since);
+        (table.open.len() >= table.limits.connections).then(|| since.min()).flatten()
     };
     while let Some(since) = oldest() {
         if since.elapsed() >= grace {
-            table.lock().close_oldest(|_, _| true);
+            table.lock().close_oldest(|_, entry| may_evict(entry));
         } else {
             let _ = timeout_at(since + grace, descriptors.acquire()).await;
         }
@@ -160,8 +162,8 @@ async fn handle_connection(
         async move {
             let mut response = response.await;
             owes_response.store(false, Ordering::Relaxed);
-            // Evicting an idle connection later could hit the client's next request.
-            if let (Ok(response), true) = (&mut response, queue.is_some() && slot.is_crowded()) {
+            if let (Ok(response), true) = (&mut response, queue.is_some() && !slot.try_keep_alive())
+            {
                 response
                     .headers_mut()
                     .insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -213,6 +215,8 @@ struct Entry {
     since: Instant,
     /// The size of the last response, or 0 once it is written. A pipelined request may start earlier.
     unread_bytes: u64,
+    /// Whether a listener with a queue has offered the connection for another request.
+    is_kept_alive: bool,
     changed: Arc<Notify>,
 }
 
@@ -233,8 +237,16 @@ impl ConnectionTable {
         }
         let changed = Arc::<Notify>::default();
         let (phase, since) = (Phase::Waiting, Instant::now());
-        self.open
-            .insert(id, Entry { phase, since, unread_bytes: 0, changed: Arc::clone(&changed) });
+        self.open.insert(
+            id,
+            Entry {
+                phase,
+                since,
+                unread_bytes: 0,
+                is_kept_alive: false,
+                changed: Arc::clone(&changed),
+            },
+        );
         changed
     }
 
@@ -299,9 +311,12 @@ impl Slot {
         self.table.lock().open.get(&self.id).is_none_or(|entry| entry.unread_bytes == 0)
     }
 
-    fn is_crowded(&self) -> bool {
-        let table = self.table.lock();
-        2 * table.open.len() > table.limits.connections
+    /// Fails if more than half of the slots are in use.
+    fn try_keep_alive(&self) -> bool {
+        let mut table = self.table.lock();
+        let has_space = 2 * table.open.len() <= table.limits.connections;
+        table.open.entry(self.id).and_modify(|entry| entry.is_kept_alive = has_space);
+        has_space
     }
 
     /// Completes when the connection is evicted or misses its deadline.
@@ -473,6 +488,21 @@ mod tests {
             let response = read_until_closed(held.remove(0)).await;
             assert!(response.starts_with(b"HTTP/1.1 503") && response.ends_with(b"{}"), "{text}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_queue_does_not_evict_a_connection_between_its_requests() {
+        let address =
+            start(Limits { queue: Some(Queue { grace: SHORT, busy: "{}" }), ..NO_TIMEOUTS }).await;
+        let mut kept = send(address, "GET /slow HTTP/1.1\r\n\r\n").await;
+        kept.read_u8().await.unwrap();
+        let mut held = Vec::new();
+        for _ in 0..4 {
+            held.push(send(address, "").await);
+        }
+        read_until_closed(held.remove(0)).await;
+        kept.write_all(request("/livez").as_bytes()).await.unwrap();
+        assert!(read_until_closed(kept).await.ends_with(b"alive"));
     }
 
     #[tokio::test]

@@ -52,15 +52,19 @@ impl Field<'_> {
         let deadline = broker.env().monotonic().plus_millis(TIMEOUT_MS);
         let is_late = || broker.env().monotonic() >= deadline;
         let message = Some(message).filter(|message| !message.is_empty());
-        let encoder = SchemaVersion::fetch(
+        let schema = SchemaVersion::fetch(
             schemas::source(ctx)?,
             &found.subject,
             Some(found.version),
             &is_late,
         )
-        .map_err(|error| failed(schemas::lookup_failed(error)))?
-        .encoder(message)
-        .map_err(|error| failed(ApiError::bad_request(error)))?;
+        .map_err(|error| failed(schemas::lookup_failed(error)))?;
+        schema
+            .referenced()
+            .try_for_each(|name| schemas::check_referenced(ctx, name))
+            .map_err(failed)?;
+        let encoder =
+            schema.encoder(message).map_err(|error| failed(ApiError::bad_request(error)))?;
         let bytes = encoder.encode(text, &is_late).map_err(|error| {
             let is_word = text.starts_with(char::is_alphabetic);
             let hint = if is_word { " (a JSON string needs double quotes)" } else { "" };

@@ -76,6 +76,16 @@ pub(super) fn resolve(ctx: Context<'_>, name: &str, version: &str) -> Handled<Sc
     check(&found.subject).map(|()| found).or_else(as_referenced)
 }
 
+/// Authorizes using a subject that a record's schema references. As in the registry, only a deny ACL prevents that.
+pub(super) fn check_referenced(ctx: Context<'_>, name: &str) -> Handled<()> {
+    let (broker, topic) = (&ctx.console.cluster.broker, Resource::Topic(subject::topic(name)));
+    let denies = |operation| ottla_local::is_denied(broker, &ctx.caller.identity, operation, topic);
+    if denies(Operation::Describe) || denies(Operation::Read) {
+        ctx.check(Operation::Describe, topic)?;
+    }
+    Ok(())
+}
+
 pub(super) fn get(ctx: Context<'_>, name: &str, version: &str) -> Handled<SchemaVersion> {
     let mut found = resolve(ctx, name, version)?;
     let (topic, name) =

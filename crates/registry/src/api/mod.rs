@@ -11,6 +11,7 @@ mod offline;
 mod read;
 mod register;
 mod request;
+mod reserve;
 mod resolve;
 mod settings;
 #[cfg(test)]
@@ -147,6 +148,7 @@ impl Call<'_> {
             "GET", ["mode"] | ["mode", _] => settings::get_mode(self),
             "PUT", ["mode"] | ["mode", _] => settings::put_mode(self),
             "DELETE", ["mode"] | ["mode", _] => settings::delete_mode(self),
+            "PUT", ["ottla", "max-id"] => reserve::handle(self),
             "GET", ["contexts"] => read::contexts(self),
             "DELETE", ["contexts", name] => delete::context(self, name),
         }

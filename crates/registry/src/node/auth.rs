@@ -12,7 +12,6 @@ use ottla_protocol::ids::Monotonic;
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Credentials;
 use ottla_security::tls::{MappingRules, Names};
-use ottla_security::{Ask, Authorizer, Operation, Reason, Resource};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
@@ -169,20 +168,4 @@ impl Login {
         broker.env().monotonic() < self.expires
             && self.password.as_ref().is_none_or(|password| password.is_current(&broker.image()))
     }
-}
-
-/// Whether a deny ACL matches the operation, as opposed to no ACL.
-pub(super) fn is_denied(
-    broker: &Broker,
-    client: &ForwardedClient,
-    operation: Operation,
-    resource: Resource<'_>,
-) -> bool {
-    if broker.is_unrestricted(client) {
-        return false;
-    }
-    let (image, host) = (broker.image(), client.address.to_canonical());
-    let ask = Ask { principal: &client.principal, host, operation, resource };
-    let decision = Authorizer::default().decide(image.rules(), &ask);
-    !decision.allowed && matches!(decision.reason, Reason::Rule(_))
 }

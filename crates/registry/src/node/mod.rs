@@ -226,9 +226,9 @@ impl Registry {
                 job.client.as_ref().is_none_or(|client| broker.may(client, operation, resource))
             },
             is_denied: &|operation, resource| {
-                job.client
-                    .as_ref()
-                    .is_some_and(|client| auth::is_denied(broker, client, operation, resource))
+                job.client.as_ref().is_some_and(|client| {
+                    ottla_local::is_denied(broker, client, operation, resource)
+                })
             },
             is_late: &|| begun.elapsed() > CHECK_TIMEOUT,
             cluster_id: broker.cluster_id(),

@@ -1,5 +1,7 @@
 //! Encodes JSON with a registered schema. It accepts what the decoders print.
 
+use std::collections::BTreeSet;
+
 use prost_reflect::MessageDescriptor;
 
 use super::client::{LookupError, SchemaResponse, Source, encode_subject};
@@ -25,6 +27,7 @@ enum Format {
 pub struct SchemaVersion {
     id: i32,
     schema: Loaded,
+    referenced: BTreeSet<String>,
 }
 
 impl SchemaVersion {
@@ -45,7 +48,14 @@ impl SchemaVersion {
             || context_of(source, subject),
             |name| crate::subject::split(name).0.to_owned(),
         );
-        Ok(Self { id, schema: load(source, &context, &response, is_late)?.0 })
+        let mut referenced = BTreeSet::new();
+        let (schema, _) = load(source, &context, &response, &mut referenced, is_late)?;
+        Ok(Self { id, schema, referenced })
+    }
+
+    /// The subjects that the version references, directly or not.
+    pub fn referenced(&self) -> impl Iterator<Item = &str> {
+        self.referenced.iter().map(String::as_str)
     }
 
     /// Fails if the schema lacks the Protobuf message, which is by default the first.

@@ -27,15 +27,17 @@ struct References<'a> {
     is_late: IsLate<'a>,
     budget: Budget<'a>,
     seen: BTreeSet<String>,
+    subjects: &'a mut BTreeSet<String>,
     /// The name and text of each schema, after those that it references.
     parts: Vec<(String, String)>,
 }
 
-/// Returns a schema of `context`, and its estimated memory.
+/// Returns a schema of `context`, and its estimated memory. Adds the referenced subjects to `subjects`.
 pub(super) fn load(
     source: &dyn Source,
     context: &str,
     response: &SchemaResponse,
+    subjects: &mut BTreeSet<String>,
     is_late: IsLate<'_>,
 ) -> Result<(Loaded, usize), LookupError> {
     let kind = response.schema_type.as_deref().unwrap_or("AVRO");
@@ -46,6 +48,7 @@ pub(super) fn load(
         is_late,
         budget: Budget::new(is_late),
         seen: BTreeSet::new(),
+        subjects,
         parts: Vec::new(),
     };
     references.add(context, response, 1)?;
@@ -100,6 +103,8 @@ impl References<'_> {
             let subject = subject::qualify(context, subject);
             let part = self.fetch(&subject, *version)?;
             self.add(subject::split(&subject).0, &part, depth + 1)?;
+            // The subject may be an alias.
+            self.subjects.extend(part.subject.into_iter().chain([subject]));
             self.parts.push((name.clone(), part.schema));
         }
         Ok(())

@@ -20,7 +20,7 @@ pub mod samples;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ottla_protocol::ids::Monotonic;
 
@@ -39,6 +39,8 @@ const UNKNOWN_NUMBERS_MAX: usize = 3;
 const DATA_BYTES_MAX: usize = json::TEXT_BYTES_MAX;
 
 pub type Clock<'a> = &'a dyn Fn() -> Monotonic;
+/// Fails with a message if the user may not use a subject that a schema references.
+pub type ReferenceCheck<'a> = &'a dyn Fn(&str) -> Result<(), String>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SchemaId {
@@ -64,12 +66,17 @@ pub struct Reader<'a> {
     is_guessing: bool,
     names_branches: bool,
     unknown_ids: BTreeSet<SchemaId>,
+    check: ReferenceCheck<'a>,
+    /// The last schemas that passed `check`.
+    checked: Weak<Candidates>,
 }
 
 /// The schemas that an id may stand for: one, unless several contexts fit the record equally well.
 struct Candidates {
     schemas: Vec<Schema>,
     contexts: Vec<String>,
+    /// The subjects that `schemas` reference, directly or not.
+    referenced: BTreeSet<String>,
     /// The estimated memory of `schemas`.
     bytes: usize,
 }
@@ -115,6 +122,8 @@ impl<'a> Reader<'a> {
             is_guessing,
             names_branches: false,
             unknown_ids: BTreeSet::new(),
+            check: &|_| Ok(()),
+            checked: Weak::new(),
         }
     }
 
@@ -122,6 +131,11 @@ impl<'a> Reader<'a> {
     #[must_use]
     pub fn naming_branches(self) -> Self {
         Self { names_branches: true, ..self }
+    }
+
+    /// Applies one user's permissions to a registry whose cache all users share.
+    pub fn set_reference_check(&mut self, check: ReferenceCheck<'a>) {
+        (self.check, self.checked) = (check, Weak::new());
     }
 
     /// Sets the origin of the data that follows. `part` is `key` or `value`.
@@ -190,7 +204,17 @@ impl<'a> Reader<'a> {
         {
             self.unknown_ids.insert(id);
         }
-        found
+        let found = found?;
+        if !std::ptr::eq(self.checked.as_ptr(), Arc::as_ptr(&found)) {
+            found
+                .referenced
+                .iter()
+                .map(String::as_str)
+                .try_for_each(self.check)
+                .map_err(LookupError::Invalid)?;
+            self.checked = Arc::downgrade(&found);
+        }
+        Ok(found)
     }
 }
 

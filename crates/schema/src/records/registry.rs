@@ -1,6 +1,6 @@
 //! Fetches the schemas of records, and caches them by id and subject.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_protocol::ids::Monotonic;
@@ -81,7 +81,8 @@ impl Registry {
         self.cache.lock().schemas.get(key).is_some_and(|entry| entry.found.is_ok())
     }
 
-    /// Requests a schema, and caches the result. A failed refresh keeps the earlier result.
+    /// Requests a schema, and caches the result. A failed refresh keeps the earlier result, unless the id now stands
+    /// for a schema that cannot be used.
     pub(super) fn fetch(&self, key: Key, clock: Clock<'_>) -> Found {
         let deadline = clock().plus_millis(self.lookup_time_max_ms);
         let found = self.candidates(&key, &|| clock() >= deadline).map(Arc::new);
@@ -94,7 +95,8 @@ impl Registry {
             cache.outage = Some(entry(&found));
         }
         let earlier = cache.schemas.remove(&key).and_then(|entry| entry.found.ok());
-        let found = found.or_else(|error| earlier.ok_or(error));
+        let is_replaced = matches!(found, Err(LookupError::Invalid(_))) && clock() < deadline;
+        let found = found.or_else(|error| earlier.filter(|_| !is_replaced).ok_or(error));
         cache.insert(key, entry(&found));
         found
     }
@@ -112,14 +114,21 @@ impl Registry {
                 .references
                 .is_some_and(|all| !all.is_empty());
         let contexts = if has_scope { locator.contexts(*id)? } else { Vec::new() };
-        let mut found = Candidates { contexts: contexts.clone(), schemas: Vec::new(), bytes: 0 };
+        let mut found = Candidates {
+            contexts: contexts.clone(),
+            schemas: Vec::new(),
+            referenced: BTreeSet::new(),
+            bytes: 0,
+        };
         for context in contexts
             .iter()
             .map(|context| Some(&**context))
             .chain(contexts.is_empty().then_some(None))
         {
             let response = SchemaResponse::get(source, &locator.path(*id, context), is_late);
-            let loaded = response.and_then(|response| self.decoder(context, &response, is_late));
+            let loaded = response.and_then(|response| {
+                self.decoder(context, &response, &mut found.referenced, is_late)
+            });
             let (schema, bytes) = loaded.map_err(|error| match error {
                 LookupError::Unknown(cause) | LookupError::Invalid(cause) if contexts.len() > 1 => {
                     LookupError::Invalid(format!("{cause}; {}", found.ambiguity()))
@@ -132,6 +141,7 @@ impl Registry {
                 return Err(LookupError::Invalid(found.ambiguity()));
             }
         }
+        found.bytes += found.referenced.iter().map(String::len).sum::<usize>();
         Ok(found)
     }
 
@@ -140,13 +150,14 @@ impl Registry {
         &self,
         context: Option<&str>,
         response: &SchemaResponse,
+        referenced: &mut BTreeSet<String>,
         is_late: IsLate<'_>,
     ) -> Result<(Schema, usize), LookupError> {
         if response.schema_type.as_deref() == Some("JSON") {
             return Ok((Schema::Json, 0));
         }
         let reported = context_of(self.source(), response.subject.as_deref().unwrap_or_default());
-        match load(self.source(), context.unwrap_or(&reported), response, is_late) {
+        match load(self.source(), context.unwrap_or(&reported), response, referenced, is_late) {
             Ok((loaded, bytes)) => Ok((loaded.into(), bytes)),
             Err(LookupError::Invalid(cause)) => {
                 Err(LookupError::Invalid(format!("failed to load the schema: {cause}")))
@@ -171,5 +182,44 @@ impl Cache {
             self.schemas.clear();
         }
         self.schemas.insert(key, entry);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::Reader;
+
+    type Response = Result<&'static str, LookupError>;
+
+    struct Stub(Arc<Mutex<Response>>);
+
+    impl Source for Stub {
+        fn get(&self, _: &str, _: IsLate<'_>) -> Result<Vec<u8>, LookupError> {
+            Ok(serde_json::json!({"schema": self.0.lock().clone()?}).to_string().into_bytes())
+        }
+    }
+
+    #[test]
+    fn a_refresh_keeps_a_schema_until_its_id_stands_for_another() {
+        let served = Arc::new(Mutex::new(Ok("")));
+        let registry = Registry::new(Box::new(Stub(Arc::clone(&served))));
+        for (seconds, response, want) in [
+            (0, Ok(r#""int""#), Some("-1")),
+            (59, Ok(r#""boolean""#), Some("-1")),
+            (60, Err(LookupError::Unavailable(String::new())), Some("-1")),
+            (120, Err(LookupError::Unknown(String::new())), Some("-1")),
+            (180, Ok(r#""boolean""#), Some("true")),
+            (240, Ok(r#""Undefined""#), None),
+        ] {
+            *served.lock() = response;
+            let clock = || Monotonic::default().plus_millis(1000 * seconds);
+            let found = Reader::new(&registry, &clock, false).describe(&[0, 0, 0, 0, 1, 1], None);
+            assert_eq!(
+                found.unwrap().value.ok().map(|(_, text)| text).as_deref(),
+                want,
+                "{seconds} s"
+            );
+        }
     }
 }

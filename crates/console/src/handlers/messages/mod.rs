@@ -55,9 +55,11 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
     let (bounds, unavailable) = (source.bounds.clone(), source.unavailable());
     let clock = || ctx.console.cluster.broker.env().monotonic();
     let budget = &ctx.console.budget;
+    let check =
+        |name: &str| super::schemas::check_referenced(ctx, name).map_err(|error| error.message);
     let builder =
         RowBuilder::new(&query, ctx.console.registry.as_ref(), &clock, budget.row_bytes_max)
-            .for_topic(topic);
+            .for_topic(topic, &check);
     let limits = Limits { bytes: budget.page_bytes(), ..Limits::new(query.limit) };
     let is_cancelled = || ctx.request.client.is_closed();
     let mut scan = Scan::new(source, builder, query.isolation, limits, &clock);

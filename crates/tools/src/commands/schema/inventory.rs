@@ -8,7 +8,7 @@ use ottla_schema::subject;
 use ottla_server::OfflineRegistry;
 use serde_json::{Map, Value, json};
 
-use super::rest::{PAGE_ITEMS_MAX, Rest};
+use super::rest::{PAGE_ITEMS_MAX, Response, Rest};
 use crate::failure::{Outcome, failed};
 use crate::io::output::array;
 
@@ -27,6 +27,8 @@ pub(super) struct Inventory {
     /// A subject's own settings, and a context's effective ones: registries differ in what contexts inherit.
     pub(super) configs: BTreeMap<String, Object>,
     pub(super) modes: BTreeMap<String, String>,
+    /// The highest id that each context with versions has assigned, if the registry reports it.
+    pub(super) max_ids: BTreeMap<String, i32>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,7 +85,26 @@ impl Inventory {
             this.modes.extend(mode(rest, scope, inherits)?.map(|mode| (scope.clone(), mode)));
         }
         subjects.iter().try_for_each(|subject| this.complete(rest, subject))?;
+        for (context, ids) in this.ids() {
+            let Some(id) = ids.last() else { continue };
+            let path = in_context(&format!("schemas/ids/{id}?fetchMaxId=true"), &context);
+            let entry = rest.send("GET", &path, &Value::Null)?.body;
+            this.max_ids.extend(integer(entry.get("maxId"), "maxId").map(|id| (context, id)));
+        }
         Ok(this)
+    }
+
+    /// The ids of the versions, by context.
+    pub(super) fn ids(&self) -> BTreeMap<String, BTreeSet<i32>> {
+        let mut ids = BTreeMap::<_, BTreeSet<_>>::new();
+        for (slot, version) in &self.versions {
+            ids.entry(context_of(&slot.subject)).or_default().insert(version.id);
+        }
+        ids
+    }
+
+    pub(super) fn has_versions(&self, subject: &str) -> bool {
+        self.versions.range(Slot::all_of(subject)).next().is_some()
     }
 
     /// Adds the versions that `/schemas` omits, as Karapace does, and marks the soft-deleted ones, as only Confluent 8 does.
@@ -145,6 +166,9 @@ impl Inventory {
         }
         for (scope, mode) in &self.modes {
             add(json!({"keytype": "MODE", "subject": scope, "magic": 0}), json!({"mode": mode}));
+        }
+        for (context, id) in &self.max_ids {
+            let _ = reserve_ids(&mut registry, context, *id);
         }
         registry
     }
@@ -271,6 +295,19 @@ pub(super) fn describe_field(name: &str, value: &Value) -> String {
         Value::String(text) => format!("{name}={text}"),
         _ => format!("{name}={value}"),
     }
+}
+
+/// Adds the parameter that selects the context of an id.
+pub(super) fn in_context(path: &str, context: &str) -> String {
+    let separator = if path.contains('?') { '&' } else { '?' };
+    match context {
+        "" => path.to_owned(),
+        _ => format!("{path}{separator}subject={}", encode_subject(context)),
+    }
+}
+
+pub(super) fn reserve_ids(rest: &mut dyn Rest, context: &str, max_id: i32) -> Outcome<Response> {
+    rest.send("PUT", &in_context("ottla/max-id", context), &json!({"maxId": max_id}))
 }
 
 /// `kind` is `config` or `mode`.

@@ -3,6 +3,7 @@
 //! The import first runs on an in-memory copy of the destination, which finds the conflicts and is the dry run.
 
 mod plan;
+mod visibility;
 mod write;
 
 use std::collections::BTreeSet;
@@ -41,6 +42,9 @@ pub(super) struct Args {
     /// Reuse ids that the destination has permanently deleted, even for other schemas
     #[arg(long)]
     force: bool,
+    /// Also change the configs and modes that apply to the destination's own schemas
+    #[arg(long)]
+    overwrite_settings: bool,
     /// Also copy the config and mode of this subject without versions; may be repeated
     #[arg(long, value_name = "SUBJECT")]
     settings_of: Vec<String>,
@@ -63,15 +67,19 @@ pub(super) fn run(args: &Args, client: Client, timeout: Duration, out: &mut Out)
     }
     write::defer_signals();
     let named = args.settings_of.iter().map(|name| subject::qualify(DEFAULT_CONTEXT, name));
-    let source = Inventory::read(&mut args.source.connect(timeout)?.rest, named.collect())?;
+    let mut remote = args.source.connect(timeout)?.rest;
+    let source = Inventory::read(&mut remote, named.collect())?;
+    let hidden = visibility::check(&mut remote, &source)?;
     let mut destination = Remote::destination(client, timeout);
     let before = Inventory::read(&mut destination, source.scopes.clone())?;
     let printer = source.to_registry();
-    let plan = Plan::new(&source, &printer, &before);
+    let plan = Plan::new(&source, &printer, &before, args.overwrite_settings);
     let import = |rest: &mut dyn Rest| -> Outcome<Report<'_>> {
         let applied = Writer { rest, before: &before, force: args.force }.apply(&plan.steps)?;
         let after = Inventory::read(rest, source.scopes.clone())?;
-        let Plan { steps, mut conflicts, warnings, .. } = Plan::new(&source, &printer, &after);
+        let Plan { steps, mut conflicts, warnings, .. } =
+            Plan::new(&source, &printer, &after, args.overwrite_settings);
+        conflicts.extend(hidden.clone());
         let mut explained = BTreeSet::new();
         for (step, reason) in &applied.rejected {
             conflicts.push(format!("failed to {step}: {reason}"));

@@ -21,12 +21,16 @@ pub(super) struct Plan<'a> {
     pub(super) warnings: Vec<String>,
     /// The number of the source's versions that the destination has.
     pub(super) present: usize,
+    /// The subjects and contexts whose settings must not change, because the destination has its own schemas in them.
+    protected: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum Step<'a> {
     Register(&'a Slot, &'a Version),
     SoftDelete(&'a Slot),
+    /// Keeps a context from assigning the ids up to this one.
+    Reserve(&'a str, i32),
     Config(&'a str, &'a Object),
     /// `None` removes the mode.
     Mode(&'a str, Option<&'a str>),
@@ -38,9 +42,20 @@ impl<'a> Plan<'a> {
         source: &'a Inventory,
         printer: &OfflineRegistry,
         destination: &Inventory,
+        overwrites_settings: bool,
     ) -> Self {
         let mut plan = Self::default();
-        plan.add_versions(source, printer, destination);
+        let contested = plan.compare_versions(source, printer, destination);
+        plan.add_versions(source, destination, &contested);
+        plan.add_reservations(source, destination);
+        for slot in destination.versions.keys().filter(|_| !overwrites_settings) {
+            let subject = &slot.subject;
+            if !source.has_versions(subject) || contested.contains(&**subject) {
+                plan.protected.extend([subject.clone(), context_of(subject), GLOBAL.to_owned()]);
+            } else if !source.versions.contains_key(slot) {
+                plan.protected.insert(subject.clone());
+            }
+        }
         // An alias or a read-only mode would obstruct the steps before it.
         plan.add_configs(source, destination);
         plan.add_modes(source, destination);
@@ -58,24 +73,51 @@ impl<'a> Plan<'a> {
         plan
     }
 
-    fn add_versions(
+    /// Returns the subjects in which the two registries give one version number to different schemas or ids.
+    fn compare_versions(
         &mut self,
         source: &'a Inventory,
         printer: &OfflineRegistry,
         destination: &Inventory,
-    ) {
-        let (mut blocked, mut registrations, mut reprinted) =
-            (BTreeSet::new(), Vec::new(), Vec::new());
-        for (slot, version) in dependency_order(source) {
-            let existing = destination.versions.get(slot);
-            let mut fields = existing.map(|other| version.differences(other)).unwrap_or_default();
+    ) -> BTreeSet<&'a str> {
+        let (mut contested, mut reprinted) = (BTreeSet::new(), Vec::new());
+        for (slot, version) in &source.versions {
+            let Some(other) = destination.versions.get(slot) else { continue };
+            let fields = version.differences(other);
             if fields == ["schema"]
-                && printer.reprint(&slot.subject, slot.number, &parse_deadline()).ok().as_deref()
-                    == existing.map(Version::text)
+                && printer
+                    .reprint(&slot.subject, slot.number, &parse_deadline())
+                    .is_ok_and(|text| text == other.text())
             {
-                fields.clear();
                 reprinted.push(slot);
+            } else if !fields.is_empty() {
+                contested.insert(&*slot.subject);
+                self.conflicts.push(format!(
+                    "{slot} (id {}) differs in {} from the destination's, which has id {}; this blocks the whole subject",
+                    version.id, fields.join(", "), other.id
+                ));
             }
+        }
+        if let Some(first) = reprinted.first() {
+            self.warnings.push(format!("the destination stores {} version(s) in its own layout and so with other GUIDs, such as {first}", reprinted.len()));
+        }
+        contested
+    }
+
+    fn add_versions(
+        &mut self,
+        source: &'a Inventory,
+        destination: &Inventory,
+        contested: &BTreeSet<&str>,
+    ) {
+        let (mut blocked, mut registrations) = (BTreeSet::new(), Vec::new());
+        for (slot, version) in dependency_order(source) {
+            // A further version would become the latest of another history, without a compatibility check.
+            if contested.contains(&*slot.subject) {
+                blocked.insert(slot);
+                continue;
+            }
+            let existing = destination.versions.get(slot);
             // The destination could have another schema in the place of such a reference.
             let unusable = version
                 .references(slot.context())
@@ -83,13 +125,6 @@ impl<'a> Plan<'a> {
                 .find(|target| blocked.contains(target) || !source.versions.contains_key(target));
             let is_current = existing.is_some_and(|other| other.is_deleted == version.is_deleted);
             let conflict = match (existing, unusable) {
-                (Some(other), _) if !fields.is_empty() => {
-                    format!(
-                        "differs in {} from the destination's, which has id {}",
-                        fields.join(", "),
-                        other.id
-                    )
-                }
                 (Some(other), _) if other.is_deleted && !is_current => {
                     "is soft-deleted only at the destination".to_owned()
                 }
@@ -116,8 +151,29 @@ impl<'a> Plan<'a> {
         // A live referrer blocks a deletion.
         self.steps.reverse();
         self.steps.extend(registrations);
-        if let Some(first) = reprinted.first() {
-            self.warnings.push(format!("the destination stores {} version(s) in its own layout and so with other GUIDs, such as {first}", reprinted.len()));
+    }
+
+    /// Records may still have the ids that the source has permanently deleted.
+    fn add_reservations(&mut self, source: &'a Inventory, destination: &Inventory) {
+        for (context, ids) in source.ids() {
+            match source.max_ids.get_key_value(&context) {
+                Some((context, id)) if Some(id) > ids.last().max(destination.max_ids.get(context)) => {
+                    self.steps.push(Step::Reserve(context, *id));
+                }
+                Some(_) => {}
+                None => self.warnings.push(format!(
+                    "the source does not report the highest id of {}, so the destination may assign permanently deleted ids again",
+                    describe_scope(&context)
+                )),
+            }
+        }
+    }
+
+    fn change_setting(&mut self, step: Step<'a>) {
+        if self.protected.contains(step.scope()) {
+            self.conflicts.push(format!("cannot {step}, where the destination has its own schemas; pass --overwrite-settings to do so"));
+        } else {
+            self.steps.push(step);
         }
     }
 
@@ -137,8 +193,13 @@ impl<'a> Plan<'a> {
                 let level = |all: &Inventory| all.configs.get(parent)?.get(LEVEL).cloned();
                 level(source).is_some() && level(source) != level(destination)
             };
-            if is_outdated(scope) || is_level_outdated(&context_of(scope)) || is_outdated(GLOBAL) {
-                self.steps.extend(config.map(|config| Step::Config(scope, config)));
+            let context = context_of(scope);
+            let parent_changes = (is_level_outdated(&context)
+                && !self.protected.contains(&context))
+                || (is_outdated(GLOBAL) && !self.protected.contains(GLOBAL));
+            match config.map(|config| Step::Config(scope, config)) {
+                Some(step) if is_outdated(scope) => self.change_setting(step),
+                step => self.steps.extend(step.filter(|_| parent_changes)),
             }
             for name in destination.configs.get(scope).into_iter().flat_map(Object::keys) {
                 if config.is_none_or(|config| !config.contains_key(name)) {
@@ -152,8 +213,9 @@ impl<'a> Plan<'a> {
     }
 
     fn add_modes(&mut self, source: &'a Inventory, destination: &Inventory) {
-        let global_changes =
-            is_read_only(source.mode(GLOBAL)) && !is_read_only(destination.mode(GLOBAL));
+        let global_changes = is_read_only(source.mode(GLOBAL))
+            && !is_read_only(destination.mode(GLOBAL))
+            && !self.protected.contains(GLOBAL);
         for scope in &source.scopes {
             let current = destination.mode(scope);
             let mut wanted = source.mode(scope);
@@ -166,22 +228,21 @@ impl<'a> Plan<'a> {
             let is_implied = wanted == Some(READWRITE)
                 && !is_context(scope)
                 && !is_read_only(source.mode(&context_of(scope)));
-            if is_implied && !is_read_only(current) {
+            if is_implied {
                 wanted = None;
             }
-            if is_read_only(current)
-                && !is_read_only(wanted)
-                && (is_context(scope) || wanted.is_none())
-            {
+            // An interrupted import leaves a context in IMPORT mode only if it was read-only.
+            let is_closed = is_read_only(current) || (current == Some(IMPORT) && is_context(scope));
+            if is_closed && !is_read_only(wanted) {
                 self.warnings.push(format!(
-                    "{} stays read-only, unlike at the source; `ottla schema mode` changes that",
-                    describe_scope(scope)
+                    "{} keeps the mode {}; `ottla schema mode` changes that",
+                    describe_scope(scope),
+                    current.unwrap_or_default()
                 ));
             } else if current == Some(IMPORT) {
-                self.steps
-                    .push(Step::Mode(scope, wanted.or(is_context(scope).then_some(READWRITE))));
-            } else if wanted.is_some() && (wanted != current || global_changes) {
                 self.steps.push(Step::Mode(scope, wanted));
+            } else if wanted.is_some() && (wanted != current || global_changes) {
+                self.change_setting(Step::Mode(scope, wanted));
             } else if is_read_only(wanted) && is_context(scope) {
                 self.warnings.push(format!(
                     "{} is read-only, as at the source; `ottla schema mode` changes that",
@@ -196,7 +257,7 @@ impl Step<'_> {
     pub(super) fn scope(&self) -> &str {
         match self {
             Self::Register(slot, _) | Self::SoftDelete(slot) => &slot.subject,
-            Self::Config(scope, _) | Self::Mode(scope, _) => scope,
+            Self::Config(scope, _) | Self::Mode(scope, _) | Self::Reserve(scope, _) => scope,
         }
     }
 }
@@ -207,6 +268,7 @@ impl std::fmt::Display for Step<'_> {
         match self {
             Self::Register(slot, version) => write!(f, "import {slot} (id {})", version.id),
             Self::SoftDelete(slot) => write!(f, "soft-delete {slot}"),
+            Self::Reserve(_, id) => write!(f, "reserve the ids up to {id} in {scope}"),
             Self::Config(_, config) => {
                 let fields: Vec<_> =
                     config.iter().map(|(name, value)| describe_field(name, value)).collect();

@@ -5,7 +5,8 @@ use tokio::sync::Mutex;
 
 use super::plan::{IMPORT, Step, is_read_only};
 use crate::commands::schema::inventory::{
-    Inventory, Slot, config_request, context_of, describe_scope, is_context, setting_path,
+    Inventory, Slot, config_request, context_of, describe_scope, is_context, reserve_ids,
+    setting_path,
 };
 use crate::commands::schema::path;
 use crate::commands::schema::rest::{Response, Rest};
@@ -67,7 +68,7 @@ impl Writer<'_> {
         let scope = step.scope();
         match step {
             Step::Register(..) => true,
-            Step::Mode(..) => false,
+            Step::Mode(..) | Step::Reserve(..) => false,
             Step::SoftDelete(_) | Step::Config(..) => {
                 is_read_only(self.before.mode(scope))
                     || (!is_context(scope) && is_read_only(self.before.mode(&context_of(scope))))
@@ -130,6 +131,7 @@ impl Writer<'_> {
                 &setting_path("config", scope),
                 &config_request(config.clone()),
             )?),
+            Step::Reserve(context, id) => rejection(reserve_ids(self.rest, context, id)?),
             Step::Mode(scope, mode) => self.set_mode(scope, mode),
         }
     }
