@@ -64,7 +64,11 @@ class Avro:
                   {"name": "text", "type": order("union", "null", text)}]
         shared = {"name": "shared", "type": json.loads(self.SHARED[references[0]["version"] - 1]) if is_inlined else "Shared"}
         ratio = {"name": "ratio", "type": "double", "default": pick("default", 1, 1.0, 2)}
-        schema = members("record", type="record", name="R", fields=[*order("fields", *fields), shared, ratio])
+        # The default belongs to the second branch, and a double cannot hold it.
+        exact = {"type": "record", "name": "Exact", "fields": [{"name": "n", "type": "long"}, {"name": "unit", "type": "string"}]}
+        amount = {"name": "amount", "type": [{"type": "map", "values": "double"}, exact],
+                  "default": {"n": 2**53 + pick("amount", 0, 1), "unit": "ns"}}
+        schema = members("record", type="record", name="R", fields=[*order("fields", *fields), shared, amount, ratio])
         self.body = {"schemaType": "AVRO", "schema": json.dumps(schema), "references": [] if is_inlined else references}
 
     def parse(self, body: Body) -> Any:
@@ -74,10 +78,15 @@ class Avro:
         return fastavro.parse_schema(json.loads(body["schema"]), named)
 
     def values(self, found: Body, _: "Avro") -> Iterator[tuple[Any, ...]]:
-        schemas, written = [self.parse(self.body), self.parse(found)], io.BytesIO()
-        fastavro.schemaless_writer(written, schemas[0], {"time": 1234567, "text": "t", "shared": "A"})
-        yield tuple(fastavro.schemaless_reader(io.BytesIO(written.getvalue()), schema) for schema in schemas)
-        yield tuple(schema["fields"][-1]["default"] for schema in schemas)
+        def convert(writer: Any, reader: Any) -> Any:
+            written = io.BytesIO()
+            fastavro.schemaless_writer(written, writer, {"time": 1234567, "text": "t", "shared": "A"})
+            return fastavro.schemaless_reader(io.BytesIO(written.getvalue()), reader)
+
+        # The record omits the fields with defaults, which the writer's schema supplies.
+        own, other = self.parse(self.body), self.parse(found)
+        yield convert(own, own), convert(own, other)
+        yield convert(own, own), convert(other, own)
 
 
 class Json:
@@ -199,6 +208,34 @@ def a_descriptor_matches_a_text_with_its_custom_options_and_message_indexes() ->
         expect([broker.registry.call("POST", "/subjects/a", body(field))[1].get("version") for field in fields], [1, 2, None])
         broker.registry.ok("POST", "/subjects/b/versions", body("message N {} optional group G = 1 {}"))
         expect_in("follows a group", str(broker.registry.call("POST", "/subjects/b", body("optional group G = 1 {} message N {}"))))
+
+
+@scenario
+def a_descriptor_matches_only_its_own_text_although_the_compiler_rewrites_option_values() -> None:
+    shared = """syntax = "proto3"; import "google/protobuf/descriptor.proto"; enum E { A = 0; B = 1; }
+        message Rule { bool b = 1; optional bool o = 2; float f = 3; E e = 4; repeated int32 l = 5; map<string, E> m = 6; Rule r = 7; }
+        extend google.protobuf.MessageOptions { Rule rule = 50001; }"""
+    values = [".b = false", ".o = false", ".r.e = A", ".f = 3.14159265358", ".l = 0", "= {b: True}", "= {e: 1, l: []}", "= {l: [0, 1]}",
+              "= {l: [1, 0]}", "= {m {key: 'b' value: B} m {key: 'a' value: A}}", "= {m {key: 'b' value: A} m {key: 'a' value: B}}"]
+    texts = [f'syntax = "proto3"; import "Shared"; message M {{ option (rule){value}; }}' for value in values]
+    body = {"schemaType": "PROTOBUF", "references": [{"name": "Shared", "subject": "shared", "version": 1}]}
+    with RegistryBroker() as broker:
+        (broker.directory / "Shared").write_text(shared)
+        broker.registry.register("shared", shared, "PROTOBUF")
+        for text in texts:
+            broker.registry.ok("POST", "/subjects/a/versions", {**body, "schema": text})
+        for version, text in enumerate(texts, 1):
+            descriptor = base64.b64encode(compile_protobuf(broker.directory, text)[-1].SerializeToString()).decode()
+            expect(broker.registry.call("POST", "/subjects/a", {**body, "schema": descriptor})[1].get("version"), version, text)
+
+
+@scenario
+def an_avro_schema_with_references_matches_a_version_that_inlines_them() -> None:
+    with RegistryBroker() as broker:
+        broker.registry.register("shared", Avro.SHARED[0])
+        broker.registry.register("a", f"[{Avro.SHARED[0]}]")
+        references = [{"name": "Shared", "subject": "shared", "version": 1}]
+        broker.registry.ok("POST", "/subjects/a", {"schema": '["Shared"]', "references": references})
 
 
 run_scenarios()

@@ -95,14 +95,21 @@ def references_are_resolved_in_the_context_of_their_referrer() -> None:
         write(broker, "mixed", value=framed(register(broker, ":.shop:mixed-value", record("g", "Money"), Money=":.:money")["id"]))
         for url in (broker.url, f"{broker.url}/contexts/.shop"):
             expect(decoded(broker, "mixed", "--registry", url), [{"g": {"refunds": 7}}])
+        broker.registry.ok("PUT", "/config/renamed-value", {"alias": ":.shop:orders-value"})
+        write(broker, "renamed", value=framed(found["id"]))
+        expect_value(broker, "renamed", {"f": {"orders": 7}})
 
 
 class Overloaded(Service):
     """Serves an id only to a client with the header and the hint, and is too busy for the schema's reference."""
 
+    contexts: tuple[int, Any] = (404, {})
+
     def do_GET(self) -> None:
         if self.path == "/schemas/ids/1?subject=t%2Dvalue" and self.headers["Confluent-Accept-Unknown-Properties"] == "true":
             self.answer(200, {"schema": '"R"', "references": [{"name": "R", "subject": "r", "version": 1}]})
+        elif self.path == "/contexts":
+            self.answer(*self.contexts)
         else:
             self.answer(503 if self.path == "/subjects/r/versions/1" else 404, {})
 
@@ -111,7 +118,9 @@ class Overloaded(Service):
 def a_registry_without_contexts_gets_the_hint_and_its_overload_is_reported() -> None:
     with RegistryBroker() as broker, serving(Overloaded) as url:
         write(broker, "t", value=framed(1))
-        expect_in("versions/1: 503", broker.cli("topic", "consume", "t", "--decode", "--registry", url, code=1))
+        for response in ((404, {}), (501, {}), (200, [":.:"])):
+            Overloaded.contexts = response
+            expect_in("versions/1: 503", broker.cli("topic", "consume", "t", "--decode", "--registry", url, code=1))
 
 
 def inherit(broker: RegistryBroker, schemas: list[dict[str, Any]]) -> None:
@@ -136,7 +145,9 @@ def inherited_and_large_avro_schemas_round_trip() -> None:
         large = record("f", ["null", large], f"Level{level}")
     cases = [(record("f", "T119"), {"f": {"f": 7}}), (record("a-b", name="eu-west.R"), {"a-b": 7}), (large, {"f": None}),
              ({**record("f"), "type": "error"}, {"f": 7}), (record("f", {"type": "bytes", "logicalType": "decimal"}), {"f": "AAE="}),
-             ({"type": "long", "logicalType": "timestamp-millis"}, "+10000-01-01T00:00:00Z"), ("double", -0.0)]
+             ({"type": "long", "logicalType": "timestamp-millis"}, "+10000-01-01T00:00:00Z"), ("double", -0.0),
+             ({"type": "record", "name": "R", "fields": [{"name": "f", "type": {"type": ["null", "int"]}, "order": "up", "aliases": None}]},
+              {"f": 7}), ({"type": "array", "items": {"type": "bytes", "logicalType": "uuid"}}, ["AAE=", "A" * 36])]
     parts = [record("f", name=f"T{at}") for at in range(120)]
     schemas: list[dict[str, Any]] = [{"schema": json.dumps(schema)} for schema in [schema for schema, _ in cases] + parts]
     schemas[0]["references"] = [{"name": f"T{at}", "subject": f"s{len(cases) + 1 + at}", "version": 1} for at in range(120)]

@@ -135,11 +135,12 @@ impl Schema {
         }
     }
 
-    /// [`Form::Comparable`] with the custom options of a Protobuf descriptor, which all forms omit. `None` for other
-    /// schemas, and if the options cannot be decoded.
-    pub fn print_with_custom_options(&self, is_late: IsLate<'_>) -> Result<Option<String>> {
-        let Parsed::Protobuf(schema) = &self.0 else { return Ok(None) };
-        schema.print_with_custom_options(&Budget::new(is_late))
+    /// [`Form::Comparable`] with the custom options of a Protobuf descriptor, which all forms omit.
+    pub fn print_with_custom_options(&self, is_late: IsLate<'_>) -> Result<String> {
+        let Parsed::Protobuf(schema) = &self.0 else {
+            return self.print(Form::Comparable, is_late);
+        };
+        schema.print_comparable(true, &Budget::new(is_late))
     }
 
     /// Whether a name has several definitions, so that the order of the references matters.
@@ -156,6 +157,9 @@ impl Schema {
         match &self.0 {
             Parsed::Avro(schema) => avro::print(schema, form, &Budget::new(is_late)),
             Parsed::Json(schema) => Ok(schema.print(form)),
+            Parsed::Protobuf(schema) if form == Form::Comparable => {
+                schema.print_comparable(false, &Budget::new(is_late))
+            }
             Parsed::Protobuf(schema) => schema.print(form),
         }
     }

@@ -20,12 +20,15 @@ pub(super) fn look_up<'a>(
     parsed: &Parsed,
     candidates: &[&'a Version],
 ) -> Result<Option<Match<'a>>> {
-    let text = match parsed.schema.print_with_custom_options(call.is_late)? {
-        Some(text) => text,
-        None => parsed.schema.print(Form::Comparable, call.is_late)?,
+    let text = parsed.schema.print_with_custom_options(call.is_late)?;
+    // The version may have inlined what the request references.
+    let is_plain_avro = |stored: &Content| {
+        stored.format == "AVRO" && draft.content.format == "AVRO" && stored.references.is_empty()
     };
     let (wanted, mut miss) = (fingerprint(&text, parsed, &draft.content), Ok(None));
-    for version in candidates.iter().filter(|version| is_comparable(draft, version)) {
+    for version in
+        candidates.iter().filter(|it| is_plain_avro(&it.content) || is_comparable(draft, it))
+    {
         match has_fingerprint(call, version, wanted)? {
             Ok(true) => return Ok(Some(Match { version, is_exact: false })),
             Ok(false) => {}

@@ -213,7 +213,7 @@ impl Writer<'_> {
                 long(scale, &mut bytes);
                 Some(bytes)
             }
-            (Some(Logical::Uuid), Json::String(text)) if text.len() == 36 => {
+            (Some(Logical::Uuid), Json::String(text)) if text.len() == 36 && text.contains('-') => {
                 Some(u128::from_str_radix(&text.replace('-', ""), 16).ok()?.to_be_bytes().into())
             }
             _ => STANDARD.decode(value.text()?).ok(),

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::budget::{Budget, Error, Result, exceed, reject};
 use crate::json::{Dialect, Json};
-use crate::schema::Sources;
+use crate::schema::{Origin, Sources};
 
 const NAME_BYTES_MAX: usize = 4096;
 const TYPE_KEYS: &[&str] = &[
@@ -28,15 +28,23 @@ struct Parser<'a> {
     definitions: IndexMap<String, Definition>,
     /// Two references may both define a type, if they agree.
     repeated: Vec<(String, Definition)>,
+    /// Of the text that is being parsed.
+    origin: Origin,
     budget: &'a Budget<'a>,
 }
 
 pub(crate) fn parse(sources: Sources<'_>, budget: &Budget<'_>) -> Result<Schema> {
-    let mut parser = Parser { definitions: IndexMap::new(), repeated: Vec::new(), budget };
+    let mut parser = Parser {
+        definitions: IndexMap::new(),
+        repeated: Vec::new(),
+        origin: Origin::Stored,
+        budget,
+    };
     for (_, text) in sources.references {
         parser.kind(&Json::parse(text, Dialect::Avro, budget)?, "")?;
     }
     let (referenced, repeated_by_references) = (parser.definitions.len(), parser.repeated.len());
+    parser.origin = sources.origin;
     let root = parser.kind(&Json::parse(sources.text, Dialect::Avro, budget)?, "")?;
     let schema = Schema { root, definitions: parser.definitions, referenced };
     for (index, (name, second)) in parser.repeated.iter().enumerate() {
@@ -61,6 +69,12 @@ impl Parser<'_> {
         if let Some(branches) = json.items() {
             let branches = branches.iter().map(|branch| self.kind(branch, namespace));
             return branches.collect::<Result<_>>().map(Type::Union);
+        }
+        if let Some(inner @ (Json::Object(_) | Json::Array(_))) = json.get("type")
+            && json.get("logicalType").is_none()
+        {
+            self.report("nested type", || "\"type\" must be a name, except in a field".to_owned())?;
+            return self.kind(inner, namespace);
         }
         let name = json.text().map_or_else(|| required(json, "type", Json::text), Ok)?;
         if let Some(primitive) = PRIMITIVES.into_iter().find(|primitive| *primitive == name) {
@@ -98,7 +112,8 @@ impl Parser<'_> {
             }
             _ => Body::Record { fields: self.fields(json, &name)?, is_error: keyword == "error" },
         };
-        let aliases = aliases(json)?
+        let aliases = self
+            .aliases(json)?
             .iter()
             .map(|alias| self.full_name(alias, namespace))
             .collect::<Result<_>>()?;
@@ -128,15 +143,37 @@ impl Parser<'_> {
                 None | Some("ascending") => None,
                 Some("descending") => Some("descending"),
                 Some("ignore") => Some("ignore"),
-                Some(order) => reject!("the field {name:.200} has the unknown order {order:.200}"),
+                Some(order) => {
+                    self.report("order", || {
+                        format!("the field {name:.200} has the unknown order {order:.200}")
+                    })?;
+                    None
+                }
             };
             let (doc, properties) = (text(json, "doc"), properties(json, FIELD_KEYS));
-            let field = Field { kind, doc, default, order, aliases: aliases(json)?, properties };
+            let field =
+                Field { kind, doc, default, order, aliases: self.aliases(json)?, properties };
             if fields.insert(name.to_owned(), field).is_some() {
                 reject!("the record {record} has two fields named {name:.200}");
             }
         }
         Ok(fields)
+    }
+
+    fn aliases(&self, json: &Json) -> Result<Vec<String>> {
+        let Some(given) = json.get("aliases") else { return Ok(Vec::new()) };
+        let names = given.texts();
+        if names.is_none() {
+            self.report("aliases", || {
+                format!("\"aliases\" must be a list of names, not {:.200}", given.to_string())
+            })?;
+        }
+        Ok(IndexSet::<_>::from_iter(names.unwrap_or_default()).into_iter().collect())
+    }
+
+    /// Reports a mistake that does not affect the encoding, so that another registry may have stored it.
+    fn report(&self, rule: &str, message: impl FnOnce() -> String) -> Result<()> {
+        if self.origin == Origin::New { self.budget.report(rule, message()) } else { Ok(()) }
     }
 
     fn full_name(&self, name: &str, namespace: &str) -> Result<String> {
@@ -175,13 +212,6 @@ fn required<'a, T>(json: &'a Json, key: &str, read: fn(&'a Json) -> Option<T>) -
 
 fn text(json: &Json, key: &str) -> Option<String> {
     json.get(key)?.text().map(str::to_owned)
-}
-
-fn aliases(json: &Json) -> Result<Vec<String>> {
-    if json.get("aliases").is_none() {
-        return Ok(Vec::new());
-    }
-    Ok(IndexSet::<_>::from_iter(required(json, "aliases", Json::texts)?).into_iter().collect())
 }
 
 fn properties(json: &Json, reserved: &[&str]) -> Properties {

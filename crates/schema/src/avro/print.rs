@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{Body, Definition, Field, PRIMITIVES, Properties, Schema, Type, split};
-use crate::budget::{Budget, Result};
+use super::{Body, Definition, Field, PRIMITIVES, Properties, Schema, Type, split, validate};
+use crate::budget::{Budget, Error, Result};
 use crate::json::{Json, Members};
 use crate::schema::Form;
 
@@ -111,7 +111,7 @@ impl Printer<'_> {
         set(&mut members, "doc", field.doc.as_deref());
         let mut default = field.default.clone();
         if let Some(default) = default.as_mut().filter(|_| self.form.is_normalized()) {
-            self.normalize_default(&field.kind, default);
+            self.normalize_default(&field.kind, default)?;
             default.sort();
         }
         set(&mut members, "default", default);
@@ -126,7 +126,7 @@ impl Printer<'_> {
     }
 
     /// Gives each floating-point number a fraction.
-    fn normalize_default(&self, kind: &Type, value: &mut Json) {
+    fn normalize_default(&self, kind: &Type, value: &mut Json) -> Result<()> {
         match (kind, self.schema.body(kind), value) {
             (Type::Primitive("float" | "double", _), _, value) => {
                 if let Some(number) = value.number() {
@@ -134,24 +134,38 @@ impl Printer<'_> {
                 }
             }
             (Type::Union(branches), _, value) => {
-                if let Some(first) = branches.first() {
-                    self.normalize_default(first, value);
+                // Two branches, such as two records, may give one member different types.
+                if let Some(first) = branches.first()
+                    && (value.members().is_none()
+                        || self.accepts(first, value)?
+                        || !self.accepts(kind, value)?)
+                {
+                    self.normalize_default(first, value)?;
                 }
             }
             (Type::Array(inner, _), _, Json::Array(items)) => {
-                items.iter_mut().for_each(|item| self.normalize_default(inner, item))
+                items.iter_mut().try_for_each(|item| self.normalize_default(inner, item))?;
             }
             (Type::Map(inner, _), _, Json::Object(members)) => {
-                members.values_mut().for_each(|item| self.normalize_default(inner, item))
+                members.values_mut().try_for_each(|item| self.normalize_default(inner, item))?;
             }
             (_, Some(Body::Record { fields, .. }), Json::Object(members)) => {
                 for (name, value) in members.iter_mut() {
                     if let Some(field) = fields.get(name) {
-                        self.normalize_default(&field.kind, value);
+                        self.normalize_default(&field.kind, value)?;
                     }
                 }
             }
             _ => {}
+        }
+        Ok(())
+    }
+
+    fn accepts(&self, kind: &Type, default: &Json) -> Result<bool> {
+        match validate::is_value(self.schema, kind, default, self.budget) {
+            // An inherited default may contain itself.
+            Err(Error::Limit(_)) => Ok(false),
+            result => result,
         }
     }
 

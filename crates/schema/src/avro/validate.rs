@@ -89,7 +89,12 @@ fn check_name(rule: &str, name: &str, budget: &Budget<'_>) -> Result<()> {
     Ok(())
 }
 
-fn is_value(schema: &Schema, kind: &Type, value: &Json, budget: &Budget<'_>) -> Result<bool> {
+pub(super) fn is_value(
+    schema: &Schema,
+    kind: &Type,
+    value: &Json,
+    budget: &Budget<'_>,
+) -> Result<bool> {
     let _level = budget.nest()?;
     let is_value = |kind, value| is_value(schema, kind, value, budget);
 

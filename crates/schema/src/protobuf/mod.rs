@@ -4,6 +4,7 @@
 mod ast;
 mod compatibility;
 pub(crate) mod compile;
+mod custom_options;
 mod descriptor;
 pub(crate) mod imports;
 mod lexer;
@@ -64,26 +65,36 @@ impl Schema {
         match form {
             Form::Canonical | Form::Resolved => Ok(print::print(&self.file)),
             Form::Normalized | Form::Comparable => Ok(print::print(
-                &Normalizer { symbols: &self.symbols, form }.file(self.file.clone()),
+                &Normalizer { symbols: &self.symbols, form, pool: None }.file(self.file.clone()),
             )),
             Form::Serialized => Ok(STANDARD.encode(compile::descriptor(self)?)),
         }
     }
 
-    pub(crate) fn print_with_custom_options(&self, budget: &Budget<'_>) -> Result<Option<String>> {
+    /// `keeps_custom_options` applies to a schema that was sent as a descriptor.
+    pub(crate) fn print_comparable(
+        &self,
+        keeps_custom_options: bool,
+        budget: &Budget<'_>,
+    ) -> Result<String> {
         let symbols = &self.symbols;
-        let Some(bytes) = self.descriptor.as_ref().filter(|_| symbols.has_extensions()) else {
-            return Ok(None);
+        let pool = match symbols.has_extensions().then(|| self.options_pool(budget)).transpose() {
+            Err(Error::Invalid(_) | Error::Limit(_)) => None,
+            pool => pool?,
         };
-        let mut file = match self
-            .options_pool(budget)
-            .and_then(|pool| from_descriptor(bytes, &pool, budget))
-        {
-            Err(Error::Invalid(_)) => return Ok(None),
-            file => file?,
+        let descriptor =
+            self.descriptor.as_ref().filter(|_| keeps_custom_options).zip(pool.as_ref());
+        let file = match descriptor.map(|(bytes, pool)| from_descriptor(bytes, pool, budget)) {
+            None | Some(Err(Error::Invalid(_))) => self.file.clone(),
+            Some(file) => {
+                let mut file = file?;
+                Linker { symbols, origin: Origin::Stored, budget }.file(&mut file)?;
+                file
+            }
         };
-        Linker { symbols, origin: Origin::Stored, budget }.file(&mut file)?;
-        Ok(Some(print::print(&Normalizer { symbols, form: Form::Comparable }.file(file))))
+        Ok(print::print(
+            &Normalizer { symbols, form: Form::Comparable, pool: pool.as_ref() }.file(file),
+        ))
     }
 
     /// The descriptors of the options that the schema can use.

@@ -3,7 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use prost_reflect::DescriptorPool;
+
 use super::ast::{Extend, Field, File, Message, Options, Reserved, TypeName, Value, camel_case};
+use super::custom_options;
 use super::lexer::integer;
 use super::link::Symbols;
 use super::serialize::entry_name;
@@ -15,6 +18,8 @@ const FLATTENED_BYTES_MAX: usize = 128;
 pub(super) struct Normalizer<'a> {
     pub(super) symbols: &'a Symbols,
     pub(super) form: Form,
+    /// The types of the custom options, for [`Form::Comparable`].
+    pub(super) pool: Option<&'a DescriptorPool>,
 }
 
 impl Normalizer<'_> {
@@ -96,6 +101,9 @@ impl Normalizer<'_> {
                 *name = format!("({}){path}", absolute.trim_start_matches('.'));
             }
             normalize_value(value);
+        }
+        if let Some(pool) = self.pool {
+            *options = custom_options::unify(std::mem::take(options), pool);
         }
         if self.form == Form::Comparable {
             for (name, value) in merge(std::mem::take(options)) {
@@ -179,7 +187,7 @@ fn flatten(name: String, value: Value, options: &mut Options) {
 }
 
 /// Sorts members, and joins those of one name in a list.
-fn merge(members: Options) -> Options {
+pub(super) fn merge(members: Options) -> Options {
     let mut merged = BTreeMap::<String, Vec<Value>>::new();
     for (key, value) in members {
         merged.entry(key).or_default().extend(if let Value::List(items) = value {

@@ -190,7 +190,7 @@ fn binary(bytes: &[u8], logical: Option<Logical>) -> Option<Value> {
             let mut parts = Reader::new(&[], bytes);
             numbers::decimal(parts.bytes()?, parts.long()?)
         }
-        Some(Logical::Uuid) => uuid(bytes).into(),
+        Some(Logical::Uuid) if bytes.len() == 16 => uuid(bytes).into(),
         _ => STANDARD.encode(bytes).into(),
     })
 }
@@ -358,7 +358,7 @@ mod tests {
     fn logical_types_are_valid_where_another_library_accepts_them() {
         use apache_avro::Schema as Other;
         let names = "decimal big-decimal uuid date time-millis time-micros time-nanos timestamp-millis local-timestamp-nanos";
-        for (kind, size) in [("int", 1), ("long", 1), ("bytes", 3), ("fixed", 3), ("fixed", 16)] {
+        for (kind, size) in [("int", 1), ("long", 1), ("bytes", 16), ("fixed", 3), ("fixed", 16)] {
             for name in names.split(' ') {
                 for (precision, scale) in [(4, 2), (2, 2), (0, 0), (2, 3), (2, -1)] {
                     let plain = json!({"type": kind, "name": "F", "size": size, "precision": precision, "scale": scale});

@@ -213,7 +213,10 @@ impl Server {
         match status.as_u16() {
             200..300 => Ok(Some(body)),
             404 => Ok(None),
-            401 | 408 | 429 | 500.. => Err(LookupError::Unavailable(self.describe(path, &status))),
+            // With 501, the registry is available but lacks an optional route.
+            401 | 408 | 429 | 500 | 502.. => {
+                Err(LookupError::Unavailable(self.describe(path, &status)))
+            }
             _ => Err(LookupError::Unknown(self.describe(path, &status))),
         }
     }

@@ -50,7 +50,7 @@ impl Locator<'_> {
             return Ok(Vec::new());
         }
         let all: Vec<String> = self.list("contexts")?;
-        if all.iter().all(|context| context == subject::DEFAULT_CONTEXT) {
+        if all.iter().all(|context| context.trim_matches(':') == subject::DEFAULT_CONTEXT) {
             return Ok(Vec::new());
         }
         let places: Vec<Place> = match id {
@@ -90,6 +90,14 @@ impl Locator<'_> {
                 Err(LookupError::Unknown(_)) => Vec::new(),
                 Err(error) => return Err(error),
             };
+            // The topic's subject is an alias of one in another context.
+            if let Some((target, _)) = subjects.first().map(|name| subject::split(name))
+                && target != context
+                && target != subject::DEFAULT_CONTEXT
+            {
+                found.insert((Relation::TopicName, target.to_owned()));
+                continue;
+            }
             let own = subjects
                 .iter()
                 .map(|name| subject::split(name))

@@ -13,7 +13,15 @@ const AVRO: &str = r#"{"type": "record", "name": "Node", "fields": [
     {"name": "children", "type": {"type": "array", "items": "Node"}},
     {"name": "counts", "type": {"type": "map", "values": ["double", "string",
         {"type": "long", "logicalType": "timestamp-micros"},
-        {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}]}}]}"#;
+        {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2},
+        {"type": "record", "name": "Rest", "fields": [
+            {"name": "flag", "type": "boolean"}, {"name": "ratio", "type": "float"},
+            {"name": "day", "type": {"type": "int", "logicalType": "date"}},
+            {"name": "time", "type": {"type": "long", "logicalType": "time-micros"}},
+            {"name": "big", "type": {"type": "bytes", "logicalType": "big-decimal"}},
+            {"name": "id", "type": {"type": "bytes", "logicalType": "uuid"}},
+            {"name": "state", "type": {"type": "enum", "name": "State", "symbols": ["A", "B"]}},
+            {"name": "empty", "type": {"type": "array", "items": {"type": "fixed", "name": "Empty", "size": 0}}}]}]}}]}"#;
 
 const PROTOBUF: &str = r#"syntax = "proto2";
     import "google/protobuf/any.proto"; import "google/protobuf/struct.proto";
@@ -30,6 +38,9 @@ const PROTOBUF: &str = r#"syntax = "proto2";
         extensions 9 to 10;
     }
     extend Node { optional google.protobuf.Any extra = 9; }"#;
+
+/// An Avro `Node` with a `Rest`.
+const AVRO_REST: [u8; 23] = [0, 0, 0, 2, 0, 8, 1, 0, 0, 0, 0, 2, 2, 6, 2, 7, 2, 2, 9, 2, 4, 0, 0];
 
 /// A decoder for a schema and the names and texts of its references, without a registry.
 pub(super) struct Sample(Schema);
@@ -78,6 +89,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let times = [field(7, &[8, 1, 16, 1]), field(8, &[8, 1]), field(4, &[1, 2, 3])].concat();
     let mut seeds = vec![
         vec![0, 2, 0, 0, 0, 2, 0, 0, 0, 0, 6, 2, b'a', 4, 1, 2, b'b', 6, 2, 7, 2, b'c', 2, 0, 0],
+        AVRO_REST.to_vec(),
         [&[1, 0][..], &free, &times].concat(),
         [&[2][..], br#"{"a": [1.5, "\"", null, {}]}"#].concat(),
     ];
@@ -138,6 +150,19 @@ mod tests {
         for record in [field(1, &any(&children)), children, field(4, &[1; 1 << 20])] {
             let error = decode(&[&[1, 0][..], &record].concat()).unwrap_err();
             assert_eq!(error, "decoding the record takes more than 32 MiB");
+        }
+    }
+
+    #[test]
+    fn an_extreme_avro_number_at_any_position_decodes_to_json_or_fails() {
+        for number in [u64::MAX, u64::MAX - 1] {
+            for at in 1..AVRO_REST.len() {
+                let mut input = AVRO_REST[..at].to_vec();
+                encode_varint(number, &mut input);
+                input.extend(&AVRO_REST[at + 1..]);
+                // Only the date and the time can have any value.
+                assert_eq!(decode(&input).is_ok(), matches!(at, 11 | 12), "{number} at {at}");
+            }
         }
     }
 
