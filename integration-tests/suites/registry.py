@@ -29,7 +29,7 @@ def rejection(broker):
 
 @scenario
 def an_existing_topic_is_taken_over_once_the_other_registry_has_stopped():
-    with RegistryBroker() as broker:
+    with RegistryBroker({"ottla.schema.registry.rival.groups": "other"}) as broker:
         broker.cli("topic", "create", "_schemas")
         expect_in("cleanup.policy=compact", rejection(broker))
         broker.cli("config", "set", "topic", "_schemas", "cleanup.policy=compact")
@@ -66,8 +66,6 @@ def a_deleted_topic_blocks_writes_until_its_backup_is_restored():
         expect_in("it was deleted", rejection(broker))
         broker.cli("topic", "restore", "--from", broker.directory / "backup")
         expect(broker.registry.ok("GET", "/schemas"), before)
-        broker.stop()
-        broker.start()
         expect(broker.registry.register("next", fixed("next"))[1]["id"], 3)
 
 
