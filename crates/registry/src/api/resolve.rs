@@ -107,7 +107,7 @@ pub(super) fn print_stored(call: &Call<'_>, version: &Version, form: Form) -> Re
     parse_stored(call, version)?.print(form, call.is_late).map_err(|cause| unusable(version, cause))
 }
 
-/// What is wrong with a stored version is not the mistake of the client that needs it.
+/// The server error for a stored version that cannot be parsed.
 pub(super) fn unusable(version: &Version, cause: ParseError) -> Error {
     match cause {
         ParseError::Late => cause.into(),

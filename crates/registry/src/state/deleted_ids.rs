@@ -26,9 +26,9 @@ pub(super) struct DeletedIds {
 /// The value of a [`Key::DeletedId`].
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Hashes {
-    /// Of the format and the GUID.
+    /// The hash of the format and the GUID.
     schema: i64,
-    /// Of the ids of the referenced versions, whose numbers can be reused; `None` if one was already deleted.
+    /// The hash of the references' ids, because version numbers can be reused; `None` if one was already deleted.
     references: Option<i64>,
 }
 

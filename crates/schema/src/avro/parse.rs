@@ -28,7 +28,7 @@ struct Parser<'a> {
     definitions: IndexMap<String, Definition>,
     /// Two references may both define a type, if they agree.
     repeated: Vec<(String, Definition)>,
-    /// Of the text that is being parsed.
+    /// The origin of the text that is being parsed.
     origin: Origin,
     budget: &'a Budget<'a>,
 }

@@ -6,7 +6,7 @@ use prost_reflect::{Cardinality, DescriptorPool, Kind, MessageDescriptor};
 use super::ast::{Options, Value};
 use super::normalize::merge;
 
-/// What a field and an extension have in common.
+/// The declaration of a field or an extension.
 struct Declaration {
     kind: Kind,
     cardinality: Cardinality,

@@ -20,7 +20,7 @@ const VERSION_SOFT_DELETED: u32 = 40406;
 /// Held while a mode must be restored. It is fair, so a signal gets it before the next batch.
 static BATCH: Mutex<()> = Mutex::const_new(());
 
-/// What a registry did with some steps.
+/// The steps that a registry applied, and those that it rejected.
 #[derive(Default)]
 pub(super) struct Applied<'a> {
     pub(super) done: Vec<Step<'a>>,

@@ -44,7 +44,7 @@ pub(super) struct Args {
 
 /// The result of one check.
 struct Check {
-    /// What holds if nothing differs.
+    /// The message for a check without differences.
     summary: String,
     differences: Vec<Difference>,
 }
