@@ -359,7 +359,9 @@ def schemas_are_found_by_id_or_header_and_numbers_cause_few_requests():
     open_topic("described", "41 shown")
     expect([row[3] for row in rows()[:2]], ['Protobuf{"name":"Carol"}', 'Avro{"f":{"f":{"f":49000}}}'])
     search("49000", "40 shown")
-    expect(len(Registry.requests) < 40, True, f"few requests in {Registry.requests}")
+    listings = Registry.requests.count("/contexts")
+    lookups = len(Registry.requests) - listings
+    expect(listings <= lookups < 20, True, f"few lookups, each with at most one listing of contexts, in {Registry.requests}")
     page = request("described", search="absent", key_decoder="registry")
     expect((page["records"], page["undecoded"] > 0), ([], True))
 
