@@ -139,22 +139,22 @@ fuzz-short:     ## a few seconds of fuzzing per target, the same inputs in every
 fuzz:           ## libFuzzer, FUZZ_SECONDS (3600) per target; FUZZ_TARGETS=... for some
 	scripts/fuzz long $(FUZZ_TARGETS)
 
-bench:          ## benchmarks beside Apache Kafka; see benchmarks/README.md
-	benchmarks/run $(ARGS)
+bench:          ## benchmarks beside Apache Kafka; see integration-tests/benchmarks/README.md
+	integration-tests/benchmarks/run $(ARGS)
 
 bench-tiered:   ## remote reads with store latency and beside Apache Kafka; untiered topics beside the binary OTTLA_OLD_BIN
-	benchmarks/tiered $(ARGS)
+	integration-tests/benchmarks/tiered $(ARGS)
 
 bench-fixtures: ## a Python test with its own broker or cluster; beside the binary OTTLA_OLD_BIN if that is set
-	benchmarks/fixtures $(ARGS)
+	integration-tests/benchmarks/fixtures $(ARGS)
 
 .PHONY: failure-schedules
 failure-schedules: ## downtime, lost records and operator steps after failures, beside Apache Kafka; needs root
-	benchmarks/failure-schedules $(ARGS)
+	integration-tests/benchmarks/failure-schedules $(ARGS)
 
 .PHONY: busy-operations
 busy-operations: ## restart, reassignments, directory move and drain on distant, busy brokers, beside Apache Kafka; needs root
-	benchmarks/busy-operations $(ARGS)
+	integration-tests/benchmarks/busy-operations $(ARGS)
 
 kill-loop:      ## repeats SIGKILL under load, and verifies every record and transaction
 	integration-tests/kill-loop --rounds 100

@@ -11,7 +11,6 @@ WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
 COPY crates crates
 COPY docs docs
-COPY fuzz fuzz
 COPY scripts/static-binary scripts/
 # The Cargo profile. `optimized` compiles faster, because it optimizes less.
 ARG PROFILE=release

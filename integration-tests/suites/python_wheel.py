@@ -1,4 +1,4 @@
-"""Builds the wheel, installs it outside the checkout and runs python/tests against it, with one verdict per test.
+"""Builds the wheel, installs it outside the checkout and runs crates/cli/python/tests against it, with one verdict per test.
 
 maturin moves target/optimized/ottla away while it builds, so no other suite may run at the same time.
 """

@@ -16,7 +16,7 @@ from harness.machines import run_in_namespace
 from harness.report import expect, expect_in, run_scenarios, scenario, scenarios, until
 
 RELEASE = HOME.parent / ".build" / "release"
-WORKLOAD = HOME.parent / "python" / "tests" / "workload.py"
+WORKLOAD = HOME.parent / "crates" / "cli" / "python" / "tests" / "workload.py"
 MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
 QEMU = "qemu-aarch64-static"
 EMULATOR = {"amd64": [], "arm64": [QEMU]}

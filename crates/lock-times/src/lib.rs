@@ -1,5 +1,5 @@
 //! The parts of `parking_lot` that the workspace uses, with timers. No crate depends on this one:
-//! `benchmarks/lock-times` substitutes it for `parking_lot` in a build of its own.
+//! The `lock-times` benchmark substitutes it for `parking_lot` in a build of its own.
 //!
 //! All locks around the same type share their statistics. If `OTTLA_LOCK_TIMES` names a directory, a thread
 //! rewrites the file `PID.md` there every second. Times are wall-clock times, so they include preemption.

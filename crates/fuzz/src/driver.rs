@@ -131,7 +131,7 @@ fn run(target: &Target, input: &[u8]) {
     let kept = fs::create_dir_all(format!("artifacts/{}", target.name))
         .and_then(|()| fs::write(&path, input));
     match kept {
-        Ok(()) => eprintln!("{}: the input is kept in fuzz/{path}", target.name),
+        Ok(()) => eprintln!("{}: the input is kept in crates/fuzz/{path}", target.name),
         Err(error) => {
             eprintln!("{}: {path} cannot be written ({error}): {input:02x?}", target.name)
         }
