@@ -3,6 +3,8 @@
 //! Requests for this node are handled in process, as if they came over a connection that the user had
 //! authenticated. Requests for other nodes travel in an Envelope with the user's principal. The brokers'
 //! handlers therefore apply the ACLs, and the console cannot forget a check.
+//!
+//! Other brokers accept only the APIs in `CONSOLE_APIS` (`crates/broker/src/request/api/envelope.rs`).
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
 //! Flushes logs: on request, in the background to shorten crash recovery, and after recovery before serving.
+//!
+//! The background flush checks the dirty partitions every second. When one has waited
+//! `ottla.log.background.flush.ms`, it syncs all with one `syncfs`, or with single fsyncs if those are faster or
+//! `syncfs` cannot report errors. It writes the recovery points, and then idles for three times the duration of
+//! the flush. Startup and graceful shutdown sync in the same way.
 
 use std::io;
 use std::path::Path;

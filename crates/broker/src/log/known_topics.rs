@@ -1,4 +1,7 @@
 //! Uses the local metadata log to identify a log whose `partition.metadata` was lost in a power failure.
+//!
+//! A non-voter therefore syncs its metadata log before it creates a replica. This does not cover a log directory
+//! that was offline, which may still hold the logs of deleted topics.
 
 use std::collections::BTreeSet;
 

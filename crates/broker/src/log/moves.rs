@@ -3,6 +3,9 @@
 //! Up to `num.replica.alter.log.dirs.threads` workers copy the replicas to their future logs in small steps, and
 //! share the limit `replica.alter.log.dirs.io.max.bytes.per.second`. Once a future log has caught up, the broker
 //! reports its directory to the controller. When the metadata shows that directory, the logs are switched.
+//!
+//! An interrupted copy resumes after a restart. If the source directory fails, the next start uses the copy if
+//! the controller has recorded the move, and otherwise keeps it as `-stray`.
 
 mod error;
 mod future_log;

@@ -5,6 +5,10 @@
 //! compacted logs are scanned again. Fetches are corrected in memory until a segment's scan has finished.
 //!
 //! A repair keeps the fingerprint, so files that are restored from before it are left to the scrub to report.
+//!
+//! The scan takes compacted logs first. An affected segment is replaced atomically by a synced copy. A correction
+//! keeps the batch's size and offsets, so the indexes stay valid. Followers correct batches as they append them.
+//! Remote objects are never modified; their reads are corrected in memory.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -8,6 +8,10 @@
 //! before it acknowledges an unsynced one. An I/O error removes the files.
 //!
 //! The metadata publisher takes `state`, so it is never held during I/O or while a partition is locked.
+//!
+//! A broker with a proof registers with its previous epoch, or lists its synced topics. If a log then turns out
+//! too short, the broker registers again before it is unfenced, and names such replicas. A registration carries
+//! the sender's metadata offset, so that a dead process's delayed request cannot replace a newer one.
 
 mod file;
 

@@ -1,4 +1,8 @@
 //! A node's metrics, health issues, audit log and log levels.
+//!
+//! Lock order: the locks here come after those of all other components, and none is taken under another. They
+//! guard the health issues, the log levels, and the audit log's rate limit and committers. `HealthIssues` runs
+//! its callers' closures under its lock, so a closure must neither call it again nor lock a component.
 
 pub mod audit;
 pub mod health;

@@ -3,6 +3,10 @@
 //! These requests form a burst. Each is decoded and authorized separately, adds its batches to the burst and
 //! is parked. Polling the first request appends the batches of all of them. A burst never waits for more
 //! requests, and each batch gets the same result as if it were appended alone.
+//!
+//! A request stays out of the burst if it is transactional or conditional, has `acks=0`, needs a slow
+//! recompression, or a request quota is set. Duplicates, segment rolls and full disks make the burst append batch
+//! by batch.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Authorization against the ACLs in the metadata, delegation token keys, and the SASL settings of listeners.
+//!
+//! Lock order: the token key cache, a listener's SASL guards and the Kerberos replay cache are all leaves. Token
+//! keys are derived outside their lock, and authorization reads an immutable image.
 
 mod kerberos;
 mod sasl;

@@ -3,6 +3,12 @@
 //! A fetcher holds one response at a time, so the responses take at most the number of fetchers times
 //! `replica.fetch.response.max.bytes`, plus one partition's records for each segment roll that awaits an fsync.
 //!
+//! A truncation first checkpoints the lowered recovery point and log start offset, because an election may let
+//! the replica append right after it. If that write fails, the log stays unchanged and the follower retries.
+//!
+//! When a partition moves to another fetcher, the responses to the old one are dropped. If it returns before it
+//! has left that fetcher's session, a full fetch recovers the dropped high watermark.
+//!
 //! Kafka's counterparts are `ReplicaFetcherThread` and `RemoteLeaderEndPoint`.
 
 mod assignment;

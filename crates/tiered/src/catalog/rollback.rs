@@ -2,6 +2,11 @@
 //!
 //! The catalog names the metadata record that it describes. If the metadata lacks that record, a shorter
 //! retention is no decision of an operator, so the broker suspends it until one raises or confirms it.
+//!
+//! Without a recovery, a rollback goes unnoticed once the metadata log starts after the record that the catalog
+//! names, because its checksum is gone. After a restore or recovery, topics that are being copied wait for the
+//! catalog without a time limit, until the broker has once found nothing to suspend. The file
+//! `ottla-retention-checked` records that.
 
 use std::collections::BTreeMap;
 

@@ -5,6 +5,9 @@
 //!
 //! A leader whose segment is corrupt writes a COPY_SEGMENT_STARTED with `needs_follower`. The followers then copy
 //! those offsets from their own logs. The only replica copies the segment as it is.
+//!
+//! A segment of which Kafka's compaction removed only the last batches looks incomplete, so a follower copies it
+//! too. That takes a task interval, and needs a follower on Ottla 0.2.0 or later.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,6 +2,10 @@
 //!
 //! The metadata alone does not show that: the broker that copied the segment may have had another store. A segment
 //! is checked after its copy, and again when it exceeds the local retention, which may be days later.
+//!
+//! A check reads the manifest, and the last byte of the records and of the indexes. If an object is missing or
+//! truncated, the leader copies the segment again. It also does so, twice, if the object is denied while the
+//! store's identity is readable.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

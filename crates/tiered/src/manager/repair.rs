@@ -3,6 +3,11 @@
 //! - Segments that `__remote_log_metadata` has lost are written again from this broker's earlier state.
 //! - Lost leader epochs, and a log start offset that rose without a reason, are restored from the segments.
 //! - An empty leader continues after the last remote segment.
+//!
+//! Until the repair, a lost lineage counts as epoch 0, which keeps the log start offset. A log that opens above
+//! its checkpointed start keeps that offset in `ottla-remote-start`, and deletes nothing above it. A new follower
+//! receives it in the ListOffsets response, and stores it before it adopts the log start offset. Checkpoints and
+//! the catalog hold that offset, never the raised one.
 
 use std::sync::Arc;
 

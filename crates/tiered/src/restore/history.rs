@@ -3,6 +3,11 @@
 //! A cluster that continues from old state writes other records at offsets that the store already has. Leader
 //! epochs separate the two histories only if a recovery has advanced them, and never show which came last. So the
 //! caller compares the batches wherever segments overlap, and the operator decides every conflict.
+//!
+//! Where the segments of two histories end at the same offset, upload order links them, which assumes that they
+//! did not run in turns. Without an overlap, only the catalog exposes a discarded history: by its epochs or, if
+//! those were reused, by segments from over 3 s earlier that the leader did not know. A single such segment below
+//! the high watermark passes for an unconfirmed copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -7,6 +7,10 @@
 //! The exception is a command whose preparation, such as matching a regex, outlasts [`SLICE_MS`]. It continues
 //! in slices between the other commands. Only one is prepared at a time, which bounds their memory. Meanwhile a
 //! new command gets one slice, and waits for its turn only if that is not enough.
+//!
+//! Transaction markers, descriptions and listings do not queue. They wait for the lock, after another thread has
+//! taken over their thread's connections. Descriptions and listings keep their admission slot meanwhile, so other
+//! expensive requests can wait for the current command too. The metadata publisher waits only to unload a shard.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -2,6 +2,10 @@
 //!
 //! Each [`StoppedNode`] yields a [`Report`]. The reports determine a [`Plan`], whose result is one metadata
 //! snapshot, and [`StoppedNode::apply`] makes that snapshot the start of the node's metadata log.
+//!
+//! The plan empties every replicated partition's ISR and ELR, so that unclean recovery compares the opened logs
+//! and no restart proof counts. The snapshot's offset depends on the plan's id, so Raft sees different plans as
+//! diverged logs.
 
 mod apply;
 mod collect;
