@@ -1,1 +1,1 @@
-"""Lists Ottla's public interfaces and compares them with the released ones; see scripts/check-stability."""
+"""Lists Ottla's public interfaces and compares them with the released ones; see scripts/stability/check."""

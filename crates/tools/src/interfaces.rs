@@ -1,4 +1,4 @@
-//! Lists the commands, flags and settings, including hidden ones, for `scripts/check-stability`.
+//! Lists the commands, flags and settings, including hidden ones, for `scripts/stability/check`.
 
 use clap::{Arg, ArgAction, Command, CommandFactory};
 use ottla_config::{KeyDef, Kind, QuotaEntity, Support, UpdateMode};

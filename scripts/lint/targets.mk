@@ -1,0 +1,33 @@
+##@ Single checks
+.PHONY: lint lint-python lint-java lint-javascript lint-and-rustdoc licenses advisories check-workflows check-macos check-arm64
+
+lint:           ## formatting, lints, types, crate graph and links
+	scripts/lint/run
+
+lint-python:    ## only ruff and mypy
+	PYTHONPATH=integration-tests python3 scripts/lint/lint_python.py
+
+lint-java:      ## only Checkstyle
+	PYTHONPATH=integration-tests python3 scripts/lint/lint_java.py
+
+lint-javascript: ## only TypeScript and ESLint
+	PYTHONPATH=integration-tests python3 scripts/lint/lint_javascript.py
+
+# The rest of `stability` starts a node, which could time out at the background's priority.
+lint-and-rustdoc: lint
+	scripts/lint/toolchain-check scripts/stability/check --prepare
+
+licenses:       ## licenses and sources of the dependencies
+	scripts/lint/check-licenses
+
+advisories:     ## known vulnerabilities and yanked versions among the dependencies; downloads RustSec's database
+	scripts/lint/check-licenses advisories
+
+check-workflows: ## actionlint on the GitHub workflows
+	scripts/setup/tool actionlint
+
+check-macos:    ## type-checks the binary and the embedded crate for aarch64-apple-darwin; needs micromamba
+	scripts/lint/check-target aarch64-apple-darwin $(ARGS)
+
+check-arm64:    ## the same for aarch64-unknown-linux-gnu
+	scripts/lint/check-target aarch64-unknown-linux-gnu $(ARGS)

@@ -1,0 +1,153 @@
+##@ Parts and variants of the tests
+.PHONY: unit-build unit-slow system integration test-minimal test-portable test-arm64
+
+unit-build:
+	$(UNIT) --no-run
+
+unit-slow:      ## the tests that `unit` reports as ignored, among them the short fuzz run
+	$(CARGO) test --workspace --quiet --tests -- --ignored
+
+system:         ## the integration suites that `conformance` leaves out
+	cd integration-tests && python3 -m unittest --quiet harness.test_ports
+	integration-tests/run --tier system
+
+integration:    ## the suites of `conformance` and `system`, on one node
+	integration-tests/run
+
+test-minimal:   ## the tests of the crates with optional features, without those features
+	$(CARGO) test --quiet --no-default-features --package ottla-embedded --package ottla-server --package ottla-security
+
+test-portable:  ## storage, network and conformance tests on the portable platform layer, which macOS uses
+	scripts/test/portable
+
+test-arm64:     ## links the arm64 binary and runs conformance under qemu-user; installs that and a cross compiler with apt-get, Rust with micromamba
+	scripts/test/arm64 $(ARGS)
+
+##@ Simulation, fuzzing and mutation tests
+.PHONY: sim sim-mutations sim-coverage fuzz fuzz-short sync-mutations
+
+sim:            ## a hundred thousand seeds of groups, transactions and one broker, and 190 minutes of random clusters; takes hours
+	GROUP_SEEDS=100000 $(CARGO) test --release -p ottla-coordinator --test coordinator
+	$(CARGO) run --release -p ottla-sim -- --seeds 0..100000
+	$(CARGO) run --release -p ottla-sim -- --cluster --random --minutes 60
+	$(CARGO) run --release -p ottla-sim -- --busy --random --minutes 60
+	$(CARGO) run --release -p ottla-sim -- --cluster-3.9 --random --minutes 10
+	$(CARGO) run --release -p ottla-sim -- --tiered --random --minutes 60
+
+sim-mutations:  ## reverts each of several fixes; randomly drawn seeds have to find the bug
+	scripts/test/sim-mutations $(ARGS)
+
+sim-coverage:   ## the simulation's line coverage of the cluster code
+	scripts/test/sim-coverage $(ARGS)
+
+fuzz:           ## libFuzzer, FUZZ_SECONDS (3600) per target; FUZZ_TARGETS=... for some
+	scripts/test/fuzz long $(FUZZ_TARGETS)
+
+fuzz-short:     ## a few seconds of fuzzing per target, the same inputs in every run
+	scripts/test/fuzz short
+
+sync-mutations: ## takes each fsync out of the code; a test has to fail
+	scripts/test/sync-mutations
+
+##@ Compatibility with Apache Kafka
+.PHONY: differential differential-short kafka-suites kafka-suites-short kafka-system-tests streams connect hard-lines tiered-kafka \
+	schema-collections
+
+differential:   ## 20 minutes of generated histories against Ottla and Apache Kafka; see integration-tests/differential/README.md
+	integration-tests/differential/run $(ARGS)
+
+differential-short: ## the saved histories, and one seed of the areas in which a seed always gives the same histories
+	integration-tests/differential/run --shrink 0 --replay integration-tests/differential/histories/*.jsonl
+	integration-tests/differential/run --shrink 0 --seed 100 --runs 1 --rounds 3 --areas logs transactions admin
+
+kafka-suites:   ## Kafka's cluster, Streams and Connect tests and the tests of four client libraries; takes hours
+	integration-tests/kafka_suites/run $(ARGS)
+
+kafka-suites-short: ## a fixed selection of the cluster, Streams and Connect tests
+	cd integration-tests && python3 -m unittest --quiet kafka_suites.test_known_failures
+	integration-tests/kafka_suites/run --short $(ARGS)
+
+kafka-system-tests: ## Kafka's ducktape tests, from the source tree KAFKA_SOURCE; takes hours
+	integration-tests/system_tests/run $(KAFKA_SOURCE) $(ARGS)
+
+streams:        ## Kafka Streams with exactly_once_v2, killed in the middle
+	integration-tests/run --only streams
+
+connect:        ## Kafka Connect and MirrorMaker 2, killed and resumed
+	integration-tests/run --only connect
+
+hard-lines:     ## the kafka-* tools beside Kafka's, on degraded clusters and as restricted users
+	integration-tests/run --only hard-lines
+	@tail -n 1 .build/integration-logs/hard-lines.log
+
+tiered-kafka:   ## tiered topics move between Ottla and Apache Kafka with Aiven's plug-in, also in a mixed cluster
+	integration-tests/run --only tiered-kafka
+
+schema-collections: ## registers the schemas in DIRS='a b', and round-trips generated records through the CLI and other libraries
+	SCHEMA_DIRS="$$(echo $(abspath $(DIRS)) | tr ' ' :)" integration-tests/run --only schema-collections
+	@grep -v '^PASS' .build/integration-logs/schema-collections.log
+
+##@ Upgrades, faults and soak tests
+.PHONY: test-long upgrade-test manual test-helm kill-loop kill-cluster txn-chaos soak-cluster soak-overload soak-compaction \
+	tiered-soak restore-sequences
+
+# The released commits that can run a cluster. Add each new release.
+RELEASES = 68123797 4044a3be 25eb35df
+
+test-long:      ## upgrades from each release, Streams, Connect, transaction chaos and the manual; needs root
+	$(PARTS) --keep-going $(RELEASES:%=upgrade-from-%) streams connect txn-chaos manual
+
+upgrade-from-%:
+	integration-tests/upgrade-test $*
+
+upgrade-test:   ## a rolling upgrade under load from FROM=<commit>, or from the binary OTTLA_OLD_BIN
+	integration-tests/upgrade-test $(FROM)
+
+manual:         ## tests the manual's commands under load, also with a node dead, and its recovery procedures; needs root
+	integration-tests/run --only manual,manual-recovery
+
+test-helm:      ## the Helm chart's four value sets through a rolling update, a scale-up and lost volumes under load; needs root
+	integration-tests/run --only helm-replay,readiness
+
+kill-loop:      ## repeats SIGKILL under load, and verifies every record and transaction
+	integration-tests/kill-loop --rounds 100
+	integration-tests/kill-loop-transactions --rounds 50
+
+kill-cluster:   ## kills the nodes of a mixed Ottla and Kafka cluster in turn
+	integration-tests/kill-cluster --controller kafka --controllers 3
+	integration-tests/kill-cluster --controller ottla --controllers 3
+	integration-tests/kill-cluster --controller ottla,kafka,ottla
+
+txn-chaos:      ## ten minutes of SIGKILL under consume-transform-produce, each input exactly once
+	integration-tests/txn-chaos --seconds 600
+
+soak-cluster:   ## 30 minutes of mixed faults and maintenance on eight busy nodes; ARGS='--kind kafka' for Kafka; needs root
+	integration-tests/soak-cluster --minutes 30 $(ARGS)
+
+soak-overload:  ## 30 minutes of saturated CPU, slow disks and 80 ms between nodes: no broker is fenced, memory is flat; needs root
+	integration-tests/soak-overload --minutes 30 $(ARGS)
+
+soak-compaction: ## 10 GB of updates over a million keys while others produce and consume
+	integration-tests/soak-compaction --megabytes 10000 --keys 1000000 --rate 60
+
+tiered-soak:    ## 5 GB (TIERED_MEGABYTES) through 200 MB of local retention while nodes and the S3 server are killed
+	integration-tests/run --only tiered-soak
+	@grep -v '^PASS' .build/integration-logs/tiered-soak.log
+
+restore-sequences: ## drawn sequences of backups, restores, takeovers and store moves under load
+	SEEDS=1..41 integration-tests/run --only restore-sequences
+
+##@ More benchmarks
+.PHONY: bench-tiered bench-fixtures failure-schedules busy-operations
+
+bench-tiered:   ## remote reads with store latency and beside Apache Kafka; untiered topics beside the binary OTTLA_OLD_BIN
+	integration-tests/benchmarks/tiered $(ARGS)
+
+bench-fixtures: ## a Python test with its own broker or cluster; beside the binary OTTLA_OLD_BIN if that is set
+	integration-tests/benchmarks/fixtures $(ARGS)
+
+failure-schedules: ## downtime, lost records and operator steps after failures, beside Apache Kafka; needs root
+	integration-tests/benchmarks/failure-schedules $(ARGS)
+
+busy-operations: ## restart, reassignments, directory move and drain on distant, busy brokers, beside Apache Kafka; needs root
+	integration-tests/benchmarks/busy-operations $(ARGS)
