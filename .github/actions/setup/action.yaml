@@ -5,7 +5,7 @@ runs:
   steps:
     - uses: dtolnay/rust-toolchain@master
       with:
-        # rust-version in Cargo.toml
+        # The release that scripts/lint/toolchain-check pins.
         toolchain: "1.95"
         components: clippy, rustfmt
         targets: aarch64-unknown-linux-gnu
