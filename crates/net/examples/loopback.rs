@@ -226,9 +226,7 @@ fn tls() -> (ListenerTls, Arc<rustls::ClientConfig>) {
 
 fn main() {
     let seconds = std::env::args().nth(1).and_then(|arg| arg.parse().ok()).unwrap_or(3);
-    let path = std::env::temp_dir().join(format!("ottla-loopback-{}", std::process::id()));
-    let mut file = File::options().read(true).write(true).create_new(true).open(&path).unwrap();
-    std::fs::remove_file(&path).unwrap();
+    let mut file = tempfile::tempfile().unwrap();
     file.write_all(&vec![1; FILE_BYTES as usize]).unwrap();
     let sendable = file.try_clone().unwrap();
 

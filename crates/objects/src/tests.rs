@@ -12,7 +12,6 @@ mod update;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -20,27 +19,8 @@ use bytes::Bytes;
 use ottla_tiered::{ObjectBody, ObjectStore, OnDone, StoreError};
 use parking_lot::Mutex;
 
-/// A temporary directory.
-struct Scratch(PathBuf);
-
 /// Yields its pieces, and fails at a `None`.
 struct Pieces(Mutex<VecDeque<Option<Bytes>>>);
-
-impl Scratch {
-    fn new(name: &str) -> Self {
-        let path =
-            std::env::temp_dir().join(format!("ottla-objects-{}-{name}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&path);
-        std::fs::create_dir_all(&path).unwrap();
-        Self(path)
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 impl ObjectBody for Pieces {
     fn next_piece(&self) -> io::Result<Option<Bytes>> {

@@ -1,9 +1,10 @@
 //! The behavior that callers rely on. Each implementation includes this file as a module of its own.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, IoSlice, Read};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::process::{Command, Stdio};
 
 use super::*;
@@ -15,11 +16,9 @@ fn is_linux() -> bool {
 }
 
 /// An open file without a name.
-fn file(test: &str, content: &[u8]) -> File {
-    let path = std::env::temp_dir().join(format!("ottla-{NAME}-{test}-{}", std::process::id()));
-    fs::write(&path, content).unwrap();
-    let file = File::options().read(true).write(true).open(&path).unwrap();
-    fs::remove_file(path).unwrap();
+fn file(content: &[u8]) -> File {
+    let file = tempfile::tempfile().unwrap();
+    file.write_all_at(content, 0).unwrap();
     file
 }
 
@@ -49,7 +48,7 @@ fn random_bytes_fill_a_buffer_of_any_size() {
 fn a_vectored_write_takes_a_prefix_of_any_number_of_parts() {
     let bytes: Vec<u8> = (0..3000).map(|index| index as u8).collect();
     for count in [0, 1, 2, 3000] {
-        let file = file("write", b"head");
+        let file = file(b"head");
         let parts: Vec<_> = bytes[..count].chunks(1).map(IoSlice::new).collect();
         let written = write_parts_at(&file, &parts, 4).unwrap();
         assert_eq!(written, count.min(1024));
@@ -59,7 +58,7 @@ fn a_vectored_write_takes_a_prefix_of_any_number_of_parts() {
 
 #[test]
 fn files_and_directories_are_synced_and_a_failure_is_reported() {
-    let (file, directory) = (file("sync", b"data"), File::open(std::env::temp_dir()).unwrap());
+    let (file, directory) = (file(b"data"), File::open(std::env::temp_dir()).unwrap());
     sync_data(&file).unwrap();
     sync_all(&file).unwrap();
     sync_all(&directory).unwrap();
@@ -76,7 +75,7 @@ fn files_and_directories_are_synced_and_a_failure_is_reported() {
 
 #[test]
 fn a_read_that_must_not_wait_returns_the_bytes_or_says_why_not() {
-    let (file, mut buf) = (file("read", b"0123456789"), [0; 4]);
+    let (file, mut buf) = (file(b"0123456789"), [0; 4]);
     match read_nowait(file.as_fd(), &mut buf, 3) {
         Ok(count) => assert_eq!(&buf[..count], b"3456"),
         Err(error) => assert!(is_unsupported(error) || (is_linux() && error == Errno::AGAIN)),
@@ -95,7 +94,7 @@ fn the_space_of_a_file_system_is_plausible() {
 
 #[test]
 fn bytes_and_files_arrive_in_order_or_the_caller_is_told_to_copy() {
-    let ((client, server), file) = (connection(), file("send", b"0123456789"));
+    let ((client, server), file) = (connection(), file(b"0123456789"));
     let socket = server.as_fd();
     let corked = set_cork(socket, true);
     assert_eq!(send(socket, &[IoSlice::new(b"a")], true), Ok(1));
@@ -222,7 +221,7 @@ fn a_process_of_this_executable_is_found_and_signaled_or_the_search_fails() {
 
 #[test]
 fn allocation_extends_a_file_with_blocks() {
-    let file = file("allocate", b"");
+    let file = file(b"");
     match allocate(&file, 0, 1 << 20) {
         Ok(()) => {
             assert!(std::os::unix::fs::MetadataExt::blocks(&file.metadata().unwrap()) >= 2048)

@@ -119,8 +119,8 @@ mod tests {
             assert_eq!(FileLock::acquire(path.as_ref()).is_err(), is_held);
             std::process::exit(if is_held { 7 } else { 0 });
         }
-        let dir = std::env::temp_dir().join(format!("ottla-lock-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let dir = scratch.path();
         std::os::unix::fs::symlink(".", dir.join("alias")).unwrap();
         let (path, alias) = (dir.join(".lock"), dir.join("alias/.lock"));
         assert!(!FileLock::is_held(&path));
@@ -135,6 +135,5 @@ mod tests {
         drop(lock);
         assert!(!FileLock::is_held(&path) && !excludes_another_process(&path));
         drop(FileLock::acquire(&alias).unwrap());
-        std::fs::remove_dir_all(dir).unwrap();
     }
 }

@@ -2,10 +2,8 @@
 #![allow(clippy::disallowed_methods, reason = "the tools write files")]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test")]
 
-use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use ottla_security::tls::{ClientAuth, Files, MappingRules, Names, Settings, TlsError};
 use proptest::prelude::*;
@@ -18,7 +16,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 
 /// A temporary directory for the files of `keytool` and `openssl`.
-struct Dir(PathBuf);
+struct Dir(tempfile::TempDir);
 
 /// Parses space-separated `name=value` settings.
 fn read(text: &str) -> Result<Settings, TlsError> {
@@ -30,11 +28,7 @@ fn read(text: &str) -> Result<Settings, TlsError> {
 
 impl Dir {
     fn new() -> Self {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        let number = COUNT.fetch_add(1, Ordering::Relaxed);
-        let dir = std::env::temp_dir().join(format!("ottla-tls-{}-{number}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
-        Self(dir)
+        Self(tempfile::tempdir().unwrap())
     }
 
     /// Runs a command in this directory. Spaces separate arguments, and `_` is a space within one.
@@ -48,17 +42,18 @@ impl Dir {
     }
 
     fn text(&self, name: &str) -> String {
-        std::fs::read_to_string(self.0.join(name)).unwrap()
+        std::fs::read_to_string(self.0.path().join(name)).unwrap()
     }
 
     fn write(&self, name: &str, text: &str) {
-        std::fs::write(self.0.join(name), text).unwrap();
+        std::fs::write(self.0.path().join(name), text).unwrap();
     }
 
     /// Parses settings and reads the store files that they name.
     fn settings(&self, text: &str) -> (Settings, Files) {
         let settings = read(text).unwrap();
-        let open = |name: Option<&str>| name.map(|name| std::fs::read(self.0.join(name)).unwrap());
+        let open =
+            |name: Option<&str>| name.map(|name| std::fs::read(self.0.path().join(name)).unwrap());
         let [keys, trusted] = settings.locations().map(open);
         (settings, Files { keys, trusted })
     }
@@ -104,12 +99,6 @@ fn connect(
         }
     }
     Ok(server.peer_certificates().map(|chain| Names::of(&chain[0]).unwrap()))
-}
-
-impl Drop for Dir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
 }
 
 /// Creates PKCS#12 and JKS key and trust stores with `keytool`.
@@ -319,7 +308,7 @@ fn a_subject_reads_as_in_java() {
          /UID=u1/serialNumber=7/emailAddress=a@b/CN=J\u{fc}rgen=\\\\_",
     );
     dir.run("openssl x509 -in c -outform DER -out d");
-    let names = Names::of(&std::fs::read(dir.0.join("d")).unwrap()).unwrap();
+    let names = Names::of(&std::fs::read(dir.0.path().join("d")).unwrap()).unwrap();
     dir.write(
         "P.java",
         "import java.io.*; import java.security.cert.*; class P { \

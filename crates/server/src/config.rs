@@ -265,8 +265,8 @@ mod tests {
 
     #[test]
     fn without_a_file_a_node_formats_and_with_one_only_on_demand() {
-        let dir = std::env::temp_dir().join(format!("ottla-load-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let dir = scratch.path();
         let file = dir.join("server.properties");
         let text: String = PACKAGED.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
         std::fs::write(&file, text).unwrap();
@@ -278,14 +278,13 @@ mod tests {
         let loaded = options.load().unwrap();
         assert!(!loaded.formats && !loaded.advertises_reached);
         assert!(Options { format: true, ..options }.load().unwrap().formats);
-        std::fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
     fn of_two_decodings_of_a_path_the_one_with_data_is_used() {
-        let dir = std::env::temp_dir().join(format!("ottla-readings-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let dir = scratch.path();
         let (ours, javas) = (dir.join("gr\u{f6}\u{df}e"), dir.join("gr\u{c3}\u{b6}\u{c3}\u{9f}e"));
-        std::fs::create_dir_all(&dir).unwrap();
         let file = dir.join("server.properties");
         let mut text: String =
             PACKAGED.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
@@ -306,6 +305,5 @@ mod tests {
         assert_eq!(used(), javas);
         let named = Options { data_dir: Some(dir.join("d")), ..options.clone() };
         assert_eq!(named.load().unwrap().config.log_dirs(), [dir.join("d").to_str().unwrap()]);
-        std::fs::remove_dir_all(dir).unwrap();
     }
 }

@@ -108,15 +108,15 @@ mod tests {
 
     #[test]
     fn an_unformatted_directory_must_not_hold_names_of_partitions() {
-        let dir = std::env::temp_dir().join(format!("ottla-foreign-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let dir = scratch.path();
         std::fs::create_dir_all(dir.join("notes")).unwrap();
-        reject_foreign_data(&dir).unwrap();
+        reject_foreign_data(dir).unwrap();
         std::fs::create_dir(dir.join("backup-2024")).unwrap();
-        let error = reject_foreign_data(&dir).unwrap_err().to_string();
+        let error = reject_foreign_data(dir).unwrap_err().to_string();
         assert!(error.contains("would take backup-2024"), "{error}");
         std::fs::write(dir.join(META_PROPERTIES), "").unwrap();
-        reject_foreign_data(&dir).unwrap();
-        std::fs::remove_dir_all(dir).unwrap();
+        reject_foreign_data(dir).unwrap();
     }
 
     #[test]

@@ -27,9 +27,7 @@ pub fn scratch(name: &str) -> PathBuf {
 /// The directory of this process, and a shell that removes it once its standard input is closed.
 /// The other end of that pipe is held by this process alone, until it ends.
 fn root() -> (PathBuf, Child) {
-    let path = std::env::temp_dir().join(format!("ottla-test-{}", std::process::id()));
-    let _ = fs::remove_dir_all(&path);
-    fs::create_dir(&path).unwrap();
+    let path = tempfile::TempDir::with_prefix("ottla-test-").unwrap().keep();
     let mut remover = Command::new("sh");
     remover.args(["-c", "cat; rm -rf -- \"$0\""]).arg(&path);
     remover.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());

@@ -11,7 +11,7 @@ use ottla_client::properties::Properties;
 use ottla_client::{Access, Cluster as Client, Target};
 use ottla_embedded::{Broker, Cluster, Error};
 
-use crate::support::{Scratch, TIMEOUT, TOPIC, block_on, connect, consume, produce};
+use crate::support::{TIMEOUT, TOPIC, block_on, connect, consume, produce};
 
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
@@ -87,8 +87,9 @@ async fn data_and_ports_survive_a_stop_and_a_kill() {
 
 #[tokio::test]
 async fn a_data_dir_outlives_its_broker_and_serves_one_at_a_time() {
-    let scratch = Scratch::new();
-    let builder = Broker::builder().data_dir(&scratch.0);
+    let scratch = tempfile::tempdir().unwrap();
+    let data = scratch.path().join("data");
+    let builder = Broker::builder().data_dir(&data);
     let first = builder.clone().start().unwrap();
     produce(&first.bootstrap_servers(), "a").await;
     let error = builder.clone().start().unwrap_err();
@@ -97,7 +98,7 @@ async fn a_data_dir_outlives_its_broker_and_serves_one_at_a_time() {
     let second = builder.start().unwrap();
     assert_eq!(consume(&second.bootstrap_servers(), 1).await, ["a"]);
     second.shutdown().unwrap();
-    assert!(scratch.0.join(CLEAN_SHUTDOWN).exists());
+    assert!(data.join(CLEAN_SHUTDOWN).exists());
 }
 
 #[tokio::test]
@@ -153,8 +154,8 @@ fn a_bad_setting_fails_the_start_with_the_brokers_message() {
         let message = Broker::builder().set(key, value).start().unwrap_err().to_string();
         assert!(message.contains(want), "{key}={value}: {message}");
     }
-    let scratch = Scratch::new();
-    let error = Broker::builder().data_dir(scratch.0.join("a,b")).start().unwrap_err();
+    let scratch = tempfile::tempdir().unwrap();
+    let error = Broker::builder().data_dir(scratch.path().join("a,b")).start().unwrap_err();
     assert!(error.to_string().contains("without commas"), "{error}");
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ottla_embedded::{Broker, Cluster};
 use tracing::subscriber::{NoSubscriber, set_global_default};
 
-use crate::support::{Scratch, TIMEOUT, block_on, produce};
+use crate::support::{TIMEOUT, block_on, produce};
 
 /// The environment variable that marks the child process.
 const CHILD: &str = "OTTLA_EMBEDDED_TEST_CHILD";
@@ -69,13 +69,12 @@ fn in_child(name: &str, setup: &str, body: fn()) {
         println!("{PASSED}");
         return;
     }
-    let scratch = Scratch::new();
-    fs::create_dir(&scratch.0).unwrap();
+    let scratch = tempfile::tempdir().unwrap();
     let output = Command::new("sh")
         .args(["-c", &format!(r#"{setup} && exec "$0" --exact process::{name} --nocapture"#)])
         .arg(std::env::current_exe().unwrap())
         .env(CHILD, "1")
-        .env("TMPDIR", &scratch.0)
+        .env("TMPDIR", scratch.path())
         .output()
         .unwrap();
     let [stdout, stderr] =

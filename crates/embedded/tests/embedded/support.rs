@@ -1,7 +1,6 @@
 //! A client for partition 0 of one topic, and scratch directories.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use ottla_client::admin::offsets::IsolationLevel;
@@ -13,21 +12,6 @@ use ottla_protocol::records::{Compression, Record, TimestampType};
 
 pub(crate) const TOPIC: &str = "events";
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The path of a directory that does not exist yet. Dropping the value deletes the directory.
-pub(crate) struct Scratch(pub(crate) PathBuf);
-
-impl Scratch {
-    pub(crate) fn new() -> Self {
-        Self(std::env::temp_dir().join(format!("ottla-test-{}", ottla_server::random_uuid())))
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)

@@ -33,12 +33,7 @@ fn byte_at(position: usize) -> u8 {
 
 /// A file without a name, so that nothing is left behind.
 fn source(has_fd: bool) -> Arc<dyn FileSource> {
-    static COUNT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
-    let count = COUNT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-    let path = std::env::temp_dir().join(format!("ottla-net-{}-{count}", std::process::id()));
-    let options = File::options().read(true).write(true).create_new(true).open(&path);
-    let mut file = options.unwrap();
-    std::fs::remove_file(&path).unwrap();
+    let mut file = tempfile::tempfile().unwrap();
     file.write_all(&(0..FILE_BYTES).map(byte_at).collect::<Vec<u8>>()).unwrap();
     file.sync_all().unwrap();
     // On file systems that support it, the first read finds the pages gone.
@@ -135,10 +130,8 @@ impl FileSource for Truncated {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_small_slice_truncated_while_it_is_read_is_not_sent() {
-    let path = std::env::temp_dir().join(format!("ottla-net-truncated-{}", std::process::id()));
-    std::fs::write(&path, [7; 4096]).unwrap();
-    let file = File::open(&path).unwrap();
-    std::fs::remove_file(&path).unwrap();
+    let mut file = tempfile::tempfile().unwrap();
+    file.write_all(&[7; 4096]).unwrap();
     let source = Arc::new(Truncated { file, asked: 0.into() });
     let (running, log) = serve(source, Settings::default());
     let mut stream = connect(running.address).await;

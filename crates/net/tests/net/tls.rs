@@ -154,10 +154,7 @@ async fn files_arrive_whole_between_other_bytes() {
     let authority = Authority::new();
     let content: Arc<[u8]> = (0..LEN).map(|at| (at ^ (at >> 8) ^ (at >> 16)) as u8).collect();
     for has_fd in [true, false] {
-        let path = std::env::temp_dir().join(format!("ottla-net-tls-{}", std::process::id()));
-        let options = File::options().read(true).write(true).create_new(true).open(&path);
-        let mut file = options.unwrap();
-        std::fs::remove_file(&path).unwrap();
+        let mut file = tempfile::tempfile().unwrap();
         file.write_all(&content).unwrap();
         file.sync_all().unwrap();
         // On file systems that support it, the first read finds the pages gone.

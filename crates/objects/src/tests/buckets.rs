@@ -4,7 +4,7 @@ use ottla_config::{Backend, BrokerConfig, S3Config};
 
 use super::cloud::{config, environment, gcs, multipart, open, pieces, s3};
 use super::mock::{Mock, Request, error, response};
-use super::{Scratch, put, put_pieces};
+use super::{put, put_pieces};
 use crate::Diagnosis;
 use crate::store::Store;
 
@@ -76,16 +76,16 @@ fn the_catalog_has_no_storage_class() {
 #[test]
 fn the_diagnosis_of_a_working_store_finds_and_leaves_nothing() {
     let (mock, google, scratch) =
-        (Mock::start(locked), Mock::start(working), Scratch::new("trial"));
-    std::fs::create_dir(scratch.0.join("a")).unwrap();
-    for backend in [cold(&mock), gcs(&google), Backend::Directory(scratch.0.clone())] {
+        (Mock::start(locked), Mock::start(working), tempfile::tempdir().unwrap());
+    std::fs::create_dir(scratch.path().join("a")).unwrap();
+    for backend in [cold(&mock), gcs(&google), Backend::Directory(scratch.path().into())] {
         let mut config = config(backend.clone());
         config.key_prefix = "a/b/".to_owned();
         let found = open(backend).diagnose(&config);
         assert!(found.failures.is_empty() && found.warnings.is_empty(), "{found:?}");
     }
     assert_eq!((count(&mock, "glacier_ir"), count(&mock, "DELETE")), (1, 2));
-    assert_eq!(std::fs::read_dir(scratch.0.join("a")).unwrap().count(), 0);
+    assert_eq!(std::fs::read_dir(scratch.path().join("a")).unwrap().count(), 0);
 }
 
 #[test]

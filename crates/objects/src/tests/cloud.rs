@@ -8,7 +8,7 @@ use ottla_config::{AzureConfig, Backend, GcsConfig, RemoteStorageConfig, S3Confi
 use ottla_tiered::StoreErrorKind::{Body, Denied, NoBucket, NotFound, Unavailable};
 
 use super::mock::{Mock, Request, error, response};
-use super::{Scratch, check, delete, errors, get, put, put_pieces};
+use super::{check, delete, errors, get, put, put_pieces};
 use crate::cloud::Environment;
 use crate::store::Store;
 
@@ -209,8 +209,8 @@ fn disabled_instance_metadata_is_denied_without_a_request() {
 
 #[test]
 fn a_changed_credentials_file_applies_to_later_requests() {
-    let (mock, scratch) = (Mock::start(multipart), Scratch::new("credentials"));
-    let path = scratch.0.join("credentials");
+    let (mock, scratch) = (Mock::start(multipart), tempfile::tempdir().unwrap());
+    let path = scratch.path().join("credentials");
     let write = |id: &str| {
         let text =
             format!("aws.access.key.id={id}\naws.secret.access.key=k\naws.session.token=t\n");

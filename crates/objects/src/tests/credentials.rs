@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::cloud::{azure, config, environment, gcs, s3_without_keys};
 use super::mock::{Mock, response};
-use super::{Scratch, put};
+use super::put;
 use crate::store::Store;
 
 const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
@@ -70,11 +70,11 @@ fn an_incomplete_or_unsupported_source_is_rejected_by_name() {
 
 #[test]
 fn variables_that_do_not_change_the_identity_are_accepted() {
-    let ([s3, _, azure], scratch) = (backends(&issuer()), Scratch::new("profiles"));
-    fs::create_dir(scratch.0.join(".aws")).unwrap();
+    let ([s3, _, azure], scratch) = (backends(&issuer()), tempfile::tempdir().unwrap());
+    fs::create_dir(scratch.path().join(".aws")).unwrap();
     let text = "[default]\nrole_arn=r\n[profile plain]\nregion=r\n[profile role]\nrole_arn = r";
-    fs::write(scratch.0.join(".aws/config"), text).unwrap();
-    let (home, role) = (("HOME", scratch.0.to_str().unwrap()), ("AWS_PROFILE", "role"));
+    fs::write(scratch.path().join(".aws/config"), text).unwrap();
+    let (home, role) = (("HOME", scratch.path().to_str().unwrap()), ("AWS_PROFILE", "role"));
     assert!(open(&s3, &[home, role]).is_err());
     assert!(open(&s3, &[home]).err().unwrap().contains(".aws/config"));
     open(&s3, &[home, ("AWS_PROFILE", "plain")]).unwrap();
@@ -134,8 +134,8 @@ fn the_diagnosis_uses_only_credentials_that_something_names() {
 
 #[test]
 fn a_google_account_works_or_is_rejected_by_name() {
-    let (mock, scratch) = (issuer(), Scratch::new("external"));
-    let (path, token) = (scratch.0.join("account"), scratch.0.join("token"));
+    let (mock, scratch) = (issuer(), tempfile::tempdir().unwrap());
+    let (path, token) = (scratch.path().join("account"), scratch.path().join("token"));
     fs::write(&token, "a+b\n").unwrap();
     let url = |path| format!("{}/{path}", mock.url);
     let format = json!({"type": "json", "subject_token_field_name": "id"});

@@ -9,7 +9,6 @@ use ottla_config::Backend;
 use ottla_tiered::StoreError;
 use ottla_tiered::StoreErrorKind::NoBucket;
 
-use super::Scratch;
 use super::cloud::{azure, config, gcs, open, s3};
 use super::mock::{Mock, error, response};
 use crate::ListedObject;
@@ -40,8 +39,8 @@ fn create(root: &Path, key: &str) {
 
 #[test]
 fn a_directory_lists_the_keys_that_start_with_a_string() {
-    let scratch = Scratch::new("list");
-    let (root, keys) = (scratch.0.join("root"), ["a", "t/0/k", "t/0/k#0", "t/1/k", "tt/k"]);
+    let scratch = tempfile::tempdir().unwrap();
+    let (root, keys) = (scratch.path().join("root"), ["a", "t/0/k", "t/0/k#0", "t/1/k", "tt/k"]);
     keys.iter().for_each(|key| create(&root, key));
     for (name, target) in [("cycle", "."), ("dangling", "none"), ("itself", "itself")] {
         symlink(target, root.join(name)).unwrap();
@@ -55,9 +54,9 @@ fn a_directory_lists_the_keys_that_start_with_a_string() {
 
 #[test]
 fn a_listing_of_several_pages_works_inside_a_runtime_until_the_store_closes() {
-    let scratch = Scratch::new("pages");
-    (0..2100).for_each(|number| create(&scratch.0, &format!("{}/{number}", number % 2)));
-    let store = open(Backend::Directory(scratch.0.clone()));
+    let scratch = tempfile::tempdir().unwrap();
+    (0..2100).for_each(|number| create(scratch.path(), &format!("{}/{number}", number % 2)));
+    let store = open(Backend::Directory(scratch.path().into()));
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     assert_eq!(runtime.block_on(async { list(&store, "") }).unwrap().len(), 2100);
     store.close();
@@ -96,8 +95,8 @@ fn a_bucket_lists_all_pages_with_their_exact_keys() {
 #[test]
 fn a_missing_bucket_or_root_is_not_an_empty_listing() {
     let (mock, scratch) =
-        (Mock::start(|request| error(404, "NoSuchBucket", request)), Scratch::new("no-root"));
-    let directory = Backend::Directory(scratch.0.join("unmounted"));
+        (Mock::start(|request| error(404, "NoSuchBucket", request)), tempfile::tempdir().unwrap());
+    let directory = Backend::Directory(scratch.path().join("unmounted"));
     for backend in [Backend::S3(s3(&mock)), gcs(&mock), azure(&mock), directory] {
         assert_eq!(list(&open(backend), "t/").unwrap_err().kind, NoBucket);
     }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::cloud::{azure, gcs, open, s3};
 use super::mock::{Mock, error, response};
-use super::{Scratch, get, put, wait};
+use super::{get, put, wait};
 use crate::store::Store;
 
 fn add(store: &Store, letter: u8) {
@@ -72,22 +72,26 @@ fn without_conditions_an_update_is_repeated_until_it_is_read_back() {
 
 #[test]
 fn updates_of_a_directory_lose_nothing_keep_the_mode_and_leave_no_lock() {
-    let scratch = Scratch::new("update");
-    let (store, path) = (open(Backend::Directory(scratch.0.clone())), scratch.0.join("d/k"));
+    let scratch = tempfile::tempdir().unwrap();
+    let (store, path) =
+        (open(Backend::Directory(scratch.path().into())), scratch.path().join("d/k"));
     race(&store);
     fs::set_permissions(&path, Permissions::from_mode(0o660)).unwrap();
-    fs::write(scratch.0.join("d/k#8"), "").unwrap();
+    fs::write(scratch.path().join("d/k#8"), "").unwrap();
     add(&store, b'z');
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o660);
-    assert_eq!(fs::read_dir(scratch.0.join("d")).unwrap().count(), 1);
+    assert_eq!(fs::read_dir(scratch.path().join("d")).unwrap().count(), 1);
 }
 
 #[test]
 fn the_size_of_an_object_is_checked_without_a_download() {
-    let (mock, scratch) = (Mock::start(|_| response(200, "", "abc")), Scratch::new("size"));
-    for backend in
-        [Backend::S3(s3(&mock)), gcs(&mock), azure(&mock), Backend::Directory(scratch.0.clone())]
-    {
+    let (mock, scratch) = (Mock::start(|_| response(200, "", "abc")), tempfile::tempdir().unwrap());
+    for backend in [
+        Backend::S3(s3(&mock)),
+        gcs(&mock),
+        azure(&mock),
+        Backend::Directory(scratch.path().into()),
+    ] {
         let store = open(backend);
         put(&store, "k", "abc").unwrap();
         let has = |size| wait(|then| store.has_bytes("k".to_owned(), size, then)).unwrap();

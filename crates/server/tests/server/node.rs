@@ -9,7 +9,7 @@
 
 mod embedded;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -24,22 +24,6 @@ use ottla_protocol::messages::{
 use ottla_server::{Node, Options, StartError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Runtime;
-
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("ottla-node-{}-{name}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&path);
-        Self(path)
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 fn options(dir: &Path) -> Options {
     let pairs = [
@@ -91,9 +75,9 @@ async fn get(node: &Node, path: &str) -> String {
 
 #[test]
 fn a_topic_survives_a_clean_restart() {
-    let scratch = Scratch::new("restart");
+    let scratch = tempfile::tempdir().unwrap();
     let runtime = ottla_server::runtime().unwrap();
-    let node = start(&options(&scratch.0), &runtime).unwrap();
+    let node = start(&options(scratch.path()), &runtime).unwrap();
     runtime.block_on(async {
         let topic = CreatableTopic {
             name: "t".into(),
@@ -108,8 +92,8 @@ fn a_topic_survives_a_clean_restart() {
         assert_eq!(topics(&node).await, ["t"]);
     });
     node.stop(&runtime);
-    assert!(scratch.0.join(".kafka_cleanshutdown").exists());
-    let node = start(&options(&scratch.0), &runtime).unwrap();
+    assert!(scratch.path().join(".kafka_cleanshutdown").exists());
+    let node = start(&options(scratch.path()), &runtime).unwrap();
     runtime.block_on(async {
         assert_eq!(topics(&node).await, ["t"]);
     });
@@ -118,9 +102,9 @@ fn a_topic_survives_a_clean_restart() {
 
 #[test]
 fn an_ephemeral_port_is_advertised() {
-    let scratch = Scratch::new("port");
+    let scratch = tempfile::tempdir().unwrap();
     let runtime = ottla_server::runtime().unwrap();
-    let node = start(&options(&scratch.0), &runtime).unwrap();
+    let node = start(&options(scratch.path()), &runtime).unwrap();
     let response = runtime.block_on(call(&node, 0, &DescribeClusterRequest::default()));
     let told: Vec<_> = response.brokers.iter().map(|b| (&*b.host, b.port)).collect();
     assert_eq!(told, [("127.0.0.1", i32::from(node.addresses()[0].1.port()))]);
@@ -133,9 +117,9 @@ fn an_ephemeral_port_is_advertised() {
 
 #[test]
 fn the_admin_listener_reports_health_and_counts_requests() {
-    let scratch = Scratch::new("admin");
+    let scratch = tempfile::tempdir().unwrap();
     let runtime = ottla_server::runtime().unwrap();
-    let node = start(&options(&scratch.0), &runtime).unwrap();
+    let node = start(&options(scratch.path()), &runtime).unwrap();
     runtime.block_on(async {
         topics(&node).await;
         for (path, want) in [
@@ -161,9 +145,9 @@ fn the_admin_listener_reports_health_and_counts_requests() {
 fn a_second_node_starts_without_the_default_admin_listener() {
     // If this bind fails, another process holds the port, which serves the test equally well.
     let _taken = std::net::TcpListener::bind("127.0.0.1:9644");
-    let scratch = Scratch::new("second");
+    let scratch = tempfile::tempdir().unwrap();
     let runtime = ottla_server::runtime().unwrap();
-    let mut options = options(&scratch.0);
+    let mut options = options(scratch.path());
     options.overrides.retain(|(key, _)| key != "ottla.admin.listener");
     let node = start(&options, &runtime).unwrap();
     assert_eq!(node.admin_address(), None);
@@ -179,9 +163,9 @@ fn metrics_report_topic_traffic_and_request_latency() {
     use ottla_protocol::ids::Timestamp;
     use ottla_protocol::messages as m;
     use ottla_protocol::records::{BatchBuilder, BatchOptions};
-    let scratch = Scratch::new("traffic");
+    let scratch = tempfile::tempdir().unwrap();
     let runtime = ottla_server::runtime().unwrap();
-    let node = start(&options(&scratch.0), &runtime).unwrap();
+    let node = start(&options(scratch.path()), &runtime).unwrap();
     let mut batch = BatchBuilder::new(BatchOptions::default());
     for value in ["one", "two"] {
         batch.append(Timestamp(1_700_000_000_000), None, Some(value.as_bytes())).unwrap();
@@ -250,13 +234,12 @@ fn metrics_report_topic_traffic_and_request_latency() {
 
 #[test]
 fn a_configuration_file_disables_automatic_formatting() {
-    let scratch = Scratch::new("unformatted");
-    std::fs::create_dir_all(&scratch.0).unwrap();
-    let file = scratch.0.join("server.properties");
+    let scratch = tempfile::tempdir().unwrap();
+    let file = scratch.path().join("server.properties");
     let text: String =
         ottla_config::PACKAGED.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
     std::fs::write(&file, text).unwrap();
-    let data = scratch.0.join("data");
+    let data = scratch.path().join("data");
     let options = Options { config: Some(file), ..options(&data) };
     let options = {
         let advertised = ("advertised.listeners".to_owned(), "PLAINTEXT://localhost:0".to_owned());
@@ -275,9 +258,9 @@ fn a_configuration_file_disables_automatic_formatting() {
 #[cfg(not(any(feature = "kerberos", feature = "object-storage")))]
 #[test]
 fn a_setting_that_needs_a_missing_feature_names_it() {
-    let scratch = Scratch::new("features");
+    let scratch = tempfile::tempdir().unwrap();
     let runtime = ottla_server::runtime().unwrap();
-    let store = format!("file://{}/remote", scratch.0.display());
+    let store = format!("file://{}/remote", scratch.path().display());
     let listeners = "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
     let login = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true \
                  keyTab=\"/none\" principal=\"kafka/localhost@EXAMPLE.COM\";";
@@ -288,7 +271,7 @@ fn a_setting_that_needs_a_missing_feature_names_it() {
     ];
     let tiered = vec![("ottla.remote.storage.url", store.as_str())];
     for (feature, settings) in [("kerberos", kerberos), ("object-storage", tiered)] {
-        let mut options = options(&scratch.0.join("data"));
+        let mut options = options(&scratch.path().join("data"));
         options.overrides.extend(settings.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())));
         let error = start(&options, &runtime).err().unwrap().to_string();
         assert!(error.contains(feature) && error.contains("feature"), "{error}");

@@ -17,7 +17,7 @@ use ottla_server::{FailStop, Node, Options};
 use ottla_storage::OpenMode;
 use tokio::runtime::Runtime;
 
-use super::{Scratch, call, options, topics};
+use super::{call, options, topics};
 
 const MARKER: &str = ".kafka_cleanshutdown";
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -81,6 +81,9 @@ fn eventually(claim: &str, holds: impl Fn() -> bool) {
 /// Counts this process's descriptors below `dir`; 0 on a system without `/proc`. A leaked environment or
 /// partition keeps one open.
 fn open_files(dir: &Path) -> usize {
+    if !cfg!(target_os = "linux") {
+        return 0;
+    }
     let dir = dir.canonicalize().unwrap();
     let descriptors = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     let targets = descriptors.filter_map(|entry| std::fs::read_link(entry.path()).ok());
@@ -92,18 +95,17 @@ fn every_end_frees_the_broker_its_ports_and_its_directory() {
     let ends: [(&str, End); 3] =
         [("stop", Node::stop), ("kill", Node::kill), ("drop", |node, _| drop(node))];
     for (name, end) in ends {
-        let scratch = Scratch::new(&format!("embedded-{name}"));
-        let audit = scratch.0.join("audit.log");
+        let scratch = tempfile::tempdir().unwrap();
+        let audit = scratch.path().join("audit.log");
         let options =
-            with(options(&scratch.0), &[("ottla.audit.log.file", audit.to_str().unwrap())]);
-        std::fs::create_dir_all(&scratch.0).unwrap();
+            with(options(scratch.path()), &[("ottla.audit.log.file", audit.to_str().unwrap())]);
         let guest = Guest::start(&options);
         guest.create_topic();
         let (addresses, fail_stop) = (guest.addresses(), guest.fail_stop.clone());
         let _client = TcpStream::connect(addresses[0]).unwrap();
         assert_eq!(guest.end(end).strong_count(), 0, "{name}");
-        assert_eq!(open_files(&scratch.0), 0, "{name}");
-        assert_eq!(scratch.0.join(MARKER).exists(), name == "stop", "{name}");
+        assert_eq!(open_files(scratch.path()), 0, "{name}");
+        assert_eq!(scratch.path().join(MARKER).exists(), name == "stop", "{name}");
         assert_eq!(fail_stop.reason(), None, "{name}");
         assert!(addresses.iter().all(|at| TcpStream::connect(at).is_err()), "{name}");
 
@@ -123,13 +125,13 @@ fn a_fatal_error_halts_only_its_node() {
     fn fail_the_disk(broker: &Broker) {
         broker.directories()[0].take_offline("planted");
     }
-    let bystander_dir = Scratch::new("bystander");
-    let bystander = Guest::start(&options(&bystander_dir.0));
+    let bystander_dir = tempfile::tempdir().unwrap();
+    let bystander = Guest::start(&options(bystander_dir.path()));
     let errors: [(Plant, &str); 2] =
         [(panic_in_a_job, "internal error in the job"), (fail_the_disk, "has failed")];
     for (plant, want) in errors {
-        let scratch = Scratch::new("fatal");
-        let guest = Guest::start(&options(&scratch.0));
+        let scratch = tempfile::tempdir().unwrap();
+        let guest = Guest::start(&options(scratch.path()));
         let addresses = guest.addresses();
         let mut client = TcpStream::connect(addresses[0]).unwrap();
         client.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -142,7 +144,7 @@ fn a_fatal_error_halts_only_its_node() {
             addresses.iter().all(|at| TcpStream::connect(at).is_err())
         });
         assert_eq!(guest.end(Node::stop).strong_count(), 0, "{want}");
-        assert!(!scratch.0.join(MARKER).exists(), "{want}");
+        assert!(!scratch.path().join(MARKER).exists(), "{want}");
     }
     bystander.create_topic();
     bystander.end(Node::stop);
@@ -150,19 +152,19 @@ fn a_fatal_error_halts_only_its_node() {
 
 #[test]
 fn a_killed_broker_that_the_host_still_holds_neither_writes_nor_locks() {
-    let scratch = Scratch::new("held");
-    let guest = Guest::start(&options(&scratch.0));
+    let scratch = tempfile::tempdir().unwrap();
+    let guest = Guest::start(&options(scratch.path()));
     let broker = Arc::clone(guest.node.broker());
     guest.end(Node::kill);
-    assert!(broker.disk().open(&scratch.0.join("late"), OpenMode::Create).is_err());
+    assert!(broker.disk().open(&scratch.path().join("late"), OpenMode::Create).is_err());
     broker.shut_down();
-    assert!(!scratch.0.join(MARKER).exists());
-    Guest::start(&options(&scratch.0)).end(Node::stop);
+    assert!(!scratch.path().join(MARKER).exists());
+    Guest::start(&options(scratch.path())).end(Node::stop);
 }
 
 #[test]
 fn a_halt_ends_the_wait_for_the_controllers() {
-    let scratch = Scratch::new("waiting");
+    let scratch = tempfile::tempdir().unwrap();
     let controller = TcpListener::bind("127.0.0.1:0").unwrap();
     controller.set_nonblocking(true).unwrap();
     let voters = format!("2@{}", controller.local_addr().unwrap());
@@ -173,7 +175,7 @@ fn a_halt_ends_the_wait_for_the_controllers() {
         ("controller.quorum.voters", voters.as_str()),
         ("controller.quorum.bootstrap.servers", ""),
     ];
-    let mut loaded = with(options(&scratch.0), &settings).load().unwrap();
+    let mut loaded = with(options(scratch.path()), &settings).load().unwrap();
     loaded.cluster_id = Some(ottla_server::random_uuid().to_string());
     let (runtime, fail_stop) = (ottla_server::runtime().unwrap(), FailStop::new());
     let error = thread::scope(|scope| {
@@ -184,16 +186,16 @@ fn a_halt_ends_the_wait_for_the_controllers() {
         Node::start_embedded(&loaded, &runtime, &fail_stop).err().unwrap()
     });
     assert_eq!(error.to_string(), "failed to start the node: out of patience");
-    assert_eq!(open_files(&scratch.0), 0);
+    assert_eq!(open_files(scratch.path()), 0);
 }
 
 #[test]
 fn a_fail_stop_serves_one_run() {
-    let scratch = Scratch::new("reused");
-    let Guest { node, runtime, fail_stop } = Guest::start(&options(&scratch.0));
+    let scratch = tempfile::tempdir().unwrap();
+    let Guest { node, runtime, fail_stop } = Guest::start(&options(scratch.path()));
     node.stop(&runtime);
-    let loaded = options(&scratch.0).load().unwrap();
+    let loaded = options(scratch.path()).load().unwrap();
     let error = Node::start_embedded(&loaded, &runtime, &fail_stop).err().unwrap();
     assert!(error.to_string().contains("earlier run"), "{error}");
-    assert!(scratch.0.join(MARKER).exists());
+    assert!(scratch.path().join(MARKER).exists());
 }
