@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+use sd_notify::NotifyState;
 use tokio::runtime::Runtime;
 use tokio::task::AbortHandle;
 
@@ -14,7 +15,7 @@ use tokio::task::AbortHandle;
 const EXTEND_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long systemd waits, at least, after each extension.
-const EXTEND_BY: Duration = Duration::from_secs(30);
+const EXTEND_BY_US: u32 = 30_000_000;
 
 /// The service manager that started this process, if any.
 #[derive(Debug, Clone, Default)]
@@ -29,39 +30,43 @@ impl ServiceManager {
 
     /// Reports that the node serves clients, and starts the watchdog pings if systemd expects them.
     pub(crate) fn ready(&self, runtime: &Runtime) {
-        self.notify("READY=1");
+        self.notify(&NotifyState::Ready);
         if let Some(every) = watchdog_interval() {
             // Ping from the runtime that serves clients, so that the pings stop if it hangs.
-            self.repeat(runtime, "WATCHDOG=1".to_owned(), every);
+            self.repeat(runtime, NotifyState::Watchdog, every);
         }
     }
 
     /// Reports that the shutdown has begun.
     pub(crate) fn stopping(&self) {
-        self.notify("STOPPING=1");
+        self.notify(&NotifyState::Stopping);
     }
 
     /// Extends systemd's startup timeout until the returned task is aborted. Log recovery may exceed that
     /// timeout.
     pub(crate) fn extend_timeout(&self, runtime: &Runtime) -> AbortHandle {
-        let message = format!("EXTEND_TIMEOUT_USEC={}", EXTEND_BY.as_micros());
-        self.repeat(runtime, message, EXTEND_INTERVAL)
+        self.repeat(runtime, NotifyState::ExtendTimeoutUsec(EXTEND_BY_US), EXTEND_INTERVAL)
     }
 
-    fn repeat(&self, runtime: &Runtime, message: String, every: Duration) -> AbortHandle {
+    fn repeat(
+        &self,
+        runtime: &Runtime,
+        state: NotifyState<'static>,
+        every: Duration,
+    ) -> AbortHandle {
         let manager = self.clone();
         let task = runtime.spawn(async move {
             while manager.socket.is_some() {
                 tokio::time::sleep(every).await;
-                manager.notify(&message);
+                manager.notify(&state);
             }
         });
         task.abort_handle()
     }
 
-    fn notify(&self, message: &str) {
+    fn notify(&self, state: &NotifyState<'_>) {
         let Some(socket) = &self.socket else { return };
-        if let Err(error) = send(socket, message) {
+        if let Err(error) = send(socket, &state.to_string()) {
             tracing::warn!(
                 "failed to notify systemd at NOTIFY_SOCKET {}: {error}",
                 socket.display()
@@ -71,6 +76,8 @@ impl ServiceManager {
 }
 
 /// Sends one datagram without blocking. A socket name that starts with `@` is in the abstract namespace.
+///
+/// `sd_notify::notify` does not support such names, and would block a network thread while the socket is full.
 fn send(socket: &OsStr, message: &str) -> io::Result<()> {
     let address = match socket.as_bytes().strip_prefix(b"@") {
         Some(name) => ottla_platform::abstract_socket_address(name)?,
@@ -83,9 +90,5 @@ fn send(socket: &OsStr, message: &str) -> io::Result<()> {
 
 /// Half of `WATCHDOG_USEC`, unless `WATCHDOG_PID` names another process.
 fn watchdog_interval() -> Option<Duration> {
-    let number = |name| std::env::var(name).ok()?.parse::<u64>().ok();
-    let ours = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));
-    number("WATCHDOG_USEC")
-        .filter(|&allowed| ours && allowed > 1)
-        .map(|allowed| Duration::from_micros(allowed / 2))
+    sd_notify::watchdog_enabled().map(|timeout| timeout / 2).filter(|half| half.as_micros() > 0)
 }
