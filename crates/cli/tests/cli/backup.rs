@@ -4,9 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::support::trio::{Trio, free_ports};
+use crate::support::ports::free_ports;
+use crate::support::trio::Trio;
 use crate::support::{
-    Done, call, fails, fresh, json, node, ok, ok_with, run, scratch, start, start_on, txn, until,
+    Done, OTTLA, call, fails, fresh, json, node, ok, ok_with, run, scratch, start, start_on, txn,
+    until,
 };
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -668,7 +670,7 @@ fn a_closed_output_does_not_hide_a_failure() {
     ok(&format!("topic create {topic}"));
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = Command::new(OTTLA);
     command.args(["topic", "delete", &topic, "no-such-topic", "-b", &node().address]);
     assert_eq!(command.stdout(writer).output().unwrap().status.code(), Some(4));
 }

@@ -1,6 +1,6 @@
 //! Every command of the binary against a node.
 
-use crate::support::{fails, fresh, json, node, ok, ok_with, run, scratch};
+use crate::support::{OTTLA, fails, fresh, json, node, ok, ok_with, run, scratch};
 use serde_json::{Value, json};
 
 #[test]
@@ -367,7 +367,7 @@ fn output_that_nobody_reads_any_more_is_no_failure() {
     ok_with(&format!("topic produce {topic}"), lines.as_bytes());
     let shell = format!(
         "{} topic consume {topic} -b {} | head -n 1; echo ${{PIPESTATUS[0]}}",
-        env!("CARGO_BIN_EXE_ottla"),
+        OTTLA,
         node().address
     );
     let mut command = std::process::Command::new("bash");
@@ -443,7 +443,7 @@ fn whatever_is_printed_may_go_to_a_pipe_that_is_closed() {
     ] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let mut command = std::process::Command::new(OTTLA);
         command.args(line.split(' ')).env("OTTLA_BROKERS", &node().address);
         let errors = writer.try_clone().unwrap();
         let status = command.stdout(writer).stderr(errors).status().unwrap();
@@ -453,7 +453,7 @@ fn whatever_is_printed_may_go_to_a_pipe_that_is_closed() {
 
 #[test]
 fn a_bundle_on_standard_output_is_only_the_archive() {
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = std::process::Command::new(OTTLA);
     command.args(["debug", "bundle", "--admin=127.0.0.1:1", "-b", &node().address, "-"]);
     let done = command.current_dir(scratch("bundle-stdout")).output().unwrap();
     let mut archive = Vec::new();

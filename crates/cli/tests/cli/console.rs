@@ -6,13 +6,13 @@ mod cluster;
 mod limits;
 mod validation;
 
-use std::fs::File;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::Command;
 
-use crate::support::{Done, run_command, scratch, until};
+use crate::support::process::NodeProcess;
+use crate::support::{Done, OTTLA, run_command, scratch, until};
 use serde_json::{Value, json};
 
 const AUTHORIZER: &str =
@@ -27,7 +27,7 @@ const SASL: [&str; 4] = [
 
 /// A node in a process of its own, with a record in the topic `orders`.
 struct Node {
-    process: Child,
+    process: NodeProcess,
     home: PathBuf,
     broker: String,
     admin: String,
@@ -35,7 +35,7 @@ struct Node {
 
 impl Node {
     fn start(name: &str, settings: &[&str]) -> Self {
-        Self::start_as(Command::new(env!("CARGO_BIN_EXE_ottla")), name, settings)
+        Self::start_as(Command::new(OTTLA), name, settings)
     }
 
     /// `command` runs the binary with the arguments that are added to it.
@@ -51,26 +51,27 @@ impl Node {
         for setting in always.iter().chain(settings) {
             command.args(["--set", setting]);
         }
-        let process = command.stdout(File::create(home.join("log")).unwrap()).spawn().unwrap();
-        let mut node = Self { process, home, broker: String::new(), admin: String::new() };
-        until("the node is ready", || node.log().contains("its console is at"));
-        node.broker = node.logged("listens on PLAINTEXT ", ',');
-        node.admin = node.logged("its console is at http://", '/');
+        let mut node = Self::spawn(&mut command, home, String::new());
+        node.broker = node.process.logged("listens on PLAINTEXT ", ',');
         node.ok(&["topic", "create", "orders"]);
         node.ok(&["topic", "produce", "orders", "confidential"]);
         node
     }
 
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.home.join("log")).unwrap()
+    /// Runs `command`, and waits for the console.
+    fn spawn(command: &mut Command, home: PathBuf, broker: String) -> Self {
+        let mut process = NodeProcess::spawn(command, home.join("log"));
+        process.wait_for("its console is at");
+        let admin = process.logged("its console is at http://", '/');
+        Self { process, home, broker, admin }
     }
 
-    fn logged(&self, after: &str, end: char) -> String {
-        self.log().split_once(after).unwrap().1.split(end).next().unwrap().to_owned()
+    fn log(&self) -> String {
+        self.process.log()
     }
 
     fn run(&self, words: &[&str], input: &str) -> Done {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let mut command = Command::new(OTTLA);
         command.args(words).env("OTTLA_BROKERS", &self.broker).current_dir(&self.home);
         run_command(command, input.as_bytes())
     }
@@ -113,14 +114,7 @@ impl Node {
     }
 
     fn token(&self) -> Value {
-        json!({"token": self.logged("#token=", '\n')})
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        json!({"token": self.process.logged("#token=", '\n')})
     }
 }
 

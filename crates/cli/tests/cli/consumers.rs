@@ -3,9 +3,7 @@
 use std::fs::File;
 use std::process::{Command, Stdio};
 
-use crate::support::{fails, fresh, node, ok, ok_with, scratch, start};
-
-const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
+use crate::support::{OTTLA, fails, fresh, node, ok, ok_with, scratch, start};
 
 /// Creates a topic with one record per line.
 fn topic_with(lines: &str) -> String {

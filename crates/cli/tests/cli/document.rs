@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use regex::Regex;
-use support::{node, run_command, scratch};
+use support::{OTTLA, node, run_command, scratch};
 
 const BEGIN: &str = "```console\n";
 const END: &str = "```\n";
@@ -63,7 +63,7 @@ fn play(page: &str) {
 fn printed(line: &str, home: &PathBuf) -> String {
     let (mut command, data) = (Command::new("bash"), node().dir.display().to_string());
     let line = line.replace(DATA, &data);
-    let binary = PathBuf::from(env!("CARGO_BIN_EXE_ottla"));
+    let binary = PathBuf::from(OTTLA);
     let path = format!("{}:{}", binary.parent().unwrap().display(), std::env::var("PATH").unwrap());
     command.args(["-c", &format!("{line} 2>&1")]);
     command.env("PATH", path).env("OTTLA_BROKERS", &node().address).env("XDG_DATA_HOME", home);

@@ -4,15 +4,14 @@ mod zookeeper;
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::Command;
 
 use ottla_protocol::messages::InitProducerIdRequest;
-use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::trio::free_ports;
-use crate::support::{call_at, run_command, scratch, until};
+use crate::support::ports::free_ports;
+use crate::support::process::NodeProcess;
+use crate::support::{OTTLA, call_at, run_command, scratch, until};
 
-const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 const DIRECTORIES: [&str; 3] =
     ["JEXY6aqzQY-32P5TStzaFg", "MvDxzVmcRsaTz33bUuRU6A", "TVCT-87gRyCPix_AsJdRCQ"];
@@ -23,14 +22,14 @@ struct Node {
     dir: PathBuf,
     broker: String,
     controller: String,
-    child: Option<Child>,
+    process: Option<NodeProcess>,
 }
 
 impl Node {
     fn three(name: &str) -> [Self; 3] {
         [0, 1, 2].map(|id| {
             let [broker, controller] = [(); 2].map(|()| format!("127.0.0.1:{}", free_ports(1)[0]));
-            Self { id, dir: scratch(&format!("{name}-{id}")), broker, controller, child: None }
+            Self { id, dir: scratch(&format!("{name}-{id}")), broker, controller, process: None }
         })
     }
 
@@ -62,8 +61,7 @@ impl Node {
     }
 
     fn spawn(&mut self, command: &mut Command) -> &mut Self {
-        let log = fs::File::create(self.dir.join("log")).unwrap();
-        self.child = Some(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+        self.process = Some(NodeProcess::spawn(command, self.dir.join("log")));
         self
     }
 
@@ -73,12 +71,7 @@ impl Node {
 
     /// Waits for the exit code; `None` if the node serves instead.
     fn outcome(&mut self) -> Option<i32> {
-        let mut status = None;
-        until("the node serves or exits", || {
-            status = self.child.as_mut().unwrap().try_wait().unwrap();
-            status.is_some() || self.log().contains("ready after")
-        });
-        status.map(|status| status.code().unwrap())
+        self.process.as_mut().unwrap().outcome()
     }
 
     fn serves(&mut self) {
@@ -107,22 +100,13 @@ impl Node {
     }
 
     fn kill(&mut self) -> &mut Self {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.process = None;
         self
     }
 
     fn wipe(&mut self) -> &mut Self {
         let _ = fs::remove_dir_all(self.kill().dir.join("data"));
         self
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.wipe().dir);
     }
 }
 
@@ -209,9 +193,7 @@ fn the_only_voter_hands_its_replicas_over_before_it_stops() {
         // The broker gets its block of producer ids while the controller runs.
         let init = InitProducerIdRequest { transactional_id: None, ..Default::default() };
         until("the broker has producer ids", || call_at(at, 1, &init).error_code == 0);
-        let process = voter.child.as_mut().unwrap();
-        kill_process(Pid::from_child(process), Signal::TERM).unwrap();
-        assert!(process.wait().unwrap().success());
+        assert!(voter.process.as_mut().unwrap().stop().expect("the voter exits").success());
         run(format!("topic produce t value -b {at}"));
     }
 }

@@ -4,14 +4,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::trio::free_ports;
-use crate::support::{Done, node, run_command, scratch};
+use crate::support::ports::free_ports;
+use crate::support::{Done, OTTLA, node, run_command, scratch};
 
 /// Runs a line whose words may be `OTTLA_*` variables.
 fn run(home: &Path, line: &str) -> Done {
     let (variables, words): (Vec<_>, Vec<_>) =
         line.split(' ').partition(|word| word.starts_with("OTTLA_"));
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = Command::new(OTTLA);
     command.env_clear().env("HOME", home).current_dir(home).args(words);
     command.envs(variables.iter().filter_map(|word| word.split_once('=')));
     run_command(command, b"")

@@ -1,11 +1,9 @@
 //! Every numeric setting of a broker at its lowest, highest and special values: a node with such a file
 //! serves clients, stops when it is told to, and neither panics nor takes all memory.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -22,6 +20,9 @@ use ottla_protocol::messages::offset_commit_request::{
 };
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
+
+use crate::support::process::NodeProcess;
+use crate::support::{OTTLA, scratch};
 
 type Setting = (&'static str, String);
 
@@ -132,71 +133,33 @@ fn is_in(list: &[(&str, &str)], (key, value): &Setting) -> bool {
 }
 
 struct Node {
-    child: Child,
-    dir: PathBuf,
+    process: NodeProcess,
     /// The only connection: some values allow no second one.
-    stream: Option<TcpStream>,
-    log: mpsc::Receiver<String>,
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        let _ = std::fs::remove_dir_all(&self.dir);
-    }
+    stream: TcpStream,
 }
 
 impl Node {
     fn start(settings: &[Setting]) -> Result<Self, String> {
-        let dir = std::env::temp_dir().join(format!("ottla-settings-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&dir);
-        std::fs::create_dir_all(&dir).unwrap();
+        const LISTENS: &str = "listens on PLAINTEXT ";
+        let dir = scratch("settings");
         let path = dir.join("server.properties");
         std::fs::write(&path, file(settings)).unwrap();
-        let mut child = Command::new(env!("CARGO_BIN_EXE_ottla"))
-            .args(["start", "--format", "--config", path.to_str().unwrap()])
-            .args(["--data-dir", dir.join("data").to_str().unwrap()])
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let (lines, log) = mpsc::channel();
-        let (out, err) = (child.stdout.take().unwrap(), child.stderr.take().unwrap());
-        let streams: [Box<dyn Read + Send>; 2] = [Box::new(out), Box::new(err)];
-        for stream in streams {
-            let lines = lines.clone();
-            std::thread::spawn(move || {
-                for line in BufReader::new(stream).lines().map_while(Result::ok) {
-                    // Nobody listens once the test is over.
-                    let _ = lines.send(line);
-                }
-            });
+        let mut command = Command::new(OTTLA);
+        command.args(["start", "--format", "--config"]).arg(path);
+        command.arg("--data-dir").arg(dir.join("data"));
+        let mut process = NodeProcess::spawn(&mut command, dir.join("log"));
+        if !process.try_wait_for(LISTENS) {
+            let log = process.log();
+            return Err(format!("does not start: {}", log.lines().next_back().unwrap_or_default()));
         }
-        let mut node = Self { child, dir, stream: None, log };
-        let (mut said, deadline) = (String::new(), Instant::now() + HANGS);
-        loop {
-            let line = node.next_line(deadline).map_err(|_| format!("does not start: {said}"))?;
-            if let Some((_, rest)) = line.split_once("listens on PLAINTEXT ") {
-                let stream = TcpStream::connect(rest.split(',').next().unwrap_or_default());
-                node.stream = Some(stream.map_err(|error| format!("connecting: {error}"))?);
-                return Ok(node);
-            }
-            said = line;
-        }
-    }
-
-    /// Times out at `deadline` even if the node keeps logging.
-    fn next_line(&self, deadline: Instant) -> Result<String, mpsc::RecvTimeoutError> {
-        let left = deadline.checked_duration_since(Instant::now());
-        self.log.recv_timeout(left.ok_or(mpsc::RecvTimeoutError::Timeout)?)
+        let stream = TcpStream::connect(process.logged(LISTENS, ','));
+        Ok(Self { process, stream: stream.map_err(|error| format!("connecting: {error}"))? })
     }
 
     fn call<R: Request>(&self, version: i16, request: &R) -> Result<R::Response, String> {
         let name = std::any::type_name::<R>().rsplit("::").next().unwrap_or_default();
         let fail = |error: std::io::Error| format!("{name}: {error}");
-        let mut stream = self.stream.as_ref().unwrap();
+        let mut stream = &self.stream;
         stream.set_read_timeout(Some(HANGS)).map_err(fail)?;
         let frame = encode_request(version, 1, None, request).unwrap().bytes;
         stream.write_all(&frame).map_err(fail)?;
@@ -209,7 +172,7 @@ impl Node {
 
     /// The peak resident memory on Linux. Other systems report only the current one.
     fn memory_kb(&self) -> u64 {
-        let pid = self.child.id().to_string();
+        let pid = self.process.pid().to_string();
         if !cfg!(target_os = "linux") {
             let listed = Command::new("ps").args(["-o", "rss=", "-p", &pid]).output().unwrap();
             return String::from_utf8_lossy(&listed.stdout).trim().parse().unwrap();
@@ -219,26 +182,14 @@ impl Node {
         peak.trim().trim_end_matches(" kB").parse().unwrap()
     }
 
-    /// SIGTERM; the rest of the log has to be free of panics, and memory was bounded.
+    /// SIGTERM; the log has to be free of panics, and memory was bounded.
     fn stop(mut self) -> Result<(), String> {
         let peak = self.memory_kb();
-        let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-        // The channel ends with the process.
-        let (mut panics, deadline) = (Vec::new(), Instant::now() + HANGS);
-        loop {
-            match self.next_line(deadline) {
-                Ok(line) if line.contains("panicked") || line.contains("internal error") => {
-                    panics.push(line)
-                }
-                Ok(_) => {}
-                Err(mpsc::RecvTimeoutError::Disconnected) => break,
-                Err(mpsc::RecvTimeoutError::Timeout) => return Err("does not stop".to_owned()),
-            }
-        }
-        let code = self.child.wait().unwrap().code();
-        match panics.first() {
-            Some(panic) => Err(panic.clone()),
+        let code = self.process.stop().ok_or("does not stop")?.code();
+        let log = self.process.log();
+        match log.lines().find(|line| line.contains("panicked") || line.contains("internal error"))
+        {
+            Some(panic) => Err(panic.to_owned()),
             None if code != Some(0) => Err(format!("ends with {code:?}")),
             None if peak > MEMORY_KB_MAX => Err(format!("takes {peak} kB")),
             None => Ok(()),

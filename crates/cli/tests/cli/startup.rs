@@ -9,29 +9,24 @@ use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::support::trio::free_ports;
-use crate::support::{Done, run_command, scratch, until};
+use crate::support::ports::free_ports;
+use crate::support::process::NodeProcess;
+use crate::support::{Done, OTTLA, ottla, scratch, until};
 use ottla_config::keys::find_broker;
 use ottla_config::{Source, settings_of_file};
 use ottla_server::preflight::{DescribedSetting, Verdict, check_described};
 use serde_json::Value;
 
-const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 const AUTHORIZER: &str =
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-/// A node that shell commands start and stop, as `migrate node` does.
+/// A node with a configuration file.
 struct Node {
     dir: PathBuf,
     /// The broker, controller, spare and admin ports.
     ports: Vec<u16>,
-}
-
-fn ottla(words: &[&str]) -> Done {
-    let mut command = Command::new(OTTLA);
-    command.args(words);
-    run_command(command, b"")
+    process: Option<NodeProcess>,
 }
 
 fn shell(line: &str) {
@@ -40,7 +35,7 @@ fn shell(line: &str) {
 
 impl Node {
     fn new(name: &str) -> Self {
-        Self { dir: scratch(name), ports: free_ports(4) }
+        Self { dir: scratch(name), ports: free_ports(4), process: None }
     }
 
     fn path(&self, name: &str) -> String {
@@ -75,6 +70,7 @@ impl Node {
         assert_eq!(done.code, 0, "{}", done.err);
     }
 
+    /// The shell command for `migrate node --start`. Only `stop_command` ends the node that it starts.
     fn start_command(&self) -> String {
         let dir = self.dir.display();
         format!("cd '{dir}'; : >log; '{OTTLA}' start --config config >>log 2>&1 & echo $! >pid")
@@ -95,21 +91,22 @@ impl Node {
         until(text, || self.log().contains(text));
     }
 
-    /// Starts the node. Returns its error if it exits instead of becoming ready.
-    fn start(&self) -> Result<(), String> {
-        shell(&self.start_command());
-        let is_error = |line: &&str| line.starts_with("ottla: ") && line.ends_with('\n');
-        let error = || self.log().split_inclusive('\n').find(is_error).map(str::to_owned);
-        until("ready or rejected", || self.log().contains("ready after") || error().is_some());
-        let Some(error) = error() else { return Ok(()) };
-        fs::remove_file(self.path("pid")).unwrap();
-        Err(error)
+    fn spawn(&mut self) -> &mut NodeProcess {
+        let mut command = Command::new(OTTLA);
+        command.args(["start", "--config", "config"]).current_dir(&self.dir);
+        self.process.insert(NodeProcess::spawn(&mut command, self.dir.join("log")))
     }
 
-    fn stop(&self) {
-        shell(&self.stop_command());
-        let is_free = |index| TcpListener::bind(self.address(index)).is_ok();
-        until("free ports", || (0..self.ports.len()).all(is_free));
+    /// Starts the node. Returns its error if it exits instead of becoming ready.
+    fn start(&mut self) -> Result<(), String> {
+        if self.spawn().outcome().is_none() {
+            return Ok(());
+        }
+        Err(self.log().lines().find(|line| line.starts_with("ottla: ")).unwrap().to_owned())
+    }
+
+    fn stop(&mut self) {
+        self.process = None;
     }
 
     /// Runs `doctor --local`, and returns its errors. The host's free disk space is not the node's fault.
@@ -254,7 +251,7 @@ fn tiered_storage_cases(node: &Node) -> Vec<(String, Want)> {
 
 #[test]
 fn start_doctor_and_migrate_check_agree() {
-    let (node, taken) = (Node::new("agree"), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (mut node, taken) = (Node::new("agree"), TcpListener::bind("127.0.0.1:0").unwrap());
     let quorum = format!("controller.quorum.bootstrap.servers={}", node.address(1));
     assert_eq!(ottla(&["container", "secrets", &node.path(""), "--hosts", "localhost"]).code, 0);
     node.configure(1, "broker,controller", &quorum);
@@ -302,7 +299,7 @@ fn start_doctor_and_migrate_check_agree() {
 #[test]
 fn a_dynamic_quorum_upgrades_to_a_release() {
     for release in ["3.9", "4.0"] {
-        let node = Node::new(&format!("release-{release}"));
+        let mut node = Node::new(&format!("release-{release}"));
         let quorum = format!("controller.quorum.bootstrap.servers={}", node.address(1));
         node.configure(1, "broker,controller", &quorum);
         node.format(CLUSTER, &["--standalone", "--release-version", release]);
@@ -330,9 +327,9 @@ fn dedicated(name: &str, more: &str) -> [Node; 4] {
 
 #[test]
 fn a_waiting_node_says_why() {
-    let [first, second, _, broker] = dedicated("waiting", AUTHORIZER);
+    let [mut first, second, _, mut broker] = dedicated("waiting", AUTHORIZER);
     let wait_for = |node: &Node, text: &str| until(text, || node.readiness().contains(text));
-    shell(&broker.start_command());
+    broker.spawn();
     broker.wait_for("waiting for the controllers");
     wait_for(&broker, "waiting: no controller is reachable");
     first.start().unwrap();
@@ -344,12 +341,12 @@ fn a_waiting_node_says_why() {
     assert!(broker.log().contains("super.users"));
     first.wait_for(&second.address(1));
 
-    let [first, _, _, broker] = dedicated("foreign", "");
+    let [mut first, _, _, mut broker] = dedicated("foreign", "");
     fs::remove_dir_all(broker.path("data")).unwrap();
     assert!(broker.start().unwrap_err().contains("--cluster-id ID"));
     broker.format("YW5vdGhlci1jbHVzdGVyMQ", &[]);
     first.start().unwrap();
-    shell(&broker.start_command());
+    broker.spawn();
     broker.wait_for("waiting for the controllers");
     wait_for(&broker, "waiting: a controller has another cluster id");
 

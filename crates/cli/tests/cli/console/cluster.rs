@@ -1,6 +1,5 @@
 //! The administration API in a cluster: through any node, and with a broker or the controller dead.
 
-use std::fs::File;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -12,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::administration::Session;
 use super::{AUTHORIZER, Node};
-use crate::support::trio::free_ports;
-use crate::support::{call_at, run_command, scratch, until};
+use crate::support::ports::free_ports;
+use crate::support::{OTTLA, call_at, run_command, scratch, until};
 
 /// Starts the only voter, node 1, with these roles, and the brokers 2 and 3.
 fn start(name: &str, roles: &str) -> [Node; 3] {
@@ -43,19 +42,14 @@ fn start_with(name: &str, roles: &str, more: impl Fn(i32, &str) -> String) -> [N
         );
         std::fs::write(home.join("config"), config + &more(id, &broker)).unwrap();
         let ottla = |words: &[&str]| {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+            let mut command = Command::new(OTTLA);
             command.args(words).arg("--config").arg(home.join("config"));
             command
         };
         let format = ottla(&["storage", "format", "--cluster-id", "MkU3OEVBNTcwNTJENDM2Qk", voters]);
         let formatted = run_command(format, b"");
         assert_eq!(formatted.code, 0, "{}", formatted.err);
-        let process =
-            ottla(&["start"]).stdout(File::create(home.join("log")).unwrap()).spawn().unwrap();
-        let mut node = Node { process, home, broker, admin: String::new() };
-        until("the node is ready", || node.log().contains("its console is at"));
-        node.admin = node.logged("its console is at http://", '/');
-        node
+        Node::spawn(&mut ottla(&["start"]), home, broker)
     })
 }
 

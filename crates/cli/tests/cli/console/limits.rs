@@ -12,13 +12,13 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions, Compression, Record, R
 use serde_json::{Value, json};
 
 use super::{AUTHORIZER, Node, RECORDS, status};
-use crate::support::call_at;
+use crate::support::{OTTLA, call_at};
 
 const SEARCH: &str = "/api/v1/topics/orders/messages/search";
 
 fn small_node(name: &str, settings: &[&str]) -> Node {
     let mut command = Command::new("sh");
-    command.args(["-c", r#"ulimit -d 524288; exec "$0" "$@""#, env!("CARGO_BIN_EXE_ottla")]);
+    command.args(["-c", r#"ulimit -d 524288; exec "$0" "$@""#, OTTLA]);
     Node::start_as(command, name, settings)
 }
 

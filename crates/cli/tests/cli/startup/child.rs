@@ -7,20 +7,21 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::startup::{CLUSTER, OTTLA, ottla};
-use crate::support::trio::free_ports;
-use crate::support::{scratch, until};
+use crate::startup::CLUSTER;
+use crate::support::ports::free_ports;
+use crate::support::process::Process;
+use crate::support::{OTTLA, ottla, scratch, until};
 
 const START: [&str; 4] = ["start", "--for-tests", "--ready-json", "--exit-with-parent"];
 
 /// A process with its own `TMPDIR`, and pipes on standard input and output.
 struct Spawned {
-    child: Child,
+    child: Process,
     stdout: BufReader<ChildStdout>,
     tmp: PathBuf,
 }
@@ -33,7 +34,7 @@ impl Spawned {
     fn new(name: &str, command: &mut Command) -> Self {
         let tmp = scratch(name);
         command.env("TMPDIR", &tmp).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().unwrap();
+        let mut child = Process::spawn(command);
         Self { stdout: BufReader::new(child.stdout.take().unwrap()), child, tmp }
     }
 
@@ -48,7 +49,7 @@ impl Spawned {
     }
 
     fn terminate(&self) {
-        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+        self.child.signal(Signal::TERM);
     }
 
     fn close_stdin(&mut self) {
@@ -57,26 +58,17 @@ impl Spawned {
 
     /// Returns the exit code, and checks that the node printed nothing more and left no file.
     fn exit_code(&mut self) -> Option<i32> {
-        // `Child::wait` would close standard input.
-        until("the process exits", || self.child.try_wait().unwrap().is_some());
+        let status = self.child.wait_for_exit().expect("the process exits");
         let mut rest = String::new();
         self.stdout.read_to_string(&mut rest).unwrap();
         assert_eq!(rest, "");
         assert!(!self.has_files(), "{} is not empty", self.tmp.display());
-        self.child.wait().unwrap().code()
+        status.code()
     }
 
     fn last_error_line(&mut self) -> String {
         let text = std::io::read_to_string(self.child.stderr.take().unwrap()).unwrap();
         text.lines().next_back().unwrap().to_owned()
-    }
-}
-
-impl Drop for Spawned {
-    fn drop(&mut self) {
-        // Only a failed test leaves the process running.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -1,6 +1,8 @@
 //! A node in this process, and the binary run against it.
 #![allow(dead_code, reason = "each test file uses a part")]
 
+pub(crate) mod ports;
+pub(crate) mod process;
 pub(crate) mod racks;
 pub(crate) mod trio;
 pub(crate) mod txn;
@@ -8,7 +10,7 @@ pub(crate) mod txn;
 use std::io::{BufRead, BufReader, Lines, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::process::{ChildStdout, Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -20,7 +22,13 @@ pub(crate) use ottla_testkit::scratch;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-/// A node for every test of a file; it ends with the process.
+use self::ports::free_ports;
+use self::process::Process;
+
+/// The path of the binary.
+pub(crate) const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
+
+/// A node in the test's own process.
 pub(crate) struct Shared {
     _node: Node,
     _runtime: Runtime,
@@ -42,10 +50,10 @@ pub(crate) struct Done {
     pub(crate) code: i32,
 }
 
-/// The node, started by the first who asks.
+/// The default node, started on first use. Tests share it under `cargo test`, but not under nextest.
 pub(crate) fn node() -> &'static Shared {
     static NODE: OnceLock<Shared> = OnceLock::new();
-    NODE.get_or_init(|| start_on(scratch("node"), 9093))
+    NODE.get_or_init(|| start_on(scratch("node"), free_ports(1)[0]))
 }
 
 /// A node on a directory, with this port for its controller.
@@ -87,9 +95,16 @@ pub(crate) fn fresh(name: &str) -> String {
 
 /// The binary with these arguments and standard input, against the node.
 pub(crate) fn run(arguments: &[&str], input: &[u8]) -> Done {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = Command::new(OTTLA);
     command.args(arguments).env("OTTLA_BROKERS", &node().address);
     run_command(command, input)
+}
+
+/// Runs the binary without the default node.
+pub(crate) fn ottla(arguments: &[&str]) -> Done {
+    let mut command = Command::new(OTTLA);
+    command.args(arguments);
+    run_command(command, b"")
 }
 
 /// Runs a command with standard input.
@@ -113,15 +128,15 @@ pub(crate) fn run_command(mut command: Command, input: &[u8]) -> Done {
 
 /// A command that runs until it is told to end.
 pub(crate) struct Running {
-    child: Child,
+    child: Process,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
 /// Starts a command against the node.
 pub(crate) fn start(line: &str) -> Running {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = Command::new(OTTLA);
     command.args(line.split_whitespace()).env("OTTLA_BROKERS", &node().address);
-    let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut child = Process::spawn(command.stdin(Stdio::null()).stdout(Stdio::piped()));
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     Running { child, lines }
 }
@@ -134,17 +149,8 @@ impl Running {
 
     /// Ends it as Ctrl-C does; the exit code.
     pub(crate) fn interrupt(mut self) -> i32 {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
+        self.child.signal(rustix::process::Signal::INT);
         self.child.wait().unwrap().code().unwrap_or(-1)
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // Only a test that failed leaves it running.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -190,11 +196,20 @@ pub(crate) fn call_at<R: Request>(address: &str, version: i16, request: &R) -> R
     decode_response::<R>(answer.into(), version).unwrap().1
 }
 
-/// Looks again and again until it is so.
-pub(crate) fn until(what: &str, mut so: impl FnMut() -> bool) {
+/// Waits until `condition` holds, and fails after a minute.
+pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    let held = poll(Duration::from_millis(50), || condition().then_some(()));
+    assert!(held.is_some(), "{what}: not within a minute");
+}
+
+/// Repeats `attempt` until it returns a value, for at most a minute.
+fn poll<T>(interval: Duration, mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
     let started = Instant::now();
-    while !so() {
-        assert!(started.elapsed() < Duration::from_secs(60), "{what}: not within a minute");
-        std::thread::sleep(Duration::from_millis(50));
+    loop {
+        let value = attempt();
+        if value.is_some() || started.elapsed() >= Duration::from_secs(60) {
+            return value;
+        }
+        std::thread::sleep(interval);
     }
 }

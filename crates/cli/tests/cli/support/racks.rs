@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
 
-use super::trio::free_ports;
-use super::{Done, run_command, scratch, until};
+use super::ports::free_ports;
+use super::process::{NodeProcess, Process, READY};
+use super::{Done, OTTLA, run_command, scratch, until};
 
 /// The nodes, with ids from 1; they end with this.
 pub(crate) struct Racks {
@@ -17,12 +18,12 @@ pub(crate) struct Racks {
     /// Each node's `process.roles` and `broker.rack`.
     nodes: Vec<(&'static str, &'static str)>,
     ports: Vec<u16>,
-    running: BTreeMap<usize, Child>,
+    running: BTreeMap<usize, NodeProcess>,
 }
 
 /// A command in the background.
 pub(crate) struct Background {
-    child: Child,
+    child: Process,
     out: BufReader<std::process::ChildStdout>,
 }
 
@@ -92,21 +93,17 @@ impl Racks {
     }
 
     pub(crate) fn run(&mut self, id: usize) {
-        let log = std::fs::File::create(self.path(&format!("{id}.log"))).unwrap();
+        let log = self.path(&format!("{id}.log"));
         let mut command = self.command(&format!("start --config {}", self.config(id)));
-        self.running.insert(id, command.stdin(Stdio::null()).stdout(log).spawn().unwrap());
+        self.running.insert(id, NodeProcess::spawn(&mut command, log));
     }
 
-    pub(crate) fn await_ready(&self, id: usize) {
-        let log = || std::fs::read_to_string(self.path(&format!("{id}.log"))).unwrap();
-        until(&format!("node {id} is ready"), || log().contains("ready after"));
+    pub(crate) fn await_ready(&mut self, id: usize) {
+        self.running.get_mut(&id).unwrap().wait_for(READY);
     }
 
     pub(crate) fn kill(&mut self, id: usize) {
-        if let Some(mut child) = self.running.remove(&id) {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.running.remove(&id);
     }
 
     /// A command for the running brokers. Words are separated by spaces.
@@ -114,7 +111,7 @@ impl Racks {
         let mut brokers = self.with_role("broker");
         brokers.retain(|id| self.running.contains_key(id));
         let addresses = brokers.iter().map(|id| self.address(*id)).collect::<Vec<_>>().join(",");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let mut command = Command::new(OTTLA);
         let mut words = line.split_whitespace();
         command.args(words.next()).env("OTTLA_BROKERS", &addresses);
         if line.starts_with("kafka-") {
@@ -146,14 +143,8 @@ impl Racks {
 
     pub(crate) fn spawn(&self, line: &str) -> Background {
         let mut command = self.command(line);
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut child = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
         Background { out: BufReader::new(child.stdout.take().unwrap()), child }
-    }
-}
-
-impl Drop for Racks {
-    fn drop(&mut self) {
-        (1..=self.nodes.len()).for_each(|id| self.kill(id));
     }
 }
 
@@ -167,18 +158,11 @@ impl Background {
     /// Sends a signal, if any, and returns the exit code and the remaining output.
     pub(crate) fn finish(&mut self, signal: Option<Signal>) -> (i32, String) {
         if let Some(signal) = signal {
-            kill_process(Pid::from_child(&self.child), signal).unwrap();
+            self.child.signal(signal);
         }
         let mut text = String::new();
         self.out.read_to_string(&mut text).unwrap();
         self.child.stderr.take().unwrap().read_to_string(&mut text).unwrap();
         (self.child.wait().unwrap().code().unwrap_or(-1), text)
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

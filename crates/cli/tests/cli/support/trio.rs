@@ -1,12 +1,13 @@
 //! Three nodes, each a controller and a broker, as processes of the binary.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
+use std::process::Command;
 
-use super::{Done, run_command, scratch};
+use super::ports::free_ports;
+use super::process::{NodeProcess, READY};
+use super::{Done, OTTLA, ottla, run_command, scratch};
 
 /// The ids of the nodes.
 pub(crate) const IDS: [usize; 3] = [1, 2, 3];
@@ -15,7 +16,7 @@ pub(crate) const IDS: [usize; 3] = [1, 2, 3];
 pub(crate) struct Trio {
     dir: PathBuf,
     ports: Vec<u16>,
-    running: Vec<Option<Child>>,
+    running: Vec<Option<NodeProcess>>,
     /// Lines of each configuration.
     settings: String,
 }
@@ -43,9 +44,7 @@ impl Trio {
         }
         IDS.into_iter().for_each(|id| trio.run(id));
         // `cluster health` cannot wait for a broker that has not registered yet.
-        super::until("all nodes are ready", || {
-            IDS.iter().all(|&id| trio.said(id).contains("ready after"))
-        });
+        IDS.into_iter().for_each(|id| trio.process(id).wait_for(READY));
         trio
     }
 
@@ -62,7 +61,7 @@ impl Trio {
     }
 
     /// The process of a running node.
-    pub(crate) fn process(&mut self, id: usize) -> &mut Child {
+    pub(crate) fn process(&mut self, id: usize) -> &mut NodeProcess {
         self.running[id - 1].as_mut().unwrap()
     }
 
@@ -93,11 +92,10 @@ impl Trio {
 
     /// Starts a node.
     pub(crate) fn run(&mut self, id: usize) {
-        let log = std::fs::File::create(self.dir.join(format!("{id}.log"))).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let log = self.dir.join(format!("{id}.log"));
+        let mut command = Command::new(OTTLA);
         command.arg("start").arg("--config").arg(self.config(id));
-        command.stdin(Stdio::null()).stdout(log);
-        self.running[id - 1] = Some(command.spawn().unwrap());
+        self.running[id - 1] = Some(NodeProcess::spawn(&mut command, log));
     }
 
     /// What a node said since it started.
@@ -110,7 +108,7 @@ impl Trio {
     pub(crate) fn threads(&self) -> Vec<String> {
         let children = self.running.iter().flatten();
         children
-            .flat_map(|child| std::fs::read_dir(format!("/proc/{}/task", child.id())).unwrap())
+            .flat_map(|child| std::fs::read_dir(format!("/proc/{}/task", child.pid())).unwrap())
             .filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("comm")).ok())
             .map(|name| name.trim().to_owned())
             .collect()
@@ -118,15 +116,12 @@ impl Trio {
 
     /// Ends a node as a power cut does.
     pub(crate) fn kill(&mut self, id: usize) {
-        if let Some(mut child) = self.running[id - 1].take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.running[id - 1] = None;
     }
 
     /// A command for the nodes.
     pub(crate) fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let mut command = Command::new(OTTLA);
         let addresses = IDS.map(|id| self.address(id)).join(",");
         command.args(line.split_whitespace()).env("OTTLA_BROKERS", addresses);
         command
@@ -175,27 +170,4 @@ impl Trio {
         assert_eq!(done.code, 0, "{line}\n{}{}", done.out, done.err);
         done.out
     }
-}
-
-impl Drop for Trio {
-    fn drop(&mut self) {
-        IDS.into_iter().for_each(|id| self.kill(id));
-    }
-}
-
-fn ottla(words: &[&str]) -> Done {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
-    command.args(words);
-    run_command(command, b"")
-}
-
-/// Ports below the ephemeral range, so that a restarted node gets its ports again, and below the integration suites' range.
-pub(crate) fn free_ports(count: usize) -> Vec<u16> {
-    static NEXT: Mutex<u16> = Mutex::new(0);
-    let mut next = NEXT.lock().unwrap();
-    let first = (*next).max(10_000 + u16::try_from(std::process::id() % 800).unwrap() * 10);
-    let free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    let ports: Vec<_> = (first..20_000).filter(free).take(count).collect();
-    *next = ports[count - 1] + 1;
-    ports
 }
