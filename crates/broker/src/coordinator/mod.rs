@@ -1,8 +1,9 @@
 //! The group, transaction and share coordinators of this broker. All three run on the `runtime` module.
 //!
 //! Lock order: a shard's `state` or `commit_waiter`, then its partition. Responses and actions run after
-//! these are released. The producer id lock is held while a block is requested from the controller. All other
-//! locks are leaves.
+//! these are released. The holder of `state` may also take the shard's `pending` and `load_retry` and the runtime's
+//! `image`; the holder of the map `shards` may take `load_retry`. No other locks of this module nest. The producer
+//! id lock is released before a block is requested, because a local controller may be busy.
 
 mod catalog;
 pub mod group;
@@ -28,7 +29,7 @@ use ottla_coordinator::{ShareKey, partition_for};
 use ottla_metadata::{Difference, Image};
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
 use ottla_replication::Partitions;
-use ottla_replication::partition::Partition;
+use ottla_replication::partition::{Directory, Partition};
 use ottla_rpc::{PeerClient, Sender};
 use ottla_runtime::{MetadataCache, Scheduler};
 
@@ -46,13 +47,27 @@ use crate::observability::health::{Cause, HealthIssues};
 
 /// The background jobs of the coordinators, which may block.
 pub(crate) enum CoordinatorJob {
+    /// Syncs a log to which a coordinator has appended.
     Flush(Arc<Partition>),
+    /// Loads a shard by replaying its partition of the internal topic.
     LoadShard(Arc<Partition>),
+    /// Sends the responses that waited for the partition's high watermark to advance.
     Committed(Arc<Partition>),
-    Backlog(Arc<Partition>),
+    /// Handles a shard's backlog. The directory is the partition's at the time of submission.
+    Backlog(Arc<Partition>, Arc<Directory>),
+    /// Acknowledges the transaction markers that have been committed.
     FinishMarkers,
-    ShareBegun(ShareKey),
-    ShareForgotten(ShareKey),
+    /// Tells the group coordinator that a share partition's state has been initialized.
+    ShareStateInitialized(ShareKey),
+    /// Tells the group coordinator that a share partition's state epoch is newer than the group's, because an
+    /// earlier group had the same id. The group then raises its epoch to replace that state.
+    ShareStateFenced(ShareKey),
+}
+
+impl CoordinatorJob {
+    fn backlog(partition: &Arc<Partition>) -> Self {
+        Self::Backlog(Arc::clone(partition), partition.directory())
+    }
 }
 
 /// Runs the three coordinators, and sends their transaction markers and share state requests.

@@ -5,20 +5,20 @@
 //! far, except that a read of committed state responds at once. Responses are completed and actions run after
 //! the lock is released. Loading a shard replays the whole partition in the same way.
 //!
-//! The submitting thread handles a cheap command itself, unless the shard is busy: see `backlog`.
+//! Commands enter in `submit`. This file loads the shards, appends their records and releases their responses.
 //!
 //! Kafka's counterpart is `CoordinatorRuntime`.
 
 mod backlog;
 mod load_retry;
 mod state_lock;
+mod submit;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 
-use bytestring::ByteString;
 use ottla_config::BrokerConfig;
-use ottla_coordinator::{CommandContext, LogPosition, Machine, Output, Ticket};
+use ottla_coordinator::{LogPosition, Machine, Output, Ticket};
 use ottla_locks::{Mutex, MutexGuard, RwLock};
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
@@ -33,6 +33,9 @@ use self::backlog::Backlog;
 use self::load_retry::LoadRetry;
 pub(super) use self::state_lock::MetadataUpdate;
 use self::state_lock::StateLock;
+pub(crate) use self::submit::Submission;
+#[cfg(test)]
+pub(super) use self::submit::internal_context;
 use crate::coordinator::shard_count::ShardCount;
 use crate::coordinator::shard_log::{LoadError, LogSettings};
 use crate::coordinator::{CoordinatorJob, Coordinators, shard_log};
@@ -149,14 +152,6 @@ impl<M: Machine> Default for Effects<M> {
     fn default() -> Self {
         Self { responses: Vec::new(), actions: Vec::new(), flush: false, append_error: None }
     }
-}
-
-pub(crate) struct Submission<M: Machine> {
-    pub command: M::Command,
-    /// The client that sent the command, and the current time.
-    pub context: CommandContext,
-    /// Proof that the partition is in the client's transaction, if the command writes transactional records.
-    pub guard: Option<VerificationGuard>,
 }
 
 /// [`Shards`] with the coordinator's type erased.
@@ -402,32 +397,6 @@ impl<M: Coordinator> Shards<M> {
             .then(|| (position.leader_epoch, inspect(&active.machine)))
     }
 
-    /// Submits a command to the shard with this partition index. Returns the promise of its response.
-    pub(crate) fn submit_as(
-        &self,
-        coordinators: &Coordinators,
-        index: i32,
-        submission: Submission<M>,
-    ) -> Arc<Promise<M::Response>> {
-        let Some(shard) = self.online_shard(index, submission.context.now) else {
-            return Promise::completed(M::refuse(&submission.command, ErrorCode::NotCoordinator));
-        };
-        let promise = Promise::new();
-        shard.submit(coordinators, submission, Arc::clone(&promise));
-        promise
-    }
-
-    /// Like [`Self::submit_as`], for a command that comes from this broker rather than a client.
-    pub(super) fn submit_internal(
-        &self,
-        coordinators: &Coordinators,
-        index: i32,
-        command: M::Command,
-    ) -> Arc<Promise<M::Response>> {
-        let context = internal_context(&*coordinators.runtime);
-        self.submit_as(coordinators, index, Submission { command, context, guard: None })
-    }
-
     /// If the shard is active, calls `step` on its state machine and applies the output. No response is sent.
     pub(super) fn step(
         &self,
@@ -489,50 +458,6 @@ impl<M: Coordinator> Shards<M> {
 impl<M: Coordinator> Shard<M> {
     fn has_failed(&self) -> bool {
         self.load_retry.lock().has_failed()
-    }
-
-    /// Handles a command under the lock `state`, and then releases the lock.
-    fn handle(
-        &self,
-        coordinators: &Coordinators,
-        mut state: MutexGuard<'_, State<M>>,
-        submission: Submission<M>,
-        promise: Arc<Promise<M::Response>>,
-    ) {
-        let Submission { command, context, guard } = submission;
-        let reject = |state, error| {
-            drop(state);
-            promise.complete(M::refuse(&command, error));
-        };
-        let active = match &mut *state {
-            State::Active(active) => active,
-            State::Loading if self.has_failed() => return reject(state, ErrorCode::NotCoordinator),
-            State::Loading => return reject(state, ErrorCode::CoordinatorLoadInProgress),
-            &mut State::Unloaded(error) => return reject(state, error),
-        };
-        let Some(position) = active.update_position(&self.partition) else {
-            return reject(state, ErrorCode::NotCoordinator);
-        };
-        let is_early = (active.loaded_end..position.log_end).contains(&position.high_watermark)
-            && active.machine.can_respond_early(&command);
-        let ticket = Ticket(active.next_ticket);
-        active.next_ticket += 1;
-        active.promises.insert(ticket, promise);
-        let before = active.deadline();
-        let mut output = active.machine.handle(ticket, command, &context);
-        let is_early = is_early && output.records.is_empty();
-        let early = output.completions.pop_if(|(completed, _)| is_early && *completed == ticket);
-        let mut effects = active.apply_output(&self.partition, output, guard, context.now);
-        if let Some((_, response)) = early {
-            let promise = active.promises.remove(&ticket);
-            effects.responses.extend(promise.map(|promise| (promise, response)));
-        }
-        active.machine.finished(coordinators.runtime.now());
-        let deadline = active.deadline();
-        drop(state);
-        // Schedule a tick only if the deadline moved earlier: the previous deadline already has one.
-        let new_deadline = if deadline < before { deadline } else { Monotonic::NEVER };
-        self.apply_effects(coordinators, effects, new_deadline);
     }
 
     /// Runs the timers that were due at `now`. Returns the next deadline.
@@ -756,17 +681,5 @@ impl<M: Machine> Effects<M> {
         self.actions.extend(more.actions);
         self.flush |= more.flush;
         self.append_error = self.append_error.take().or(more.append_error);
-    }
-}
-
-/// Returns the context for a command that comes from this broker rather than a client.
-pub(crate) fn internal_context(runtime: &dyn Runtime) -> CommandContext {
-    CommandContext {
-        now: runtime.now(),
-        client_id: ByteString::new(),
-        client_host: ByteString::new(),
-        principal: ByteString::new(),
-        api_version: 0,
-        random: runtime.random_u128(),
     }
 }

@@ -68,7 +68,7 @@ impl Fixture {
             match job {
                 CoordinatorJob::LoadShard(partition) => self.coordinators.load(&partition),
                 CoordinatorJob::Committed(partition) => self.coordinators.on_committed(&partition),
-                CoordinatorJob::Backlog(partition) => self.coordinators.run_backlog(&partition),
+                CoordinatorJob::Backlog(partition, _) => self.coordinators.run_backlog(&partition),
                 _ => panic!("unexpected job"),
             }
         }
@@ -84,7 +84,7 @@ impl Fixture {
     fn submit(&self, command: Command) -> Arc<Promise<Response>> {
         let context = CommandContext { api_version: 9, ..internal_context(&*self.deps.runtime) };
         let submission = Submission { command, context, guard: None };
-        self.coordinators.groups().submit_as(&self.coordinators, 0, submission)
+        self.coordinators.groups().submit(&self.coordinators, 0, submission)
     }
 
     /// Commits an offset of `orders-0` as a client that is not a member of the group.

@@ -28,20 +28,20 @@ pub(super) type Outcome = Result<AppendOutcome, Box<Failure>>;
 #[derive(Default)]
 pub(super) struct Burst {
     pending: Vec<PendingBatch>,
-    /// The append results, indexed by ticket.
+    /// The append results, by [`BatchIndex`].
     outcomes: Vec<Option<Outcome>>,
 }
 
 /// Identifies a batch within its burst.
 #[derive(Clone, Copy)]
-pub(super) struct Ticket(usize);
+pub(super) struct BatchIndex(usize);
 
 struct PendingBatch {
     partition: Arc<Partition>,
     records: Bytes,
     /// The version of the Produce request that carried the batch.
     version: i16,
-    ticket: Ticket,
+    index: BatchIndex,
 }
 
 /// Consecutive batches of one partition that can be appended in one write.
@@ -64,16 +64,16 @@ impl Burst {
         partition: Arc<Partition>,
         records: Bytes,
         version: i16,
-    ) -> Ticket {
-        let ticket = Ticket(self.outcomes.len());
+    ) -> BatchIndex {
+        let index = BatchIndex(self.outcomes.len());
         self.outcomes.push(None);
-        self.pending.push(PendingBatch { partition, records, version, ticket });
-        ticket
+        self.pending.push(PendingBatch { partition, records, version, index });
+        index
     }
 
     /// Removes and returns a batch's result; `None` before [`Burst::append`].
-    pub(super) fn take(&mut self, ticket: Ticket) -> Option<Outcome> {
-        self.outcomes.get_mut(ticket.0)?.take()
+    pub(super) fn take(&mut self, index: BatchIndex) -> Option<Outcome> {
+        self.outcomes.get_mut(index.0)?.take()
     }
 
     /// Appends the pending batches, in arrival order within each partition.
@@ -83,8 +83,13 @@ impl Burst {
         let mut run = Run::default();
         let mut validator = BatchValidator::default();
         for entry in &pending {
-            let rules = entry.partition.produce_rules(entry.version);
-            match logs.validate(&mut validator, &entry.records, &rules, now) {
+            match logs.validate(
+                &mut validator,
+                &entry.records,
+                &entry.partition,
+                entry.version,
+                now,
+            ) {
                 Ok(batch) => {
                     if !run.accepts(&entry.partition, &batch) {
                         self.append_run(logs, &std::mem::take(&mut run), now);
@@ -120,7 +125,7 @@ impl Burst {
         if let Ok(outcome) = &outcome {
             logs.after_append(&source.partition, source.records.len(), outcome);
         }
-        if let Some(slot) = self.outcomes.get_mut(source.ticket.0) {
+        if let Some(slot) = self.outcomes.get_mut(source.index.0) {
             *slot = Some(outcome);
         }
     }

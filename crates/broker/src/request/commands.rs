@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use ottla_coordinator::CommandContext;
 use ottla_metadata::{Command, MutationQuota};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::ProducerId;
@@ -10,7 +11,6 @@ use ottla_protocol::messages::AllocateProducerIdsRequest;
 use ottla_rpc::CommandResult;
 use ottla_runtime::Runtime;
 use ottla_runtime::wait::Promise;
-use ottla_storage::VerificationGuard;
 
 use crate::clients::listener::ListenerKind;
 use crate::coordinator::runtime::{Coordinator, Shards, Submission};
@@ -52,6 +52,29 @@ impl Context<'_> {
         let (mut command, mut promise) = (Some(command), None);
         self.env.run_blocking(&mut || promise = command.take().map(submit));
         promise.unwrap_or_else(|| Promise::completed(Err(ErrorCode::UnknownServerError)))
+    }
+
+    /// Submits the client's command to the shard of `coordinator` with this partition index.
+    pub(crate) fn submit_to<M: Coordinator>(
+        &self,
+        coordinator: &Shards<M>,
+        index: i32,
+        command: M::Command,
+    ) -> Arc<Promise<M::Response>> {
+        let submission = Submission { command, context: self.command_context(), guard: None };
+        coordinator.submit(self.coordinators, index, submission)
+    }
+
+    /// Returns what a coordinator needs to know about the request.
+    pub(super) fn command_context(&self) -> CommandContext {
+        CommandContext {
+            now: self.now,
+            client_id: ByteString::from(&*self.request.client_id),
+            client_host: format!("/{}", self.connection.peer.ip().to_canonical()).into(),
+            principal: self.connection.principal.clone(),
+            api_version: self.version(),
+            random: self.runtime.random_u128(),
+        }
     }
 
     /// Returns the next producer id, or `None` while this broker waits for a block of them.
@@ -97,40 +120,5 @@ impl Context<'_> {
             self.request.row.name(),
             is_own_broker,
         )
-    }
-}
-
-impl<M: Coordinator> Shards<M> {
-    /// Submits a client's command to the shard with this index.
-    pub fn submit(
-        &self,
-        ctx: &Context<'_>,
-        index: i32,
-        command: M::Command,
-    ) -> Arc<Promise<M::Response>> {
-        self.submit_guarded(ctx, index, command, None)
-    }
-
-    /// Like [`Shards::submit`], with the verification guard (KIP-890) of a transactional write.
-    pub(super) fn submit_guarded(
-        &self,
-        ctx: &Context<'_>,
-        index: i32,
-        command: M::Command,
-        guard: Option<VerificationGuard>,
-    ) -> Arc<Promise<M::Response>> {
-        let submission = Submission { command, context: command_context(ctx), guard };
-        self.submit_as(ctx.coordinators, index, submission)
-    }
-}
-
-fn command_context(ctx: &Context<'_>) -> ottla_coordinator::CommandContext {
-    ottla_coordinator::CommandContext {
-        now: ctx.now,
-        client_id: ByteString::from(&*ctx.request.client_id),
-        client_host: format!("/{}", ctx.connection.peer.ip().to_canonical()).into(),
-        principal: ctx.connection.principal.clone(),
-        api_version: ctx.version(),
-        random: ctx.runtime.random_u128(),
     }
 }

@@ -3,22 +3,18 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ottla_metadata::Image;
-use ottla_protocol::codec::{EncodeError, Message, Request};
-use ottla_protocol::frame::{RequestFrame, decode_response};
+use ottla_protocol::codec::{EncodeError, Request};
+use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::Monotonic;
-use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use ottla_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
 use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_rpc::{FORWARD_TIMEOUT, ForwardedClient};
 use ottla_runtime::wait::Promise;
 
+use crate::request::api::create_topics::NewTopics;
 use crate::request::api::{self, ErasedReply, ErasedWait};
 use crate::request::connection::{Part, Response};
 use crate::request::context::Context;
-
-/// How long a CreateTopics response waits for its topics to appear in this broker's metadata.
-const METADATA_WAIT_MS: i32 = 2000;
 
 /// The controller's response, with its header but without the size prefix.
 type ForwardResult = Result<Bytes, ErrorCode>;
@@ -47,8 +43,8 @@ pub(super) fn envelope(ctx: &Context<'_>, frame: Bytes) -> Result<Bytes, EncodeE
 struct Forwarded {
     promise: Arc<Promise<ForwardResult>>,
     deadline: Monotonic,
-    /// A CreateTopics response, its new topics, and the deadline for them to appear in the image.
-    created: Option<(Response, Vec<CreatableTopicResult>, Monotonic)>,
+    /// A CreateTopics response, and the topics that it waits for.
+    created: Option<(Response, NewTopics)>,
     /// The client's request, which still counts against the request memory budget while it is forwarded.
     frame: Bytes,
 }
@@ -56,25 +52,17 @@ struct Forwarded {
 impl ErasedWait for Forwarded {
     /// Returns the controller's response, which carries the client's correlation id. If forwarding fails, the
     /// connection is closed and the client retries: there is no error response that fits every API.
-    ///
-    /// A CreateTopics response waits until this broker knows the topics, so that the client can use them.
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Result<Option<Response>, String> {
         let name = ctx.request.row.name();
-        if let Some((response, topics, deadline)) = &mut self.created {
-            ctx.cache.on_image(ctx.waiter);
-            let image = ctx.cache.image();
-            let is_visible = topics.iter().all(|topic| has_topic(&image, topic));
-            let is_done = is_visible || ctx.now.monotonic >= *deadline;
-            return Ok(is_done.then(|| std::mem::take(response)));
+        if let Some((response, topics)) = &mut self.created {
+            return Ok(topics.poll(ctx).then(|| std::mem::take(response)));
         }
         match self.promise.take(ctx.waiter) {
             Some(Ok(response)) => {
-                let topics = created_topics(ctx, &self.frame, &response);
+                let topics = NewTopics::of(ctx, &self.frame, &response);
                 let response = relay(ctx, response)?;
-                if topics.is_empty() {
-                    return Ok(Some(response));
-                }
-                self.created = Some((response, topics, ctx.deadline(METADATA_WAIT_MS)));
+                let Some(topics) = topics else { return Ok(Some(response)) };
+                self.created = Some((response, topics));
                 self.poll(ctx, false)
             }
             Some(Err(error)) => {
@@ -88,42 +76,12 @@ impl ErasedWait for Forwarded {
     }
 
     fn deadline(&self) -> Monotonic {
-        self.created.as_ref().map_or(self.deadline, |(_, _, deadline)| *deadline)
+        self.created.as_ref().map_or(self.deadline, |(_, topics)| topics.deadline)
     }
 
     fn holds_others(&self) -> bool {
         false
     }
-}
-
-/// Returns the topics that a CreateTopics response reports as created.
-fn created_topics(
-    ctx: &Context<'_>,
-    request: &Bytes,
-    response: &Bytes,
-) -> Vec<CreatableTopicResult> {
-    if ctx.request.row.key != ApiKey::CreateTopics {
-        return Vec::new();
-    }
-    let response = decode_response::<CreateTopicsRequest>(response.clone(), ctx.version());
-    let mut topics = response.map(|(_, response)| response.topics).unwrap_or_default();
-    topics.retain(|topic| topic.error_code == 0);
-    // Decode the request only if the controller has accepted it, and so has checked its size.
-    if topics.is_empty() || is_validate_only(request) == Some(true) {
-        return Vec::new();
-    }
-    topics
-}
-
-fn is_validate_only(request: &Bytes) -> Option<bool> {
-    let RequestFrame { mut body, version, .. } = RequestFrame::parse(request.clone()).ok()?;
-    Some(CreateTopicsRequest::decode(&mut body, version).ok()?.validate_only)
-}
-
-/// Whether the image has a new topic. Responses before version 7 have no topic id.
-fn has_topic(image: &Image, created: &CreatableTopicResult) -> bool {
-    let id = created.topic_id;
-    image.topic(&created.name).is_some_and(|topic| id.is_zero() || topic.id == id)
 }
 
 /// Turns the controller's response into the client's. The controller computes the throttle time of the

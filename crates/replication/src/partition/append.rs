@@ -6,7 +6,8 @@ use ottla_protocol::append_condition::AppendCondition;
 use ottla_protocol::ids::{LeaderEpoch, Now};
 use ottla_runtime::wait::Wakes;
 use ottla_storage::{
-    AppendError, Appended, Log, TxnMarker, Unverified, ValidatedBatch, VerificationGuard,
+    AppendError, Appended, BatchRules, Log, TxnMarker, Unverified, ValidatedBatch,
+    VerificationGuard,
 };
 
 use super::{APPENDS_PER_WAKE, Partition, PartitionError, State};
@@ -23,6 +24,16 @@ pub struct AppendOutcome {
     pub taken: bool,
     /// Whether the caller must submit a flush job for this partition.
     pub flush: bool,
+}
+
+impl AppendOutcome {
+    /// Whether the batch can be acknowledged at once, to a producer with `acks=all` or else with `acks=1`.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub const fn satisfies_acks(&self, acks_all: bool) -> bool {
+        if acks_all { self.committed } else { self.taken }
+    }
 }
 
 impl Partition {
@@ -105,7 +116,7 @@ impl Partition {
         bumped: bool,
         now: Now,
     ) -> Result<AppendOutcome, PartitionError> {
-        let timestamp_type = self.produce_rules(0).timestamp_type;
+        let timestamp_type = BatchRules::new(&self.topic_settings(), 0).timestamp_type();
         self.append_with(now, |log, epoch| {
             log.append_timed_marker(marker, bumped, timestamp_type, epoch, now)
         })

@@ -26,18 +26,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, Guard};
 use bytestring::ByteString;
-use ottla_config::{
-    CompressionType, RestoreState, TimestampType as TopicTimestampType, TopicConfig,
-};
+use ottla_config::{RestoreState, TopicSettings};
 use ottla_locks::Mutex;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, PartitionIndex};
-use ottla_protocol::records::{Compression, TimestampType};
 use ottla_runtime::Counter;
 use ottla_runtime::wait::{WaitList, Waiter, Wakes, lock_and_wake};
-use ottla_storage::{AppendError, CleanProgress, Log, LogConfig, ProduceRules, StorageError};
+use ottla_storage::{AppendError, CleanProgress, Log, LogSettings, StorageError};
 
 use self::flush::Flush;
 use self::role::Replicas;
@@ -113,7 +110,7 @@ pub struct Partition {
     /// The partition's request counters.
     pub requests: RequestCounts,
     directory: ArcSwap<Directory>,
-    config: ArcSwap<TopicConfig>,
+    config: ArcSwap<TopicSettings>,
     /// Whether a job is loading a range of the log from disk into the page cache.
     is_loading_cold: AtomicBool,
     /// Whether the log had lost all its records when it was opened.
@@ -168,13 +165,14 @@ impl Partition {
     /// Creates a replica without a leader. The high watermark starts at the log end offset, which is correct
     /// if there are no other replicas; otherwise call [`Partition::restore_high_watermark`].
     #[must_use]
-    pub fn new(
+    #[doc(hidden)]
+    pub fn with_settings(
         name: PartitionName,
         directory: Arc<Directory>,
         log: Log,
-        config: Arc<TopicConfig>,
+        config: Arc<TopicSettings>,
     ) -> Self {
-        let synced_acks = log.config().flush_messages == 1;
+        let synced_acks = log.settings().topic.flush_messages == 1;
         let min_isr = min_isr(&config);
         let high_watermark = log.log_end_offset();
         let state = State {
@@ -271,17 +269,18 @@ impl Partition {
         replace(&mut state.log).map_err(|error| self.storage_failed(&error))
     }
 
-    /// Returns the topic's configuration.
+    /// Returns the topic's current settings, without a lock. Clone the `Arc` to store them.
+    #[doc(hidden)]
     #[must_use]
-    pub fn topic_config(&self) -> Arc<TopicConfig> {
-        self.config.load_full()
+    pub fn topic_settings(&self) -> Guard<Arc<TopicSettings>> {
+        self.config.load()
     }
 
     /// Returns the topic's `ottla.remote.restore`.
     #[doc(hidden)]
     #[must_use]
     pub fn restore_state(&self) -> Option<RestoreState> {
-        self.config.load().restore_state()
+        self.config.load().ottla_remote_restore
     }
 
     /// Returns the current leader epoch.
@@ -292,16 +291,17 @@ impl Partition {
 
     /// Applies a new configuration. Once `flush.messages` is 1, acknowledgements and further advances of the
     /// high watermark wait for fsync. This call does not start a flush.
-    pub fn configure(&self, log_config: LogConfig, config: Arc<TopicConfig>) {
+    #[doc(hidden)]
+    pub fn set_settings(&self, log: LogSettings, config: Arc<TopicSettings>) {
         let mut wakes = Wakes::default();
         {
             let mut state = self.state.lock();
             if !state.synced_acks {
                 state.synced_acks_from = state.log.log_end_offset();
             }
-            state.synced_acks = log_config.flush_messages == 1;
+            state.synced_acks = log.topic.flush_messages == 1;
             let was_tiered = state.log.is_tiered();
-            state.log.update_config(log_config);
+            state.log.set_settings(log);
             if state.log.is_tiered() != was_tiered {
                 // Disabling raises the log start offset to the local one.
                 state.high_watermark = state.high_watermark.max(state.log.log_start_offset());
@@ -313,35 +313,6 @@ impl Partition {
         }
         self.config.store(config);
         wakes.deliver();
-    }
-
-    /// Returns the validation rules for batches in a Produce request of `version`.
-    #[must_use]
-    pub fn produce_rules(&self, version: i16) -> ProduceRules {
-        let config = self.config.load();
-        let (compression, level) = match config.compression {
-            CompressionType::Producer => (None, None),
-            CompressionType::Uncompressed => (Some(Compression::None), None),
-            CompressionType::Gzip => (Some(Compression::Gzip), Some(config.gzip_level)),
-            CompressionType::Snappy => (Some(Compression::Snappy), None),
-            CompressionType::Lz4 => (Some(Compression::Lz4), None),
-            CompressionType::Zstd => (Some(Compression::Zstd), Some(config.zstd_level)),
-        };
-        ProduceRules {
-            version,
-            max_message_bytes: u32::try_from(config.max_message_bytes).unwrap_or(u32::MAX),
-            compact: config.compact,
-            timestamp_type: match config.timestamp_type {
-                TopicTimestampType::CreateTime => TimestampType::CreateTime,
-                TopicTimestampType::LogAppendTime => TimestampType::LogAppendTime,
-            },
-            timestamp_before_max_ms: config.timestamp_before_max_ms,
-            timestamp_after_max_ms: config.timestamp_after_max_ms,
-            compression,
-            compression_level: level,
-            inflated_bytes_max: u64::try_from(config.max_decompressed_message_bytes)
-                .unwrap_or(u64::MAX),
-        }
     }
 
     /// Returns the high watermark.
@@ -432,7 +403,8 @@ impl Partition {
     ///
     /// # Errors
     /// Not leader, directory offline.
-    pub fn has_taken(&self, end: Offset) -> Result<bool, PartitionError> {
+    #[doc(hidden)]
+    pub fn satisfies_acks_one(&self, end: Offset) -> Result<bool, PartitionError> {
         self.check_online()?;
         let state = self.state.lock();
         state.check_leader(None)?;
@@ -473,8 +445,9 @@ impl Partition {
     }
 
     /// Returns the log's configuration.
-    pub fn log_config(&self) -> LogConfig {
-        self.state.lock().log.config().clone()
+    #[doc(hidden)]
+    pub fn log_settings(&self) -> LogSettings {
+        self.state.lock().log.settings().clone()
     }
 
     /// Swaps the log with its `copy` in `directory`, if `take_over` confirms that the copy is complete and
@@ -636,6 +609,6 @@ impl State {
     }
 }
 
-fn min_isr(config: &TopicConfig) -> usize {
+fn min_isr(config: &TopicSettings) -> usize {
     usize::try_from(config.min_insync_replicas).unwrap_or(1)
 }

@@ -131,7 +131,7 @@ impl Catalog {
     }
 
     /// Returns the store ids of the clusters that list a topic as existing, even if they have transferred it.
-    pub fn claimants(&self, topic_id: Uuid) -> impl Iterator<Item = Uuid> {
+    pub fn clusters_with_topic(&self, topic_id: Uuid) -> impl Iterator<Item = Uuid> {
         let id = topic_id.to_string();
         let listing = self
             .clusters

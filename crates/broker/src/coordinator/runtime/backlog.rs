@@ -171,23 +171,13 @@ impl<M: Machine> Backlog<M> {
 }
 
 impl<M: Coordinator> Shard<M> {
-    /// Handles a command on this thread, or adds it to the backlog.
-    pub(super) fn submit(
+    /// Leaves a command to the job, or rejects it if the backlog is closed or full.
+    pub(super) fn enqueue(
         &self,
         coordinators: &Coordinators,
         submission: Submission<M>,
         promise: Arc<Promise<M::Response>>,
     ) {
-        let Submission { command, context, .. } = &submission;
-        if M::is_large_read(command) {
-            let state = self.lock_off_network_thread(&*coordinators.runtime);
-            return self.handle(coordinators, state, submission, promise);
-        }
-        if let Some(state) = self.lock_if_idle()
-            && !matches!(&*state, State::Active(active) if active.machine.is_expensive(command, context))
-        {
-            return self.handle(coordinators, state, submission, promise);
-        }
         let mut queue = self.backlog.0.lock();
         let error = if queue.is_closed {
             ErrorCode::NotCoordinator
@@ -198,7 +188,7 @@ impl<M: Coordinator> Shard<M> {
             return self.ensure_job(coordinators, queue);
         };
         drop(queue);
-        promise.complete(M::refuse(command, error));
+        promise.complete(M::refuse(&submission.command, error));
     }
 
     /// Runs the timers that are due and returns the next deadline, or leaves both to the job.
@@ -271,7 +261,7 @@ impl<M: Coordinator> Shard<M> {
                 break;
             }
         }
-        coordinators.runtime.submit(CoordinatorJob::Backlog(Arc::clone(&self.partition)));
+        coordinators.runtime.submit(CoordinatorJob::backlog(&self.partition));
     }
 
     /// Handles a command, or returns it if it needs more preparation.
@@ -307,7 +297,8 @@ impl<M: Coordinator> Shard<M> {
         None
     }
 
-    fn lock_if_idle(&self) -> Option<MutexGuard<'_, State<M>>> {
+    /// Takes the shard's lock, unless the job has work or the lock stays taken.
+    pub(super) fn lock_if_idle(&self) -> Option<MutexGuard<'_, State<M>>> {
         let has_job = self.backlog.0.lock().has_job;
         if has_job { None } else { self.state.try_lock_for(LOCK_WAIT_MAX) }
     }
@@ -316,7 +307,7 @@ impl<M: Coordinator> Shard<M> {
         let had_job = std::mem::replace(&mut queue.has_job, true);
         drop(queue);
         if !had_job {
-            coordinators.runtime.submit(CoordinatorJob::Backlog(Arc::clone(&self.partition)));
+            coordinators.runtime.submit(CoordinatorJob::backlog(&self.partition));
         }
     }
 }

@@ -5,7 +5,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
 use ottla_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
@@ -21,7 +21,7 @@ impl Handler for AlterClientQuotas {
         request: AlterClientQuotasRequest,
     ) -> Reply<AlterClientQuotasResponse> {
         let entities = entities(&request);
-        forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| {
+        controller::submit(ctx, request, controller::TIMEOUT_MS, move |error| {
             error_response(entities, error, None)
         })
     }

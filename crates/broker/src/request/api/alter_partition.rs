@@ -2,7 +2,7 @@
 
 use ottla_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 
-use super::{Handler, Operation, Reply, Rule, error_response, forward};
+use super::{Handler, Operation, Reply, Rule, controller, error_response};
 use crate::request::context::Context;
 
 pub(super) struct AlterPartition;
@@ -13,6 +13,6 @@ impl Handler for AlterPartition {
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
 
     fn handle(ctx: &Context<'_>, request: AlterPartitionRequest) -> Reply<AlterPartitionResponse> {
-        forward::forward(ctx, request, forward::TIMEOUT_MS, error_response)
+        controller::submit(ctx, request, controller::TIMEOUT_MS, error_response)
     }
 }

@@ -10,7 +10,7 @@ use ottla_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
@@ -26,7 +26,7 @@ impl Handler for AlterPartitionReassignments {
         request: AlterPartitionReassignmentsRequest,
     ) -> Reply<AlterPartitionReassignmentsResponse> {
         let timeout_ms = request.timeout_ms;
-        forward::forward(ctx, request, timeout_ms, |error| AlterPartitionReassignmentsResponse {
+        controller::submit(ctx, request, timeout_ms, |error| AlterPartitionReassignmentsResponse {
             error_code: error.code(),
             ..AlterPartitionReassignmentsResponse::default()
         })

@@ -9,7 +9,7 @@ use ottla_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
 };
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
@@ -25,7 +25,7 @@ impl Handler for AlterUserScramCredentials {
         request: AlterUserScramCredentialsRequest,
     ) -> Reply<AlterUserScramCredentialsResponse> {
         let users = users(&request);
-        forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| {
+        controller::submit(ctx, request, controller::TIMEOUT_MS, move |error| {
             error_response(users, error, None)
         })
     }

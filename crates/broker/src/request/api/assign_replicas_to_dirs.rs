@@ -2,7 +2,7 @@
 
 use ottla_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
 
-use super::{Handler, Operation, Reply, Rule, error_response, forward};
+use super::{Handler, Operation, Reply, Rule, controller, error_response};
 use crate::request::context::Context;
 
 pub(super) struct AssignReplicasToDirs;
@@ -16,6 +16,6 @@ impl Handler for AssignReplicasToDirs {
         ctx: &Context<'_>,
         request: AssignReplicasToDirsRequest,
     ) -> Reply<AssignReplicasToDirsResponse> {
-        forward::forward(ctx, request, forward::TIMEOUT_MS, error_response)
+        controller::submit(ctx, request, controller::TIMEOUT_MS, error_response)
     }
 }

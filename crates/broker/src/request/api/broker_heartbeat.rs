@@ -3,7 +3,7 @@
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, controller};
 use crate::clients::listener::ListenerKind;
 use crate::request::context::Context;
 
@@ -23,7 +23,7 @@ impl Handler for BrokerHeartbeat {
         {
             ctx.liveness.connected(id);
         }
-        forward::forward(ctx, request, forward::TIMEOUT_MS, |error| BrokerHeartbeatResponse {
+        controller::submit(ctx, request, controller::TIMEOUT_MS, |error| BrokerHeartbeatResponse {
             error_code: error.code(),
             is_fenced: true,
             ..BrokerHeartbeatResponse::default()

@@ -2,7 +2,7 @@
 
 use ottla_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 
 pub(super) struct BrokerRegistration;
@@ -17,10 +17,12 @@ impl Handler for BrokerRegistration {
         request: BrokerRegistrationRequest,
     ) -> Reply<BrokerRegistrationResponse> {
         ctx.quorum.end_replaced_session(&request);
-        forward::forward(ctx, request, forward::TIMEOUT_MS, |error| BrokerRegistrationResponse {
-            error_code: error.code(),
-            broker_epoch: -1,
-            ..BrokerRegistrationResponse::default()
+        controller::submit(ctx, request, controller::TIMEOUT_MS, |error| {
+            BrokerRegistrationResponse {
+                error_code: error.code(),
+                broker_epoch: -1,
+                ..BrokerRegistrationResponse::default()
+            }
         })
     }
 }

@@ -32,7 +32,7 @@ pub(super) type Slot = (Key, Option<Result<(), ResourceError>>);
 macro_rules! alter {
     ($ctx:ident, $request:ident, $response:ident, $handle_locally:expr) => {{
         use ottla_protocol::ErrorCode;
-        use $crate::request::api::{Reply, config_resource, forward};
+        use $crate::request::api::{Reply, config_resource, controller};
 
         let (slots, remaining) = config_resource::split(
             $ctx,
@@ -56,7 +56,7 @@ macro_rules! alter {
         if $request.resources.is_empty() {
             return Reply::Now(merge(Vec::new(), ErrorCode::None));
         }
-        forward::forward_then($ctx, $request, forward::TIMEOUT_MS, |result| match result {
+        controller::submit_then($ctx, $request, controller::TIMEOUT_MS, |result| match result {
             Ok($response { responses, .. }) => merge(responses, ErrorCode::UnknownServerError),
             Err(error) => merge(Vec::new(), error),
         })

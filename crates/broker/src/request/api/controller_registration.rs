@@ -2,7 +2,7 @@
 
 use ottla_protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 
 pub(super) struct ControllerRegistration;
@@ -16,7 +16,7 @@ impl Handler for ControllerRegistration {
         ctx: &Context<'_>,
         request: ControllerRegistrationRequest,
     ) -> Reply<ControllerRegistrationResponse> {
-        forward::forward(ctx, request, forward::TIMEOUT_MS, |error| {
+        controller::submit(ctx, request, controller::TIMEOUT_MS, |error| {
             ControllerRegistrationResponse {
                 error_code: error.code(),
                 ..ControllerRegistrationResponse::default()

@@ -4,7 +4,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_acls_response::AclCreationResult;
 use ottla_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 
-use super::{Handler, Operation, Reply, Rule, acls, forward};
+use super::{Handler, Operation, Reply, Rule, acls, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
@@ -21,7 +21,7 @@ impl Handler for CreateAcls {
         if !ctx.security.has_authorizer() {
             return reject(ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER);
         }
-        forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| {
+        controller::submit(ctx, request, controller::TIMEOUT_MS, move |error| {
             error_response(count, error, "")
         })
     }

@@ -4,7 +4,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use ottla_security::{Resource, principal};
 
-use super::{Handler, Operation, Reply, Rule, delegation_token, forward};
+use super::{Handler, Operation, Reply, Rule, controller, delegation_token};
 use crate::request::context::Context;
 
 pub(super) struct CreateDelegationToken;
@@ -39,7 +39,7 @@ impl Handler for CreateDelegationToken {
         {
             return Reply::Now(failed(error));
         }
-        forward::forward_then(ctx, request, forward::TIMEOUT_MS, move |result| {
+        controller::submit_then(ctx, request, controller::TIMEOUT_MS, move |result| {
             let mut response: CreateDelegationTokenResponse = result.unwrap_or_else(failed);
             if version < 3 {
                 response.token_requester_principal_type = Default::default();

@@ -6,7 +6,7 @@ use ottla_protocol::messages::create_partitions_response::CreatePartitionsTopicR
 use ottla_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 
 pub(super) struct CreatePartitions;
@@ -35,7 +35,7 @@ impl Handler for CreatePartitions {
         }
         let names: Vec<_> = request.topics.iter().map(|topic| topic.name.clone()).collect();
         let timeout_ms = request.timeout_ms;
-        forward::forward_then(ctx, request, timeout_ms, move |result| match result {
+        controller::submit_then(ctx, request, timeout_ms, move |result| match result {
             Ok(CreatePartitionsResponse { results, throttle_time_ms, .. }) => {
                 CreatePartitionsResponse { throttle_time_ms, ..response(results, denied) }
             }

@@ -2,16 +2,23 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use bytestring::ByteString;
-use ottla_metadata::RestoredTopic;
-use ottla_protocol::ErrorCode;
+use ottla_metadata::{Image, RestoredTopic};
+use ottla_protocol::codec::Message;
+use ottla_protocol::frame::{RequestFrame, decode_response};
+use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use ottla_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
+
+/// How long a CreateTopics response waits for its topics to appear in this broker's metadata.
+const METADATA_WAIT_MS: i32 = 2000;
 
 pub(super) struct CreateTopics;
 
@@ -54,7 +61,7 @@ impl Handler for CreateTopics {
         };
         let describable: BTreeSet<_> = names.iter().filter(is_describable).cloned().collect();
         let timeout_ms = request.timeout_ms;
-        forward::forward_then(ctx, request, timeout_ms, move |result| match result {
+        controller::submit_then(ctx, request, timeout_ms, move |result| match result {
             Ok(CreateTopicsResponse { mut topics, throttle_time_ms, .. }) => {
                 let is_hidden = |topic: &&mut CreatableTopicResult| {
                     topic.error_code == 0 && !describable.contains(&topic.name)
@@ -67,6 +74,50 @@ impl Handler for CreateTopics {
             }
         })
     }
+}
+
+/// The topics that a forwarded request has created. The broker that forwarded it holds the response until its own
+/// metadata has them, so that the client can use them at once.
+pub(crate) struct NewTopics {
+    topics: Vec<CreatableTopicResult>,
+    pub(crate) deadline: Monotonic,
+}
+
+impl NewTopics {
+    /// Reads the controller's `response` to a forwarded `request`; `None` if it created no topic.
+    pub(crate) fn of(ctx: &Context<'_>, request: &Bytes, response: &Bytes) -> Option<Self> {
+        if ctx.request.row.key != ApiKey::CreateTopics {
+            return None;
+        }
+        let (_, response) =
+            decode_response::<CreateTopicsRequest>(response.clone(), ctx.version()).ok()?;
+        let mut topics = response.topics;
+        topics.retain(|topic| topic.error_code == 0);
+        // Decode the request only if the controller has accepted it, and so has checked its size.
+        if topics.is_empty() || is_validate_only(request) == Some(true) {
+            return None;
+        }
+        Some(Self { topics, deadline: ctx.deadline(METADATA_WAIT_MS) })
+    }
+
+    /// Returns whether the wait is over. The next metadata image wakes the request.
+    pub(crate) fn poll(&self, ctx: &Context<'_>) -> bool {
+        ctx.cache.on_image(ctx.waiter);
+        let image = ctx.cache.image();
+        self.topics.iter().all(|topic| has_topic(&image, topic))
+            || ctx.now.monotonic >= self.deadline
+    }
+}
+
+fn is_validate_only(request: &Bytes) -> Option<bool> {
+    let RequestFrame { mut body, version, .. } = RequestFrame::parse(request.clone()).ok()?;
+    Some(CreateTopicsRequest::decode(&mut body, version).ok()?.validate_only)
+}
+
+/// Whether the image has a new topic. Responses before version 7 have no topic id.
+fn has_topic(image: &Image, created: &CreatableTopicResult) -> bool {
+    let id = created.topic_id;
+    image.topic(&created.name).is_some_and(|topic| id.is_zero() || topic.id == id)
 }
 
 fn failed(name: ByteString, error: ErrorCode) -> CreatableTopicResult {

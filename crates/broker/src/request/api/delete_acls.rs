@@ -4,7 +4,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use ottla_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 
-use super::{Handler, Operation, Reply, Rule, acls, forward};
+use super::{Handler, Operation, Reply, Rule, acls, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
@@ -28,7 +28,7 @@ impl Handler for DeleteAcls {
         if is_unknown {
             return reject(ErrorCode::InvalidRequest, acls::UNKNOWN_IN_FILTER);
         }
-        forward::forward(ctx, request, forward::TIMEOUT_MS, move |error| {
+        controller::submit(ctx, request, controller::TIMEOUT_MS, move |error| {
             error_response(count, error, "")
         })
     }

@@ -7,7 +7,7 @@ use ottla_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
@@ -39,7 +39,7 @@ impl Handler for DeleteTopics {
             return Reply::Now(DeleteTopicsResponse { responses: denied, ..Default::default() });
         }
         let (timeout_ms, allowed) = (request.timeout_ms, requested(&request));
-        forward::forward_then(ctx, request, timeout_ms, move |result| {
+        controller::submit_then(ctx, request, timeout_ms, move |result| {
             let mut response = result.unwrap_or_else(|error| error_response(allowed, error));
             response.responses.extend(denied);
             response

@@ -73,7 +73,7 @@ pub(super) fn submit_allowed(
         by_shard.entry(group::shard_of(ctx, &group)).or_default().push(group);
     }
     let submit = |(shard, groups)| match shard {
-        Ok(index) => ctx.coordinators.groups().submit(ctx, index, command(groups)),
+        Ok(index) => ctx.submit_to(ctx.coordinators.groups(), index, command(groups)),
         Err(error) => Promise::completed(command(groups).refuse(error)),
     };
     let mut promises: Vec<_> = by_shard.into_iter().map(submit).collect();

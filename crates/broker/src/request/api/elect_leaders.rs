@@ -6,7 +6,7 @@ use ottla_protocol::messages::elect_leaders_request::TopicPartitions;
 use ottla_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use ottla_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
@@ -21,7 +21,7 @@ impl Handler for ElectLeaders {
         let version = ctx.version();
         let requested = request.topic_partitions.clone().unwrap_or_default();
         let timeout_ms = request.timeout_ms;
-        forward::forward(ctx, request, timeout_ms, move |error| {
+        controller::submit(ctx, request, timeout_ms, move |error| {
             error_response(version, &requested, error, None)
         })
     }

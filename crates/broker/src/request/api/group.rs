@@ -10,6 +10,7 @@ use ottla_storage::VerificationGuard;
 
 use super::{Operation, Reply};
 use crate::coordinator::group::OFFSETS_TOPIC;
+use crate::coordinator::runtime::Submission;
 use crate::request::context::Context;
 
 /// Returns the group's coordinator shard: the `__consumer_offsets` partition that owns the group.
@@ -38,7 +39,10 @@ pub(super) fn submit_guarded(
     guard: Option<VerificationGuard>,
 ) -> Arc<Promise<Response>> {
     match shard_of(ctx, group_id) {
-        Ok(index) => ctx.coordinators.groups().submit_guarded(ctx, index, command, guard),
+        Ok(index) => {
+            let submission = Submission { command, context: ctx.command_context(), guard };
+            ctx.coordinators.groups().submit(ctx.coordinators, index, submission)
+        }
         Err(error) => Promise::completed(command.refuse(error)),
     }
 }

@@ -13,7 +13,7 @@ use ottla_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterC
 use ottla_security::Resource;
 
 use super::config_resource::{self, BROKER_LOGGER, ResourceError};
-use super::{Handler, Operation, Reply, Rule, forward, limits};
+use super::{Handler, Operation, Reply, Rule, controller, limits};
 use crate::observability::audit::BROKER;
 use crate::observability::loggers;
 use crate::request::context::Context;
@@ -33,7 +33,7 @@ impl Handler for IncrementalAlterConfigs {
         if sets_only_broker_state(&request)
             && ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster)
         {
-            return forward::forward_then(ctx, request, forward::TIMEOUT_MS, |result| {
+            return controller::submit_then(ctx, request, controller::TIMEOUT_MS, |result| {
                 result.unwrap_or_else(|error: ErrorCode| {
                     let failed = AlterConfigsResourceResponse {
                         error_code: error.code(),

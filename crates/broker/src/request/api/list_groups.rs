@@ -20,7 +20,7 @@ impl Handler for ListGroups {
         let shards = ctx.coordinators.groups().indexes();
         let promises = shards.into_iter().map(|index| {
             let (states, types) = (request.states_filter.clone(), request.types_filter.clone());
-            ctx.coordinators.groups().submit(ctx, index, Command::ListGroups { states, types })
+            ctx.submit_to(ctx.coordinators.groups(), index, Command::ListGroups { states, types })
         });
         let lists_all = ctx.authorize_quietly(Operation::Describe, Resource::Cluster);
         group::gather_with(ctx, promises.collect(), move |ctx, responses| {

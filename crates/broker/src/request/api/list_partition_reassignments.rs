@@ -4,7 +4,7 @@ use ottla_protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 
 pub(super) struct ListPartitionReassignments;
@@ -20,8 +20,8 @@ impl Handler for ListPartitionReassignments {
     ) -> Reply<ListPartitionReassignmentsResponse> {
         // Kafka ignores this request's timeout, so clients may leave it at 0.
         let timeout_ms =
-            if request.timeout_ms > 0 { request.timeout_ms } else { forward::TIMEOUT_MS };
-        forward::forward(ctx, request, timeout_ms, |error| ListPartitionReassignmentsResponse {
+            if request.timeout_ms > 0 { request.timeout_ms } else { controller::TIMEOUT_MS };
+        controller::submit(ctx, request, timeout_ms, |error| ListPartitionReassignmentsResponse {
             error_code: error.code(),
             ..ListPartitionReassignmentsResponse::default()
         })

@@ -28,7 +28,7 @@ impl Handler for ListTransactions {
         let matches = filter.take_pattern();
         let promises = ctx.coordinators.transactions().indexes().into_iter().map(|index| {
             let command = TxnCommand::ListTransactions(filter.clone());
-            ctx.coordinators.transactions().submit(ctx, index, command)
+            ctx.submit_to(ctx.coordinators.transactions(), index, command)
         });
         gather::gather_with(ctx, promises.collect(), move |ctx, responses| {
             let visible = |id: &str| {

@@ -31,7 +31,7 @@ use super::{Handler, Operation, Reply, Rule, Wait};
 use crate::clients::quotas::Quota;
 use crate::log::append::{BatchValidator, Failure};
 use crate::request::admission::AdmissionTicket;
-use crate::request::burst::{Burst, Outcome, Ticket};
+use crate::request::burst::{BatchIndex, Burst, Outcome};
 use crate::request::context::Context;
 
 /// The first version with topic ids.
@@ -85,20 +85,20 @@ impl Handler for Produce {
         if let Some(burst) = burst.take_if(|_| runs_alone()) {
             burst.lock().append(ctx.logs, ctx.now);
         }
-        let step = match (transactional, burst) {
-            (None, None) => Step::begin(ctx, request, Guards::default(), ticket),
-            (None, Some(burst)) => Step::InBurst(InBurst::new(ctx, request, burst)),
+        let state = match (transactional, burst) {
+            (None, None) => RequestState::begin(ctx, request, Guards::default(), ticket),
+            (None, Some(burst)) => RequestState::InBurst(InBurst::new(ctx, request, burst)),
             (Some(producer), _) => match produce_txn::begin(ctx, &request, producer) {
-                (guards, None) => Step::begin(ctx, request, guards, ticket),
+                (guards, None) => RequestState::begin(ctx, request, guards, ticket),
                 (guards, Some(verification)) => {
                     let verifying = Verifying { request, guards, verification, ticket };
-                    Step::Verifying(Box::new(verifying))
+                    RequestState::Verifying(Box::new(verifying))
                 }
             },
         };
-        let mut wait = Appending { acks, step };
+        let mut wait = DelayedProduce { acks, state };
         // Park at once if an append awaits acknowledgement: checking this early would rarely succeed.
-        match wait.step.try_respond(ctx) {
+        match wait.state.try_respond(ctx) {
             Some(response) => wait.reply(response),
             None => Reply::wait(wait),
         }
@@ -106,12 +106,13 @@ impl Handler for Produce {
 }
 
 /// A Produce request in progress.
-struct Appending {
+struct DelayedProduce {
     acks: i16,
-    step: Step,
+    state: RequestState,
 }
 
-enum Step {
+/// The progress of the whole request. Each of its batches has a [`BatchState`].
+enum RequestState {
     /// The transaction is being verified; nothing is appended yet.
     Verifying(Box<Verifying>),
     /// The request waits for its turn to recompress batches; nothing is appended yet.
@@ -139,7 +140,7 @@ struct InBurst {
     request: ProduceRequest,
     burst: Arc<Mutex<Burst>>,
     /// The state of each partition, in request order.
-    parts: Vec<Stage>,
+    batches: Vec<BatchState>,
 }
 
 impl InBurst {
@@ -148,26 +149,28 @@ impl InBurst {
         let entries =
             topics.flat_map(|(position, topic)| entries(topic, position, request.acks == -1));
         let validator = &mut BatchValidator::default();
-        let parts = entries
+        let batches = entries
             .map(|entry| entry.append(ctx, validator, Ok(None), Some(&mut burst.lock())))
             .collect();
-        Self { request, burst: Arc::clone(burst), parts }
+        Self { request, burst: Arc::clone(burst), batches }
     }
 
     /// Appends the burst's batches, unless an earlier request did, and collects this request's results.
-    fn append(&mut self, ctx: &Context<'_>) -> Step {
+    fn append(&mut self, ctx: &Context<'_>) -> RequestState {
         let mut burst = self.burst.lock();
         burst.append(ctx.logs, ctx.now);
-        let mut parts = self.parts.drain(..);
-        Step::acknowledging(ctx, &self.request, |_| match parts.next()? {
-            Stage::InBurst(partition, ticket) => Some(Stage::Done(partition, burst.take(ticket)?)),
+        let mut batches = self.batches.drain(..);
+        RequestState::acknowledging(ctx, &self.request, |_| match batches.next()? {
+            BatchState::InBurst(partition, index) => {
+                Some(BatchState::Done(partition, burst.take(index)?))
+            }
             finished => Some(finished),
         })
     }
 }
 
-impl Step {
-    /// Appends the batches now, unless the request has a `ticket` and must queue.
+impl RequestState {
+    /// Appends the batches now, unless the request has a `ticket` for a recompression queue.
     fn begin(
         ctx: &Context<'_>,
         request: ProduceRequest,
@@ -192,15 +195,15 @@ impl Step {
     fn acknowledging(
         ctx: &Context<'_>,
         request: &ProduceRequest,
-        mut part: impl FnMut(&Entry<'_>) -> Option<Stage>,
+        mut batch: impl FnMut(&Entry<'_>) -> Option<BatchState>,
     ) -> Self {
         let acks_all = request.acks == -1;
-        let mut parts = Results::default();
+        let mut results = Results::default();
         let mut responses = Vec::with_capacity(request.topic_data.len());
         for topic in &request.topic_data {
             let entries = entries(topic, responses.len(), acks_all);
             let partition_responses =
-                entries.map(|entry| parts.record(ctx, &entry, part(&entry))).collect();
+                entries.map(|entry| results.record(ctx, &entry, batch(&entry))).collect();
             responses.push(TopicProduceResponse {
                 // Copy the name: it points into the request's buffer, which would stay allocated during the
                 // wait. Follower fetches may need that memory budget.
@@ -213,8 +216,8 @@ impl Step {
         Self::Acknowledging(AckWait {
             response: ProduceResponse { responses, ..ProduceResponse::default() },
             acks_all,
-            failed: parts.failed,
-            waits: if request.acks == 0 { Vec::new() } else { parts.waits },
+            failed: results.failed,
+            waits: if request.acks == 0 { Vec::new() } else { results.waits },
             deadline: ctx.deadline(request.timeout_ms),
         })
     }
@@ -252,27 +255,28 @@ impl Step {
     }
 }
 
-impl Wait<ProduceResponse> for Appending {
+impl Wait<ProduceResponse> for DelayedProduce {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<ProduceResponse> {
-        let expired = expired && matches!(self.step, Step::Acknowledging(_));
-        self.step.poll(ctx, expired)
+        let expired = expired && matches!(self.state, RequestState::Acknowledging(_));
+        self.state.poll(ctx, expired)
     }
 
     fn deadline(&self) -> Monotonic {
-        match &self.step {
-            Step::Verifying(verifying) => verifying.verification.deadline(),
-            Step::Queued(_) => Monotonic::NEVER,
-            Step::InBurst(_) => Monotonic(0),
-            Step::Acknowledging(acknowledge) => acknowledge.deadline,
+        match &self.state {
+            RequestState::Verifying(verifying) => verifying.verification.deadline(),
+            RequestState::Queued(_) => Monotonic::NEVER,
+            RequestState::InBurst(_) => Monotonic(0),
+            RequestState::Acknowledging(acknowledge) => acknowledge.deadline,
         }
     }
 
     fn holds_others(&self) -> bool {
-        matches!(self.step, Step::Verifying(_) | Step::Queued(_))
+        matches!(self.state, RequestState::Verifying(_) | RequestState::Queued(_))
     }
 
     fn reply(&self, response: ProduceResponse) -> Reply<ProduceResponse> {
-        let failed = matches!(&self.step, Step::Acknowledging(acknowledge) if acknowledge.failed);
+        let failed =
+            matches!(&self.state, RequestState::Acknowledging(acknowledge) if acknowledge.failed);
         match self.acks {
             0 if failed => Reply::Close("rejected a batch sent with acks=0".to_owned()),
             0 => Reply::Silent,
@@ -330,7 +334,7 @@ struct Results {
 }
 
 /// The state of one partition's batch.
-enum Stage {
+enum BatchState {
     /// The partition is unknown or not local, or the client may not write to it.
     NotFound(ErrorCode),
     /// The transaction verification failed.
@@ -338,7 +342,7 @@ enum Stage {
     /// The log is not in the state that the batch's condition names.
     ConditionFailed,
     /// The batch is queued in a burst.
-    InBurst(Arc<Partition>, Ticket),
+    InBurst(Arc<Partition>, BatchIndex),
     Done(Arc<Partition>, Outcome),
 }
 
@@ -355,7 +359,7 @@ struct Entry<'a> {
 impl Entry<'_> {
     /// Kafka checks the records' framing before it looks at the replica, so a client does not retry what no leader
     /// accepts. Returns that rejection if it precedes the error `code`.
-    fn overriding_error(&self, ctx: &Context<'_>, code: i16) -> Option<PartitionProduceResponse> {
+    fn framing_rejection(&self, ctx: &Context<'_>, code: i16) -> Option<PartitionProduceResponse> {
         let later = [
             ErrorCode::NotLeaderOrFollower,
             ErrorCode::NotEnoughReplicas,
@@ -393,15 +397,15 @@ impl Entry<'_> {
         validator: &mut BatchValidator,
         guard: Result<Option<VerificationGuard>, ErrorCode>,
         burst: Option<&mut Burst>,
-    ) -> Stage {
+    ) -> BatchState {
         let (partition, guard) = match (find(ctx, self.topic, self.data.index), guard) {
             (Err(error), _) => {
                 self.record_rejection(ctx, error);
-                return Stage::NotFound(error);
+                return BatchState::NotFound(error);
             }
             (Ok(_), Err(error)) => {
                 self.record_rejection(ctx, error);
-                return Stage::Unverified(error);
+                return BatchState::Unverified(error);
             }
             (Ok(partition), Ok(guard)) => (partition, guard),
         };
@@ -409,12 +413,12 @@ impl Entry<'_> {
             && let Err(error) = partition.check_in_sync()
         {
             self.record_rejection(ctx, ErrorCode::from(&error));
-            return Stage::Done(partition, Err(Box::new(Failure::Rejected(error))));
+            return BatchState::Done(partition, Err(Box::new(Failure::Rejected(error))));
         }
         let records = self.data.records.as_ref().and_then(Records::as_bytes);
         if let (Some(burst), Some(records)) = (burst, records) {
-            let ticket = burst.add(Arc::clone(&partition), records.clone(), ctx.version());
-            return Stage::InBurst(partition, ticket);
+            let index = burst.add(Arc::clone(&partition), records.clone(), ctx.version());
+            return BatchState::InBurst(partition, index);
         }
         let batch = records.map_or(&[][..], |bytes| bytes);
         if let Some(condition) = AppendCondition::of(self.data) {
@@ -429,11 +433,13 @@ impl Entry<'_> {
             return outcome
                 .map_err(Box::new)
                 .transpose()
-                .map_or(Stage::ConditionFailed, |outcome| Stage::Done(partition, outcome));
+                .map_or(BatchState::ConditionFailed, |outcome| {
+                    BatchState::Done(partition, outcome)
+                });
         }
         let outcome =
             ctx.logs.append_batch(validator, &partition, batch, ctx.version(), guard, ctx.now);
-        Stage::Done(partition, outcome.map_err(Box::new))
+        BatchState::Done(partition, outcome.map_err(Box::new))
     }
 }
 
@@ -452,37 +458,39 @@ impl Results {
         &mut self,
         ctx: &Context<'_>,
         entry: &Entry<'_>,
-        part: Option<Stage>,
+        batch: Option<BatchState>,
     ) -> PartitionProduceResponse {
         let &Entry { topic, data, acks_all, at } = entry;
-        if let Some(Stage::Done(partition, outcome)) = &part {
+        if let Some(BatchState::Done(partition, outcome)) = &batch {
             partition.requests.produce.add(1);
             if outcome.is_err() {
                 partition.requests.failed_produce.add(1);
             }
         }
-        let mut response = match part {
+        let mut response = match batch {
             // Losing a race is routine, so it does not count as a failed request.
-            Some(Stage::ConditionFailed) => return partition_error(data.index, CONDITION_FAILED),
-            Some(Stage::NotFound(error)) => partition_error(data.index, error),
-            Some(Stage::Unverified(error)) => produce_txn::unverified(data.index, error),
-            Some(Stage::Done(partition, Ok(outcome))) => {
-                if !(if acks_all { outcome.committed } else { outcome.taken }) {
+            Some(BatchState::ConditionFailed) => {
+                return partition_error(data.index, CONDITION_FAILED);
+            }
+            Some(BatchState::NotFound(error)) => partition_error(data.index, error),
+            Some(BatchState::Unverified(error)) => produce_txn::unverified(data.index, error),
+            Some(BatchState::Done(partition, Ok(outcome))) => {
+                if !outcome.satisfies_acks(acks_all) {
                     let end = outcome.appended.last_offset.plus(1);
                     self.waits.push(Pending { partition, epoch: outcome.epoch, end, at });
                 }
                 appended(data.index, &outcome)
             }
-            Some(Stage::Done(partition, Err(failure))) => {
+            Some(BatchState::Done(partition, Err(failure))) => {
                 failure.to_response(ctx, &partition, data.index)
             }
-            // An internal error: a burst has an outcome for every ticket.
-            Some(Stage::InBurst(..)) | None => {
+            // An internal error: a burst has an outcome for every batch.
+            Some(BatchState::InBurst(..)) | None => {
                 partition_error(data.index, ErrorCode::UnknownServerError)
             }
         };
         if response.error_code != 0 {
-            response = entry.overriding_error(ctx, response.error_code).unwrap_or(response);
+            response = entry.framing_rejection(ctx, response.error_code).unwrap_or(response);
             self.failed = true;
             ctx.metrics.failed_produce.add(1);
             ctx.record_partition_error(
@@ -634,7 +642,7 @@ impl AckWait {
                     let offsets = wait.partition.offsets_if_led_since(wait.epoch);
                     offsets.map(|offsets| offsets.high_watermark >= wait.end)
                 }
-                false => wait.partition.has_taken(wait.end),
+                false => wait.partition.satisfies_acks_one(wait.end),
             };
             let error = match done {
                 Ok(true) => return false,

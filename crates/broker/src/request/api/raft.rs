@@ -7,7 +7,7 @@ use ottla_protocol::ErrorCode;
 use ottla_raft::Rejection;
 use ottla_runtime::wait::Promise;
 
-use super::{Reply, forward, wait_until};
+use super::{Reply, controller, wait_until};
 use crate::quorum::QuorumLeader;
 use crate::request::context::Context;
 
@@ -36,7 +36,7 @@ pub(super) fn when_decided<T: Send + 'static, R: 'static>(
     promise: Arc<Promise<T>>,
     finish: impl Fn(&Context<'_>, Option<T>) -> R + Send + 'static,
 ) -> Reply<R> {
-    let wait = wait_until(ctx.deadline(forward::TIMEOUT_MS), move |ctx, expired| {
+    let wait = wait_until(ctx.deadline(controller::TIMEOUT_MS), move |ctx, expired| {
         let result = promise.take(ctx.waiter);
         (result.is_some() || expired).then(|| finish(ctx, result))
     });

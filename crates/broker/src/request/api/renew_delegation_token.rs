@@ -3,7 +3,7 @@
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
-use super::{Handler, Reply, Rule, delegation_token, forward};
+use super::{Handler, Reply, Rule, controller, delegation_token};
 use crate::request::context::Context;
 
 pub(super) struct RenewDelegationToken;
@@ -25,6 +25,6 @@ impl Handler for RenewDelegationToken {
         if !delegation_token::is_allowed(ctx) {
             return Reply::Now(failed(ErrorCode::DelegationTokenRequestNotAllowed));
         }
-        forward::forward(ctx, request, forward::TIMEOUT_MS, failed)
+        controller::submit(ctx, request, controller::TIMEOUT_MS, failed)
     }
 }

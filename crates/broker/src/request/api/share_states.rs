@@ -40,7 +40,7 @@ fn submit_all<R: Send + 'static>(
                 .and_then(|()| ctx.coordinators.share_shard_of(&ctx.image, &key));
             let command = ShareStateCommand { key, ask: operation };
             promises.push(match shard {
-                Ok(index) => ctx.coordinators.share_states().submit(ctx, index, command),
+                Ok(index) => ctx.submit_to(ctx.coordinators.share_states(), index, command),
                 Err(error) => Promise::completed(ShareState::none(error)),
             });
             indexes.push(partition);

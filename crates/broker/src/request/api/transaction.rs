@@ -35,7 +35,7 @@ pub(super) fn submit(
     command: TxnCommand,
 ) -> Arc<Promise<TxnResponse>> {
     match shard_of(ctx, transactional_id) {
-        Ok(index) => ctx.coordinators.transactions().submit(ctx, index, command),
+        Ok(index) => ctx.submit_to(ctx.coordinators.transactions(), index, command),
         Err(error) => Promise::completed(command.refuse(error)),
     }
 }
@@ -77,7 +77,7 @@ pub(super) fn submit_each(
         by_shard.entry(shard_of(ctx, &id).ok()).or_default().push(id);
     }
     let submit = |(shard, ids)| match shard {
-        Some(index) => ctx.coordinators.transactions().submit(ctx, index, command(ids)),
+        Some(index) => ctx.submit_to(ctx.coordinators.transactions(), index, command(ids)),
         None => Promise::completed(command(ids).refuse(ErrorCode::NotCoordinator)),
     };
     by_shard.into_iter().map(submit).collect()

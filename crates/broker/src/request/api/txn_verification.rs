@@ -207,7 +207,7 @@ fn send(ctx: &Context<'_>, writer: &Writer, partitions: &[Guarded]) -> Arc<Promi
         TopicPartition { topic: ByteString::from_static(TRANSACTIONS_TOPIC), partition: index };
     match Target::find(&ctx.image, shard).filter(|target| target.leader != ctx.cache.node_id()) {
         Some(target) => transaction_rpc::verify(ctx.coordinators, target, command),
-        None => ctx.coordinators.transactions().submit(ctx, index, command),
+        None => ctx.submit_to(ctx.coordinators.transactions(), index, command),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use ottla_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 
 pub(super) struct UnregisterBroker;
@@ -16,7 +16,7 @@ impl Handler for UnregisterBroker {
         ctx: &Context<'_>,
         request: UnregisterBrokerRequest,
     ) -> Reply<UnregisterBrokerResponse> {
-        forward::forward(ctx, request, forward::TIMEOUT_MS, |error| UnregisterBrokerResponse {
+        controller::submit(ctx, request, controller::TIMEOUT_MS, |error| UnregisterBrokerResponse {
             error_code: error.code(),
             ..UnregisterBrokerResponse::default()
         })

@@ -2,7 +2,7 @@
 
 use ottla_protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 
-use super::{Handler, Operation, Reply, Rule, forward};
+use super::{Handler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 
 pub(super) struct UnregisterController;
@@ -16,9 +16,11 @@ impl Handler for UnregisterController {
         ctx: &Context<'_>,
         request: UnregisterControllerRequest,
     ) -> Reply<UnregisterControllerResponse> {
-        forward::forward(ctx, request, forward::TIMEOUT_MS, |error| UnregisterControllerResponse {
-            error_code: error.code(),
-            ..UnregisterControllerResponse::default()
+        controller::submit(ctx, request, controller::TIMEOUT_MS, |error| {
+            UnregisterControllerResponse {
+                error_code: error.code(),
+                ..UnregisterControllerResponse::default()
+            }
         })
     }
 }

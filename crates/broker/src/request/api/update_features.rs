@@ -12,7 +12,7 @@ use ottla_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ottla_raft::VoterChange;
 use ottla_runtime::wait::Promise;
 
-use super::{Handler, Operation, Reply, Rule, forward, wait_until};
+use super::{Handler, Operation, Reply, Rule, controller, wait_until};
 use crate::quorum::{CommandResult, Until};
 use crate::request::context::Context;
 
@@ -29,15 +29,15 @@ impl Handler for UpdateFeatures {
             && ctx.quorum.kraft_version() == 0
         {
             let mut upgrade = KraftUpgrade::start(ctx, request);
-            let deadline = ctx.deadline(forward::TIMEOUT_MS);
+            let deadline = ctx.deadline(controller::TIMEOUT_MS);
             let wait = wait_until(deadline, move |ctx, expired| upgrade.poll(ctx, expired));
             return Reply::now_or_wait(ctx, wait, false);
         }
         let updates = request.feature_updates.clone();
         // Kafka ignores this request's timeout, so clients may leave it at 0.
         let timeout_ms =
-            if request.timeout_ms > 0 { request.timeout_ms } else { forward::TIMEOUT_MS };
-        forward::forward(ctx, request, timeout_ms, move |error| rejection(&updates, error, None))
+            if request.timeout_ms > 0 { request.timeout_ms } else { controller::TIMEOUT_MS };
+        controller::submit(ctx, request, timeout_ms, move |error| rejection(&updates, error, None))
     }
 }
 

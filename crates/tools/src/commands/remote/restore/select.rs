@@ -83,7 +83,7 @@ fn retain_one_cluster(
     // A topic that this cluster has also counts for its other owners, so that a takeover can be repeated or undone.
     let sources = |topic: &TopicRecord<'_>| -> BTreeSet<_> {
         catalog
-            .claimants(topic.id)
+            .clusters_with_topic(topic.id)
             .filter(|_| existing.contains(&topic.id))
             .chain(topic.describer())
             .collect()

@@ -182,7 +182,7 @@ impl<'a, 'b> Finder<'a, 'b> {
         }
         // A former owner's claim ends only if this cluster is the successor.
         let is_successor = exists || self.brokers.tombstones.contains_key(&topic_id);
-        let mut others = catalog.claimants(topic_id).filter(|id| Some(*id) != own);
+        let mut others = catalog.clusters_with_topic(topic_id).filter(|id| Some(*id) != own);
         others
             .any(|other| !(is_successor && catalog.has_transferred(other, topic_id)))
             .then_some("another cluster's catalog has the topic")

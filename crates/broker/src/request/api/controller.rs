@@ -1,4 +1,7 @@
-//! Sends a metadata change to the controller and waits for its commit.
+//! Submits a handler's metadata change to the controller and waits for its commit.
+//!
+//! The controller is usually on this node: `request/forward.rs` sends a client's request to a remote one before
+//! any handler runs.
 
 use ottla_metadata::{Command, Response};
 use ottla_protocol::ErrorCode;
@@ -9,10 +12,10 @@ use crate::request::context::Context;
 /// The commit timeout for requests without a timeout field.
 pub(super) const TIMEOUT_MS: i32 = 30_000;
 
-/// Sends a request to the controller and waits up to `timeout_ms` for the response. `on_error` builds the
+/// Submits a request to the controller and waits up to `timeout_ms` for the response. `on_error` builds the
 /// response for NOT_CONTROLLER, KAFKA_STORAGE_ERROR or REQUEST_TIMED_OUT; after a timeout the change may
 /// still be committed.
-pub(super) fn forward<R>(
+pub(super) fn submit<R>(
     ctx: &Context<'_>,
     command: impl Into<Command>,
     timeout_ms: i32,
@@ -21,11 +24,11 @@ pub(super) fn forward<R>(
 where
     R: TryFrom<Response> + Send + 'static,
 {
-    forward_then(ctx, command, timeout_ms, |result| result.unwrap_or_else(on_error))
+    submit_then(ctx, command, timeout_ms, |result| result.unwrap_or_else(on_error))
 }
 
-/// Like [`forward`], but `finish` post-processes the controller's response or error.
-pub(super) fn forward_then<Q, R>(
+/// Like [`submit`], but `finish` post-processes the controller's response or error.
+pub(super) fn submit_then<Q, R>(
     ctx: &Context<'_>,
     command: impl Into<Command>,
     timeout_ms: i32,
