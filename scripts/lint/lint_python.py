@@ -9,10 +9,10 @@ from harness import install
 
 ROOT = Path(__file__).resolve().parents[2]
 
-# New scripts belong here; tests need no annotations.
-TYPED = ["scripts/lint/check-links", "scripts/lint/check-portability", "scripts/test/sim-coverage", "scripts/test/sim-mutations", "scripts/test/sync-mutations",
-         "scripts/stability/check", "scripts/stability", "scripts/stability/print-invocation", "scripts/stability/mutations",
-         "scripts/lint/module-graph", "scripts/release/notices", "scripts/release/site", "scripts/setup/test-tool"]
+# mypy checks every other script. Tests need no annotations.
+UNTYPED = {"crate-graph", "lint_javascript.py", "lint_python.py"}
+# These call the harness, which is test code without annotations.
+USE_HARNESS = ["scripts/lint/lint_java.py", "scripts/test/parts.py", "scripts/rehearsal", "integration-tests/benchmarks"]
 
 
 def is_python(path):
@@ -30,16 +30,17 @@ def main():
     files = [ROOT / name for name in listed.decode().split("\0") if name]
     files = [path for path in files if path.is_file() and is_python(path)]
     tool = install.venv_python().with_name
-    benchmarks = [path for path in files if path.is_relative_to(ROOT / "integration-tests/benchmarks")]
+    with_harness = [path for path in files if any(path.is_relative_to(ROOT / name) for name in USE_HARNESS)]
+    typed = [path for path in files if path.is_relative_to(ROOT / "scripts") and path.name not in UNTYPED and path not in with_harness]
     mypy = [tool("mypy"), "--strict", "--scripts-are-modules", "--no-error-summary", "--cache-dir=/dev/null"]
     commands = [[tool("ruff"), "check", "--quiet", *files],
-                [*mypy, *TYPED],
-                [*mypy, "--python-version=3.10", f"--python-executable={install.CACHE / 'pytest' / 'bin' / 'python'}", "crates/cli/python/ottla"],
-                # The benchmarks call the harness, which is test code without annotations.
-                [*mypy, "--follow-imports=silent", "--allow-untyped-calls", "--implicit-reexport", "scripts/check-chart", *benchmarks,
+                [*mypy, *typed],
+                [*mypy, "--python-version=3.10", f"--python-executable={install.CACHE / 'pytest' / 'bin' / 'python'}",
+                 "crates/cli/python/ottla"],
+                [*mypy, "--follow-imports=silent", "--allow-untyped-calls", "--implicit-reexport", *with_harness,
                  "integration-tests/pod_replay", "integration-tests/kafka_suites", "integration-tests/harness/ports.py",
                  "integration-tests/harness/maintenance.py", "integration-tests/harness/steady_load.py",
-                 "integration-tests/harness/dead_letters.py", "integration-tests/system_tests", "scripts/lint/lint_java.py"]]
+                 "integration-tests/harness/dead_letters.py", "integration-tests/system_tests"]]
     env = {**os.environ, "MYPYPATH": os.pathsep.join([str(ROOT / "integration-tests"), str(ROOT / "crates" / "cli" / "python")])}
     return int(any(subprocess.run(command, cwd=ROOT, env=env).returncode for command in commands))
 

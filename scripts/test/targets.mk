@@ -1,11 +1,18 @@
 ##@ Parts and variants of the tests
-.PHONY: unit-build unit-slow system integration test-minimal test-portable test-arm64
+.PHONY: unit-build unit-tests doctests unit-slow system integration test-minimal test-portable test-arm64
 
 unit-build:
 	$(UNIT) --no-run
 
+unit-tests:     ## `unit` without the doctests; ARGS=NAME selects tests
+	scripts/test/unit $(PACKAGES) $(ARGS)
+
+# A part of its own: directly after `unit-tests`, it would wait for Clippy and delay `conformance`.
+doctests:       ## the examples in the Rust API's documentation
+	$(UNIT) --doc
+
 unit-slow:      ## the tests that `unit` reports as ignored, among them the short fuzz run
-	$(CARGO) test --workspace --quiet --tests -- --ignored
+	NEXTEST_PROFILE=slow scripts/test/unit --workspace -- --ignored
 
 system:         ## the integration suites that `conformance` leaves out
 	cd integration-tests && python3 -m unittest --quiet harness.test_ports
@@ -141,13 +148,13 @@ restore-sequences: ## drawn sequences of backups, restores, takeovers and store 
 .PHONY: bench-tiered bench-fixtures failure-schedules busy-operations
 
 bench-tiered:   ## remote reads with store latency and beside Apache Kafka; untiered topics beside the binary OTTLA_OLD_BIN
-	integration-tests/benchmarks/tiered $(ARGS)
+	integration-tests/benchmarks/run tiered $(ARGS)
 
 bench-fixtures: ## a Python test with its own broker or cluster; beside the binary OTTLA_OLD_BIN if that is set
-	integration-tests/benchmarks/fixtures $(ARGS)
+	integration-tests/benchmarks/run fixtures $(ARGS)
 
 failure-schedules: ## downtime, lost records and operator steps after failures, beside Apache Kafka; needs root
-	integration-tests/benchmarks/failure-schedules $(ARGS)
+	integration-tests/benchmarks/run failure-schedules $(ARGS)
 
 busy-operations: ## restart, reassignments, directory move and drain on distant, busy brokers, beside Apache Kafka; needs root
-	integration-tests/benchmarks/busy-operations $(ARGS)
+	integration-tests/benchmarks/run busy-operations $(ARGS)

@@ -1,12 +1,9 @@
-"""The code behind the programs in benchmarks/. Importing it makes the integration tests' harness importable."""
+"""The code behind the programs in benchmarks/."""
 
-import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 OUTPUT = ROOT / ".build" / "bench"
-
-sys.path.insert(0, str(ROOT / "integration-tests"))
 
 
 class BenchmarkError(Exception):

@@ -12,8 +12,8 @@ from harness import install
 from harness.broker import free_ports
 from harness.cluster import Cluster, Node
 
-from suite import OUTPUT, BenchmarkError, machine, probe
-from suite.link import Link
+from benchmarks.suite import OUTPUT, BenchmarkError, machine, probe
+from benchmarks.suite.link import Link
 
 # The flags of Kafka's kafka-server-start.sh and kafka-run-class.sh.
 JVM_FLAGS = ["-Xms1G", "-Xmx1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",

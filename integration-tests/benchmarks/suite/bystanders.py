@@ -13,10 +13,10 @@ from multiprocessing.connection import Connection
 
 from harness.broker import request
 
-from suite import BenchmarkError, brokers, kbench, machine, members, probe, schedule
-from suite.brokers import Deployment
-from suite.results import CPU, LATENCY, RESOURCES, Sample, Section
-from suite.schedule import Plan, Workload
+from benchmarks.suite import BenchmarkError, brokers, kbench, machine, members, probe, schedule
+from benchmarks.suite.brokers import Deployment
+from benchmarks.suite.results import CPU, LATENCY, RESOURCES, Sample, Section
+from benchmarks.suite.schedule import Plan, Workload
 
 # Enough connections for one on each network thread.
 CONNECTIONS, INTERVAL_SECONDS = 12, 0.005

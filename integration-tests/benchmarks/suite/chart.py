@@ -3,7 +3,7 @@
 import math
 from html import escape
 
-from suite.results import CPU, LATENCY, RESOURCES, THROUGHPUT, Figure, Results, ratio_text
+from benchmarks.suite.results import CPU, LATENCY, RESOURCES, THROUGHPUT, Figure, Results, ratio_text
 
 WIDTH, MARGIN, ROW = 1000, 16, 19
 # The columns of the workload and of the plot.

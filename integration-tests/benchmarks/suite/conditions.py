@@ -5,11 +5,11 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 
-from suite import BenchmarkError, brokers, generator, kbench, link, load, machine, offsets, probe, schedule
-from suite.brokers import Deployment
-from suite.generator import RECORD_BYTES, Phase, Traffic
-from suite.results import CPU, LATENCY, THROUGHPUT, Sample, Scaling, Section
-from suite.schedule import Plan, Workload
+from benchmarks.suite import BenchmarkError, brokers, generator, kbench, link, load, machine, offsets, probe, schedule
+from benchmarks.suite.brokers import Deployment
+from benchmarks.suite.generator import RECORD_BYTES, Phase, Traffic
+from benchmarks.suite.results import CPU, LATENCY, THROUGHPUT, Sample, Scaling, Section
+from benchmarks.suite.schedule import Plan, Workload
 
 SECONDS, WARM_UP_SECONDS = 5, 130
 # The JIT compiler needs requests, so a warm-up runs at this multiple of the measured rate.

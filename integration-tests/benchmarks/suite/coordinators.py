@@ -4,10 +4,10 @@ import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
-from suite import BenchmarkError, brokers, machine, schedule, setup
-from suite.brokers import Deployment
-from suite.results import CPU, LATENCY, THROUGHPUT, Sample, Section
-from suite.schedule import Plan, Workload
+from benchmarks.suite import BenchmarkError, brokers, machine, schedule, setup
+from benchmarks.suite.brokers import Deployment
+from benchmarks.suite.results import CPU, LATENCY, THROUGHPUT, Sample, Section
+from benchmarks.suite.schedule import Plan, Workload
 
 SECONDS = 2
 MEMBERS = 200

@@ -4,9 +4,9 @@ import time
 
 from harness.cluster import Node
 
-from suite import brokers, machine, probe, schedule
-from suite.results import RESOURCES, Sample, Section
-from suite.schedule import Plan
+from benchmarks.suite import brokers, machine, probe, schedule
+from benchmarks.suite.results import RESOURCES, Sample, Section
+from benchmarks.suite.schedule import Plan
 
 NAME = "Startup, idle memory and restart"
 PARTITIONS_PER_TOPIC = 100

@@ -13,9 +13,9 @@ from typing import Any
 
 from harness import install
 
-from suite import OUTPUT, BenchmarkError, machine, setup
-from suite.brokers import Deployment
-from suite.results import BACKLOG_MS, CPU, LATENCY, THROUGHPUT, Sample
+from benchmarks.suite import OUTPUT, BenchmarkError, machine, setup
+from benchmarks.suite.brokers import Deployment
+from benchmarks.suite.results import BACKLOG_MS, CPU, LATENCY, THROUGHPUT, Sample
 
 RECORD_BYTES = 1024
 # The client shares its cores with the brokers. The first compiler tier is done within seconds, and with this young

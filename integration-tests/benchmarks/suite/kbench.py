@@ -9,7 +9,7 @@ from pathlib import Path
 
 from harness import install
 
-from suite import OUTPUT, BenchmarkError, setup
+from benchmarks.suite import OUTPUT, BenchmarkError, setup
 
 Properties = Mapping[str, object]
 

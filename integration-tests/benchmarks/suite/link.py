@@ -19,7 +19,7 @@ from pathlib import Path
 from harness import install
 from harness.network import CLONE_NEWNET, IFF_NO_PI, IFF_TUN, TUNSETIFF
 
-from suite import OUTPUT, BenchmarkError, setup
+from benchmarks.suite import OUTPUT, BenchmarkError, setup
 
 # From <linux/if_tun.h>. With these offloads the device carries up to 64 KiB of segments per packet, without checksums.
 IFF_VNET_HDR, TUNSETOFFLOAD, TUN_F_CSUM, TUN_F_TSO4 = 0x4000, 0x400454D0, 0x1, 0x2

@@ -4,11 +4,11 @@ import time
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 
-from suite import BenchmarkError, brokers, generator, kbench, machine, probe, schedule
-from suite.brokers import Deployment
-from suite.generator import Traffic
-from suite.results import BACKLOG_MS, CPU, LATENCY, RESOURCES, THROUGHPUT, Sample, Scaling, Section
-from suite.schedule import Plan, Workload
+from benchmarks.suite import BenchmarkError, brokers, generator, kbench, machine, probe, schedule
+from benchmarks.suite.brokers import Deployment
+from benchmarks.suite.generator import Traffic
+from benchmarks.suite.results import BACKLOG_MS, CPU, LATENCY, RESOURCES, THROUGHPUT, Sample, Scaling, Section
+from benchmarks.suite.schedule import Plan, Workload
 
 # A producer stops early after this long, which bounds the duration of a run. A warm-up needs all of its data.
 PRODUCE_SECONDS, WARM_UP_PRODUCE_SECONDS = 2, 20

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from suite import BenchmarkError
+from benchmarks.suite import BenchmarkError
 
 MIB = 1 << 20
 

@@ -5,8 +5,8 @@ import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 
-from suite import BenchmarkError, probe
-from suite.probe import Reader, compact, compact_string, int32
+from benchmarks.suite import BenchmarkError, probe
+from benchmarks.suite.probe import Reader, compact, compact_string, int32
 
 NULL = NO_TAGS = FALSE = b"\0"
 EMPTY, PRESENT, ABSENT = compact([]), b"\1", b"\xff"

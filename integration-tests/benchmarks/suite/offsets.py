@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 from harness.cluster import Node
 
-from suite import BenchmarkError, machine, probe
-from suite.brokers import DEFAULTS, Deployment
-from suite.results import CPU, RESOURCES, Sample
-from suite.schedule import Plan
+from benchmarks.suite import BenchmarkError, machine, probe
+from benchmarks.suite.brokers import DEFAULTS, Deployment
+from benchmarks.suite.results import CPU, RESOURCES, Sample
+from benchmarks.suite.schedule import Plan
 
 OFFSETS_TOPIC, TOPIC = "__consumer_offsets", "committed"
 # All groups belong to this partition of the offsets topic.

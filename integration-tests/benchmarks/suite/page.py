@@ -3,10 +3,11 @@
 from dataclasses import replace
 from statistics import median
 
-from suite import BenchmarkError
-from suite.results import CPU, KINDS, LATENCY, MARGIN, RESOURCES, SUSTAINED, THROUGHPUT, Figure, Results, Section, number, ratio_text
+from benchmarks.suite import BenchmarkError
+from benchmarks.suite.results import (CPU, KINDS, LATENCY, MARGIN, RESOURCES, SUSTAINED, THROUGHPUT, Figure, Results, Section, number,
+                                      ratio_text)
 
-BEGIN = "<!-- BEGIN GENERATED: integration-tests/benchmarks/report rewrites everything up to the end marker. -->"
+BEGIN = "<!-- BEGIN GENERATED: integration-tests/benchmarks/report.py rewrites everything up to the end marker. -->"
 END = "<!-- END GENERATED -->"
 CHART = "performance.svg"
 # A figure is marked if other programs used more cores than this in most rounds of one broker.

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from harness.broker import request
 
-from suite import BenchmarkError
+from benchmarks.suite import BenchmarkError
 
 LIST_OFFSETS, METADATA, CREATE_TOPICS, DELETE_TOPICS = 2, 3, 19, 20
 OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, ELECT_LEADERS, ALTER_PARTITION_REASSIGNMENTS = 8, 9, 10, 43, 45

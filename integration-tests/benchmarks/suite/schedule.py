@@ -6,9 +6,9 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
-from suite import machine
-from suite.brokers import Deployment
-from suite.results import KINDS, Round, Sample, Section, is_flat, number
+from benchmarks.suite import machine
+from benchmarks.suite.brokers import Deployment
+from benchmarks.suite.results import KINDS, Round, Sample, Section, is_flat, number
 
 # How many rounds a workload may add while Kafka's CPU time falls.
 EXTRA_ROUNDS_MAX = 4

@@ -3,12 +3,10 @@
 import os
 import shutil
 import subprocess
-import sys
-from pathlib import Path
 
 from harness import install
 
-from suite import ROOT, BenchmarkError
+from benchmarks.suite import ROOT, BenchmarkError
 
 UNKNOWN_COMMIT = "unknown"
 
@@ -51,11 +49,3 @@ def ottla() -> str:
 
 def ottla_bench() -> str:
     return release_binary("OTTLA_BENCH_BIN", "ottla-bench", "--package", "ottla-bench")
-
-
-def enter_venv() -> None:
-    """Restarts the program with the Python interpreter that has confluent-kafka."""
-    python = install.venv_python()
-    if Path(sys.executable) != python:
-        install_parts("venv")
-        os.execv(python, [str(python), *sys.argv])

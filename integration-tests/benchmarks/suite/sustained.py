@@ -5,11 +5,11 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from suite import BenchmarkError, brokers, generator, machine, probe, schedule
-from suite.brokers import Deployment
-from suite.generator import RECORD_BYTES, Phase, Traffic
-from suite.results import CPU, LATENCY, RESOURCES, Round, Sample, Section
-from suite.schedule import Plan
+from benchmarks.suite import BenchmarkError, brokers, generator, machine, probe, schedule
+from benchmarks.suite.brokers import Deployment
+from benchmarks.suite.generator import RECORD_BYTES, Phase, Traffic
+from benchmarks.suite.results import CPU, LATENCY, RESOURCES, Round, Sample, Section
+from benchmarks.suite.schedule import Plan
 
 NAME = "Sustained load"
 PARTITIONS = 3

@@ -1,1 +1,1 @@
-"""The code behind benchmarks/busy-operations."""
+"""The code behind benchmarks/run busy-operations."""

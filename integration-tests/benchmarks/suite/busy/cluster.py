@@ -13,11 +13,11 @@ from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
 from harness.cluster import CONTROLLER, START_SECONDS, Cluster, Node
 from harness.network import Network
-from suite import setup
-from suite.busy.producers import Producers
-from suite.failures import concurrently, verify
-from suite.failures.disks import SlowFsync
-from suite.failures.trial import log
+from benchmarks.suite import setup
+from benchmarks.suite.busy.producers import Producers
+from benchmarks.suite.failures import concurrently, verify
+from benchmarks.suite.failures.disks import SlowFsync
+from benchmarks.suite.failures.trial import log
 
 ROUND_TRIPS_MS = {
     "10ms": {(1, 2): 10, (1, 3): 10, (2, 3): 10},

@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 
 from harness import accounted
-from suite.failures.trial import log
+from benchmarks.suite.failures.trial import log
 
 IDEMPOTENT_RATE = 100
 RECORD_BYTES = 100

@@ -1,7 +1,7 @@
 """The operations. Broker 3, which catches up in most of them, is the distant one of the uneven links."""
 
-from suite.busy.cluster import BusyCluster, expect
-from suite.failures import verify
+from benchmarks.suite.busy.cluster import BusyCluster, expect
+from benchmarks.suite.failures import verify
 
 MOVE_FSYNC_MS = 100
 MOVE_BYTES_PER_SECOND = 2_000_000

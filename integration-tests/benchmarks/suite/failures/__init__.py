@@ -1,11 +1,11 @@
-"""The code behind benchmarks/failure-schedules."""
+"""The code behind benchmarks/run failure-schedules."""
 
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from harness import install
-from suite import BenchmarkError
+from benchmarks.suite import BenchmarkError
 
 BUILD = install.CACHE / "failure-schedules"
 

@@ -8,10 +8,10 @@ from confluent_kafka.admin import NewTopic
 
 from harness import accounted, faults
 from harness.cluster import START_SECONDS, Node
-from suite.failures import concurrently, remedies, verify
-from suite.failures.disks import SlowFsync, Volume
-from suite.failures.proxy import add_proxies
-from suite.failures.trial import Trial, log
+from benchmarks.suite.failures import concurrently, remedies, verify
+from benchmarks.suite.failures.disks import SlowFsync, Volume
+from benchmarks.suite.failures.proxy import add_proxies
+from benchmarks.suite.failures.trial import Trial, log
 
 
 def kill_all(trial: Trial) -> None:

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 from harness.cluster import Node
 from harness.network import run
-from suite.failures import BUILD, verify
+from benchmarks.suite.failures import BUILD, verify
 
 # From <linux/ext4.h>.
 EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH = 0x8004587D, 2

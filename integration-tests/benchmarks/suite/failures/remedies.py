@@ -3,8 +3,8 @@
 from contextlib import ExitStack
 
 from harness.cluster import Node
-from suite.failures import concurrently, verify
-from suite.failures.trial import Remedy, Trial, cli, log
+from benchmarks.suite.failures import concurrently, verify
+from benchmarks.suite.failures.trial import Remedy, Trial, cli, log
 
 
 def unclean_election(trial: Trial) -> Remedy:

@@ -10,9 +10,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from harness import install
-from suite import BenchmarkError, setup
-from suite.failures import BUILD, correlated, results, single, verify
-from suite.failures.trial import Trial
+from benchmarks.suite import BenchmarkError, setup
+from benchmarks.suite.failures import BUILD, correlated, results, single, verify
+from benchmarks.suite.failures.trial import Trial
 
 Schedule = Callable[[Trial], None]
 
@@ -82,8 +82,8 @@ def _spawn(system: str, name: str, output: Path) -> subprocess.Popen[bytes]:
     directory = output / system / name
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
-    command = ["unshare", "--net", "--mount", sys.executable, sys.argv[0], "--in-namespaces", "--system", system, "--only", name,
-               "--results", str(output)]
+    command = ["unshare", "--net", "--mount", sys.executable, "-m", "benchmarks.failure_schedules", "--in-namespaces",
+               "--system", system, "--only", name, "--results", str(output)]
     with open(directory / "schedule.log", "wb") as log:
         # In its own process group the child gets one signal after Ctrl-C; a second one would interrupt its cleanup.
         return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)

@@ -4,9 +4,9 @@ import shutil
 
 from harness import faults
 from harness.cluster import Node
-from suite.failures import verify
-from suite.failures.trial import Trial
-from suite.failures.workload import PARTITIONS, TOPIC
+from benchmarks.suite.failures import verify
+from benchmarks.suite.failures.trial import Trial
+from benchmarks.suite.failures.workload import PARTITIONS, TOPIC
 
 
 def kill_leader(trial: Trial) -> None:

@@ -13,10 +13,10 @@ from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
 from harness.cluster import START_SECONDS, Cluster, Node
 from harness.network import Network
-from suite import setup
-from suite.failures import concurrently, verify
-from suite.failures.results import Result
-from suite.failures.workload import PARTITIONS, TOPIC, Workload
+from benchmarks.suite import setup
+from benchmarks.suite.failures import concurrently, verify
+from benchmarks.suite.failures.results import Result
+from benchmarks.suite.failures.workload import PARTITIONS, TOPIC, Workload
 
 # The operator's wait exceeds the default session, replica lag, request and unclean recovery timeouts.
 OPERATOR_WAIT_SECONDS = 60

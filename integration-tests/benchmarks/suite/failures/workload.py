@@ -10,7 +10,7 @@ from typing import NamedTuple
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 
 from harness import install
-from suite.failures import BUILD, verify
+from benchmarks.suite.failures import BUILD, verify
 
 TOPIC = "steady"
 PARTITIONS = 6

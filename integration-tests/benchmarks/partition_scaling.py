@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures a three-node cluster with many partitions: creation time, memory and idle CPU per node, recovery after the
 active controller is killed, and a graceful restart.
 """
@@ -9,15 +8,13 @@ import sys
 import time
 from collections.abc import Callable
 
-from suite import setup
+from benchmarks.suite import setup
 
-setup.enter_venv()
+from confluent_kafka import KafkaException
+from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
-from confluent_kafka import KafkaException  # noqa: E402
-from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata  # noqa: E402
-
-from harness.cluster import START_SECONDS, Cluster  # noqa: E402
-from harness.report import until  # noqa: E402
+from harness.cluster import START_SECONDS, Cluster
+from harness.report import until
 
 # Partitions per topic, and topics per request.
 PARTITIONS, TOPICS = 100, 10

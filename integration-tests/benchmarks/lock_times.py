@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures how long the nodes of a cluster under load hold each type of lock, and how often threads wait for it.
 
 The script builds the broker with crates/lock-times in place of parking_lot, in .build/lock-times. The load is a producer
@@ -17,7 +16,9 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from suite import ROOT, BenchmarkError, kbench, setup
+from confluent_kafka import Consumer
+
+from benchmarks.suite import ROOT, BenchmarkError, kbench
 
 from harness.cluster import Cluster
 
@@ -52,8 +53,6 @@ def build(profile: str) -> Path:
 
 
 def load(cluster: Cluster, seconds: int) -> None:
-    from confluent_kafka import Consumer
-
     with ExitStack() as stack:
         producers = []
         for topic, (rate, settings) in PRODUCERS.items():
@@ -87,7 +86,6 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=30)
     parser.add_argument("--rows", type=int, default=25, help="the lock types to show per node")
     options = parser.parse_args()
-    setup.enter_venv()
     os.environ["OTTLA_BIN"] = str((options.binary or build(options.profile)).resolve())
     with tempfile.TemporaryDirectory(prefix="lock-times-") as tables:
         os.environ["OTTLA_LOCK_TIMES"] = tables

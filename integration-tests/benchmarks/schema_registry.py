@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures the schema registry of one node: the load of 10,000 and 100,000 Avro schemas with ten fields each, the CPU time of a
 lookup by id beside that of /readyz, and the CPU time of producing with and without the loaded registry.
 
@@ -18,14 +17,11 @@ from collections.abc import Callable, Iterable
 from contextlib import closing
 from pathlib import Path
 
-from suite import ROOT, BenchmarkError, setup
+from benchmarks.suite import BenchmarkError, setup
 
-setup.enter_venv()
-sys.path.insert(0, str(ROOT / "crates" / "cli" / "python"))
+from confluent_kafka import Producer
 
-from confluent_kafka import Producer  # noqa: E402
-
-import ottla  # noqa: E402
+import ottla
 
 FEW, MANY, REQUESTS = 10_000, 100_000, 20_000
 

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Rewrites the generated parts of docs/PERFORMANCE.md and docs/reference/benchmarks.md, and the chart, from the results of benchmarks/run.
 
 With several files, a section in a later file replaces the same section in an earlier one. Use this to repeat one section.
@@ -8,8 +7,8 @@ import argparse
 import sys
 from pathlib import Path
 
-from suite import ROOT, BenchmarkError, chart, page, setup
-from suite.results import Results
+from benchmarks.suite import ROOT, BenchmarkError, chart, page, setup
+from benchmarks.suite.results import Results
 
 DOCS = ROOT / "docs"
 PAGES = {"PERFORMANCE.md": page.summary, "reference/benchmarks.md": page.reference}

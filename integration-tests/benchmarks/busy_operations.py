@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Times maintenance operations on three distant brokers whose producers never pause, on Ottla and on Apache Kafka. Needs root.
 
 Prints a Markdown table. Exits with 1 if an operation does not finish, or loses or duplicates a record.
@@ -10,13 +9,11 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
-from suite import OUTPUT, BenchmarkError, setup
+from benchmarks.suite import OUTPUT, BenchmarkError
 
-setup.enter_venv()
-
-from suite.busy.cluster import ROUND_TRIPS_MS, BusyCluster, Timing  # noqa: E402
-from suite.busy.schedules import SCHEDULES  # noqa: E402
-from suite.failures import results, runner  # noqa: E402
+from benchmarks.suite.busy.cluster import ROUND_TRIPS_MS, BusyCluster, Timing
+from benchmarks.suite.busy.schedules import SCHEDULES
+from benchmarks.suite.failures import results, runner
 
 
 def table(columns: dict[str, dict[str, Timing]]) -> str:

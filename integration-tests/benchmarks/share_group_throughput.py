@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures a share group on Ottla and on Apache Kafka, in alternation. The Java share consumer acknowledges each record
 individually. Prints minimum / median / maximum of the rounds.
 """
@@ -7,17 +6,15 @@ import argparse
 import statistics
 import subprocess
 
-from suite import setup
+from benchmarks.suite import setup
 
-setup.enter_venv()
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewTopic
 
-from confluent_kafka import Producer  # noqa: E402
-from confluent_kafka.admin import AdminClient, NewTopic  # noqa: E402
-
-from harness import install  # noqa: E402
-from harness.broker import KINDS, Broker  # noqa: E402
-from harness.report import expect  # noqa: E402
-from harness.tools import run_in_jvm  # noqa: E402
+from harness import install
+from harness.broker import KINDS, Broker
+from harness.report import expect
+from harness.tools import run_in_jvm
 
 TOPIC = "share-group"
 PARTITIONS = 4

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures the container images: their compressed sizes, and the time that the broker adds to the start of a container.
 
 Requires root, because the Docker engine runs in its own network namespace. Builds the static binary unless OTTLA_BIN is set.
@@ -11,8 +10,6 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-
-import suite  # noqa: F401  (makes the harness importable)
 
 from harness.broker import answers_metadata
 from images.container import build
@@ -73,7 +70,7 @@ def main() -> int:
             print(f"{image}: {sum(compressed(folders / layer) for layer in layers):.1f} MB compressed")
         engine = Engine(folders)
         try:
-            code, out = engine.run(sys.executable, __file__, "--in-network", "--rounds", options.rounds)
+            code, out = engine.run(sys.executable, "-m", "benchmarks.image_size_and_startup", "--in-network", "--rounds", options.rounds)
             print(out, end="")
             return int(code)
         finally:

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures tiered storage with one node and one librdkafka client. Prints a table of medians, and then all rounds as JSON.
 
   latency    one consumer of one partition against a plain download of the same objects in ranges of 4 MiB on 10 connections,
@@ -30,7 +29,7 @@ from dataclasses import asdict, dataclass, field
 from multiprocessing import get_context
 from pathlib import Path
 
-from suite import BenchmarkError, kbench, probe, setup
+from benchmarks.suite import BenchmarkError, kbench, probe, setup
 
 from harness import install
 from harness.broker import Broker, BrokerError

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Compares Ottla binaries by the CPU time and memory with which a node loads one partition of __consumer_offsets.
 
 Each group commits one offset for every partition of a topic. The node then restarts once per round. The CPU time is that
@@ -15,7 +14,7 @@ import sys
 import time
 from pathlib import Path
 
-from suite import BenchmarkError, machine
+from benchmarks.suite import BenchmarkError, machine
 
 from harness.cluster import Cluster
 

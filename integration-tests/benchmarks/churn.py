@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures a node's memory at rest under churn of groups, transactional ids, producer ids, client ids, connections and topics.
 
 Each round creates them, and waits until the node has expired them. Exits with 1 if the anonymous resident memory after the last round
@@ -13,8 +12,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from suite import BenchmarkError, brokers, probe, setup
-from suite.probe import Reader, array, compact, compact_string, int32, string
+from benchmarks.suite import BenchmarkError, brokers, probe, setup
+from benchmarks.suite.probe import Reader, array, compact, compact_string, int32, string
 
 PRODUCE, JOIN_GROUP, LEAVE_GROUP, LIST_GROUPS, INIT_PRODUCER_ID, CONSUMER_GROUP_HEARTBEAT = 0, 11, 13, 16, 22, 68
 NULL = NO_TAGS = b"\0"

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures the longest time, in milliseconds, for which a partition of a three-node cluster acknowledges no records.
 
 Faults: `leader` kills a node that is not the active controller, `quorum` kills the active controller, `restart` is a
@@ -20,17 +19,15 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from suite import setup
+from benchmarks.suite import setup
 
-setup.enter_venv()
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
-from confluent_kafka import Producer  # noqa: E402
-from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata  # noqa: E402
-
-from harness import install  # noqa: E402
-from harness.cluster import START_SECONDS, Cluster, Node  # noqa: E402
-from harness.network import Network  # noqa: E402
-from harness.report import until  # noqa: E402
+from harness import install
+from harness.cluster import START_SECONDS, Cluster, Node
+from harness.network import Network
+from harness.report import until
 
 TOPIC = "failover-gap"
 FAULTS = ("leader", "quorum", "restart", "all", "freeze", "freeze-quorum")

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures a Python test with its own broker or cluster: start, produce, consume in a group with confluent-kafka, and stop.
 
 Builds the release binary unless OTTLA_BIN is set. With OTTLA_OLD_BIN, rounds alternate between the two binaries, and the test with
@@ -15,14 +14,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from suite import ROOT, BenchmarkError, setup
+from benchmarks.suite import ROOT, BenchmarkError
 
-setup.enter_venv()
-sys.path.insert(0, str(ROOT / "crates" / "cli" / "python"))
+from confluent_kafka import Consumer, Producer
 
-from confluent_kafka import Consumer, Producer  # noqa: E402
-
-import ottla  # noqa: E402
+import ottla
 
 TOPIC = "orders"
 TIMEOUT_SECONDS = 60

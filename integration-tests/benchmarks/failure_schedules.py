@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs failure schedules on an Ottla cluster and on an Apache Kafka cluster, with default settings. Needs root.
 
 Prints a Markdown table of all stored results: the longest time without acknowledgements, the acknowledged records that
@@ -9,11 +8,9 @@ import argparse
 import sys
 from pathlib import Path
 
-from suite import OUTPUT, BenchmarkError, setup
+from benchmarks.suite import OUTPUT, BenchmarkError
 
-setup.enter_venv()
-
-from suite.failures import results, runner  # noqa: E402
+from benchmarks.suite.failures import results, runner
 
 
 def main() -> int:

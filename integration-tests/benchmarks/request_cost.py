@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Compares Ottla binaries by the CPU time, context switches and system calls of one request, summed over the nodes.
 
 Workloads: `single` produces and consumes 5,000 records of 1 KiB per second with linger.ms=0, and counts per record.
@@ -20,7 +19,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 
-from suite import OUTPUT, kbench, machine
+from benchmarks.suite import OUTPUT, kbench, machine
 
 from harness.cluster import Cluster, Node
 
