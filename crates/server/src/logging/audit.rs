@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rotated_file_is_replaced_and_failed_writes_are_counted() {
+    fn a_rotated_file_is_replaced() {
         let dir = ottla_testkit::scratch("audit-rotation");
         let (path, log) = (dir.join("audit.log"), AuditLog::default());
         log.start(path.to_str().unwrap(), 1).unwrap();
@@ -334,7 +334,11 @@ mod tests {
         log.stop();
         assert_eq!(read(&path).len(), 1);
         std::fs::remove_dir_all(dir).unwrap();
+    }
 
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn failed_writes_are_counted() {
         let full = AuditLog::default();
         full.start("/dev/full", 1).unwrap();
         full.record(&event(AuditKind::Change, "t"), None);
