@@ -9,6 +9,8 @@ permissions:
 
 env:
   CARGO_INCREMENTAL: "0"
+  # The toolchain action would force colors into output that tests parse.
+  CARGO_TERM_COLOR: never
   OTTLA_FAIL_ON_SKIP: "1"
 
 jobs:
@@ -21,15 +23,19 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/setup
       - run: make test advisories
+      - uses: ./.github/actions/junit
+        if: always()
+        with:
+          name: test
 
   release:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     needs: test
-    # make release needs Debian, and make test-release needs namespaces and overlay mounts.
+    # make release needs Debian, and make test-release needs namespaces, overlay mounts and an init process that reaps orphans.
     container:
       image: rust:1.95-bookworm
-      options: --privileged --tmpfs /tmp:exec
+      options: --init --privileged --tmpfs /tmp:exec
     permissions:
       contents: write
     env:
@@ -45,6 +51,10 @@ jobs:
       - uses: ./.github/actions/setup
       - run: make release
       - run: make test-release
+      - uses: ./.github/actions/junit
+        if: always()
+        with:
+          name: release
       - run: make draft-release
         env:
           GH_TOKEN: ${{ github.token }}

@@ -1,11 +1,10 @@
 """docker/kubernetes.yaml: clusters that an earlier version of it created must accept the current one, and the chart."""
 
 import re
-import subprocess
 from collections.abc import Callable
 
 from harness.install import HOME
-from harness.report import Skip, expect
+from harness.report import expect
 from pod_replay import checks
 from pod_replay.release import CHART
 from pod_replay.replay import Replay
@@ -13,14 +12,11 @@ from pod_replay.replay import Replay
 CURRENT = HOME.parent / "docker" / "kubernetes.yaml"
 VALUES = CHART.parent / "kubernetes-values.yaml"
 # The last version that was not rendered from the chart.
-EARLIER = "4cecb75b:docker/kubernetes.yaml"
+EARLIER = HOME / "pod_replay" / "earlier-kubernetes.yaml"
 
 
 def earlier() -> str:
-    done = subprocess.run(["git", "show", EARLIER], cwd=HOME, text=True, capture_output=True)
-    if done.returncode:
-        raise Skip(f"this checkout lacks {EARLIER}")
-    return done.stdout
+    return EARLIER.read_text()
 
 
 class ManifestReplay(Replay):

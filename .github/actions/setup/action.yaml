@@ -12,3 +12,4 @@ runs:
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
+        post-cleanup: none
