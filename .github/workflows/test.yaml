@@ -61,6 +61,10 @@ jobs:
       # The image's default is OpenSSL 1.1, which lacks options that the TLS tests use.
       - run: echo "$(brew --prefix openssl@3)/bin" >>"$GITHUB_PATH"
       - run: make unit
+      - uses: ./.github/actions/junit
+        if: always()
+        with:
+          name: macos
 
   minimum-rust:
     runs-on: ubuntu-24.04

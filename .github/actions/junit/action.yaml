@@ -1,5 +1,5 @@
 name: Upload test results
-description: Keeps the JUnit files of the integration tests as an artifact
+description: Keeps the JUnit files of the tests as an artifact
 inputs:
   name:
     description: Distinguishes the artifacts of one workflow run
