@@ -2,7 +2,8 @@
 CARGO ?= cargo
 ARGS ?=
 # Selecting the whole workspace keeps the features, and so the build, the same for every test target.
-UNIT = $(CARGO) test --workspace --exclude ottla-fuzz --quiet
+PACKAGES = --workspace --exclude ottla-fuzz
+UNIT = $(CARGO) test $(PACKAGES) --quiet
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 PARTS = PYTHONPATH="$(CURDIR)/integration-tests" python3 scripts/test/parts.py
 HELP = awk -F ':.*\#\# ' '/^\#\#@ / { print "\n" substr($$0, 5) } /^[a-z0-9-]+:.*\#\# / { printf "  %-20s %s\n", $$1, $$2 }'
@@ -47,13 +48,12 @@ wheel:          ## the Python wheel with the binary, in .build/dist; PROFILE=opt
 test: export CARGO_INCREMENTAL ?= 0
 test:           ## check, unit and conformance, without root; prints the minutes of each part
 	scripts/setup/prerequisites test
-	BUILT=1 $(PARTS) --background lint-and-rustdoc unit conformance
-	$(PARTS) stability
+	BUILT=1 $(PARTS) --background lint-and-rustdoc unit-tests conformance
+	$(PARTS) doctests stability
 
 check: lint stability ## lints, and the comparison with the released interfaces
 
-unit:           ## unit, property, crash and simulation tests
-	$(UNIT)
+unit: unit-tests doctests ## unit, property, crash and simulation tests
 
 # Even a build with nothing to do would wait for Clippy, which locks the target directory.
 conformance: $(if $(BUILT),,unit-build) ## kcat, Java and librdkafka against one node and three
