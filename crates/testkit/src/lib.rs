@@ -10,6 +10,8 @@
     reason = "test support: a wrong use should stop the test where it happens"
 )]
 
+#[doc(hidden)]
+pub mod bless;
 pub mod mem_disk;
 #[doc(hidden)]
 pub mod raw;

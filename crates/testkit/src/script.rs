@@ -45,7 +45,7 @@ pub fn run_script(path: impl AsRef<Path>, mut run: impl FnMut(&str) -> String) {
         let newline = if got.is_empty() { "" } else { "\n" };
         let _ = writeln!(blessed, "{}\n----\n{got}{newline}", block.command);
     }
-    if std::env::var_os("OTTLA_BLESS").is_some_and(|value| value == "1") {
+    if crate::bless::is_requested() {
         write(path, blessed.trim_end());
     } else {
         assert!(differences.is_empty(), "OTTLA_BLESS=1 accepts this:\n{differences}");

@@ -261,11 +261,7 @@ mod tests {
              | Properties | Clients | Treatment | Note |\n| --- | --- | --- | --- |\n{}",
             join_with(TABLE.iter().map(markdown), "")
         );
-        if std::env::var_os("OTTLA_BLESS").is_some() {
-            std::fs::write(PAGE, &generated).unwrap();
-        }
-        let committed = std::fs::read_to_string(PAGE).unwrap_or_default();
-        assert!(committed == generated, "{PAGE} is out of date; run `make docs`");
+        ottla_testkit::bless::assert_page(PAGE, &generated);
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod support;
 use std::path::PathBuf;
 use std::process::Command;
 
+use ottla_testkit::bless;
 use regex::Regex;
 use support::{OTTLA, node, run_command, scratch};
 
@@ -43,7 +44,7 @@ fn play(page: &str) {
             let command = step.lines().next().unwrap();
             let got = printed(command, &home);
             let want = step.split_once('\n').map_or("", |(_, output)| output);
-            if std::env::var_os("OTTLA_BLESS").is_none() {
+            if !bless::is_requested() {
                 assert_eq!(masked(&got), masked(want.trim_end()), "$ {command}");
             }
             new.push_str(&format!("$ {command}\n{}\n\n", got.trim_end()));
@@ -54,7 +55,7 @@ fn play(page: &str) {
         rest = after;
     }
     new.push_str(rest);
-    if std::env::var_os("OTTLA_BLESS").is_some() {
+    if bless::is_requested() {
         std::fs::write(path, new).unwrap();
     }
 }

@@ -134,10 +134,5 @@ fn fenced(text: &str) -> String {
 
 #[test]
 fn the_reference_page_matches_the_commands() {
-    let generated = reference_markdown();
-    if std::env::var_os("OTTLA_BLESS").is_some() {
-        std::fs::write(PAGE, &generated).unwrap();
-    }
-    let committed = std::fs::read_to_string(PAGE).unwrap_or_default();
-    assert!(committed == generated, "docs/reference/cli.md is out of date; run `make docs`");
+    ottla_testkit::bless::assert_page(PAGE, &reference_markdown());
 }

@@ -76,13 +76,7 @@ mod tests {
     const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/apis.md");
 
     #[test]
-    #[allow(clippy::disallowed_methods, reason = "a test that compares and rewrites a page")]
     fn the_reference_page_matches_the_table() {
-        let generated = reference_markdown();
-        if std::env::var_os("OTTLA_BLESS").is_some() {
-            std::fs::write(PAGE, &generated).unwrap();
-        }
-        let committed = std::fs::read_to_string(PAGE).unwrap_or_default();
-        assert!(committed == generated, "run OTTLA_BLESS=1 cargo test -p ottla-broker");
+        ottla_testkit::bless::assert_page(PAGE, &reference_markdown());
     }
 }
