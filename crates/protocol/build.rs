@@ -5,8 +5,9 @@ use std::error::Error;
 use std::fs;
 use std::path::Path;
 
-use ottla_codegen::schema::{self, Message};
-use ottla_codegen::{emit, enums};
+use ottla_codegen::enums::{self, Names};
+use ottla_codegen::schema::{self, Kind, Message};
+use ottla_codegen::{emit, later};
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=schemas");
@@ -37,10 +38,36 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(out.join("messages.rs"), emit::messages(&all))?;
     fs::write(out.join("every_message.rs"), emit::every_message(&all))?;
     fs::write(out.join("api_keys.rs"), enums::api_keys(&rpc))?;
-    fs::write(out.join("metadata_records.rs"), enums::metadata_records(&metadata))?;
-    let coordinator = enums::coordinator_records(&offsets, "ConsumerOffsets", "__consumer_offsets")
-        + &enums::coordinator_records(&transactions, "TransactionState", "__transaction_state")
-        + &enums::coordinator_records(&share, "ShareGroupState", "__share_group_state");
-    fs::write(out.join("coordinator_records.rs"), coordinator)?;
+    fs::write(out.join("released_api_keys.rs"), enums::released_api_keys(&rpc))?;
+    fs::write(out.join("later_fields.rs"), later::storage(&all))?;
+
+    let names = Names { released: "MetadataRecord", successor: "MetadataMessage" };
+    let mut records = enums::metadata_records(&metadata, names);
+    for (messages, released, successor, topic) in [
+        (offsets, "ConsumerOffsets", "GroupRecord", "__consumer_offsets"),
+        (transactions, "TransactionState", "TransactionRecord", "__transaction_state"),
+        (share, "ShareGroupState", "ShareRecord", "__share_group_state"),
+    ] {
+        records += &enums::coordinator_records(&messages, Names { released, successor }, topic);
+    }
+    fs::write(out.join("log_records.rs"), records)?;
+
+    let is_fetch = |message: &Message| message.key == Some(1);
+    let grown: Vec<_> = rpc.into_iter().filter(is_fetch).map(grown_since_version_12).collect();
+    all.extend(grown.clone());
+    fs::write(out.join("later_fields_test.rs"), emit::messages(&grown) + &later::storage(&all))?;
     Ok(())
+}
+
+/// Copies a message for the unit tests, as if its structs had been released before version 12.
+fn grown_since_version_12(mut message: Message) -> Message {
+    let name = format!("Grown{}", message.name);
+    for st in &mut message.structs {
+        if st.name == message.name {
+            st.name.clone_from(&name);
+        }
+        st.fields.iter_mut().for_each(|field| field.is_released &= field.versions.min < 12);
+    }
+    // A header belongs to no API.
+    Message { name, kind: Kind::Header, ..message }
 }

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use super::enums::api_name;
+use super::later::LaterFields;
 use super::names::{camel, snake};
 use super::schema::{Field, Kind, Message, Struct, Type, Versions};
 
@@ -18,17 +20,22 @@ pub fn every_message(messages: &[Message]) -> String {
 pub fn messages(messages: &[Message]) -> String {
     let mut out = String::new();
     for message in messages {
-        let module = snake(&message.name);
+        let (module, hidden) = (snake(&message.name), hidden_unless(message.is_released()));
         line(&mut out, &format!("/// `{}`: {}.", message.name, describe(message)));
-        line(&mut out, &format!("pub mod {module} {{\nuse super::prelude::*;"));
+        line(&mut out, &format!("{hidden}pub mod {module} {{\nuse super::prelude::*;"));
         for st in &message.structs {
             Emitter { message, st }.emit(&mut out);
         }
-        traits(&mut out, message);
+        traits(&mut out, message, messages);
         line(&mut out, "}");
-        line(&mut out, &format!("pub use {module}::{};", message.name));
+        line(&mut out, &format!("{hidden}pub use {module}::{};", message.name));
     }
     out
+}
+
+/// The stability promise does not cover a hidden item, which can therefore grow.
+fn hidden_unless(is_released: bool) -> &'static str {
+    if is_released { "" } else { "#[doc(hidden)]\n" }
 }
 
 fn line(out: &mut String, text: &str) {
@@ -55,7 +62,7 @@ fn range(versions: Versions) -> String {
     }
 }
 
-fn traits(out: &mut String, message: &Message) {
+fn traits(out: &mut String, message: &Message, all: &[Message]) {
     let name = &message.name;
     // RangeInclusive::new: a literal `0..=-1` would trip a lint.
     let (min, max) = message.valid.map_or((0, -1), |valid| (valid.min, valid.max));
@@ -72,12 +79,16 @@ const FLEXIBLE_FROM: Option<i16> = {:?};
     );
     match (message.kind, message.key) {
         (Kind::Request, _) => {
-            let api = name.trim_end_matches("Request");
+            let (api, stem) = (api_name(message, all), name.trim_end_matches("Request"));
+            let (request, key) = match message.is_released() {
+                true => ("Request", "KEY: ApiKey = ApiKey"),
+                false => ("crate::codec::ApiRequest", "API: crate::ApiKeys = crate::ApiKeys"),
+            };
             let _ = writeln!(
                 out,
-                "impl Request for {name} {{
-const KEY: ApiKey = ApiKey::{api};
-type Response = super::{api}Response;
+                "impl {request} for {name} {{
+const {key}::{api};
+type Response = super::{stem}Response;
 }}"
             );
         }
@@ -142,6 +153,9 @@ impl Emitter<'_> {
     fn emit(&self, out: &mut String) {
         self.definition(out);
         self.default(out);
+        if let Some(later) = self.later_fields() {
+            later.emit(out);
+        }
         let _ = writeln!(
             out,
             "impl Element for {} {{
@@ -183,6 +197,21 @@ fn read(d: &mut Decoder, version: i16, _: bool, _: &'static str) -> Result<Self,
         line(out, "to.end_struct();\n}\n}");
     }
 
+    fn later_fields(&self) -> Option<LaterFields<'_>> {
+        LaterFields::of(self.message, self.st)
+    }
+
+    /// The fields that are members of the Rust struct itself.
+    fn members(&self) -> impl Iterator<Item = &Field> {
+        self.st.fields.iter().filter(|field| !self.st.is_later(field))
+    }
+
+    /// The place into which `read` decodes a field.
+    fn target(&self, field: &Field) -> String {
+        let owner = if self.st.is_later(field) { "later" } else { "m" };
+        format!("{owner}.{}", snake(&field.name))
+    }
+
     fn flexible(&self) -> Condition {
         match (self.message.flexible, self.message.valid) {
             (Some(min), Some(_)) => self.in_versions(Versions { min, max: i16::MAX }),
@@ -209,16 +238,17 @@ fn read(d: &mut Decoder, version: i16, _: bool, _: &'static str) -> Result<Self,
     }
 
     fn definition(&self, out: &mut String) {
-        let Struct { name, fields } = self.st;
+        let name = &self.st.name;
         if *name == self.message.name {
             line(out, &format!("/// {}.", describe(self.message)));
         } else {
             line(out, &format!("/// Part of [`{}`].", self.message.name));
         }
+        out.push_str(hidden_unless(self.st.is_released));
         // Only where every default is the type's own can it be derived.
-        let derived = if self.st.fields.iter().all(plain_default) { ", Default" } else { "" };
+        let derived = if self.members().all(plain_default) { ", Default" } else { "" };
         line(out, &format!("#[derive(Debug, Clone, PartialEq{derived})]\npub struct {name} {{"));
-        for field in fields {
+        for field in self.members() {
             let _ = writeln!(
                 out,
                 "/// {}.\npub {}: {},",
@@ -237,12 +267,12 @@ fn read(d: &mut Decoder, version: i16, _: bool, _: &'static str) -> Result<Self,
     }
 
     fn default(&self, out: &mut String) {
-        let Struct { name, fields } = self.st;
-        if fields.iter().all(plain_default) {
+        let name = &self.st.name;
+        if self.members().all(plain_default) {
             return;
         }
         line(out, &format!("impl Default for {name} {{\nfn default() -> Self {{ Self {{"));
-        for field in fields {
+        for field in self.members() {
             let _ = writeln!(out, "{}: {},", snake(&field.name), default_value(field));
         }
         if self.has_tags() {
@@ -282,14 +312,20 @@ fn read(d: &mut Decoder, version: i16, _: bool, _: &'static str) -> Result<Self,
         self.flex_binding(out);
         let empty = self.st.fields.is_empty() && !self.has_tags();
         line(out, if empty { "let m = Self::default();" } else { "let mut m = Self::default();" });
+        if let Some(later) = self.later_fields() {
+            line(out, &format!("let mut later = {}::default();", later.type_name()));
+        }
         for field in self.st.fields.iter().filter(|field| field.tag.is_none()) {
-            let assign = format!("m.{} = {};", snake(&field.name), self.read_value(field));
+            let assign = format!("{} = {};", self.target(field), self.read_value(field));
             guarded(out, &self.in_versions(field.versions), &assign);
         }
         if self.has_tags() {
             let mut tags = String::new();
             self.read_tags(&mut tags);
             guarded(out, &self.flexible_by_name(), &tags);
+        }
+        if let Some(later) = self.later_fields() {
+            line(out, &later.store());
         }
         line(out, "Ok(m)");
     }
@@ -318,8 +354,8 @@ fn read(d: &mut Decoder, version: i16, _: bool, _: &'static str) -> Result<Self,
             };
             let _ = writeln!(
                 out,
-                "{tag}{guard} => m.{} = {},",
-                snake(&field.name),
+                "{tag}{guard} => {} = {},",
+                self.target(field),
                 self.read_value(field)
             );
         }
@@ -491,7 +527,7 @@ fn guarded(out: &mut String, condition: &Condition, body: &str) {
     }
 }
 
-fn field_doc(field: &Field) -> String {
+pub(crate) fn field_doc(field: &Field) -> String {
     let mut doc = format!("`{}`, versions {}", type_name(&field.ty), range(field.versions));
     if let Some(null) = field.null {
         let _ = write!(doc, ", null in {}", range(null));
@@ -513,7 +549,7 @@ fn type_name(ty: &Type) -> String {
     }
 }
 
-fn rust_type(field: &Field) -> String {
+pub(crate) fn rust_type(field: &Field) -> String {
     let ty = bare_type(&field.ty);
     if field.null.is_some() { format!("Option<{ty}>") } else { ty }
 }
@@ -548,7 +584,7 @@ fn plain_default(field: &Field) -> bool {
     }
 }
 
-fn default_value(field: &Field) -> String {
+pub(crate) fn default_value(field: &Field) -> String {
     match (&field.null, field.default.as_deref()) {
         _ if plain_default(field) => "Default::default()".to_owned(),
         // Nullable, but empty by default.
@@ -601,12 +637,10 @@ fn min_size_in(message: &Message, st: &Struct, version: i16) -> usize {
 
 fn min_field(message: &Message, field: &Field, version: i16) -> usize {
     let flexible = !field.never_flexible && message.flexible.is_some_and(|from| version >= from);
+    if let Some(size) = field.ty.fixed_size() {
+        return size;
+    }
     match &field.ty {
-        Type::Bool | Type::Int8 => 1,
-        Type::Int16 | Type::Uint16 => 2,
-        Type::Int32 | Type::Uint32 => 4,
-        Type::Int64 | Type::Float64 => 8,
-        Type::Uuid => 16,
         Type::Struct(_) if field.null.is_some() => 1,
         Type::Struct(name) => {
             let inner = message.structs.iter().find(|st| st.name == *name);

@@ -1,25 +1,41 @@
 //! Emits the enums over many messages: API keys and the records of the internal logs.
+//!
+//! A released enum cannot gain a variant. Each therefore has a successor, which also has the later messages.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::schema::{Kind, Message};
 
-/// `enum ApiKey` and the table behind its methods.
+/// The names of a released enum and of its successor.
+#[derive(Debug, Clone, Copy)]
+pub struct Names<'a> {
+    pub released: &'a str,
+    pub successor: &'a str,
+}
+
+/// The name of a request's API, which is that of the first request with its key.
+pub(crate) fn api_name<'a>(request: &'a Message, all: &'a [Message]) -> &'a str {
+    let first = of_kind(all, Kind::Request).find(|other| other.key == request.key);
+    first.unwrap_or(request).name.trim_end_matches("Request")
+}
+
+/// `enum ApiKeys` and the table behind its methods.
 pub fn api_keys(messages: &[Message]) -> String {
-    let mut requests: Vec<&Message> =
-        messages.iter().filter(|message| message.kind == Kind::Request).collect();
-    requests.sort_by_key(|message| message.key);
-    let mut variants = String::new();
-    let mut rows = String::new();
-    for message in &requests {
-        let name = message.name.trim_end_matches("Request");
-        let key = message.key.unwrap_or(-1);
+    // A successor replaces the earlier request with its key.
+    let requests: BTreeMap<_, _> = of_kind(messages, Kind::Request)
+        .map(|message| (message.key.unwrap_or(-1), message))
+        .collect();
+    let (mut variants, mut rows, mut by_key) = (String::new(), String::new(), String::new());
+    for (key, message) in &requests {
+        let name = api_name(message, messages);
         let (min, max) = message.valid.map_or((0, -1), |valid| (valid.min, valid.max));
-        let _ = writeln!(variants, "/// Key {key}.\n{name} = {key},");
+        let _ = writeln!(variants, "/// Key {key}.\n{name},");
+        let _ = writeln!(by_key, "{key} => Some(Self::{name}),");
         let _ = writeln!(
             rows,
-            "ApiRow {{ key: ApiKey::{name}, name: {name:?}, min: {min}, max: {max}, flexible_from: {:?}, \
-             broker: {}, controller: {}, latest_unstable: {} }},",
+            "ApiRow {{ api: ApiKeys::{name}, key: {key}, name: {name:?}, min: {min}, max: {max}, \
+             flexible_from: {:?}, broker: {}, controller: {}, latest_unstable: {} }},",
             message.flexible,
             message.listeners.iter().any(|listener| listener == "broker"),
             message.listeners.iter().any(|listener| listener == "controller"),
@@ -27,46 +43,128 @@ pub fn api_keys(messages: &[Message]) -> String {
         );
     }
     format!(
-        "/// An API of the protocol, by the key in front of every request.
+        "/// An API of the protocol. [`ApiKeys::key`] returns its number on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(i16)]
-pub enum ApiKey {{
+#[non_exhaustive]
+pub enum ApiKeys {{
 {variants}}}
 
-/// By ascending key.
-const ROWS: [ApiRow; {}] = [
+impl ApiKeys {{
+/// The API with this number.
+#[must_use]
+#[inline]
+pub const fn from_key(key: i16) -> Option<Self> {{
+match key {{
+{by_key}_ => None,
+}} }} }}
+
+/// In the order of the variants.
+static ROWS: [ApiRow; {}] = [
 {rows}];
 ",
         requests.len()
     )
 }
 
-/// An enum over the metadata records and its codec by type.
-pub fn metadata_records(messages: &[Message]) -> String {
-    let doc = "A record of `__cluster_metadata`.";
-    record_enum(
-        "MetadataRecord",
-        doc,
-        messages.iter().filter(|message| message.kind == Kind::Metadata),
-        "Record",
+/// The released `enum ApiKey`, and its conversions.
+pub fn released_api_keys(messages: &[Message]) -> String {
+    let (mut variants, mut up, mut down) = (String::new(), String::new(), String::new());
+    for message in of_kind(messages, Kind::Request).filter(|message| message.is_released()) {
+        let (name, key) = (api_name(message, messages), message.key.unwrap_or(-1));
+        let _ = writeln!(variants, "/// Key {key}.\n{name} = {key},");
+        let _ = writeln!(up, "Self::{name} => ApiKeys::{name},");
+        let _ = writeln!(down, "{key} => Some(Self::{name}),");
+    }
+    format!(
+        "/// An API of Kafka 4.4. [`ApiKeys`] also has the later ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(i16)]
+pub enum ApiKey {{
+{variants}}}
+
+impl ApiKey {{
+/// The same API among all APIs.
+#[must_use]
+pub const fn api(self) -> ApiKeys {{
+match self {{
+{up}}} }}
+
+/// The API with this number.
+#[must_use]
+pub const fn from_key(key: i16) -> Option<Self> {{
+match key {{
+{down}_ => None,
+}} }} }}
+"
     )
 }
 
-/// `<name>Key` and `<name>Value` over the records of a coordinator's log.
-pub fn coordinator_records(messages: &[Message], name: &str, topic: &str) -> String {
-    let of = |kind| messages.iter().filter(move |message: &&Message| message.kind == kind);
-    let key_doc = format!("A key of `{topic}`.");
-    let value_doc = format!("A value of `{topic}`; its key tells the type.");
-    let keys = record_enum(&format!("{name}Key"), &key_doc, of(Kind::CoordinatorKey), "Key");
-    keys + &record_enum(&format!("{name}Value"), &value_doc, of(Kind::CoordinatorValue), "Value")
+/// The enums over the metadata records, and the conversions between them.
+pub fn metadata_records(messages: &[Message], names: Names<'_>) -> String {
+    let Names { released, successor } = names;
+    let (mut up, mut down) = (String::new(), String::new());
+    for message in of_kind(messages, Kind::Metadata) {
+        let variant = message.name.trim_end_matches("Record");
+        if message.is_released() {
+            let _ = writeln!(up, "{released}::{variant}(record) => Self::{variant}(record),");
+            let _ = writeln!(down, "Self::{variant}(record) => Some(record.into()),");
+        } else {
+            let _ = writeln!(down, "Self::{variant}(_) => None,");
+        }
+    }
+    let enums = record_enums(names, "A record of `__cluster_metadata`", messages, Kind::Metadata);
+    format!(
+        "{enums}
+#[doc(hidden)]
+impl From<{released}> for {successor} {{
+fn from(record: {released}) -> Self {{
+match record {{
+{up}}} }} }}
+
+impl {successor} {{
+/// Returns `None` for a record type that the released enum lacks.
+#[must_use]
+pub fn into_released(self) -> Option<{released}> {{
+match self {{
+{down}}} }} }}
+"
+    )
 }
 
-fn record_enum<'a>(
-    name: &str,
-    doc: &str,
-    messages: impl Iterator<Item = &'a Message>,
-    suffix: &str,
-) -> String {
+/// The enums `<name>Key` and `<name>Value` over the records of a coordinator's log.
+pub fn coordinator_records(messages: &[Message], names: Names<'_>, topic: &str) -> String {
+    let enums = |kind, what| {
+        let [released, successor] =
+            [names.released, names.successor].map(|name| format!("{name}{}", suffix(kind)));
+        let names = Names { released: &released, successor: &successor };
+        record_enums(names, &format!("A {what} of `{topic}`"), messages, kind)
+    };
+    enums(Kind::CoordinatorKey, "key") + &enums(Kind::CoordinatorValue, "value")
+}
+
+fn of_kind(messages: &[Message], kind: Kind) -> impl Iterator<Item = &Message> {
+    messages.iter().filter(move |message| message.kind == kind)
+}
+
+/// The end of a record's name, which its variant omits.
+fn suffix(kind: Kind) -> &'static str {
+    match kind {
+        Kind::CoordinatorKey => "Key",
+        Kind::CoordinatorValue => "Value",
+        _ => "Record",
+    }
+}
+
+fn record_enums(names: Names<'_>, doc: &str, messages: &[Message], kind: Kind) -> String {
+    let released = of_kind(messages, kind).filter(|message| message.is_released());
+    format!(
+        "/// {doc}, of a type that Kafka 4.4 has.\n{}/// {doc}.\n#[doc(hidden)]\n{}",
+        record_enum(names.released, released),
+        record_enum(names.successor, of_kind(messages, kind))
+    )
+}
+
+fn record_enum<'a>(name: &str, messages: impl Iterator<Item = &'a Message>) -> String {
     let mut variants = String::new();
     let mut types = String::new();
     let mut decode = String::new();
@@ -76,7 +174,7 @@ fn record_enum<'a>(
     let mut names = String::new();
     for message in messages {
         let (record, key) = (&message.name, message.key.unwrap_or(-1));
-        let variant = record.trim_end_matches(suffix);
+        let variant = record.trim_end_matches(suffix(message.kind));
         let _ = writeln!(variants, "/// Type {key}.\n{variant}({record}),");
         let _ = writeln!(types, "Self::{variant}(_) => ({key}, {record}::VERSIONS),");
         let _ = writeln!(decode, "{key} => {record}::decode(d, version)?.into(),");
@@ -89,8 +187,7 @@ fn record_enum<'a>(
         );
     }
     format!(
-        "/// {doc}
-#[derive(Debug, Clone, PartialEq)]
+        "#[derive(Debug, Clone, PartialEq)]
 pub enum {name} {{
 {variants}}}
 

@@ -11,6 +11,8 @@ pub mod emit;
 #[doc(hidden)]
 pub mod enums;
 #[doc(hidden)]
+pub mod later;
+#[doc(hidden)]
 pub mod names;
 #[doc(hidden)]
 pub mod schema;

@@ -7,7 +7,8 @@ include!(concat!(env!("OUT_DIR"), "/api_keys.rs"));
 
 /// The facts of one API, from the schema of its request.
 struct ApiRow {
-    key: ApiKey,
+    api: ApiKeys,
+    key: i16,
     name: &'static str,
     min: i16,
     max: i16,
@@ -17,62 +18,58 @@ struct ApiRow {
     latest_unstable: bool,
 }
 
-impl ApiKey {
+impl ApiKeys {
+    /// The number of variants, each of which is below it when cast to `usize`.
+    #[doc(hidden)]
+    pub const COUNT: usize = ROWS.len();
+
     /// Every API, removed ones included, by ascending key.
     pub fn all() -> impl Iterator<Item = Self> {
-        ROWS.iter().map(|row| row.key)
+        ROWS.iter().map(|row| row.api)
     }
 
     /// The number on the wire.
     #[must_use]
     pub const fn key(self) -> i16 {
-        self as i16
-    }
-
-    /// The API with this number.
-    #[must_use]
-    pub fn from_key(key: i16) -> Option<Self> {
-        let row = ROWS.get(usize::try_from(key).ok()?)?;
-        Some(row.key)
+        self.row().key
     }
 
     /// Kafka's name, such as `Produce`.
     #[must_use]
     pub fn name(self) -> &'static str {
-        self.row().map_or("", |row| row.name)
+        self.row().name
     }
 
     /// The versions that exist in the schema, an unstable latest one included. Empty for the four
     /// removed APIs.
     #[must_use]
     pub fn versions(self) -> RangeInclusive<i16> {
-        self.row().map_or(RangeInclusive::new(0, -1), |row| row.min..=row.max)
+        self.row().min..=self.row().max
     }
 
     /// The versions that Kafka serves unless unstable ones are enabled.
     #[must_use]
     pub fn stable_versions(self) -> RangeInclusive<i16> {
-        self.row().map_or(RangeInclusive::new(0, -1), |row| {
-            row.min..=row.max - i16::from(row.latest_unstable)
-        })
+        let row = self.row();
+        row.min..=row.max - i16::from(row.latest_unstable)
     }
 
     /// Whether listeners of brokers answer it.
     #[must_use]
     pub fn on_broker(self) -> bool {
-        self.row().is_some_and(|row| row.broker)
+        self.row().broker
     }
 
     /// Whether listeners of controllers answer it.
     #[must_use]
     pub fn on_controller(self) -> bool {
-        self.row().is_some_and(|row| row.controller)
+        self.row().controller
     }
 
     /// Whether this version has compact lengths and tagged fields (KIP-482).
     #[must_use]
     pub fn is_flexible(self, version: i16) -> bool {
-        self.row().and_then(|row| row.flexible_from).is_some_and(|from| version >= from)
+        self.row().flexible_from.is_some_and(|from| version >= from)
     }
 
     /// The version of `RequestHeader` in front of a request; defined for versions that do not exist,
@@ -89,24 +86,15 @@ impl ApiKey {
         (self != Self::ApiVersions && self.is_flexible(version)).into()
     }
 
-    fn row(self) -> Option<&'static ApiRow> {
-        ROWS.get(self as usize)
+    #[expect(clippy::indexing_slicing, reason = "the generator emits a row for each variant")]
+    #[inline]
+    const fn row(self) -> &'static ApiRow {
+        &ROWS[self as usize]
     }
 }
 
-impl fmt::Display for ApiKey {
+impl fmt::Display for ApiKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
-
-// `from_key` and `row` take the key for the index.
-const _: () = {
-    let mut rest: &[ApiRow] = &ROWS;
-    let mut key = 0;
-    while let [row, tail @ ..] = rest {
-        assert!(row.key as i16 == key, "the keys have a gap");
-        rest = tail;
-        key += 1;
-    }
-};

@@ -2,20 +2,19 @@
 
 use std::fmt;
 
-macro_rules! error_codes {
-    ($($(#[$attribute:meta])* $name:ident = $code:literal, $text:literal;)*) => {
-        /// An error code of the protocol, under Kafka's name.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+macro_rules! error_enum {
+    ($(#[$doc:meta])* $enum:ident { $($name:ident = $code:literal, $text:literal;)* }) => {
+        $(#[$doc])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
-        pub enum ErrorCode {
+        pub enum $enum {
             $(
                 #[doc = concat!("`", $text, "`, code ", stringify!($code), ".")]
-                $(#[$attribute])*
                 $name = $code,
             )*
         }
 
-        impl ErrorCode {
+        impl $enum {
             /// Every code, ascending.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
@@ -35,13 +34,60 @@ macro_rules! error_codes {
                     $(Self::$name => $text,)*
                 }
             }
+
+            /// The number on the wire.
+            #[must_use]
+            pub const fn code(self) -> i16 {
+                self as i16
+            }
+
+            /// Whether this is [`Self::None`].
+            #[must_use]
+            pub const fn is_none(self) -> bool {
+                matches!(self, Self::None)
+            }
+        }
+
+        impl Default for $enum {
+            fn default() -> Self {
+                Self::None
+            }
+        }
+
+        impl fmt::Display for $enum {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(self.name())
+            }
+        }
+    };
+}
+
+macro_rules! error_codes {
+    ($($name:ident = $code:literal, $text:literal;)* @later $($later:tt)*) => {
+        error_enum! {
+            /// An error code of Kafka 4.4. Code that may carry a later one uses [`Errors`], into which this
+            /// type converts.
+            ErrorCode { $($name = $code, $text;)* }
+        }
+
+        error_enum! {
+            /// Any error code of the protocol, under Kafka's name.
+            #[non_exhaustive]
+            Errors { $($name = $code, $text;)* $($later)* }
+        }
+
+        impl From<ErrorCode> for Errors {
+            fn from(code: ErrorCode) -> Self {
+                match code {
+                    $(ErrorCode::$name => Self::$name,)*
+                }
+            }
         }
     };
 }
 
 error_codes! {
     UnknownServerError = -1, "UNKNOWN_SERVER_ERROR";
-    #[default]
     None = 0, "NONE";
     OffsetOutOfRange = 1, "OFFSET_OUT_OF_RANGE";
     CorruptMessage = 2, "CORRUPT_MESSAGE";
@@ -179,26 +225,8 @@ error_codes! {
     GroupDeletionFailed = 134, "GROUP_DELETION_FAILED";
     StreamsTopologyDescriptionUpdateFailed = 135, "STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED";
     ControllerIdNotRegistered = 136, "CONTROLLER_ID_NOT_REGISTERED";
-}
-
-impl ErrorCode {
-    /// The number on the wire.
-    #[must_use]
-    pub const fn code(self) -> i16 {
-        self as i16
-    }
-
-    /// Whether this is [`ErrorCode::None`].
-    #[must_use]
-    pub const fn is_none(self) -> bool {
-        matches!(self, Self::None)
-    }
-}
-
-impl fmt::Display for ErrorCode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
+    // Add new codes below this marker.
+    @later
 }
 
 #[cfg(test)]
@@ -209,7 +237,9 @@ mod tests {
     fn every_code_is_found_by_its_number() {
         for &code in ErrorCode::ALL {
             assert_eq!(ErrorCode::from_code(code.code()), Some(code));
+            assert_eq!(Errors::from(code).code(), code.code());
         }
+        assert!(Errors::ALL.is_sorted());
         assert_eq!(ErrorCode::from_code(-2), None);
         assert_eq!(ErrorCode::from_code(137), None);
         assert_eq!(ErrorCode::UnknownServerError.code(), -1);

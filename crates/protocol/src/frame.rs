@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use crate::ApiKey;
-use crate::codec::{DecodeError, Decoder, EncodeError, Encoded, Encoder, Message, Request};
+use crate::ApiKeys;
+use crate::codec::{ApiRequest, DecodeError, Decoder, EncodeError, Encoded, Encoder, Message};
+pub use crate::compat::{RequestFrame, encode_response};
 use crate::messages::{RequestHeader, ResponseHeader};
 
 /// Most tagged fields of a request header. Kafka defines none.
@@ -12,9 +13,10 @@ const HEADER_TAGS_MAX: usize = 1000;
 
 /// A request whose header is read and whose body is not.
 #[derive(Debug, Clone)]
-pub struct RequestFrame {
+#[non_exhaustive]
+pub struct ReceivedRequest {
     /// The API.
-    pub key: ApiKey,
+    pub key: ApiKeys,
     /// The version of the request, not checked: ApiVersions is answered in any.
     pub version: i16,
     /// The whole header.
@@ -34,7 +36,7 @@ pub enum FrameError {
     UnknownApiKey(i16),
 }
 
-impl RequestFrame {
+impl ReceivedRequest {
     /// Reads the header of a frame (without its four-byte size).
     ///
     /// # Errors
@@ -45,7 +47,7 @@ impl RequestFrame {
         let mut peek = body.clone();
         let number = peek.i16("RequestApiKey")?;
         let version = peek.i16("RequestApiVersion")?;
-        let key = ApiKey::from_key(number).ok_or(FrameError::UnknownApiKey(number))?;
+        let key = ApiKeys::from_key(number).ok_or(FrameError::UnknownApiKey(number))?;
         body.limit_items(HEADER_TAGS_MAX);
         let header = RequestHeader::decode(&mut body, key.request_header_version(version))?;
         body.limit_items(usize::MAX);
@@ -56,8 +58,8 @@ impl RequestFrame {
     ///
     /// # Errors
     /// The version does not exist, or the body is malformed.
-    pub fn decode<R: Request>(mut self) -> Result<R, DecodeError> {
-        debug_assert_eq!(R::KEY, self.key);
+    pub fn decode<R: ApiRequest>(mut self) -> Result<R, DecodeError> {
+        debug_assert_eq!(R::API, self.key);
         R::decode(&mut self.body, self.version)
     }
 }
@@ -66,8 +68,8 @@ impl RequestFrame {
 ///
 /// # Errors
 /// The body has no form in this version.
-pub fn encode_response<M: Message>(
-    key: ApiKey,
+pub fn response_frame<M: Message>(
+    key: ApiKeys,
     version: i16,
     correlation_id: i32,
     body: &M,
@@ -83,21 +85,21 @@ pub fn encode_response<M: Message>(
 ///
 /// # Errors
 /// The body has no form in this version.
-pub fn encode_request<R: Request>(
+pub fn encode_request<R: ApiRequest>(
     version: i16,
     correlation_id: i32,
     client_id: Option<&ByteString>,
     body: &R,
 ) -> Result<Encoded, EncodeError> {
     let header = RequestHeader {
-        request_api_key: R::KEY.key(),
+        request_api_key: R::API.key(),
         request_api_version: version,
         correlation_id,
         client_id: client_id.cloned(),
         ..RequestHeader::default()
     };
     Encoder::run_framed(&|e| {
-        header.encode(e, R::KEY.request_header_version(version))?;
+        header.encode(e, R::API.request_header_version(version))?;
         body.encode(e, version)
     })
 }
@@ -106,11 +108,11 @@ pub fn encode_request<R: Request>(
 ///
 /// # Errors
 /// Header or body are malformed.
-pub fn decode_response<R: Request>(
+pub fn decode_response<R: ApiRequest>(
     frame: Bytes,
     version: i16,
 ) -> Result<(i32, R::Response), DecodeError> {
     let mut d = Decoder::new(frame);
-    let header = ResponseHeader::decode(&mut d, R::KEY.response_header_version(version))?;
+    let header = ResponseHeader::decode(&mut d, R::API.response_header_version(version))?;
     Ok((header.correlation_id, R::Response::decode(&mut d, version)?))
 }

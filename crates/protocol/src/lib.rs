@@ -6,7 +6,7 @@
 //! - [`codec`]: the traits and functions that turn messages into bytes and back.
 //! - [`frame`]: requests and responses with their headers.
 //! - [`log_record`]: records of the internal logs in their envelopes.
-//! - [`ApiKey`], [`ErrorCode`].
+//! - [`ApiKeys`] and [`Errors`]; [`ApiKey`] and [`ErrorCode`] are the parts of them that Kafka 4.4 has.
 
 mod api_key;
 #[doc(hidden)]
@@ -25,10 +25,13 @@ pub mod private_tags;
 pub mod records;
 mod uuid;
 
-pub use api_key::ApiKey;
+pub use api_key::ApiKeys;
 pub use bytestring::ByteString;
 pub use codec::Records;
-pub use error_code::ErrorCode;
+pub use compat::ApiKey;
+pub use error_code::{ErrorCode, Errors};
+#[doc(hidden)]
+pub use log_record::MetadataMessage;
 pub use log_record::MetadataRecord;
 pub use records::{crc32c, crc32c_append, crc32c_combine};
 pub use uuid::{InvalidUuid, Uuid};

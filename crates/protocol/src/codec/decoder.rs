@@ -400,7 +400,7 @@ impl Decoder {
         Ok(())
     }
 
-    fn charge(&mut self, needed: usize, field: &'static str) -> Result<(), DecodeError> {
+    pub(crate) fn charge(&mut self, needed: usize, field: &'static str) -> Result<(), DecodeError> {
         match self.memory.checked_sub(needed) {
             Some(left) => {
                 self.memory = left;

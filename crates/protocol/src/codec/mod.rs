@@ -20,7 +20,8 @@ pub use error::{DecodeError, DecodeErrorKind, EncodeError, EncodeErrorKind, MAX_
 pub use inspect::{Inspect, Inspector};
 pub use types::{Encoded, Records, Splice, UnknownTaggedField, UnknownTaggedFields};
 
-use crate::ApiKey;
+use crate::ApiKeys;
+pub use crate::compat::Request;
 
 /// A top-level message: a request, response, header, log record or file structure.
 pub trait Message: Element + Debug + Clone + PartialEq + Default {
@@ -67,11 +68,11 @@ pub trait Message: Element + Debug + Clone + PartialEq + Default {
     }
 }
 
-/// A request: knows its API and its answer.
-pub trait Request: Message {
+/// The request of an API.
+pub trait ApiRequest: Message {
     /// The API.
-    const KEY: ApiKey;
-    /// What answers it, in the same version.
+    const API: ApiKeys;
+    /// The response, which has the request's version.
     type Response: Message;
 }
 

@@ -1,6 +1,10 @@
 //! Values on the wire that are no plain integers, strings or bytes.
 
+use std::fmt;
+
 use bytes::Bytes;
+
+use crate::messages::LaterFields;
 
 /// The `records` of a message: record batches, opaque here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,15 +87,29 @@ impl Encoded {
     }
 }
 
-/// Tagged fields that this version does not know (KIP-482), kept as they came. One word if empty.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct UnknownTaggedFields(
+/// Tagged fields that this version does not know (KIP-482), kept as they came.
+///
+/// The value also holds the fields that its struct has gained since its release, so replacing it resets those.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct UnknownTaggedFields {
     #[expect(
         clippy::box_collection,
         reason = "one word in each of hundreds of structs, almost always empty"
     )]
-    Option<Box<Vec<UnknownTaggedField>>>,
-);
+    unknown: Option<Box<Vec<UnknownTaggedField>>>,
+    pub(crate) later: LaterFields,
+}
+
+impl fmt::Debug for UnknownTaggedFields {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut tuple = f.debug_tuple("UnknownTaggedFields");
+        tuple.field(&self.unknown);
+        if !self.later.is_default() {
+            tuple.field(&self.later);
+        }
+        tuple.finish()
+    }
+}
 
 /// One field of [`UnknownTaggedFields`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,7 +124,7 @@ impl UnknownTaggedFields {
     /// The fields, in the order in which they came.
     #[must_use]
     pub fn as_slice(&self) -> &[UnknownTaggedField] {
-        self.0.as_ref().map_or(&[], |fields| fields.as_slice())
+        self.unknown.as_ref().map_or(&[], |fields| fields.as_slice())
     }
 
     /// Whether there are none.
@@ -115,9 +133,14 @@ impl UnknownTaggedFields {
         self.as_slice().is_empty()
     }
 
+    /// Removes the unknown fields, and keeps the struct's later fields.
+    pub fn clear(&mut self) {
+        self.unknown = None;
+    }
+
     /// Adds a field.
     pub fn push(&mut self, field: UnknownTaggedField) {
-        let fields = self.0.get_or_insert_default();
+        let fields = self.unknown.get_or_insert_default();
         if fields.len() == fields.capacity() {
             // From one upwards: most structs that have any have one.
             fields.reserve_exact(fields.len().max(1));
