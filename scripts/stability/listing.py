@@ -67,7 +67,7 @@ def violations(released: Listing, current: Surface) -> list[str]:
             if fact.startswith(REQUIRES):
                 found.append(f"{subject}: now {fact}; give it a default")
             elif EXHAUSTIVE in promised and fact.startswith(("variant ", "field ")):
-                found.append(f"{subject}: an exhaustive type gained `{fact}`")
+                found.append(f"{subject}: an exhaustive type gained `{fact}`; see docs/internals/extending.md")
     found += [f"{subject}: must be #[non_exhaustive], or #[doc(hidden)] if only sibling crates use it"
               for subject, facts in current.visible.items() if EXHAUSTIVE in facts - released.get(subject, set())]
     return sorted(found)

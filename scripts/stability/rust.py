@@ -4,6 +4,7 @@ A type or trait is listed once, under a released path if it has one, and its oth
 behind a re-export, even into another crate, changes no fact.
 """
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
@@ -47,7 +48,7 @@ def foreign_name(path: tuple[str, ...]) -> str:
 
 class Workspace:
     def __init__(self, crates: list[Any], released: Listing) -> None:
-        self.crates, self.released, self.surface = crates, released, Surface()
+        self.released, self.surface = released, Surface()
         self.items = {key: Item(crate, item) for crate in crates for item in crate["index"].values()
                       if item["crate_id"] == 0 and (key := definition(crate, item["id"]))}
         # Whether each public path of an item is hidden.
@@ -61,6 +62,9 @@ class Workspace:
             if item.kind in TYPES and (item not in self.paths or path in released):
                 self.paths.setdefault(item, {})[path] = True
         self.names = {item: self.listed_path(item) for item in self.paths}
+        self.impls = [Item(crate, json) for crate in crates for json in crate["index"].values()
+                      if "impl" in json["inner"] and json["crate_id"] == 0 and not json["inner"]["impl"]["blanket_impl"]]
+        self.narrower = dict(filter(None, map(self.implied_trait, self.impls)))
 
     def resolve(self, crate: Any, item_id: int) -> Item | None:
         """Finds a workspace item. An alias is as good as a re-export only for a struct without a constructor function."""
@@ -127,7 +131,7 @@ class Workspace:
             for path, hidden in paths.items():
                 module, _, name = path.rpartition("::")
                 if not is_named:
-                    self.surface.add(module, *self.formatter(item.crate).declaration(name, item.json), hidden=hidden)
+                    self.add_declaration(module, self.formatter(item.crate).declaration(name, item.json), hidden)
                 elif path != self.names[item]:
                     self.surface.add(module, f"use {name} = {self.names[item]}", hidden=hidden)
                 elif item.kind == "type_alias":
@@ -135,10 +139,8 @@ class Workspace:
                 else:
                     for fact, is_hidden in self.trait_facts(item) if item.kind == "trait" else self.type_facts(item):
                         self.surface.add(path, fact, hidden=is_hidden or self.is_hidden(item))
-        for crate in self.crates:
-            for json in crate["index"].values():
-                if "impl" in json["inner"] and json["crate_id"] == 0 and not json["inner"]["impl"]["blanket_impl"]:
-                    self.add_impl(Item(crate, json))
+        for block in self.impls:
+            self.add_impl(block)
         return self.surface
 
     def trait_facts(self, item: Item) -> Iterator[tuple[str, bool]]:
@@ -196,8 +198,25 @@ class Workspace:
             self.surface.add(subject, f"impl {formatter.path(trait)}{scope}{''.join(types)}", hidden=hidden)
             return
         for member in members:
-            facts = (fact + scope for fact in formatter.declaration(member.name, member.json))
-            self.surface.add(subject, *facts, hidden=hidden or member.is_hidden)
+            facts = [fact + scope for fact in formatter.declaration(member.name, member.json)]
+            self.add_declaration(subject, facts, hidden or member.is_hidden)
+
+    def implied_trait(self, block: Item) -> tuple[str, str] | None:
+        """Returns `Wide` and `Narrow` for an `impl<T: Narrow> Wide for T` that forwards its associated types."""
+        inner, formatter = block.inner, self.formatter(block.crate)
+        if not (parameter := inner["for"].get("generic")):
+            return None
+        bound = re.fullmatch(rf" where {parameter}: ([\w:]+)", formatter.generics(inner["generics"])[1])
+        types = (member for member in block.children(inner["items"]) if member.kind == "assoc_type")
+        forwards = all(formatter.type(member.inner["type"]) == f"{parameter}::{member.name}" for member in types)
+        return (formatter.path(inner["trait"]), bound[1]) if bound and forwards else None
+
+    def add_declaration(self, subject: str, facts: list[str], hidden: bool) -> None:
+        """Adds an item outside a trait. If its only bound is `Wide`, it also keeps a promise with the bound `Narrow`."""
+        self.surface.add(subject, *facts, hidden=hidden)
+        for fact in facts:
+            if (match := re.fullmatch(r"(.* where \w+: )([\w:]+)", fact)) and match[2] in self.narrower:
+                self.surface.add(subject, match[1] + self.narrower[match[2]], hidden=True)
 
 
 def fields_of(item: Item) -> tuple[str, list[Item], bool]:

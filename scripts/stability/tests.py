@@ -8,12 +8,21 @@ from unittest.mock import patch
 
 from . import cargo, listing, node, rust, source
 
+TRAITS = "pub trait Narrow { type A; } pub trait Wide { type A; }"
+IMPLIED = TRAITS + "impl<T: Narrow> Wide for T { type A = T::A; }"
+NARROW, WIDE = "fn f<T: Narrow>(_: T::A) {}", "fn f<T: Wide>(_: T::A) {}"
+
 # Each case is a module before and after a change, and a part of the expected error, or None if the change is compatible.
 RUST = {
     "removed": ("pub struct A;", "", "A: removed"),
     "reexport_removed": ("pub struct A; pub use A as B;", "pub struct A;", "use B"),
     "parameter": ("pub fn f(_: u8) {}", "pub fn f(_: u16) {}", "fn f(u8)"),
     "bound": ("pub fn f<T>(_: T) {}", "pub fn f<T: Send>(_: T) {}", "fn f<T>(T)"),
+    "wider_bound": (f"{TRAITS} pub {NARROW}", f"{IMPLIED} pub {WIDE}", None),
+    "narrower_bound": (f"{IMPLIED} pub {WIDE}", f"{IMPLIED} pub {NARROW}", "fn f<T>"),
+    "unrelated_bound": (f"{TRAITS} pub {NARROW}", f"{TRAITS} pub {WIDE}", "fn f<T>"),
+    "other_associated_type": (f"{TRAITS} pub {NARROW}", f"{IMPLIED.replace('T::A', 'u8')} pub {WIDE}", "fn f<T>"),
+    "wider_bound_in_trait": (f"{TRAITS} pub trait B {{ {NARROW} }}", f"{IMPLIED} pub trait B {{ {WIDE} }}", "fn f<T>"),
     "not_const": ("pub const fn f() {}", "pub fn f() {}", "const fn f"),
     "receiver": ("pub struct A; impl A { pub fn f(&self) {} }", "pub struct A; impl A { pub fn f(&mut self) {} }", "fn f(&self)"),
     "field_type": ("pub struct A { pub a: u8 }", "pub struct A { pub a: Box<u8> }", "field a: u8"),
