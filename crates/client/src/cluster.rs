@@ -8,7 +8,7 @@ use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::messages::{
@@ -193,12 +193,12 @@ impl Cluster {
     }
 
     /// Sends a request that any broker can serve.
-    pub async fn call_any<R: Request>(&mut self, request: &R) -> Outcome<R::Response> {
+    pub async fn call_any<R: ApiRequest>(&mut self, request: &R) -> Outcome<R::Response> {
         self.call_any_max(request, i16::MAX).await
     }
 
     /// Sends a request that any broker can serve, at version `max` or lower. Fails over to the other brokers.
-    pub async fn call_any_max<R: Request>(
+    pub async fn call_any_max<R: ApiRequest>(
         &mut self,
         request: &R,
         max: i16,
@@ -226,7 +226,7 @@ impl Cluster {
 
     /// Sends a request to the controller. In KRaft, the metadata names a random broker instead, which may be frozen,
     /// so the bootstrap broker forwards the request.
-    pub async fn call_controller<R: Request>(
+    pub async fn call_controller<R: ApiRequest>(
         &mut self,
         request: &R,
         max: i16,
@@ -243,7 +243,7 @@ impl Cluster {
     }
 
     /// Sends a request to one broker, at version `max` or lower.
-    pub async fn call_broker<R: Request>(
+    pub async fn call_broker<R: ApiRequest>(
         &mut self,
         id: i32,
         request: &R,
@@ -254,12 +254,12 @@ impl Cluster {
     }
 
     /// Whether the bootstrap broker supports the API of `R`.
-    pub async fn supports<R: Request>(&mut self) -> bool {
+    pub async fn supports<R: ApiRequest>(&mut self) -> bool {
         self.connection_version::<R>().await.is_ok()
     }
 
     /// The version of `R` that is negotiated with the bootstrap broker.
-    pub async fn connection_version<R: Request>(&mut self) -> Outcome<i16> {
+    pub async fn connection_version<R: ApiRequest>(&mut self) -> Outcome<i16> {
         if let Some(cached) = self.connections.get(&self.bootstrap) {
             return cached.version::<R>(i16::MAX);
         }
@@ -506,7 +506,7 @@ impl Cluster {
 
     /// Sends a request to every broker. After a retriable failure, it looks the brokers up and asks all again,
     /// because the others take over from one that has failed.
-    pub(crate) async fn call_all<R: Request>(
+    pub(crate) async fn call_all<R: ApiRequest>(
         &mut self,
         request: &R,
         what: &str,
@@ -539,7 +539,7 @@ impl Cluster {
 
     /// Sends a request to a coordinator. If the coordinator is unreachable, or `error_code` extracts a
     /// retriable error from the response, repeats the lookup and the request until the deadline.
-    pub async fn call_coordinator<R: Request>(
+    pub async fn call_coordinator<R: ApiRequest>(
         &mut self,
         kind: Coordinator,
         key: &str,

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_net::client::{Client, ClientOptions};
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages::ApiVersionsRequest;
-use ottla_protocol::{ApiKey, ByteString};
+use ottla_protocol::{ApiKeys, ByteString};
 
 use crate::auth::access::Access;
 use crate::auth::sasl::authenticate;
@@ -102,7 +102,7 @@ impl Connection {
         let mut connection = Self {
             link,
             address: address.clone(),
-            versions: BTreeMap::from([(ApiVersionsRequest::KEY.key(), (0, 0))]),
+            versions: BTreeMap::from([(ApiVersionsRequest::API.key(), (0, 0))]),
             next_id: 0,
             client_id: access.client_id.as_deref().unwrap_or(CLIENT_ID).into(),
             access: Arc::clone(access),
@@ -155,11 +155,11 @@ impl Connection {
     }
 
     /// The highest version of `R`, up to `max`, that both sides support.
-    pub fn version<R: Request>(&self, max: i16) -> Outcome<i16> {
-        self.version_of(R::KEY, max)
+    pub fn version<R: ApiRequest>(&self, max: i16) -> Outcome<i16> {
+        self.version_of(R::API, max)
     }
 
-    fn version_of(&self, key: ApiKey, max: i16) -> Outcome<i16> {
+    fn version_of(&self, key: ApiKeys, max: i16) -> Outcome<i16> {
         let ours = key.stable_versions();
         let none = || {
             Failure::Failed(format!(
@@ -183,33 +183,33 @@ impl Connection {
     }
 
     /// Whether the broker supports any usable version of `R`.
-    pub fn supports<R: Request>(&self) -> bool {
+    pub fn supports<R: ApiRequest>(&self) -> bool {
         self.version::<R>(i16::MAX).is_ok()
     }
 
     /// Sends a request and waits for its response.
-    pub async fn call<R: Request>(&mut self, request: &R, max: i16) -> Outcome<R::Response> {
+    pub async fn call<R: ApiRequest>(&mut self, request: &R, max: i16) -> Outcome<R::Response> {
         let (sent, frame) = self.encode(request, max)?;
         let response = self.exchange(&frame).await?;
         self.decode::<R>(sent, response)
     }
 
     /// Sends a request without waiting. Responses arrive in request order.
-    pub async fn send<R: Request>(&mut self, request: &R, max: i16) -> Outcome<InFlight> {
+    pub async fn send<R: ApiRequest>(&mut self, request: &R, max: i16) -> Outcome<InFlight> {
         let (sent, frame) = self.encode(request, max)?;
         self.send_frame(&frame).await?;
         Ok(sent)
     }
 
     /// Sends a request that has no response: Produce with `acks=0`.
-    pub(crate) async fn send_one_way<R: Request>(&mut self, request: &R, max: i16) -> Outcome {
+    pub(crate) async fn send_one_way<R: ApiRequest>(&mut self, request: &R, max: i16) -> Outcome {
         self.send(request, max).await?;
         self.in_flight_count -= 1;
         Ok(())
     }
 
     /// Reads the response to the oldest in-flight request.
-    pub async fn receive<R: Request>(&mut self, sent: InFlight) -> Outcome<R::Response> {
+    pub async fn receive<R: ApiRequest>(&mut self, sent: InFlight) -> Outcome<R::Response> {
         let response = self.receive_frame().await?;
         self.decode::<R>(sent, response)
     }
@@ -221,7 +221,7 @@ impl Connection {
     }
 
     /// Encodes a request without the size prefix, which the socket client adds.
-    fn encode<R: Request>(&mut self, request: &R, max: i16) -> Outcome<(InFlight, Bytes)> {
+    fn encode<R: ApiRequest>(&mut self, request: &R, max: i16) -> Outcome<(InFlight, Bytes)> {
         let version = self.version::<R>(max)?;
         let id = self.next_id;
         self.next_id = self.next_id.wrapping_add(1);
@@ -231,17 +231,17 @@ impl Connection {
         Ok((InFlight { version, id }, encoded.bytes.slice_ref(frame)))
     }
 
-    fn decode<R: Request>(&self, sent: InFlight, frame: Bytes) -> Outcome<R::Response> {
+    fn decode<R: ApiRequest>(&self, sent: InFlight, frame: Bytes) -> Outcome<R::Response> {
         let (id, response) = decode_response::<R>(frame, sent.version)
-            .map_err(|error| self.invalid_response(R::KEY, &error))?;
+            .map_err(|error| self.invalid_response(R::API, &error))?;
         if id != sent.id {
             let why = format_args!("received correlation id {id}, expected {}", sent.id);
-            return Err(self.invalid_response(R::KEY, &why));
+            return Err(self.invalid_response(R::API, &why));
         }
         Ok(response)
     }
 
-    fn invalid_response(&self, key: ApiKey, why: &dyn fmt::Display) -> Failure {
+    fn invalid_response(&self, key: ApiKeys, why: &dyn fmt::Display) -> Failure {
         let address = &self.address;
         Failure::Failed(format!(
             "invalid {key} response from {address}: {why}; check that it is a Kafka broker"

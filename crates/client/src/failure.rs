@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 
 use ottla_net::client::ClientError;
-use ottla_protocol::ErrorCode;
+use ottla_protocol::{ErrorCode, Errors};
 
 use crate::auth::tls;
 #[allow(deprecated, reason = "a released name")]
@@ -76,7 +76,7 @@ impl ApiError {
 
     /// The broker's error message or, without one, the name of the error code.
     pub fn message_with_fallback(&self) -> String {
-        match (&self.message, self.error_code()) {
+        match (&self.message, Errors::from_code(self.code)) {
             (Some(message), _) if !message.is_empty() => message.clone(),
             (_, Some(code)) => code.name().to_owned(),
             (_, None) => format!("error {}", self.code),

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_protocol::codec::{Message, Request, decode_prefix, encode_to_bytes};
+use ottla_protocol::codec::{Message, ApiRequest, decode_prefix, encode_to_bytes};
 use ottla_protocol::messages::consumer_protocol_assignment::TopicPartition as AssignedTopic;
 use ottla_protocol::messages::consumer_protocol_subscription::TopicPartition as OwnedTopic;
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -17,7 +17,7 @@ use ottla_protocol::messages::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, HeartbeatRequest, JoinGroupRequest,
     JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
 };
-use ottla_protocol::{ApiKey, ByteString, ErrorCode};
+use ottla_protocol::{ApiKeys, ByteString, ErrorCode};
 
 pub use self::assignor::Assignor;
 use self::assignor::{PartitionCounts, Subscriber};
@@ -330,7 +330,7 @@ impl Member {
         self.call(cluster, &request, 4).await.map(|_| ())
     }
 
-    async fn call<R: Request>(
+    async fn call<R: ApiRequest>(
         &mut self,
         cluster: &mut Cluster,
         request: &R,
@@ -350,9 +350,9 @@ impl Member {
             target.open(&address, limit).await?
         };
         // JoinGroup waits for the other members, and SyncGroup for the group's leader.
-        let limit = match R::KEY {
-            ApiKey::JoinGroup => None,
-            ApiKey::SyncGroup => Some(cluster.target.timeout),
+        let limit = match R::API {
+            ApiKeys::JoinGroup => None,
+            ApiKeys::SyncGroup => Some(cluster.target.timeout),
             _ => limit,
         };
         let address = connection.address.clone();

@@ -124,29 +124,33 @@ impl Sender<'_> {
 }
 
 /// The error code and message of a rejected heartbeat.
-pub(crate) struct Rejection(pub(crate) ErrorCode, pub(crate) String);
+pub(crate) struct Rejection(pub(crate) Errors, pub(crate) String);
 
 impl Rejection {
+    pub(crate) fn new(error: impl Into<Errors>, message: String) -> Self {
+        Self(error.into(), message)
+    }
+
     pub(crate) fn invalid(message: &str) -> Self {
-        Self(ErrorCode::InvalidRequest, message.to_owned())
+        Self::new(ErrorCode::InvalidRequest, message.to_owned())
     }
 
     pub(crate) fn group_not_found(id: &str) -> Self {
-        Self(ErrorCode::GroupIdNotFound, format!("Group {id} not found."))
+        Self::new(ErrorCode::GroupIdNotFound, format!("Group {id} not found."))
     }
 
     fn unknown_member(group: &str, id: &str) -> Self {
-        Self(ErrorCode::UnknownMemberId, format!("Member {id} is not a member of group {group}."))
+        Self::new(ErrorCode::UnknownMemberId, format!("Member {id} is not a member of group {group}."))
     }
 
     pub(crate) fn group_limit() -> Self {
         let message = "The coordinator has reached its group limit.";
-        Self(ErrorCode::CoordinatorNotAvailable, message.to_owned())
+        Self::new(ErrorCode::CoordinatorNotAvailable, message.to_owned())
     }
 
     fn group_full(size_max: usize) -> Self {
         let message = format!("The group has reached its maximum size of {size_max} members.");
-        Self(ErrorCode::GroupMaxSizeReached, message)
+        Self::new(ErrorCode::GroupMaxSizeReached, message)
     }
 }
 
@@ -226,7 +230,7 @@ pub(crate) trait Membership {
         let Some(instance) = instance_id else { return Ok(()) };
         let Some(owner) = self.static_member(instance) else {
             let message = format!("Instance id {instance} is unknown.");
-            return Err(Rejection(ErrorCode::UnknownMemberId, message));
+            return Err(Rejection::new(ErrorCode::UnknownMemberId, message));
         };
         if owner == member_id {
             return Ok(());
@@ -234,7 +238,7 @@ pub(crate) trait Membership {
         let message = format!(
             "Static member {member_id} with instance id {instance} was fenced by member {owner}."
         );
-        Err(Rejection(ErrorCode::FencedInstanceId, message))
+        Err(Rejection::new(ErrorCode::FencedInstanceId, message))
     }
 
     /// Checks that the sender is a member of the group, whatever its epoch.
@@ -273,7 +277,7 @@ pub(crate) trait Membership {
                      member must {}.",
                     Self::FENCED_ADVICE
                 );
-                return Err(Rejection(ErrorCode::FencedMemberEpoch, message));
+                return Err(Rejection::new(ErrorCode::FencedMemberEpoch, message));
             }
         } else if let Some(instance) = instance_id
             && let Some(owner) = self.static_member(instance)
@@ -288,7 +292,7 @@ pub(crate) trait Membership {
                 "Static member {member_id} with instance id {instance} cannot join the group \
                  because the instance id is owned by member {owner}."
             );
-            return Err(Rejection(ErrorCode::UnreleasedInstanceId, message));
+            return Err(Rejection::new(ErrorCode::UnreleasedInstanceId, message));
         }
         Ok(self.members().get_key_value(member_id).map(|(id, _)| id))
     }

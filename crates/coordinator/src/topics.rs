@@ -30,7 +30,7 @@ impl Topics {
                 return;
             }
             Some(before) if !self.hashes().is_empty() => {
-                for id in image.difference(&before).topics {
+                for id in image.delta_from(&before).topics {
                     self.hashes().remove(&id);
                 }
             }

@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use ottla_broker::request::api::TABLE;
-use ottla_protocol::codec::{Message, Request, encode_to_bytes};
+use ottla_broker::request::api::APIS;
+use ottla_protocol::codec::{Message, ApiRequest, encode_to_bytes};
 use ottla_protocol::messages::*;
-use ottla_protocol::{ApiKey, ByteString, Records};
+use ottla_protocol::{ApiKeys, ByteString, Records};
 use ottla_testkit::MemDisk;
 
 use crate::batches::samples;
@@ -67,7 +67,7 @@ struct Session {
 
 #[derive(Debug)]
 struct Asked {
-    api: Option<ApiKey>,
+    api: Option<ApiKeys>,
     version: i16,
     correlation_id: i32,
     may_be_silent: bool,
@@ -103,12 +103,12 @@ impl Session {
             bytes.copy_from_slice(&correlation_id.to_be_bytes());
         }
         let number = |at: usize| frame.get(at..at + 2).map(|b| i16::from_be_bytes([b[0], b[1]]));
-        let api = number(0).and_then(ApiKey::from_key);
+        let api = number(0).and_then(ApiKeys::from_key);
         self.waiting.push_back(Asked {
             api,
             version: number(2).unwrap_or(0),
             correlation_id,
-            may_be_silent: api == Some(ApiKey::Produce),
+            may_be_silent: api == Some(ApiKeys::Produce),
         });
         self.client.send(node, frame.into());
     }
@@ -135,7 +135,7 @@ impl Session {
         };
         let api = asked.api.expect("an unknown API is not answered");
         let supported =
-            TABLE.iter().any(|row| row.key == api && row.versions.contains(&asked.version));
+            APIS.iter().any(|row| row.api == api && row.versions.contains(&asked.version));
         let version = if supported { asked.version } else { 0 };
         let header = if api.response_header_version(version) == 0 { 4 } else { 5 };
         let codec = codec_of(&format!("{}Response", api.name()));
@@ -146,29 +146,29 @@ impl Session {
 
 /// A request of the table's row `api`.
 fn frame(api: u8, version: u8, body: &[u8]) -> Vec<u8> {
-    let row = &TABLE[usize::from(api) % TABLE.len()];
+    let row = &APIS[usize::from(api) % APIS.len()];
     // One version beyond the supported ones on either side is refused.
     let span = (row.versions.end() - row.versions.start()) as u8 + 3;
     let version = row.versions.start() - 1 + i16::from(version % span);
     let header = RequestHeader {
-        request_api_key: row.key.key(),
+        request_api_key: row.api.key(),
         request_api_version: version,
         client_id: Some(ByteString::from_static("fuzz")),
         ..RequestHeader::default()
     };
-    let header = encode_to_bytes(&header, row.key.request_header_version(version));
+    let header = encode_to_bytes(&header, row.api.request_header_version(version));
     [&header.expect("a header")[..], body].concat()
 }
 
 /// The input for a request.
-fn step<R: Request>(version: i16, options: u8, request: &R) -> Vec<u8> {
+fn step<R: ApiRequest>(version: i16, options: u8, request: &R) -> Vec<u8> {
     let body = encode_to_bytes(request, version).expect("a request that fits its version");
-    raw_step(R::KEY, version, options, &body).expect("a served request")
+    raw_step(R::API, version, options, &body).expect("a served request")
 }
 
-fn raw_step(key: ApiKey, version: i16, options: u8, body: &[u8]) -> Option<Vec<u8>> {
-    let index = TABLE.iter().position(|row| row.key == key)?;
-    let row = TABLE.get(index).filter(|row| row.versions.contains(&version))?;
+fn raw_step(key: ApiKeys, version: i16, options: u8, body: &[u8]) -> Option<Vec<u8>> {
+    let index = APIS.iter().position(|row| row.api == key)?;
+    let row = APIS.get(index).filter(|row| row.versions.contains(&version))?;
     let head = [index as u8, (version - row.versions.start() + 1) as u8, options];
     Some([&head[..], &chunk(body)].concat())
 }
@@ -286,7 +286,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         .into_iter()
         .filter_map(|vector| {
             let name = vector.message.strip_suffix("Request")?;
-            let key = ApiKey::all().find(|key| key.name() == name)?;
+            let key = ApiKeys::all().find(|key| key.name() == name)?;
             raw_step(key, vector.version, 0, &vector.bytes)
         })
         .collect();

@@ -86,7 +86,7 @@ fn recovery_report(body: &[u8]) {
 
 fn recovery_history(text: &str) {
     let (history, mut image) = (RecoveryHistory::parse(text), Image::default());
-    image.apply(&history.to_record().record).expect("a config record always applies");
+    image.replay(&history.to_record().record).expect("a config record always applies");
     assert_eq!(RecoveryHistory::read(&image).recoveries.last(), history.recoveries.last());
 }
 

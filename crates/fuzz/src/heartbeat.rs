@@ -30,7 +30,7 @@ pub fn heartbeat(data: &[u8]) {
         request.unknown_tagged_fields.push(UnknownTaggedField { tag, data: data.clone() });
         cluster.run(request);
         cluster.controller.review_silent_brokers(Duration::ZERO, now);
-        for command in cluster.controller.due(now) {
+        for command in cluster.controller.due_commands(now) {
             cluster.run(command);
         }
 

@@ -2,7 +2,7 @@
 //! `BatchBuilder` and `RecordsIterator` with `MetadataRecordSerde`.
 
 use bytes::Bytes;
-use ottla_protocol::MetadataRecord;
+use ottla_protocol::MetadataMessage;
 use ottla_protocol::codec::EncodeError;
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::log_record;
@@ -10,8 +10,9 @@ use ottla_protocol::records::{
     BatchBuilder, BatchOptions, BatchView, BuildError, RecordError, WalkLimits, records,
 };
 
+pub use crate::compat::records::{decode_batch, encode_batches};
 use crate::image::Provenance;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 /// The size limit of a metadata batch, as in Kafka. A batch with a single record may exceed it.
 pub const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -83,8 +84,9 @@ pub enum ReadError {
 /// # Errors
 ///
 /// Fails if a record cannot be encoded in its schema version.
-pub fn encode_batches(
-    records: &[VersionedRecord],
+#[doc(hidden)]
+pub fn write_batches(
+    records: &[VersionedMessage],
     place: BatchPlace,
     bytes_max: usize,
 ) -> Result<Vec<EncodedBatch>, BatchError> {
@@ -125,7 +127,8 @@ fn finish(builder: BatchBuilder) -> Result<EncodedBatch, BatchError> {
 /// # Errors
 ///
 /// Fails if this release cannot decode the batch or a record. Replay must stop at that batch.
-pub fn decode_batch(batch: &BatchView<'_>) -> Result<(Provenance, Vec<MetadataRecord>), ReadError> {
+#[doc(hidden)]
+pub fn read_batch(batch: &BatchView<'_>) -> Result<(Provenance, Vec<MetadataMessage>), ReadError> {
     let header = batch.header();
     let at = Provenance {
         offset: header.last_offset(),
@@ -144,8 +147,8 @@ pub fn decode_batch(batch: &BatchView<'_>) -> Result<(Provenance, Vec<MetadataRe
         let offset = record.offset;
         let value = record.value.ok_or(ReadError::NoValue(offset))?;
         let value = Bytes::copy_from_slice(&value);
-        let (record, _) =
-            MetadataRecord::decode(value).map_err(|source| ReadError::Record { offset, source })?;
+        let (record, _) = MetadataMessage::decode(value)
+            .map_err(|source| ReadError::Record { offset, source })?;
         decoded.push(record);
     }
     Ok((at, decoded))

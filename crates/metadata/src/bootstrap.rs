@@ -3,12 +3,13 @@
 
 use ottla_protocol::messages as m;
 
+pub use crate::compat::records::{abort_record, activation_records, format_records};
 use crate::features::{
-    ELR_VERSION, FEATURES, Feature, KRAFT_VERSION, METADATA_VERSION, MetadataVersion,
+    ELR_VERSION, Feature, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SUPPORTED_FEATURES,
 };
 use crate::image::ConfigResource;
 use crate::image::convert::text;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 /// The name of the metadata transaction that holds the bootstrap records.
 const TRANSACTION: &str = "Bootstrap records";
@@ -19,14 +20,17 @@ const TRANSACTION: &str = "Bootstrap records";
 /// metadata.version comes first, and the other features follow in name order. Features at level 0
 /// are omitted. kraft.version is also omitted, because a control record stores it.
 #[must_use]
-pub fn format_records(levels: &[(&str, i16)]) -> Vec<VersionedRecord> {
+#[doc(hidden)]
+pub fn feature_records(levels: &[(&str, i16)]) -> Vec<VersionedMessage> {
     let level_of = |feature: &Feature| {
         let given = levels.iter().find(|(name, _)| *name == feature.name);
         given.map_or(feature.max, |(_, level)| *level)
     };
     let first = |feature: &&Feature| feature.name == METADATA_VERSION;
-    let others = FEATURES.iter().filter(|feature| !first(feature) && feature.name != KRAFT_VERSION);
-    let ordered = FEATURES.iter().filter(first).chain(others);
+    let others = SUPPORTED_FEATURES
+        .iter()
+        .filter(|feature| !first(feature) && feature.name != KRAFT_VERSION);
+    let ordered = SUPPORTED_FEATURES.iter().filter(first).chain(others);
     ordered
         .map(|feature| (feature.name, level_of(feature)))
         .filter(|(_, level)| *level > 0)
@@ -40,11 +44,12 @@ pub fn format_records(levels: &[(&str, i16)]) -> Vec<VersionedRecord> {
 /// If ELR is enabled, an extra record makes the static `min_insync_replicas` the cluster-wide
 /// default, so that all nodes use the same value.
 #[must_use]
-pub fn activation_records(
-    bootstrap: &[VersionedRecord],
+#[doc(hidden)]
+pub fn initial_records(
+    bootstrap: &[VersionedMessage],
     min_insync_replicas: i32,
-) -> Vec<VersionedRecord> {
-    use ottla_protocol::MetadataRecord::FeatureLevel;
+) -> Vec<VersionedMessage> {
+    use ottla_protocol::MetadataMessage::FeatureLevel;
     let level_of = |name: &str| {
         bootstrap.iter().find_map(|record| match &record.record {
             FeatureLevel(feature) if *feature.name == *name => Some(feature.feature_level),
@@ -56,28 +61,29 @@ pub fn activation_records(
     if level_of(ELR_VERSION).is_some_and(|level| level > 0) {
         let value = min_insync_replicas.to_string();
         let default = ConfigResource::default_broker();
-        records.push(default.to_record("min.insync.replicas", Some(&value)));
+        records.push(default.config_record("min.insync.replicas", Some(&value)));
     }
     if version.has_transactions() {
         let begin =
             m::BeginTransactionRecord { name: Some(text(TRANSACTION)), ..Default::default() };
-        records.insert(0, VersionedRecord::v0(begin));
-        records.push(VersionedRecord::v0(m::EndTransactionRecord::default()));
+        records.insert(0, VersionedMessage::v0(begin));
+        records.push(VersionedMessage::v0(m::EndTransactionRecord::default()));
     }
     records
 }
 
 /// Builds the record that aborts the open metadata transaction.
 #[must_use]
-pub fn abort_record(reason: &str) -> VersionedRecord {
-    VersionedRecord::v0(m::AbortTransactionRecord {
+#[doc(hidden)]
+pub fn abort_transaction(reason: &str) -> VersionedMessage {
+    VersionedMessage::v0(m::AbortTransactionRecord {
         reason: Some(text(reason)),
         ..Default::default()
     })
 }
 
-fn level((name, feature_level): (&str, i16)) -> VersionedRecord {
-    VersionedRecord::v0(m::FeatureLevelRecord {
+fn level((name, feature_level): (&str, i16)) -> VersionedMessage {
+    VersionedMessage::v0(m::FeatureLevelRecord {
         name: text(name),
         feature_level,
         ..Default::default()

@@ -3,19 +3,19 @@
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::{DecodeError, EncodeError, Request};
+use ottla_protocol::codec::{ApiRequest, DecodeError, EncodeError};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::{Now, Offset};
 use ottla_protocol::messages as m;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
+use ottla_protocol::{ErrorCode, Errors};
 
 use crate::ConfigResource;
 use crate::features::MetadataVersion;
 use crate::random::Random;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 /// The context in which a controller command runs, such as the current time and the client's
 /// identity.
@@ -53,7 +53,7 @@ pub trait MutationQuota {
 #[error("the controller mutation quota is exceeded: retry after the throttle time")]
 pub struct QuotaExceeded;
 
-impl From<QuotaExceeded> for ApiError {
+impl From<QuotaExceeded> for CommandError {
     fn from(error: QuotaExceeded) -> Self {
         Self::new(ErrorCode::ThrottlingQuotaExceeded, error.to_string())
     }
@@ -61,29 +61,24 @@ impl From<QuotaExceeded> for ApiError {
 
 /// The error for one item of a request, such as a topic or a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ApiError {
-    /// The Kafka error code.
-    pub code: ErrorCode,
+pub(crate) struct CommandError {
+    pub(crate) code: Errors,
     /// The error message, for responses that have such a field.
-    pub message: Option<String>,
+    pub(crate) message: Option<String>,
 }
 
-impl ApiError {
-    /// Creates an error with a message.
-    #[must_use]
-    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: Some(message.into()) }
+impl CommandError {
+    pub(crate) fn new(code: impl Into<Errors>, message: impl Into<String>) -> Self {
+        Self { code: code.into(), message: Some(message.into()) }
     }
 
     /// Creates an error without a message.
-    #[must_use]
-    pub const fn code(code: ErrorCode) -> Self {
-        Self { code, message: None }
+    pub(crate) fn code(code: impl Into<Errors>) -> Self {
+        Self { code: code.into(), message: None }
     }
 
     /// Returns the error message in the string type that responses use.
-    #[must_use]
-    pub fn text(&self) -> Option<ByteString> {
+    pub(crate) fn text(&self) -> Option<ByteString> {
         self.message.clone().map(ByteString::from)
     }
 }
@@ -99,42 +94,42 @@ pub enum ControllerError {
 
 /// The records and the response that a command produces.
 ///
-/// The caller appends the records and immediately passes them to [`crate::Controller::replay`]. It
+/// The caller appends the records and immediately passes them to [`crate::Controller::replay_batch`]. It
 /// sends the response when the last record is committed. If there are no records, it waits until
 /// all earlier appends are committed, so that no response exposes uncommitted state.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Outcome {
+pub struct ControllerResult {
     /// The records to append, in order.
-    pub records: Vec<VersionedRecord>,
+    pub records: Vec<VersionedMessage>,
     /// Whether the records must be applied atomically. If such records do not fit in one batch,
     /// they need a metadata transaction.
     pub atomic: bool,
     /// The response to send once the command's records are committed.
-    pub response: Response,
+    pub response: ControllerResponse,
 }
 
 /// A command, encoded as a request to a controller on another node.
 #[derive(Debug, Clone)]
-pub struct OutgoingCommand {
+pub struct EncodedCommand {
     /// The encoded request, including its size prefix.
     pub frame: Bytes,
     /// The API version of the request.
     pub version: i16,
     /// Decodes the response frame, without its size prefix.
-    pub decode: fn(Bytes, i16) -> Result<Response, DecodeError>,
+    pub decode: fn(Bytes, i16) -> Result<ControllerResponse, DecodeError>,
 }
 
-fn outgoing<R: Request>(
+pub(crate) fn outgoing<R: ApiRequest>(
     request: &R,
     (client_id, level): (&ByteString, MetadataVersion),
-) -> Result<OutgoingCommand, EncodeError>
+) -> Result<EncodedCommand, EncodeError>
 where
-    Response: From<R::Response>,
+    ControllerResponse: From<R::Response>,
 {
     let version = level.request_version::<R>();
     let frame = encode_request(version, 0, Some(client_id), request)?.bytes;
     let decode = |response, version| Ok(decode_response::<R>(response, version)?.1.into());
-    Ok(OutgoingCommand { frame, version, decode })
+    Ok(EncodedCommand { frame, version, decode })
 }
 
 macro_rules! commands {
@@ -142,7 +137,7 @@ macro_rules! commands {
         /// An operation on the cluster metadata: either a Kafka protocol request, or a task that
         /// the controller schedules itself.
         #[derive(Debug, Clone, PartialEq)]
-        pub enum Command {
+        pub enum ControllerCommand {
             $($(#[$doc])* $name(m::$request),)*
             /// Abort any metadata transaction that the previous controller left open. In a new
             /// cluster, also write the bootstrap records (see [`crate::bootstrap`]).
@@ -156,36 +151,36 @@ macro_rules! commands {
             ExpireTokens,
         }
 
-        /// The response to a [`Command`].
+        /// The response to a [`ControllerCommand`].
         #[derive(Debug, Clone, PartialEq)]
-        pub enum Response {
-            $(#[doc = concat!("The response to [`Command::", stringify!($name), "`].")] $name(m::$response),)*
+        pub enum ControllerResponse {
+            $(#[doc = concat!("The response to [`ControllerCommand::", stringify!($name), "`].")] $name(m::$response),)*
             /// The empty response of an internal command. It is also returned for a request whose
             /// records cannot be encoded; in that case, the client gets UNKNOWN_SERVER_ERROR.
             Done,
         }
 
-        $(impl From<m::$request> for Command {
+        $(impl From<m::$request> for ControllerCommand {
             fn from(request: m::$request) -> Self {
                 Self::$name(request)
             }
         }
-        impl From<m::$response> for Response {
+        impl From<m::$response> for ControllerResponse {
             fn from(response: m::$response) -> Self {
                 Self::$name(response)
             }
         }
-        impl TryFrom<Response> for m::$response {
-            type Error = Response;
-            fn try_from(response: Response) -> Result<Self, Response> {
+        impl TryFrom<ControllerResponse> for m::$response {
+            type Error = ControllerResponse;
+            fn try_from(response: ControllerResponse) -> Result<Self, ControllerResponse> {
                 match response {
-                    Response::$name(response) => Ok(response),
+                    ControllerResponse::$name(response) => Ok(response),
                     other => Err(other),
                 }
             }
         })*
 
-        impl Command {
+        impl ControllerCommand {
             /// Encodes the command for a remote controller. `from` holds the client id and the
             /// cluster's metadata.version, which limits the API version. Returns `None` for an
             /// internal command.
@@ -193,7 +188,7 @@ macro_rules! commands {
             pub fn to_request(
                 &self,
                 from: (&ByteString, MetadataVersion),
-            ) -> Option<Result<OutgoingCommand, EncodeError>> {
+            ) -> Option<Result<EncodedCommand, EncodeError>> {
                 match self {
                     $(Self::$name(request) => Some(outgoing(request, from)),)*
                     Self::Activate | Self::NoOp | Self::FenceStale | Self::ExpireTokens => None,
@@ -206,9 +201,9 @@ macro_rules! commands {
         macro_rules! dispatch {
             ($command:expr, $env:expr, $internal:expr) => {
                 match $command {
-                    $(Command::$name(request) => {
+                    $(ControllerCommand::$name(request) => {
                         let (records, response) = $crate::commands::Run::run(&request, $env);
-                        (records, $crate::command::Response::$name(response))
+                        (records, $crate::command::ControllerResponse::$name(response))
                     })*
                     internal => $internal(internal, $env),
                 }
@@ -269,9 +264,8 @@ commands! {
     ExpireDelegationToken: ExpireDelegationTokenRequest => ExpireDelegationTokenResponse,
 }
 
-impl Command {
+impl ControllerCommand {
     /// Sets one dynamic config for all brokers.
-    #[doc(hidden)]
     #[must_use]
     pub fn set_cluster_config(name: &str, value: &str) -> Self {
         let config =

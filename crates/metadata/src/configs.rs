@@ -5,7 +5,7 @@ use ottla_config::{BrokerConfig, ConfigError};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
 
-use crate::command::ApiError;
+use crate::command::CommandError;
 use crate::image::{ConfigMap, ConfigResource, Image};
 
 /// A node's effective configuration: the static `file`, overridden by the cluster-wide and then the
@@ -24,16 +24,16 @@ pub(crate) fn values(image: &Image, resource: &ConfigResource) -> ConfigMap {
 }
 
 /// Rejects `remote.storage.enable=true` for an internal topic, which cannot use tiered storage.
-pub(crate) fn check_may_be_tiered(topic: &str) -> Result<(), ApiError> {
+pub(crate) fn check_may_be_tiered(topic: &str) -> Result<(), CommandError> {
     if ottla_config::may_be_tiered(topic) {
         return Ok(());
     }
     let message =
         format!("remote.storage.enable=true: the internal topic {topic} cannot use tiered storage");
-    Err(ApiError::new(ErrorCode::InvalidConfig, message))
+    Err(CommandError::new(ErrorCode::InvalidConfig, message))
 }
 
-impl From<ottla_config::AlterError> for ApiError {
+impl From<ottla_config::AlterError> for CommandError {
     fn from(error: ottla_config::AlterError) -> Self {
         let code = match error {
             ottla_config::AlterError::InvalidConfig(_) => ErrorCode::InvalidConfig,
@@ -43,7 +43,7 @@ impl From<ottla_config::AlterError> for ApiError {
     }
 }
 
-impl From<ConfigError> for ApiError {
+impl From<ConfigError> for CommandError {
     fn from(error: ConfigError) -> Self {
         Self::new(ErrorCode::InvalidConfig, error.to_string())
     }

@@ -9,19 +9,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::BrokerConfig;
-use ottla_protocol::MetadataRecord;
+use ottla_protocol::MetadataMessage;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, Offset};
 
-use crate::command::{Command, CommandContext, ControllerError, Outcome, Response, dispatch};
+use crate::command::{
+    CommandContext, ControllerCommand, ControllerError, ControllerResponse, ControllerResult,
+    dispatch,
+};
 use crate::commands::{Env, run_internal};
 use crate::disk_report::Disks;
 use crate::early_fencing::{Guards, Veto};
 use crate::fast_failover::Detector;
-use crate::healing::{Healer, HealingStep, PlanningMode};
+use crate::healing::{Healer, HealingResult, PlanningMode};
 use crate::heartbeats::Heartbeats;
 use crate::image::{Image, Provenance, ReplayError};
 use crate::loader::Loader;
 use crate::periodic::ElectionCheck;
+use crate::record::VersionedMessage;
 use crate::recovery::Recovery;
 
 /// The number of uncommitted batches at which the controller stops writing no-op records. If a
@@ -55,9 +59,9 @@ pub struct ControllerConfig {
     pub token_check_interval: Duration,
     /// The node's static configuration, used for defaults and to validate dynamic configs.
     pub broker: Arc<BrokerConfig>,
-    /// The records of the bootstrap snapshot, such as feature levels. The first active controller
-    /// of a new cluster appends them to the log.
-    pub bootstrap: Vec<crate::record::VersionedRecord>,
+    /// The records of the bootstrap snapshot, such as feature levels. Only [`Controller::new`] reads
+    /// them.
+    pub bootstrap: Vec<crate::VersionedRecord>,
 }
 
 impl ControllerConfig {
@@ -68,7 +72,7 @@ impl ControllerConfig {
         broker: Arc<BrokerConfig>,
         cluster_id: &str,
         kraft_version: i16,
-        bootstrap: Vec<crate::record::VersionedRecord>,
+        bootstrap: Vec<crate::VersionedRecord>,
     ) -> Self {
         let number = |name: &str| match broker.value(name) {
             Some(ottla_config::Value::Integer(value)) => *value,
@@ -95,9 +99,11 @@ impl ControllerConfig {
     }
 }
 
-/// The controller state machine. [`Controller::handle`] describes how to drive it.
+/// The controller state machine. [`Controller::execute`] describes how to drive it.
 pub struct Controller {
     config: ControllerConfig,
+    /// The records that the first active controller of a new cluster appends, such as feature levels.
+    bootstrap: Vec<VersionedMessage>,
     /// The metadata after all appended records, including uncommitted ones.
     speculative: Loader,
     committed: Loader,
@@ -121,10 +127,16 @@ pub struct Controller {
 impl Controller {
     /// Creates a standby controller. `image` comes from the latest snapshot, or is empty.
     #[must_use]
-    pub fn new(config: ControllerConfig, image: Image) -> Self {
+    #[doc(hidden)]
+    pub fn standby(
+        config: ControllerConfig,
+        bootstrap: Vec<VersionedMessage>,
+        image: Image,
+    ) -> Self {
         let loader = Loader::new(image);
         Self {
             config,
+            bootstrap,
             speculative: loader.clone(),
             committed: loader,
             pending: VecDeque::new(),
@@ -140,6 +152,12 @@ impl Controller {
         }
     }
 
+    /// Replaces all state with the image of a snapshot, and makes this controller a standby.
+    #[doc(hidden)]
+    pub fn load_snapshot(&mut self, image: Image) {
+        *self = Self::standby(self.config.clone(), std::mem::take(&mut self.bootstrap), image);
+    }
+
     /// Updates the finalized kraft.version, which the Raft layer owns.
     pub fn set_kraft_version(&mut self, level: i16) {
         self.config.kraft_version = level;
@@ -148,7 +166,7 @@ impl Controller {
     /// Runs a command against the latest metadata, including uncommitted records.
     ///
     /// The caller appends the outcome's records to the metadata log, and calls
-    /// [`Controller::replay`] for each batch **before the next command**. When the high watermark
+    /// [`Controller::replay_batch`] for each batch **before the next command**. When the high watermark
     /// passes the last record, the caller calls [`Controller::commit`], publishes the image and
     /// responds.
     ///
@@ -160,17 +178,18 @@ impl Controller {
     ///
     /// [`ControllerError::NotActive`] on a standby controller. All other errors are in the
     /// response.
-    pub fn handle(
+    #[doc(hidden)]
+    pub fn execute(
         &mut self,
-        command: impl Into<Command>,
+        command: impl Into<ControllerCommand>,
         ctx: &mut CommandContext<'_>,
-    ) -> Result<Outcome, ControllerError> {
+    ) -> Result<ControllerResult, ControllerError> {
         if !self.active {
             return Err(ControllerError::NotActive);
         }
         let now = ctx.now.monotonic;
         let command = command.into();
-        if command == Command::ExpireTokens {
+        if command == ControllerCommand::ExpireTokens {
             self.next_expiry = now.plus(self.config.token_check_interval);
         }
         let mut env = Env {
@@ -178,6 +197,7 @@ impl Controller {
             visible: self.speculative.image(),
             in_transaction: self.speculative.in_transaction(),
             config: &self.config,
+            bootstrap: &self.bootstrap,
             heartbeats: &mut self.heartbeats,
             detector: &mut self.detector,
             disks: &mut self.disks,
@@ -188,13 +208,17 @@ impl Controller {
         let (records, response) = run(command, &mut env);
         // Drop the command if one of its records cannot be encoded. The append would fail and take
         // the metadata log offline, and a request must never cause that.
-        if !records.iter().all(crate::record::VersionedRecord::is_encodable) {
-            return Ok(Outcome { records: Vec::new(), atomic: false, response: Response::Done });
+        if !records.iter().all(VersionedMessage::is_encodable) {
+            return Ok(ControllerResult {
+                records: Vec::new(),
+                atomic: false,
+                response: ControllerResponse::Done,
+            });
         }
         if !records.is_empty() {
             self.last_append = now;
         }
-        Ok(Outcome { atomic: is_atomic(&response), records, response })
+        Ok(ControllerResult { atomic: is_atomic(&response), records, response })
     }
 
     /// Applies a batch that was appended locally, read at startup or fetched from the leader. `at`
@@ -204,13 +228,14 @@ impl Controller {
     ///
     /// Fails if a record is inconsistent with the image. No record is then applied, and the node
     /// must stop.
-    pub fn replay<'a>(
+    #[doc(hidden)]
+    pub fn replay_batch<'a>(
         &mut self,
         at: Provenance,
-        records: impl IntoIterator<Item = &'a MetadataRecord>,
+        records: impl IntoIterator<Item = &'a MetadataMessage>,
     ) -> Result<(), ReplayError> {
         let mut next = self.speculative.clone();
-        next.apply_batch(at, records)?;
+        next.replay_batch(at, records)?;
         self.pending.push_back((at.offset, next.clone()));
         self.speculative = next;
         Ok(())
@@ -235,7 +260,7 @@ impl Controller {
     }
 
     /// Makes this controller active, once it leads the quorum and has committed the first record of
-    /// its epoch. The caller must run [`Command::Activate`] before any other command.
+    /// its epoch. The caller must run [`ControllerCommand::Activate`] before any other command.
     pub fn activate(&mut self, now: Now) {
         self.active = true;
         self.recovery = Recovery::default();
@@ -302,7 +327,7 @@ impl Controller {
     }
 
     /// Checks whether a broker with overdue heartbeats is frozen or isolated. If so,
-    /// [`Controller::due`] returns a command that fences the broker. `unresponsive` is how long
+    /// [`Controller::due_commands`] returns a command that fences the broker. `unresponsive` is how long
     /// this controller was unable to respond to heartbeats since the previous call.
     pub fn review_silent_brokers(&mut self, unresponsive: Duration, now: Now) {
         if self.detector.next_review().is_some() {
@@ -323,7 +348,7 @@ impl Controller {
         self.detector.next_review().filter(|_| self.active)
     }
 
-    /// Returns a message that explains why [`Command::FenceStale`] would fence a broker now; `None`
+    /// Returns a message that explains why [`ControllerCommand::FenceStale`] would fence a broker now; `None`
     /// if no broker is due to be fenced.
     #[must_use]
     pub fn fencing_reason(&self, now: Now) -> Option<String> {
@@ -370,24 +395,25 @@ impl Controller {
         self.speculative.working()
     }
 
-    /// The internal commands that are due now. Pass each to [`Controller::handle`].
+    /// The internal commands that are due now. Pass each to [`Controller::execute`].
     #[must_use]
-    pub fn due(&self, now: Now) -> Vec<Command> {
+    #[doc(hidden)]
+    pub fn due_commands(&self, now: Now) -> Vec<ControllerCommand> {
         let mut due = Vec::new();
         if self.active && (now.monotonic >= self.next_stale() || self.detector.verdict().is_some())
         {
-            due.push(Command::FenceStale);
+            due.push(ControllerCommand::FenceStale);
         }
         if self.active && now.monotonic >= self.next_idle() {
-            due.push(Command::NoOp);
+            due.push(ControllerCommand::NoOp);
         }
         if self.active && now.monotonic >= self.next_expiry() {
-            due.push(Command::ExpireTokens);
+            due.push(ControllerCommand::ExpireTokens);
         }
         due
     }
 
-    /// Returns the time at which to call [`Controller::due`] again.
+    /// Returns the time at which to call [`Controller::due_commands`] again.
     #[must_use]
     pub fn next_deadline(&self) -> Monotonic {
         if !self.active {
@@ -397,14 +423,17 @@ impl Controller {
     }
 
     /// Runs the periodic checks for partitions that need a preferred or unclean leader election.
-    /// Returns ElectLeaders commands, which the caller passes to [`Controller::handle`].
-    pub fn check_elections(&mut self, now: Now) -> Vec<Command> {
+    /// Returns ElectLeaders commands, which the caller passes to [`Controller::execute`].
+    #[doc(hidden)]
+    pub fn due_elections(&mut self, now: Now) -> Vec<ControllerCommand> {
         let (image, now) = (self.speculative.working(), now.monotonic);
         let due = self.checks.iter_mut().filter(|check| now >= check.due);
-        due.filter_map(|check| check.run(image, &self.config, now)).map(Command::from).collect()
+        due.filter_map(|check| check.run(image, &self.config, now))
+            .map(ControllerCommand::from)
+            .collect()
     }
 
-    /// Returns the time at which to call [`Controller::check_elections`] again.
+    /// Returns the time at which to call [`Controller::due_elections`] again.
     #[must_use]
     pub fn next_election_check(&self) -> Monotonic {
         self.checks.iter().map(|check| check.due).min().unwrap_or(Monotonic::NEVER)
@@ -413,24 +442,16 @@ impl Controller {
     /// Runs the periodic task that reassigns replicas away from dead brokers and onto new brokers.
     /// Returns `None` if the task is not due.
     ///
-    /// The caller appends the returned records as described for [`Controller::handle`]. If
-    /// [`HealingStep::planning`] is set, the caller runs it on another thread.
-    pub fn heal_without_planning(&mut self, now: Now) -> Option<HealingStep> {
-        self.healing_step(now.monotonic, PlanningMode::Deferred)
-    }
-
-    /// Like [`Controller::heal_without_planning`], but computes the reassignment plan on the
-    /// calling thread. Planning takes seconds on a large cluster.
-    pub fn heal(&mut self, now: Now) -> Option<HealingStep> {
-        self.healing_step(now.monotonic, PlanningMode::Inline)
-    }
-
-    fn healing_step(&mut self, now: Monotonic, mode: PlanningMode) -> Option<HealingStep> {
+    /// The caller appends the returned records as described for [`Controller::execute`]. If
+    /// [`HealingResult::planning`] is set, the caller runs it on another thread.
+    #[doc(hidden)]
+    pub fn step_healing(&mut self, now: Now, mode: PlanningMode) -> Option<HealingResult> {
+        let now = now.monotonic;
         let is_due = now >= self.next_healing_step();
         is_due.then(|| self.healer.step(self.speculative.working(), &self.config, now, mode))
     }
 
-    /// Returns the time at which to call [`Controller::heal`] again.
+    /// Returns the time at which to call [`Controller::step_healing`] again.
     #[must_use]
     pub fn next_healing_step(&self) -> Monotonic {
         match self.active {
@@ -457,12 +478,15 @@ impl Controller {
     }
 }
 
-fn run(command: Command, env: &mut Env<'_, '_>) -> (Vec<crate::record::VersionedRecord>, Response) {
+fn run(
+    command: ControllerCommand,
+    env: &mut Env<'_, '_>,
+) -> (Vec<VersionedMessage>, ControllerResponse) {
     dispatch!(command, env, run_internal)
 }
 
 /// Whether the records of the command that produced `response` must commit atomically. This is true
 /// for every request, and false for the controller's internal commands.
-fn is_atomic(response: &Response) -> bool {
-    !matches!(response, Response::Done)
+fn is_atomic(response: &ControllerResponse) -> bool {
+    !matches!(response, ControllerResponse::Done)
 }

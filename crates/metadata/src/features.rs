@@ -1,8 +1,10 @@
 //! Feature names, their supported levels, and the capabilities of each metadata.version; the
 //! counterpart of Kafka's `Feature` and `MetadataVersion`.
 
-use ottla_protocol::ApiKey;
-use ottla_protocol::codec::Request;
+use ottla_protocol::ApiKeys;
+use ottla_protocol::codec::ApiRequest;
+
+pub use crate::compat::FEATURES;
 
 /// The feature that decides which metadata record types and versions may be written.
 pub const METADATA_VERSION: &str = "metadata.version";
@@ -35,12 +37,12 @@ const fn feature(name: &'static str, min: i16, max: i16) -> Feature {
     Feature { name, min, max }
 }
 
-/// All features, sorted by name. Their level ranges are the same as in Kafka 4.4.0.
-pub const FEATURES: [Feature; 7] = [
+/// All features with Kafka's level ranges: those of Kafka 4.4 by name, then the later ones.
+pub const SUPPORTED_FEATURES: &[Feature] = &[
     feature(ELR_VERSION, 0, 1),
     feature(GROUP_VERSION, 0, 1),
     feature(KRAFT_VERSION, 0, 1),
-    feature(METADATA_VERSION, 7, 33),
+    feature(METADATA_VERSION, MetadataVersion::MINIMUM.0, MetadataVersion::LATEST.0),
     feature(SHARE_VERSION, 0, 2),
     feature(STREAMS_VERSION, 0, 1),
     feature(TRANSACTION_VERSION, 0, 2),
@@ -49,7 +51,7 @@ pub const FEATURES: [Feature; 7] = [
 /// The feature with this name.
 #[must_use]
 pub fn find(name: &str) -> Option<Feature> {
-    FEATURES.into_iter().find(|feature| feature.name == name)
+    SUPPORTED_FEATURES.iter().copied().find(|feature| feature.name == name)
 }
 
 /// A finalized level of metadata.version.
@@ -92,24 +94,24 @@ impl MetadataVersion {
     /// including nodes that run Kafka 3.9 or later. A newer version is unsafe to send, because
     /// Kafka closes the connection if it does not support the version.
     #[must_use]
-    pub fn request_version<R: Request>(self) -> i16 {
-        self.known_version(R::KEY, *R::VERSIONS.end())
+    pub fn request_version<R: ApiRequest>(self) -> i16 {
+        self.api_version(R::API, *R::VERSIONS.end())
     }
 
     /// Like [`Self::request_version`], but takes an API key instead of a request type. `latest` is
     /// the highest version of that API that this node supports.
     #[must_use]
-    pub const fn known_version(self, api: ApiKey, latest: i16) -> i16 {
-        let (since, before) = match api {
-            ApiKey::Vote | ApiKey::UpdateFeatures => (22, 1),
-            ApiKey::AlterPartitionReassignments => (26, 0),
-            ApiKey::Fetch => (27, 17),
-            ApiKey::WriteTxnMarkers => (28, 1),
-            ApiKey::AddRaftVoter => (28, 0),
-            ApiKey::BrokerHeartbeat => (30, 1),
-            _ => return latest,
-        };
-        if self.0 >= since { latest } else { before }
+    pub const fn api_version(self, api: ApiKeys, latest: i16) -> i16 {
+        // Each arm names the first level at which all nodes support a higher version.
+        match api {
+            ApiKeys::Vote | ApiKeys::UpdateFeatures if self.0 < 22 => 1,
+            ApiKeys::AlterPartitionReassignments if self.0 < 26 => 0,
+            ApiKeys::Fetch if self.0 < 27 => 17,
+            ApiKeys::WriteTxnMarkers if self.0 < 28 => 1,
+            ApiKeys::AddRaftVoter if self.0 < 28 => 0,
+            ApiKeys::BrokerHeartbeat if self.0 < 30 => 1,
+            _ => latest,
+        }
     }
 
     /// Whether all voters support pre-votes (KIP-996).
@@ -221,12 +223,28 @@ mod tests {
         );
         assert!(FEATURES.is_sorted_by_key(|feature| feature.name));
     }
+    /// Otherwise a new version in a schema would break rolling upgrades.
+    #[test]
+    fn nodes_send_only_versions_of_kafka_4_4_at_its_metadata_version() {
+        let level = MetadataVersion::from_name("4.4").unwrap();
+        let vectors = ottla_fixtures::messages::vectors();
+        let is_sent = |api: &ApiKeys| api.on_controller() || *api == ApiKeys::WriteTxnMarkers;
+        for api in ottla_protocol::ApiKey::all().map(|key| key.api()).filter(is_sent) {
+            let (name, sent) =
+                (format!("{api}Request"), level.api_version(api, *api.versions().end()));
+            assert!(
+                vectors.iter().any(|vector| vector.message == name && vector.version == sent),
+                "Kafka 4.4 lacks {api} v{sent}; add an arm to `MetadataVersion::api_version`"
+            );
+        }
+    }
+
     #[test]
     fn request_versions_follow_the_metadata_version() {
         // The metadata.version levels of Kafka 3.9, 4.0, 4.1 and 4.4.
         let known = [21, 25, 27, 33].map(MetadataVersion).map(|level| {
-            [ApiKey::Vote, ApiKey::Fetch, ApiKey::WriteTxnMarkers, ApiKey::Metadata]
-                .map(|api| level.known_version(api, 99))
+            [ApiKeys::Vote, ApiKeys::Fetch, ApiKeys::WriteTxnMarkers, ApiKeys::Metadata]
+                .map(|api| level.api_version(api, 99))
         });
         assert_eq!(known, [[1, 17, 1, 99], [99, 17, 1, 99], [99, 99, 1, 99], [99; 4]]);
     }

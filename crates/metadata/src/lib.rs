@@ -4,7 +4,7 @@
 //! Every node holds an immutable [`Image`], to which a [`Loader`] applies the log. [`batch`] and
 //! [`snapshot`] encode the metadata, and [`bootstrap`] builds a new cluster's first records.
 //!
-//! The [`Controller`] turns each [`Command`] into an [`Outcome`], and its metadata changes only by
+//! The [`Controller`] turns each [`ControllerCommand`] into an [`ControllerResult`], and its metadata changes only by
 //! replay. It validates topic [`names`] and [`features`], chooses the [`placement`] of replicas,
 //! and detects frozen and isolated brokers through [`fast_failover`].
 
@@ -47,11 +47,11 @@ mod storage_report;
 mod synced_topics;
 mod tokens;
 
-pub use command::{
-    ApiError, Command, CommandContext, ControllerError, MutationQuota, Outcome, OutgoingCommand,
-    QuotaExceeded, Response,
-};
-pub use commands::{credential_record, fence_duplicates};
+pub use command::{CommandContext, ControllerError, MutationQuota, QuotaExceeded};
+pub use commands::fence_duplicates;
+pub use compat::Difference;
+pub use compat::controller::{ApiError, Command, HealingStep, Outcome, OutgoingCommand, Response};
+pub use compat::records::{VersionedRecord, credential_record, record_name};
 pub use configs::effective_broker;
 pub use controller::{Controller, ControllerConfig};
 pub use damaged_replicas::DamagedReplicas;
@@ -61,11 +61,11 @@ pub use disk_report::{DiskCondition, DiskReport};
 pub use early_fencing::Veto;
 #[doc(hidden)]
 pub use election::min_isr;
-pub use healing::{HealingStep, PlanningTask};
+pub use healing::PlanningTask;
 pub use image::{
-    BrokerRegistration, ConfigMap, ConfigResource, ControllerRegistration, DelegationToken,
-    Difference, Image, LeaderRecovery, Listener, PartitionImage, ProducerIdBlock, Provenance,
-    QuotaEntity, ReplayError, ScramCredential, TopicImage, VersionRange,
+    BrokerRegistration, ConfigMap, ConfigResource, ControllerRegistration, DelegationToken, Image,
+    LeaderRecovery, Listener, PartitionImage, ProducerIdBlock, Provenance, QuotaEntity,
+    ReplayError, ScramCredential, TopicImage, VersionRange,
 };
 #[doc(hidden)]
 pub use image::{Revision, TopicNames};
@@ -73,7 +73,6 @@ pub use loader::Loader;
 pub use log_report::LogReport;
 pub use metadata_end::MetadataEnd;
 pub use random::{Random, SplitMix64};
-pub use record::{VersionedRecord, record_name};
 #[doc(hidden)]
 pub use recovery_history::{PastRecovery, RecoveryHistory};
 pub use remote_tombstones::RemoteTombstone;
@@ -82,3 +81,11 @@ pub use storage_report::StorageReport;
 #[doc(hidden)]
 pub use synced_topics::SyncedTopics;
 pub use tokens::token_hmac;
+#[doc(hidden)]
+pub use {
+    command::{ControllerCommand, ControllerResponse, ControllerResult, EncodedCommand},
+    commands::scram_record,
+    healing::{HealingResult, PlanningMode},
+    image::MetadataDelta,
+    record::VersionedMessage,
+};

@@ -1,7 +1,7 @@
 //! Applies batches of the metadata log, like Kafka's `MetadataBatchLoader`. The records of a
 //! metadata transaction (KIP-868) stay invisible until it ends.
 
-use ottla_protocol::MetadataRecord;
+use ottla_protocol::MetadataMessage;
 
 use crate::image::{Image, Provenance, ReplayError};
 
@@ -29,10 +29,11 @@ impl Loader {
     ///
     /// Fails if a record is inconsistent with the image. The batch is then partly applied, so the
     /// caller must discard this loader.
-    pub fn apply_batch<'a>(
+    #[doc(hidden)]
+    pub fn replay_batch<'a>(
         &mut self,
         at: Provenance,
-        records: impl IntoIterator<Item = &'a MetadataRecord>,
+        records: impl IntoIterator<Item = &'a MetadataMessage>,
     ) -> Result<(), ReplayError> {
         for record in records {
             self.apply(record)?;
@@ -64,23 +65,25 @@ impl Loader {
         self.before.is_some()
     }
 
-    fn apply(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
+    fn apply(&mut self, record: &MetadataMessage) -> Result<(), ReplayError> {
         match (record, self.before.take()) {
-            (MetadataRecord::BeginTransaction(_), None) => self.before = Some(self.working.clone()),
-            (MetadataRecord::EndTransaction(_), Some(_)) => {}
-            (MetadataRecord::AbortTransaction(_), Some(before)) => self.working = before,
+            (MetadataMessage::BeginTransaction(_), None) => {
+                self.before = Some(self.working.clone())
+            }
+            (MetadataMessage::EndTransaction(_), Some(_)) => {}
+            (MetadataMessage::AbortTransaction(_), Some(before)) => self.working = before,
             (
-                MetadataRecord::BeginTransaction(_)
-                | MetadataRecord::EndTransaction(_)
-                | MetadataRecord::AbortTransaction(_),
+                MetadataMessage::BeginTransaction(_)
+                | MetadataMessage::EndTransaction(_)
+                | MetadataMessage::AbortTransaction(_),
                 before,
             ) => {
                 self.before = before;
-                return Err(ReplayError::MisplacedMarker(crate::record::record_name(record)));
+                return Err(ReplayError::MisplacedMarker(crate::record::record.name()));
             }
             (_, before) => {
                 self.before = before;
-                self.working.apply(record)?;
+                self.working.replay(record)?;
             }
         }
         Ok(())

@@ -1,68 +1,33 @@
 //! Metadata records paired with their schema version, like Kafka's `ApiMessageAndVersion`.
 
-use ottla_protocol::MetadataRecord;
+use ottla_protocol::MetadataMessage;
 
 /// A metadata record and the schema version in which to encode it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct VersionedRecord {
+pub struct VersionedMessage {
     /// The metadata record.
-    pub record: MetadataRecord,
+    pub record: MetadataMessage,
     /// The schema version, chosen by the finalized metadata.version.
     pub version: i16,
 }
 
-impl VersionedRecord {
+impl VersionedMessage {
     /// Wraps a record that is encoded in schema version 0.
     #[must_use]
-    pub fn v0(record: impl Into<MetadataRecord>) -> Self {
+    pub fn v0(record: impl Into<MetadataMessage>) -> Self {
         Self::new(record, 0)
     }
 
     /// Wraps a record that is encoded in the given schema version.
     #[must_use]
-    pub fn new(record: impl Into<MetadataRecord>, version: i16) -> Self {
+    pub fn new(record: impl Into<MetadataMessage>, version: i16) -> Self {
         Self { record: record.into(), version }
     }
 
     /// Whether the record can be encoded. Encoding fails if a string exceeds 32,767 bytes.
     /// Partition records are not checked, because they have no strings and are numerous.
     pub(crate) fn is_encodable(&self) -> bool {
-        matches!(self.record, MetadataRecord::Partition(_) | MetadataRecord::PartitionChange(_))
+        matches!(self.record, MetadataMessage::Partition(_) | MetadataMessage::PartitionChange(_))
             || self.record.encode(self.version).is_ok()
-    }
-}
-
-/// The name of a record's type in Kafka's schemas, such as `TopicRecord`.
-#[must_use]
-pub fn record_name(record: &MetadataRecord) -> &'static str {
-    use MetadataRecord as R;
-    match record {
-        R::RegisterBroker(_) => "RegisterBrokerRecord",
-        R::UnregisterBroker(_) => "UnregisterBrokerRecord",
-        R::Topic(_) => "TopicRecord",
-        R::Partition(_) => "PartitionRecord",
-        R::Config(_) => "ConfigRecord",
-        R::PartitionChange(_) => "PartitionChangeRecord",
-        R::FenceBroker(_) => "FenceBrokerRecord",
-        R::UnfenceBroker(_) => "UnfenceBrokerRecord",
-        R::RemoveTopic(_) => "RemoveTopicRecord",
-        R::DelegationToken(_) => "DelegationTokenRecord",
-        R::UserScramCredential(_) => "UserScramCredentialRecord",
-        R::FeatureLevel(_) => "FeatureLevelRecord",
-        R::ClientQuota(_) => "ClientQuotaRecord",
-        R::ProducerIds(_) => "ProducerIdsRecord",
-        R::BrokerRegistrationChange(_) => "BrokerRegistrationChangeRecord",
-        R::AccessControlEntry(_) => "AccessControlEntryRecord",
-        R::RemoveAccessControlEntry(_) => "RemoveAccessControlEntryRecord",
-        R::NoOp(_) => "NoOpRecord",
-        R::ZkMigrationState(_) => "ZkMigrationStateRecord",
-        R::RemoveUserScramCredential(_) => "RemoveUserScramCredentialRecord",
-        R::BeginTransaction(_) => "BeginTransactionRecord",
-        R::EndTransaction(_) => "EndTransactionRecord",
-        R::AbortTransaction(_) => "AbortTransactionRecord",
-        R::RemoveDelegationToken(_) => "RemoveDelegationTokenRecord",
-        R::RegisterController(_) => "RegisterControllerRecord",
-        R::ClearElr(_) => "ClearElrRecord",
-        R::UnregisterController(_) => "UnregisterControllerRecord",
     }
 }

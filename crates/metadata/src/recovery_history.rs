@@ -9,7 +9,7 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 
 use crate::image::{ConfigResource, Image, PartitionImage};
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 pub(crate) const KEY: &str = "ottla.recovery.history";
 /// Together with [`RecoveryHistory::KEPT_TOPICS_MAX`], keeps the value below 32 KiB.
@@ -74,14 +74,14 @@ impl RecoveryHistory {
 
     /// Builds the ConfigRecord that stores this history.
     #[must_use]
-    pub fn to_record(&self) -> VersionedRecord {
+    pub fn to_record(&self) -> VersionedMessage {
         let plans = self.recoveries.iter().rev().take(RECOVERIES_MAX).rev().map(|recovery| {
             let PastRecovery { id, leader_epoch, first_producer_id, start, source: (epoch, end), continues } = recovery;
 format!("plan:{id:016x}:{leader_epoch}:{first_producer_id}:{start}:{epoch}:{end}:{continues}")
         });
         let kept = self.kept_topics.iter().rev().take(Self::KEPT_TOPICS_MAX).rev();
         let entries: Vec<_> = plans.chain(kept.map(|id| format!("keep:{id}"))).collect();
-        ConfigResource::default_broker().to_record(KEY, Some(&entries.join(" ")))
+        ConfigResource::default_broker().config_record(KEY, Some(&entries.join(" ")))
     }
 }
 

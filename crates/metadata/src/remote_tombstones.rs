@@ -8,12 +8,12 @@
 use std::collections::BTreeMap;
 
 use ottla_config::{Settings, enables_tiering};
-use ottla_protocol::MetadataRecord;
+use ottla_protocol::MetadataMessage;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::Timestamp;
 
 use crate::image::{ConfigResource, Image};
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 pub(crate) const KEY: &str = "ottla.remote.storage.tombstones";
 const ENABLE: &str = "remote.storage.enable";
@@ -51,7 +51,7 @@ impl RemoteTombstone {
 }
 
 /// Adds the tombstones for the topics that `records` delete or whose tiering they disable.
-pub(crate) fn append(image: &Image, records: &mut Vec<VersionedRecord>, now: Timestamp) {
+pub(crate) fn append(image: &Image, records: &mut Vec<VersionedMessage>, now: Timestamp) {
     let mut added: BTreeMap<_, _> =
         records.iter().filter_map(|it| released(image, &it.record, now)).collect();
     if added.is_empty() {
@@ -76,7 +76,7 @@ pub(crate) fn append(image: &Image, records: &mut Vec<VersionedRecord>, now: Tim
             RemoteTombstone::Disabled(time) => format!("{id}@{}", time.0),
         })
         .collect();
-    records.push(ConfigResource::default_broker().to_record(KEY, Some(&texts.join(" "))));
+    records.push(ConfigResource::default_broker().config_record(KEY, Some(&texts.join(" "))));
 }
 
 fn entries(image: &Image) -> impl Iterator<Item = (Uuid, RemoteTombstone)> {
@@ -87,12 +87,12 @@ fn entries(image: &Image) -> impl Iterator<Item = (Uuid, RemoteTombstone)> {
 
 fn released(
     image: &Image,
-    record: &MetadataRecord,
+    record: &MetadataMessage,
     now: Timestamp,
 ) -> Option<(Uuid, RemoteTombstone)> {
     match record {
-        MetadataRecord::RemoveTopic(removed) => Some((removed.topic_id, RemoteTombstone::Deleted)),
-        MetadataRecord::Config(set)
+        MetadataMessage::RemoveTopic(removed) => Some((removed.topic_id, RemoteTombstone::Deleted)),
+        MetadataMessage::Config(set)
             if set.resource_type == ConfigResource::TOPIC && set.name == ENABLE =>
         {
             let before = image.config(&ConfigResource::topic(&set.resource_name))?;

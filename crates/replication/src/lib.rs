@@ -21,8 +21,11 @@ mod throttle;
 pub use fetch_delay::Followers;
 pub use fetch_session::{FetchFound, FetchPlan, FetchWish, Fetcher, FollowerStep, PartitionKey};
 pub use follower_fetch::{Fetched, FitReplica, RemoteBoundary, RemoteLogs};
+pub use compat::{alter_partition, partition_errors};
+#[doc(hidden)]
+pub use isr::{alter_partition_command, alter_partition_errors};
 pub use isr::{
-    FollowerFetch, IsrMember, IsrWish, Leader, LeaderState, alter_partition, partition_errors,
+    FollowerFetch, IsrMember, IsrWish, Leader, LeaderState,
 };
 pub use manager::{LocalLogs, ReplicaJob, ReplicaManager, STALLED_FETCH_BYTES};
 pub use pace::Pace;

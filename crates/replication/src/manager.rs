@@ -1,7 +1,7 @@
 //! The replica manager: the leader's and the follower's side of replication for all local replicas.
 //!
 //! Lock order: the ISR proposals or the fetchers, then a partition, then its directory's locks. The ISR
-//! proposals also stay locked during [`ControllerClient::send_command`]. The other locks are leaves.
+//! proposals also stay locked during [`ControllerClient::submit_command`]. The other locks are leaves.
 //!
 //! Kafka's counterpart is `ReplicaManager`, without its handling of client requests.
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_protocol::codec::{EncodeError, Request};
+use ottla_protocol::codec::{ApiRequest, EncodeError, Request};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::BrokerId;
 use ottla_raft::Address;
@@ -119,7 +119,7 @@ pub trait Sender: Sized + 'static {
     fn peers(&self) -> &PeerClient<Self>;
 
     /// Sends a request to an address.
-    fn send_request<R: Request>(
+    fn call_address<R: ApiRequest>(
         &self,
         route: impl Into<Route>,
         to: Address,
@@ -141,7 +141,7 @@ pub trait Sender: Sized + 'static {
     }
 
     /// Sends a request to a broker's inter-broker listener. `then` gets `None` if the outcome is unknown.
-    fn send_to_broker<R: Request>(
+    fn call_broker<R: ApiRequest>(
         &self,
         route: impl Into<Route>,
         to: BrokerId,
@@ -153,10 +153,36 @@ pub trait Sender: Sized + 'static {
         let Some(address) = broker_address(&self.peers().cache, to) else {
             return then(self, None);
         };
-        self.send_request(route, address, version, request, timeout, move |this, response| {
+        self.call_address(route, address, version, request, timeout, move |this, response| {
             this.peers().liveness.on_response(to, &response);
             then(this, response.ok());
         });
+    }
+
+    /// [`Sender::call_address`] for an API of Kafka 4.4.
+    fn send_request<R: Request>(
+        &self,
+        route: impl Into<Route>,
+        to: Address,
+        version: i16,
+        request: &R,
+        timeout: Duration,
+        then: impl FnOnce(&Self, Result<R::Response, CallError>) + Send + 'static,
+    ) {
+        self.call_address(route, to, version, request, timeout, then);
+    }
+
+    /// [`Sender::call_broker`] for an API of Kafka 4.4.
+    fn send_to_broker<R: Request>(
+        &self,
+        route: impl Into<Route>,
+        to: BrokerId,
+        version: i16,
+        request: &R,
+        timeout: Duration,
+        then: impl FnOnce(&Self, Option<R::Response>) + Send + 'static,
+    ) {
+        self.call_broker(route, to, version, request, timeout, then);
     }
 }
 
@@ -168,7 +194,7 @@ pub fn broker_address(cache: &MetadataCache, id: BrokerId) -> Option<Address> {
 }
 
 /// Encodes a request with its size prefix. As in Kafka, the client id is the node id.
-pub(crate) fn encode<R: Request>(
+pub(crate) fn encode<R: ApiRequest>(
     node: BrokerId,
     version: i16,
     request: &R,
@@ -176,7 +202,7 @@ pub(crate) fn encode<R: Request>(
     encode_request(version, 0, Some(&node.to_string().into()), request).map(|encoded| encoded.bytes)
 }
 
-fn decode<R: Request>(
+fn decode<R: ApiRequest>(
     response: Result<Bytes, CallError>,
     version: i16,
 ) -> Result<R::Response, CallError> {

@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, keys};
 use ottla_locks::Mutex;
-use ottla_metadata::{Command, Response};
+use ottla_metadata::{ControllerCommand, ControllerResponse};
 use ottla_protocol::ids::{Monotonic, Now};
-use ottla_protocol::{ApiKey, ErrorCode};
+use ottla_protocol::{ApiKeys, ErrorCode};
 use ottla_raft::Address;
 use ottla_runtime::wait::Promise;
 use ottla_runtime::{MetadataCache, Runtime};
@@ -28,12 +28,27 @@ type ResponseHandler = Box<dyn FnMut(Result<Bytes, ErrorCode>) -> bool + Send>;
 
 /// The controller's response to a command, or an error for the whole command (NOT_CONTROLLER,
 /// KAFKA_STORAGE_ERROR, REQUEST_TIMED_OUT).
-pub type CommandResult = Result<Response, ErrorCode>;
+pub type ControllerReply = Result<ControllerResponse, ErrorCode>;
 
 /// Submits a node's own commands to the active controller, on this node or another.
 pub trait ControllerClient: Send + Sync {
-    /// Submits a command. The promise completes once its records are committed.
-    fn send_command(&self, now: Now, command: Command) -> Arc<Promise<CommandResult>>;
+    /// Submits a command. The promise completes once its records are committed. The default serves
+    /// implementations that have only the released method.
+    #[doc(hidden)]
+    fn submit_command(
+        &self,
+        now: Now,
+        command: ControllerCommand,
+    ) -> Arc<Promise<ControllerReply>> {
+        crate::compat::submit_as_released(self, now, command)
+    }
+
+    /// Submits a command of Kafka 4.4. The promise completes once its records are committed.
+    fn send_command(
+        &self,
+        now: Now,
+        command: ottla_metadata::Command,
+    ) -> Arc<Promise<crate::CommandResult>>;
 }
 
 /// The classes of requests to the controller. Each has its own connection, so no class delays another.
@@ -56,11 +71,11 @@ impl RequestClass {
     /// none is sent after its deadline or to a former controller.
     const QUEUED: [Self; 3] = [Self::Forwarded, Self::VoterChange, Self::TopicCreation];
 
-    fn of(command: &Command) -> Self {
+    fn of(command: &ControllerCommand) -> Self {
         match command {
-            Command::BrokerHeartbeat(_) => Self::Heartbeat,
-            Command::AlterPartition(_) => Self::AlterPartition,
-            Command::CreateTopics(_) => Self::TopicCreation,
+            ControllerCommand::BrokerHeartbeat(_) => Self::Heartbeat,
+            ControllerCommand::AlterPartition(_) => Self::AlterPartition,
+            ControllerCommand::CreateTopics(_) => Self::TopicCreation,
             _ => Self::Internal,
         }
     }
@@ -147,9 +162,9 @@ impl ControllerChannel {
 
     /// Forwards a client's request for the API `key`, already wrapped in an Envelope. The promise completes
     /// with the unwrapped response.
-    pub fn forward(
+    pub fn forward_request(
         &self,
-        key: ApiKey,
+        key: ApiKeys,
         frame: Bytes,
         deadline: Monotonic,
     ) -> Arc<Promise<Result<Bytes, ErrorCode>>> {
@@ -164,9 +179,9 @@ impl ControllerChannel {
             is_final
         };
         let class = match key {
-            ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => RequestClass::VoterChange,
+            ApiKeys::AddRaftVoter | ApiKeys::RemoveRaftVoter => RequestClass::VoterChange,
             // These APIs forward only the CreateTopics requests that they cause.
-            ApiKey::Metadata | ApiKey::StreamsGroupHeartbeat => RequestClass::TopicCreation,
+            ApiKeys::Metadata | ApiKeys::StreamsGroupHeartbeat => RequestClass::TopicCreation,
             _ => RequestClass::Forwarded,
         };
         self.enqueue(class, frame, deadline, Box::new(handler));
@@ -307,7 +322,12 @@ impl ControllerChannel {
     }
 
     /// Sends one of this node's own commands to the controller.
-    pub fn command(&self, command: &Command, now: Now) -> Arc<Promise<CommandResult>> {
+    #[doc(hidden)]
+    pub fn submit_command(
+        &self,
+        command: &ControllerCommand,
+        now: Now,
+    ) -> Arc<Promise<ControllerReply>> {
         let client_id = self.cache.node_id().to_string().into();
         let level = self.cache.image().metadata_version();
         let encoded = match command.to_request((&client_id, level)) {
@@ -344,18 +364,18 @@ fn millis(setting: i32) -> Duration {
     Duration::from_millis(setting.max(1).unsigned_abs().into())
 }
 
-fn is_not_controller(response: &Response) -> bool {
+fn is_not_controller(response: &ControllerResponse) -> bool {
     let code = match response {
-        Response::BrokerRegistration(response) => response.error_code,
-        Response::BrokerHeartbeat(response) => response.error_code,
-        Response::AllocateProducerIds(response) => response.error_code,
-        Response::AlterPartition(response) => response.error_code,
-        Response::AssignReplicasToDirs(response) => response.error_code,
-        Response::ControllerRegistration(response) => response.error_code,
-        Response::CreateTopics(response) => {
+        ControllerResponse::BrokerRegistration(response) => response.error_code,
+        ControllerResponse::BrokerHeartbeat(response) => response.error_code,
+        ControllerResponse::AllocateProducerIds(response) => response.error_code,
+        ControllerResponse::AlterPartition(response) => response.error_code,
+        ControllerResponse::AssignReplicasToDirs(response) => response.error_code,
+        ControllerResponse::ControllerRegistration(response) => response.error_code,
+        ControllerResponse::CreateTopics(response) => {
             response.topics.first().map_or(0, |topic| topic.error_code)
         }
-        Response::IncrementalAlterConfigs(response) => {
+        ControllerResponse::IncrementalAlterConfigs(response) => {
             response.responses.first().map_or(0, |resource| resource.error_code)
         }
         _ => return false,

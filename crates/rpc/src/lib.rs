@@ -6,6 +6,7 @@
 
 mod checks;
 mod client;
+mod compat;
 mod controller;
 mod envelope;
 mod liveness;
@@ -15,8 +16,14 @@ pub use client::{
     CallError, Channel, OnResponse, PeerClient, Route, Sender, TrafficClass, Transport,
     broker_address,
 };
-pub use controller::{CommandResult, ControllerChannel, ControllerClient, FORWARD_TIMEOUT};
+pub use compat::CommandResult;
+pub use controller::{ControllerChannel, ControllerClient, FORWARD_TIMEOUT};
 pub use envelope::ForwardedClient;
 pub use liveness::BrokerLiveness;
 pub use ottla_raft::Address;
 pub use probe::Probe;
+#[doc(hidden)]
+pub use {
+    compat::{completing, released_promise},
+    controller::ControllerReply,
+};

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 
@@ -110,13 +110,13 @@ fn authenticate(message: Vec<u8>) -> Result<Next, LoginError> {
     frame(AUTHENTICATE, &request).map(Next::Send)
 }
 
-fn frame<R: Request>(version: i16, request: &R) -> Result<Bytes, LoginError> {
+fn frame<R: ApiRequest>(version: i16, request: &R) -> Result<Bytes, LoginError> {
     let encoded = encode_request(version, 0, None, request);
     let encoded = encoded.map_err(|error| LoginError(format!("{}: {error}", R::NAME)))?;
     Ok(encoded.bytes.slice(4..))
 }
 
-fn read<R: Request>(response: Bytes, version: i16) -> Result<R::Response, LoginError> {
+fn read<R: ApiRequest>(response: Bytes, version: i16) -> Result<R::Response, LoginError> {
     let decoded = decode_response::<R>(response, version);
     decoded.map(|(_, body)| body).map_err(|error| LoginError(format!("{}: {error}", R::NAME)))
 }

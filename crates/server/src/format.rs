@@ -9,10 +9,10 @@ use std::path::Path;
 
 pub use first_voters::{FirstVoters, InitialController};
 use ottla_config::BrokerConfig;
-use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, encode_batches};
-use ottla_metadata::bootstrap::format_records;
+use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, write_batches};
+use ottla_metadata::bootstrap::feature_records;
 use ottla_metadata::features::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
-use ottla_metadata::{VersionedRecord, credential_record};
+use ottla_metadata::{VersionedMessage, scram_record};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -194,8 +194,8 @@ fn bootstrap(format: &Format, voters: Option<&VoterSet>) -> Result<Vec<u8>, Star
         let message = "--add-scram requires metadata.version 3.5-IV2 or later";
         return Err(StartError::Format(message.to_owned()));
     }
-    let mut records = format_records(&levels);
-    records.extend(format.credentials.iter().map(credential_record));
+    let mut records = feature_records(&levels);
+    records.extend(format.credentials.iter().map(scram_record));
     snapshot(voters, &records, now).map_err(StartError::Format)
 }
 
@@ -240,7 +240,7 @@ fn standalone_voter(
 /// Encodes a snapshot: the header and voters, then `records`, then the footer.
 fn snapshot(
     voters: Option<&VoterSet>,
-    records: &[VersionedRecord],
+    records: &[VersionedMessage],
     timestamp: Timestamp,
 ) -> Result<Vec<u8>, String> {
     let epoch = LeaderEpoch(0);
@@ -254,7 +254,7 @@ fn snapshot(
     let mut bytes = control(Offset::ZERO, &header)?;
     let base = Offset::ZERO.plus(i64::try_from(header.len()).unwrap_or(0));
     let place = BatchPlace { base, epoch, timestamp };
-    for batch in encode_batches(records, place, BATCH_BYTES_MAX).map_err(|e| e.to_string())? {
+    for batch in write_batches(records, place, BATCH_BYTES_MAX).map_err(|e| e.to_string())? {
         bytes.extend_from_slice(&batch.bytes);
     }
     let end = base.plus(i64::try_from(records.len()).unwrap_or(0));
@@ -265,7 +265,7 @@ fn snapshot(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ottla_metadata::batch::decode_batch;
+    use ottla_metadata::batch::read_batch;
     use ottla_protocol::records::batches;
     use ottla_raft::decode_control;
 
@@ -314,7 +314,7 @@ mod tests {
         ] {
             let first = batches(theirs).next().unwrap().unwrap();
             let ours =
-                snapshot(voters.as_ref(), &format_records(&[]), first.header().max_timestamp)
+                snapshot(voters.as_ref(), &feature_records(&[]), first.header().max_timestamp)
                     .unwrap();
             assert_eq!(control_records(&ours)[1..], control_records(theirs)[1..]);
             let ours: Vec<_> = batches(&ours).map(Result::unwrap).collect();
@@ -326,7 +326,7 @@ mod tests {
                 assert_eq!(a.partition_leader_epoch, b.partition_leader_epoch);
                 assert_eq!(ours.bytes().len(), theirs.bytes().len());
                 if !a.is_control() {
-                    let records = |batch| decode_batch(batch).unwrap().1;
+                    let records = |batch| read_batch(batch).unwrap().1;
                     assert_eq!(records(ours), records(theirs));
                 }
             }
@@ -355,7 +355,7 @@ mod tests {
         let ours = bootstrap(&format, Some(&VoterSet::default())).unwrap();
         let records = |snapshot: &[u8]| {
             let data = batches(snapshot).map(Result::unwrap).find(|it| !it.header().is_control());
-            decode_batch(&data.unwrap()).unwrap().1
+            read_batch(&data.unwrap()).unwrap().1
         };
         assert_eq!(records(&ours), records(KAFKAS));
     }

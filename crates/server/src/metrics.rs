@@ -21,7 +21,7 @@ use ottla_broker::clients::quotas::{Quota, Usage};
 use ottla_broker::clients::telemetry::SampleKind;
 use ottla_lag::Detail;
 use ottla_metadata::Image;
-use ottla_protocol::ApiKey;
+use ottla_protocol::ApiKeys;
 use ottla_protocol::ids::Timestamp;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
@@ -172,7 +172,7 @@ const TOPICS_MAX: usize = 2000;
 fn traffic(page: &mut Page, broker: &Broker) {
     let metrics = &broker.metrics;
     let replicated = metrics.replication_bytes_out.get();
-    let requests = |api| metrics.requests().find(|(key, _)| *key == api).map_or(0, |found| found.1);
+    let requests = |api| metrics.request_counts().find(|(key, _)| *key == api).map_or(0, |found| found.1);
     let mut topics: Vec<_> = broker.partitions.counts_by_topic().into_iter().collect();
     topics.retain(|(_, counts)| counts.iter().any(|count| *count > 0));
     // Topics that were only polled must not displace those with records.
@@ -190,12 +190,12 @@ fn traffic(page: &mut Page, broker: &Broker) {
         (
             "totalproducerequests",
             "Produce requests; by topic, one for each partition.",
-            requests(ApiKey::Produce),
+            requests(ApiKeys::Produce),
         ),
         (
             "totalfetchrequests",
             "Fetch requests; by topic, one for each partition.",
-            requests(ApiKey::Fetch),
+            requests(ApiKeys::Fetch),
         ),
         ("replicationbytesout", "Bytes of records that replicas fetched.", replicated),
     ]
@@ -236,7 +236,7 @@ fn requests(page: &mut Page, broker: &Broker) {
     }
     let name = "kafka_network_requestmetrics_requests_total";
     page.head(name, "counter", "Requests started.");
-    for (key, count) in metrics.requests() {
+    for (key, count) in metrics.request_counts() {
         page.sample(name, &[("request", key.name())], count);
     }
 }

@@ -17,10 +17,10 @@ use ottla_broker::{
     Response, StartBroker, StartError,
 };
 use ottla_config::BrokerConfig;
-use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, encode_batches};
-use ottla_metadata::bootstrap::format_records;
+use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, write_batches};
+use ottla_metadata::bootstrap::feature_records;
 use ottla_protocol::Uuid;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use ottla_raft::{ControlPlace, ControlRecord, VoterSet, encode_control, snapshot_header};
@@ -258,10 +258,10 @@ fn bootstrap_snapshot_at(voters: Option<&VoterSet>, levels: &[(&str, i16)]) -> V
     let kraft_version = i16::from(voters.is_some());
     let header = snapshot_header(timestamp, kraft_version, voters.unwrap_or(&VoterSet::default()));
     let mut bytes = control(Offset::ZERO, &header);
-    let records = format_records(levels);
+    let records = feature_records(levels);
     let base = Offset(header.len() as i64);
     let place = BatchPlace { base, epoch, timestamp };
-    for batch in encode_batches(&records, place, BATCH_BYTES_MAX).unwrap() {
+    for batch in write_batches(&records, place, BATCH_BYTES_MAX).unwrap() {
         bytes.extend_from_slice(&batch.bytes);
     }
     let end = base.plus(records.len() as i64);
@@ -454,19 +454,19 @@ impl Client {
     }
 
     /// Sends a request and gives its answer, which must not wait for time.
-    pub fn call<R: Request>(&mut self, node: &Node, version: i16, request: &R) -> R::Response {
+    pub fn call<R: ApiRequest>(&mut self, node: &Node, version: i16, request: &R) -> R::Response {
         self.ask(node, version, request);
         self.answer::<R>(version).expect("the answer waits for something")
     }
 
     /// Sends a request.
-    pub fn ask<R: Request>(&mut self, node: &Node, version: i16, request: &R) {
+    pub fn ask<R: ApiRequest>(&mut self, node: &Node, version: i16, request: &R) {
         let frame = encode_request(version, 5, None, request).unwrap().bytes;
         self.send(node, frame.slice(4..));
     }
 
     /// The answer to the request that was sent first, if it is there.
-    pub fn answer<R: Request>(&mut self, version: i16) -> Option<R::Response> {
+    pub fn answer<R: ApiRequest>(&mut self, version: i16) -> Option<R::Response> {
         let frame = self.response()?;
         let (correlation_id, response) = decode_response::<R>(frame.slice(4..), version).unwrap();
         assert_eq!(correlation_id, 5);

@@ -103,7 +103,7 @@ pub(crate) fn is_tiered(image: &Image, topic: &TopicImage) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::MetadataRecord;
+    use ottla_protocol::MetadataMessage;
     use ottla_protocol::messages::{ConfigRecord, TopicRecord};
 
     use super::*;
@@ -112,7 +112,7 @@ mod tests {
 
     /// An image whose topic is missing or has this `remote.storage.enable`, with the suffix of its tombstone.
     fn image(is_tiered: Option<bool>, tombstone: Option<&str>) -> Arc<Image> {
-        let set = |resource_type, resource: &str, name: &str, value: String| -> MetadataRecord {
+        let set = |resource_type, resource: &str, name: &str, value: String| -> MetadataMessage {
             ConfigRecord {
                 resource_type,
                 resource_name: resource.into(),
@@ -127,7 +127,7 @@ mod tests {
             image
                 .apply(&TopicRecord { name: "t".into(), topic_id: ID, ..Default::default() }.into())
                 .unwrap();
-            image.apply(&set(2, "t", "remote.storage.enable", is_tiered.to_string())).unwrap();
+            image.replay(&set(2, "t", "remote.storage.enable", is_tiered.to_string())).unwrap();
         }
         if let Some(suffix) = tombstone {
             image

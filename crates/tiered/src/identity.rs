@@ -9,10 +9,10 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use ottla_config::REMOTE_STORAGE_ID as KEY;
 use ottla_locks::Mutex;
-use ottla_metadata::{Command, ConfigResource, Response};
+use ottla_metadata::{ControllerCommand, ConfigResource, ControllerResponse};
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_protocol::{ErrorCode, Uuid};
-use ottla_rpc::{CommandResult, ControllerClient};
+use ottla_rpc::{ControllerReply, ControllerClient};
 use ottla_runtime::{MetadataCache, Scheduler};
 
 use crate::layout::cluster::{self, IDENTITY, Identity};
@@ -239,8 +239,8 @@ impl StoreIdentity {
         if self.recorded_id().is_some() {
             return then(ErrorCode::None);
         }
-        let command = Command::set_cluster_config(KEY, &id.to_string());
-        let promise = self.controller.send_command(self.runtime.now(), command);
+        let command = ControllerCommand::set_cluster_config(KEY, &id.to_string());
+        let promise = self.controller.submit_command(self.runtime.now(), command);
         promise.on_complete(move |result| then(error_of(result)));
     }
 
@@ -318,9 +318,9 @@ const fn may_be_missing(error: &StoreError) -> bool {
     matches!(error.kind, StoreErrorKind::NotFound | StoreErrorKind::Denied)
 }
 
-fn error_of(result: &CommandResult) -> ErrorCode {
+fn error_of(result: &ControllerReply) -> ErrorCode {
     let code = match result {
-        Ok(Response::IncrementalAlterConfigs(response)) => {
+        Ok(ControllerResponse::IncrementalAlterConfigs(response)) => {
             response.responses.first().and_then(|it| ErrorCode::from_code(it.error_code))
         }
         Ok(_) => None,

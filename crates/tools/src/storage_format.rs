@@ -34,14 +34,14 @@ pub(crate) fn levels(
         levels.push((METADATA_VERSION.to_owned(), version.0));
         if version != MetadataVersion::LATEST {
             // Use the requested release's defaults for the other features, not the latest defaults.
-            let others = features::FEATURES.iter().map(|feature| feature.name);
+            let others = features::SUPPORTED_FEATURES.iter().map(|feature| feature.name);
             let others = others.filter(|name| ![METADATA_VERSION, KRAFT_VERSION].contains(name));
             levels.extend(others.map(|name| (name.to_owned(), level_of(name, version))));
         }
     }
     for (name, level) in requested {
         let feature = features::find(name).ok_or_else(|| {
-            let known: Vec<_> = features::FEATURES.iter().map(|feature| feature.name).collect();
+            let known: Vec<_> = features::SUPPORTED_FEATURES.iter().map(|feature| feature.name).collect();
             format!("unknown --feature {name}; supported features are {}", known.join(", "))
         })?;
         let range = feature.min..=feature.max;
@@ -93,7 +93,7 @@ mod tests {
             ("4.4", [1, 1, 2, 1, 2]),
         ] {
             let version = MetadataVersion::from_name(release).unwrap();
-            let levels = features::FEATURES.iter().map(|feature| feature.name);
+            let levels = features::SUPPORTED_FEATURES.iter().map(|feature| feature.name);
             let levels = levels.filter(|name| ![METADATA_VERSION, KRAFT_VERSION].contains(name));
             let levels: Vec<_> = levels.map(|name| level_of(name, version)).collect();
             assert_eq!(levels, want, "{release}");

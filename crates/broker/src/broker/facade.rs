@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::BrokerConfig;
-use ottla_metadata::{Command, Image};
+use ottla_metadata::{ControllerCommand, Image};
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::Directory;
 use ottla_rpc::{
-    Address, CallError, Channel, CommandResult, ControllerClient, ForwardedClient, Route,
+    Address, CallError, Channel, ControllerReply, ControllerClient, ForwardedClient, Route,
     TrafficClass, Transport, broker_address,
 };
 use ottla_runtime::wait::{Promise, Waiter};
@@ -160,15 +160,15 @@ impl Broker {
 
     /// Sends CreateTopics to the active controller, as this node.
     #[doc(hidden)]
-    pub fn create_topics(&self, topics: Vec<CreatableTopic>) -> Arc<Promise<CommandResult>> {
+    pub fn create_topics(&self, topics: Vec<CreatableTopic>) -> Arc<Promise<ControllerReply>> {
         let request = CreateTopicsRequest { topics, ..Default::default() };
-        self.quorum.send_command(self.env().now(), Command::CreateTopics(request))
+        self.quorum.submit_command(self.env().now(), ControllerCommand::CreateTopics(request))
     }
 
     /// Sets a dynamic default for all brokers, as this node.
     #[doc(hidden)]
-    pub fn set_cluster_config(&self, name: &str, value: &str) -> Arc<Promise<CommandResult>> {
-        self.quorum.send_command(self.env().now(), Command::set_cluster_config(name, value))
+    pub fn set_cluster_config(&self, name: &str, value: &str) -> Arc<Promise<ControllerReply>> {
+        self.quorum.submit_command(self.env().now(), ControllerCommand::set_cluster_config(name, value))
     }
 
     /// Returns the largest lag of a local follower behind its leader's high watermark, in records.

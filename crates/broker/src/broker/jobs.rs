@@ -10,7 +10,7 @@ use ottla_protocol::ids::Now;
 use ottla_raft::VoterChange;
 use ottla_replication::partition::{Directory, Partition};
 use ottla_replication::{Fetched, FitReplica, ReplicaJob};
-use ottla_rpc::{CommandResult, Probe};
+use ottla_rpc::{ControllerReply, Probe};
 use ottla_runtime::wait::Promise;
 use ottla_storage::{ColdRead, DeleteWork};
 use ottla_tiered::RemoteJob;
@@ -56,7 +56,7 @@ pub enum Job {
     /// self-healing plan.
     StepQuorum(Step),
     /// Changes the quorum's voter set (KIP-853).
-    ChangeVoters(VoterChange, Until, Arc<Promise<CommandResult>>),
+    ChangeVoters(VoterChange, Until, Arc<Promise<ControllerReply>>),
     /// Processes another node's response to a fetch of the metadata log or its snapshot.
     FollowMetadata(Followed),
     /// Fences a broker after a probe found that its process has exited.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use ottla_config::keys;
-use ottla_metadata::{Difference, Image, PartitionImage};
+use ottla_metadata::{MetadataDelta, Image, PartitionImage};
 use ottla_protocol::ids::BrokerId;
 
 use crate::Broker;
@@ -23,7 +23,7 @@ impl Broker {
         let is_serving = self.logs.is_serving();
         let image = Arc::new(image);
         let before = self.image();
-        let delta = image.difference(&before);
+        let delta = image.delta_from(&before);
         if adds_replica(self.node_id(), &before, &image, &delta)
             && !self.logs.is_unresponsive(self.config().metadata_log_dir().as_ref())
         {
@@ -101,7 +101,7 @@ impl Broker {
 }
 
 /// Whether a metadata delta assigns a new replica to a broker.
-fn adds_replica(broker: BrokerId, before: &Image, image: &Image, delta: &Difference) -> bool {
+fn adds_replica(broker: BrokerId, before: &Image, image: &Image, delta: &MetadataDelta) -> bool {
     delta.topics.iter().filter_map(|id| image.topic_by_id(*id)).any(|topic| {
         let before = before.topic_by_id(topic.id);
         let is_added = |(index, new): (_, &PartitionImage)| {

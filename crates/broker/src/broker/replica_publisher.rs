@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_locks::Mutex;
-use ottla_metadata::{Difference, Image, PartitionImage, TopicImage};
+use ottla_metadata::{MetadataDelta, Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_replication::partition::{Partition, RemovalReason};
@@ -40,7 +40,7 @@ impl ReplicaPublisher {
         self.logs.set_serving();
         let image = self.cache.image();
         self.coordinators.load_led_shards();
-        self.apply_delta(&applied, &image, &image.difference(&applied));
+        self.apply_delta(&applied, &image, &image.delta_from(&applied));
         self.logs.retry_postponed(&image, |topic| self.apply_topic(&image, topic));
         self.logs.moves.resume();
         self.announce(&image, &image.topics().map(|topic| topic.id).collect());
@@ -64,7 +64,7 @@ impl ReplicaPublisher {
         }
     }
 
-    pub(super) fn apply_delta(&self, before: &Image, image: &Image, delta: &Difference) {
+    pub(super) fn apply_delta(&self, before: &Image, image: &Image, delta: &MetadataDelta) {
         if !delta.topic_configs.is_empty() {
             // A topic may no longer be tiered. Its skipped replicas are unchanged, so the delta omits them.
             self.logs.schedule_retry();
@@ -99,7 +99,7 @@ impl ReplicaPublisher {
 
     /// Applies the partitions that this broker no longer leads. A deposed leader must not commit under a lower
     /// `min.insync.replicas`: its successor or the ELR would lack those records.
-    fn resign_leaderships(&self, before: &Image, image: &Image, delta: &Difference) {
+    fn resign_leaderships(&self, before: &Image, image: &Image, delta: &MetadataDelta) {
         let node_id = self.cache.node_id();
         for topic in delta.topics.iter().filter_map(|id| image.topic_by_id(*id)) {
             let Some(before) = before.topic_by_id(topic.id) else { continue };

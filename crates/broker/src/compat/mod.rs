@@ -1,5 +1,6 @@
 //! Released paths, names and signatures of items that have since moved or changed.
 
+pub(crate) mod apis;
 mod methods;
 mod quorum;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_config::BrokerConfig;
-use ottla_metadata::{Command, CommandContext};
+use ottla_metadata::{Command, CommandContext, ControllerCommand};
 use ottla_protocol::ids::Now;
 use ottla_rpc::CommandResult;
 use ottla_runtime::wait::{Promise, Waiter};

@@ -230,7 +230,7 @@ impl Lookup {
         let request = self.request();
         let then =
             move |coordinators: &Coordinators, response| self.receive(coordinators, response);
-        coordinators.send_request(ROUTE, address, VERSION, &request, TIMEOUT, then);
+        coordinators.call_address(ROUTE, address, VERSION, &request, TIMEOUT, then);
     }
 
     fn request(&self) -> ListOffsetsRequest {

@@ -26,7 +26,7 @@ pub(crate) mod transaction_rpc;
 use std::sync::Arc;
 
 use ottla_coordinator::{ShareKey, partition_for};
-use ottla_metadata::{Difference, Image};
+use ottla_metadata::{MetadataDelta, Image};
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
 use ottla_replication::Partitions;
 use ottla_replication::partition::{Directory, Partition};
@@ -155,7 +155,7 @@ impl Coordinators {
     }
 
     /// Passes a new metadata image to the shards. They must see it before the request handlers do.
-    pub(crate) fn publish(&self, image: &Arc<Image>, changed: &Difference) {
+    pub(crate) fn publish(&self, image: &Arc<Image>, changed: &MetadataDelta) {
         let topics_deleted = changed.topics.iter().any(|id| image.topic_by_id(*id).is_none());
         for (topic, shards) in self.all() {
             let reconfigures =

@@ -5,10 +5,10 @@
 use std::sync::Arc;
 
 use ottla_locks::Mutex;
-use ottla_metadata::{Image, Response, RestoredTopic};
+use ottla_metadata::{Image, ControllerResponse, RestoredTopic};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::ProducerId;
-use ottla_rpc::CommandResult;
+use ottla_rpc::ControllerReply;
 use ottla_runtime::wait::{Promise, WaitList, Waiter, Wakes, lock_and_wake};
 
 /// This broker's current block of producer ids.
@@ -24,7 +24,7 @@ struct State {
     /// The id from which the next block is requested, so that no producer waits for it.
     prefetch_from: i64,
     /// The promise of the AllocateProducerIds request in flight, if there is one.
-    in_flight: Option<Arc<Promise<CommandResult>>>,
+    in_flight: Option<Arc<Promise<ControllerReply>>>,
     /// Whether a thread is submitting that request. It holds no lock, because a local controller may be busy.
     is_submitting: bool,
     waiting: WaitList,
@@ -37,7 +37,7 @@ impl ProducerIds {
         &self,
         image: &Image,
         waiter: &Arc<Waiter>,
-        request_block: impl FnOnce() -> Arc<Promise<CommandResult>>,
+        request_block: impl FnOnce() -> Arc<Promise<ControllerReply>>,
     ) -> Result<Option<ProducerId>, ErrorCode> {
         let polled = lock_and_wake(&self.state, |state, wakes| {
             // After a restore, the rest of the block and the next one may belong to producers of the lost cluster.
@@ -92,8 +92,8 @@ impl State {
         Ok(None)
     }
 
-    fn accept(&mut self, response: CommandResult) -> Result<(), ErrorCode> {
-        let Response::AllocateProducerIds(block) = response? else {
+    fn accept(&mut self, response: ControllerReply) -> Result<(), ErrorCode> {
+        let ControllerResponse::AllocateProducerIds(block) = response? else {
             return Err(ErrorCode::UnknownServerError);
         };
         match ErrorCode::from_code(block.error_code) {
@@ -135,7 +135,7 @@ mod tests {
                 producer_id_len: 2,
                 ..Default::default()
             };
-            Promise::completed(Ok(Response::AllocateProducerIds(block)))
+            Promise::completed(Ok(ControllerResponse::AllocateProducerIds(block)))
         });
         assert_eq!([first, second()], [7, 8].map(|id| Ok(Some(ProducerId(id)))));
     }

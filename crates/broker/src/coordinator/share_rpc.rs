@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, btree_map};
 use std::mem::discriminant;
 
 use ottla_coordinator::{DeliveryState, ShareState, ShareStateAsk, ShareStateCommand, StateBatch};
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages::{
     delete_share_group_state_request as delete, initialize_share_group_state_request as initialize,
     read_share_group_state_request as read, read_share_group_state_summary_request as summarize,
@@ -139,7 +139,7 @@ impl ShareBatch {
     }
 
     /// Sends the batch's request, then releases the slot and completes each item with its decoded state.
-    fn send_request<R: Request + 'static>(
+    fn send_request<R: ApiRequest + 'static>(
         self,
         coordinators: &Coordinators,
         slot: Slot,
@@ -158,7 +158,7 @@ impl ShareBatch {
             }
         };
         let timeout = coordinators.share_timeout();
-        coordinators.send_to_broker(slot.route(), slot.to, version, request, timeout, on_response);
+        coordinators.call_broker(slot.route(), slot.to, version, request, timeout, on_response);
     }
 }
 

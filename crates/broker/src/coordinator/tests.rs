@@ -359,7 +359,7 @@ fn the_metadata_publisher_does_not_wait_for_a_busy_shard() {
     fixture.commit(42);
     let Fixture { coordinators, partition, deps } = &fixture;
     let without_orders = Arc::new(image(topic(OFFSETS_TOPIC, &[LOCAL, FOLLOWER], 0)));
-    let changes = [&deps.cache.image(), &without_orders].map(|old| without_orders.difference(old));
+    let changes = [&deps.cache.image(), &without_orders].map(|old| without_orders.delta_from(old));
     let (finish, finished) = mpsc::channel();
     std::thread::scope(|scope| {
         // `look` holds the shard's lock.

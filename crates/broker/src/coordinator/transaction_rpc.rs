@@ -133,7 +133,7 @@ impl Batch for MarkerBatch {
             slot.release::<Self>(coordinators, response.is_some());
             self.0.into_values().for_each(|item| item.complete(coordinators, response.as_ref()));
         };
-        coordinators.send_to_broker(slot.route(), slot.to, version, &request, timeout, on_response);
+        coordinators.call_broker(slot.route(), slot.to, version, &request, timeout, on_response);
     }
 
     fn fail(coordinators: &Coordinators, item: MarkerItem) {
@@ -208,7 +208,7 @@ impl Batch for VerificationBatch {
             slot.release::<Self>(coordinators, response.is_some());
             self.0.into_values().for_each(|item| item.complete(response.as_ref()));
         };
-        coordinators.send_to_broker(slot.route(), slot.to, version, &request, timeout, on_response);
+        coordinators.call_broker(slot.route(), slot.to, version, &request, timeout, on_response);
     }
 
     fn fail(_: &Coordinators, item: VerificationItem) {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_locks::Mutex;
-use ottla_metadata::Command;
+use ottla_metadata::ControllerCommand;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_protocol::messages::ControllerRegistrationRequest;
-use ottla_rpc::{CommandResult, ControllerClient};
+use ottla_rpc::{ControllerReply, ControllerClient};
 use ottla_runtime::wait::Promise;
 
 use super::{NodeLifecycle, tick_waiter};
@@ -23,7 +23,7 @@ pub(super) struct ControllerRegistration {
 
 #[derive(Default)]
 struct State {
-    in_flight: Option<Arc<Promise<CommandResult>>>,
+    in_flight: Option<Arc<Promise<ControllerReply>>>,
     next_at: Monotonic,
 }
 
@@ -62,10 +62,10 @@ impl ControllerRegistration {
         &self,
         node: &NodeLifecycle,
         now: Now,
-    ) -> Option<Arc<Promise<CommandResult>>> {
+    ) -> Option<Arc<Promise<ControllerReply>>> {
         let is_supported = node.cache.image().metadata_version().has_controller_registration();
         is_supported.then(|| {
-            node.quorum.send_command(now, Command::ControllerRegistration(self.request.clone()))
+            node.quorum.submit_command(now, ControllerCommand::ControllerRegistration(self.request.clone()))
         })
     }
 }

@@ -12,8 +12,8 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::alter_partition_request::{BrokerState, PartitionData};
 use ottla_replication::partition::Partition;
-use ottla_replication::{LocalLogs, alter_partition, partition_errors};
-use ottla_rpc::{CommandResult, ControllerClient};
+use ottla_replication::{LocalLogs, alter_partition_command, alter_partition_errors};
+use ottla_rpc::{ControllerReply, ControllerClient};
 use ottla_runtime::LogLimit;
 use ottla_runtime::wait::Promise;
 
@@ -27,7 +27,7 @@ const PARTITIONS_MAX: usize = 10_000;
 
 #[derive(Default)]
 pub(super) struct Handover {
-    in_flight: Option<Arc<Promise<CommandResult>>>,
+    in_flight: Option<Arc<Promise<ControllerReply>>>,
     next_at: Monotonic,
     is_unsupported: bool,
     log_limit: LogLimit,
@@ -44,7 +44,7 @@ impl Handover {
         {
             self.in_flight = None;
             self.is_unsupported =
-                partition_errors(&result).values().any(|error| *error == ErrorCode::InvalidRequest);
+                alter_partition_errors(&result).values().any(|error| *error == ErrorCode::InvalidRequest);
         }
         let directories = node.logs.directories();
         let is_stalled =
@@ -85,7 +85,7 @@ impl Handover {
             );
         }
         self.in_flight =
-            Some(node.quorum.send_command(now, alter_partition(&node.cache, proposals)));
+            Some(node.quorum.submit_command(now, alter_partition_command(&node.cache, proposals)));
     }
 }
 

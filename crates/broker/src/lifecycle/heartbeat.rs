@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use ottla_config::keys;
 use ottla_locks::Mutex;
-use ottla_metadata::{Command, MetadataEnd, Response, StorageReport};
+use ottla_metadata::{ControllerCommand, MetadataEnd, ControllerResponse, StorageReport};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest};
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::is_directory_id;
-use ottla_rpc::{CommandResult, ControllerClient};
+use ottla_rpc::{ControllerReply, ControllerClient};
 use ottla_runtime::Runtime;
 use ottla_runtime::wait::{Promise, WaitList, Waiter, Wake, lock_and_wake};
 
@@ -65,7 +65,7 @@ pub(super) struct BrokerLifecycle {
 struct State {
     stage: Stage,
     registration: BrokerRegistrationRequest,
-    in_flight: Option<Arc<Promise<CommandResult>>>,
+    in_flight: Option<Arc<Promise<ControllerReply>>>,
     /// The time of the next request to the controller.
     next_at: Monotonic,
     /// The deadline of registration or of controlled shutdown.
@@ -197,13 +197,13 @@ impl State {
         &mut self,
         node: &NodeLifecycle,
         now: Now,
-        build_command: impl FnOnce(&Self) -> Command,
-    ) -> Option<CommandResult> {
+        build_command: impl FnOnce(&Self) -> ControllerCommand,
+    ) -> Option<ControllerReply> {
         if self.in_flight.is_none() {
             if now.monotonic < self.next_at {
                 return None;
             }
-            self.in_flight = Some(node.quorum.send_command(now, build_command(self)));
+            self.in_flight = Some(node.quorum.submit_command(now, build_command(self)));
         }
         let response = self.in_flight.as_ref()?.take(&tick_waiter(node))?;
         self.in_flight = None;
@@ -219,12 +219,12 @@ impl State {
         }
         let request = |state: &Self| state.registration_command(node);
         let error = match self.poll_response(node, now, request)? {
-            Ok(Response::BrokerRegistration(response)) if response.error_code == 0 => {
+            Ok(ControllerResponse::BrokerRegistration(response)) if response.error_code == 0 => {
                 node.cache.set_epoch(response.broker_epoch);
                 self.last_logged_error = None;
                 return self.step(node, now);
             }
-            Ok(Response::BrokerRegistration(response)) => {
+            Ok(ControllerResponse::BrokerRegistration(response)) => {
                 ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError)
             }
             Ok(_) => ErrorCode::UnknownServerError,
@@ -244,10 +244,10 @@ impl State {
         None
     }
 
-    fn registration_command(&self, node: &NodeLifecycle) -> Command {
+    fn registration_command(&self, node: &NodeLifecycle) -> ControllerCommand {
         let mut request = self.registration.clone();
         MetadataEnd(node.quorum.committed_end()).attach(&mut request);
-        Command::BrokerRegistration(request)
+        ControllerCommand::BrokerRegistration(request)
     }
 
     /// Registers again in the same epoch if the registration predates metadata.version 3.7-IV2, and so lists
@@ -261,7 +261,7 @@ impl State {
         if is_outdated && now.monotonic >= self.directories_at {
             self.directories_at =
                 now.monotonic.plus(node.cache.duration(keys::BROKER_HEARTBEAT_INTERVAL_MS));
-            drop(node.quorum.send_command(now, self.registration_command(node)));
+            drop(node.quorum.submit_command(now, self.registration_command(node)));
             node.logs.assignments.assign_directories(&image, image.topics());
         }
     }
@@ -323,10 +323,10 @@ impl State {
                 // `want_fence`, that does no harm if the heartbeat arrives late.
                 request.current_metadata_offset = -1;
             }
-            Command::BrokerHeartbeat(BrokerHeartbeatRequest { want_shut_down, ..request })
+            ControllerCommand::BrokerHeartbeat(BrokerHeartbeatRequest { want_shut_down, ..request })
         };
         let response = match self.poll_response(node, now, request)? {
-            Ok(Response::BrokerHeartbeat(response)) => response,
+            Ok(ControllerResponse::BrokerHeartbeat(response)) => response,
             Ok(_) => return None,
             Err(error) => {
                 tracing::debug!("failed to send a heartbeat to the controller: {error}");
@@ -432,7 +432,7 @@ impl NodeLifecycle {
                 let registration = &mut broker.state.lock().registration;
                 registration.incarnation_id = self.runtime.random_uuid();
                 registration.previous_broker_epoch = -1;
-                registration.unknown_tagged_fields = <_>::default();
+                registration.unknown_tagged_fields.clear();
                 damaged.attach(registration);
             }
             broker.transition_to(self, Stage::Joining, Monotonic::NEVER);

@@ -21,7 +21,7 @@ impl NodeLifecycle {
             security_protocol: listener.protocol.id(),
             ..Listener::default()
         });
-        let features = ottla_metadata::features::FEATURES.iter().map(|feature| Feature {
+        let features = ottla_metadata::features::SUPPORTED_FEATURES.iter().map(|feature| Feature {
             name: feature.name.into(),
             min_supported_version: feature.min,
             max_supported_version: feature.max,
@@ -70,7 +70,7 @@ impl NodeLifecycle {
             security_protocol: listener.protocol.id(),
             ..request::Listener::default()
         });
-        let features = ottla_metadata::features::FEATURES.iter().map(|feature| request::Feature {
+        let features = ottla_metadata::features::SUPPORTED_FEATURES.iter().map(|feature| request::Feature {
             name: feature.name.into(),
             min_supported_version: feature.min,
             max_supported_version: feature.max,

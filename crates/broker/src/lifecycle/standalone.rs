@@ -1,9 +1,9 @@
 //! Registration and controlled shutdown when this node is the only voter. Commands commit synchronously.
 
 use ottla_config::keys;
-use ottla_metadata::{Command, Response};
+use ottla_metadata::{ControllerCommand, ControllerResponse};
 use ottla_protocol::ErrorCode;
-use ottla_rpc::{CommandResult, ControllerClient};
+use ottla_rpc::{ControllerReply, ControllerClient};
 
 use super::NodeLifecycle;
 
@@ -13,14 +13,14 @@ type Commit<'a> = &'a dyn Fn();
 impl NodeLifecycle {
     /// Activates this node's controller, and registers the node's roles with it.
     pub(crate) fn register_locally(&self, commit: Commit<'_>) -> Result<(), ErrorCode> {
-        self.run_command(Command::Activate, commit)?;
+        self.run_command(ControllerCommand::Activate, commit)?;
         // Do not commit the controller registration yet: it shares one fsync with the broker's below.
         let now = self.runtime.now();
         let registration =
             self.controller.as_ref().and_then(|controller| controller.send(self, now));
         if let Some(broker) = &self.broker {
-            let command = Command::BrokerRegistration(broker.registration());
-            let Response::BrokerRegistration(response) = self.run_command(command, commit)? else {
+            let command = ControllerCommand::BrokerRegistration(broker.registration());
+            let ControllerResponse::BrokerRegistration(response) = self.run_command(command, commit)? else {
                 return Err(ErrorCode::UnknownServerError);
             };
             check_error_code(response.error_code)?;
@@ -30,7 +30,7 @@ impl NodeLifecycle {
             commit();
         }
         match registration.and_then(|registration| registration.try_take()).transpose()? {
-            Some(Response::ControllerRegistration(response)) => {
+            Some(ControllerResponse::ControllerRegistration(response)) => {
                 check_error_code(response.error_code)
             }
             _ => Ok(()),
@@ -42,9 +42,9 @@ impl NodeLifecycle {
         if !self.quorum.is_alone() || self.cache.epoch() < 0 || self.logs.proof.is_refuted() {
             return Ok(());
         }
-        let heartbeat = Command::BrokerHeartbeat(self.heartbeat_request());
+        let heartbeat = ControllerCommand::BrokerHeartbeat(self.heartbeat_request());
         let result = match self.run_command(heartbeat, commit) {
-            Ok(Response::BrokerHeartbeat(response)) => check_error_code(response.error_code),
+            Ok(ControllerResponse::BrokerHeartbeat(response)) => check_error_code(response.error_code),
             other => other.and(Err(ErrorCode::UnknownServerError)),
         };
         // Ignore NOT_CONTROLLER: the node became the only voter during startup and does not lead yet. A later
@@ -67,9 +67,9 @@ impl NodeLifecycle {
         for _ in 0..2 {
             let mut request = self.heartbeat_request();
             request.want_shut_down = true;
-            match self.run_command(Command::BrokerHeartbeat(request), commit) {
-                Ok(Response::BrokerHeartbeat(response)) if response.should_shut_down => return,
-                Ok(Response::BrokerHeartbeat(response)) if response.error_code == 0 => {}
+            match self.run_command(ControllerCommand::BrokerHeartbeat(request), commit) {
+                Ok(ControllerResponse::BrokerHeartbeat(response)) if response.should_shut_down => return,
+                Ok(ControllerResponse::BrokerHeartbeat(response)) if response.error_code == 0 => {}
                 Ok(other) => {
                     return tracing::warn!(
                         "the controller rejected controlled shutdown: {other:?}"
@@ -85,8 +85,8 @@ impl NodeLifecycle {
         }
     }
 
-    fn run_command(&self, command: Command, commit: Commit<'_>) -> CommandResult {
-        let promise = self.quorum.send_command(self.runtime.now(), command);
+    fn run_command(&self, command: ControllerCommand, commit: Commit<'_>) -> ControllerReply {
+        let promise = self.quorum.submit_command(self.runtime.now(), command);
         commit();
         promise.try_take().unwrap_or(Err(ErrorCode::RequestTimedOut))
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_locks::Mutex;
-use ottla_metadata::{Command, Image, Response, TopicImage};
+use ottla_metadata::{ControllerCommand, Image, ControllerResponse, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::AssignReplicasToDirsRequest;
@@ -54,10 +54,10 @@ impl Assignments {
         let topics = request.directories.iter().flat_map(|directory| &directory.topics);
         let topics: Vec<_> = topics.map(|topic| topic.topic_id).collect();
         let (retry, runtime) = (Arc::clone(&self.retry), Arc::clone(&self.ctx.runtime));
-        let command = Command::AssignReplicasToDirs(request);
-        self.controller.send_command(runtime.now(), command).on_complete(move |result| {
+        let command = ControllerCommand::AssignReplicasToDirs(request);
+        self.controller.submit_command(runtime.now(), command).on_complete(move |result| {
             // A partition-level error is not retried: the partition was deleted or reassigned.
-            if !matches!(result, Ok(Response::AssignReplicasToDirs(r)) if r.error_code == 0) {
+            if !matches!(result, Ok(ControllerResponse::AssignReplicasToDirs(r)) if r.error_code == 0) {
                 let at = runtime.monotonic().plus_millis(RETRY_BACKOFF_MS);
                 let first = Retry { at, topics: BTreeSet::new() };
                 retry.lock().get_or_insert(first).topics.extend(topics);

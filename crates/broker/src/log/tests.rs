@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ottla_fixtures::fake::{CLUSTER_ID, DIR, DIR_ID, Deps, LOCAL, TOPIC_ID, image, only, topic};
 use ottla_locks::Mutex;
-use ottla_metadata::{Command, Image};
+use ottla_metadata::{ControllerCommand, Image};
 use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_replication::partition::Partition;
 use ottla_runtime::Runtime;
@@ -134,7 +134,7 @@ fn opening_a_partition_creates_its_log_and_reports_its_directory() {
 
     let image = deps.cache.image();
     logs.assignments.assign_directories(&image, image.topics());
-    let (Command::AssignReplicasToDirs(request), _) = only(deps.controller.take_commands()) else {
+    let (ControllerCommand::AssignReplicasToDirs(request), _) = only(deps.controller.take_commands()) else {
         panic!("expected AssignReplicasToDirs");
     };
     let directory = only(request.directories);

@@ -2,14 +2,11 @@
 
 use std::sync::OnceLock;
 
-use ottla_protocol::ApiKey;
+use ottla_protocol::ApiKeys;
 pub use ottla_replication::partition::Traffic;
 pub use ottla_runtime::Counter;
 
 use super::histogram::{Histogram, Times};
-
-/// The length of the arrays indexed by API key; every Kafka API key is below it.
-const API_KEYS_MAX: usize = 128;
 
 /// The broker's request, traffic and replication metrics.
 #[derive(Default)]
@@ -68,7 +65,7 @@ impl Latencies {
     }
 }
 
-struct ByApi<T>([T; API_KEYS_MAX]);
+struct ByApi<T>([T; ApiKeys::COUNT]);
 
 impl<T: Default> Default for ByApi<T> {
     fn default() -> Self {
@@ -77,8 +74,8 @@ impl<T: Default> Default for ByApi<T> {
 }
 
 impl<T> ByApi<T> {
-    fn get(&self, key: ApiKey) -> Option<&T> {
-        self.0.get(usize::try_from(key.key()).ok()?)
+    fn get(&self, key: ApiKeys) -> Option<&T> {
+        self.0.get(key as usize)
     }
 }
 
@@ -91,16 +88,16 @@ impl Metrics {
         }
     }
 
-    pub(crate) fn count_request(&self, key: ApiKey) {
+    pub(crate) fn count_request(&self, key: ApiKeys) {
         if let Some(counter) = self.requests.get(key) {
             counter.add(1);
         }
     }
 
     /// Records a request's total time and its time in the handler. `follower` marks a follower's Fetch.
-    pub(crate) fn record_latency(&self, key: ApiKey, follower: bool, total_us: u64, local_us: u64) {
+    pub(crate) fn record_latency(&self, key: ApiKeys, follower: bool, total_us: u64, local_us: u64) {
         let slot = match key {
-            ApiKey::Fetch => self.fetches.get(usize::from(follower)),
+            ApiKeys::Fetch => self.fetches.get(usize::from(follower)),
             key => self.latencies.get(key),
         };
         if let Some(slot) = slot {
@@ -112,7 +109,7 @@ impl Metrics {
     #[must_use]
     pub(crate) fn latencies_of(
         &self,
-        apis: impl Iterator<Item = (ApiKey, &'static str)>,
+        apis: impl Iterator<Item = (ApiKeys, &'static str)>,
     ) -> Vec<(&'static str, Latencies)> {
         let read = |(key, name)| Some((name, self.latencies.get(key)?.get()?.read()));
         let mut all: Vec<_> = apis.filter_map(read).collect();
@@ -126,7 +123,7 @@ impl Metrics {
     }
 
     /// Returns how many requests of an API have started.
-    pub(crate) fn request_count(&self, key: ApiKey) -> u64 {
+    pub(crate) fn request_count(&self, key: ApiKeys) -> u64 {
         self.requests.get(key).map_or(0, Counter::get)
     }
 }
@@ -158,9 +155,9 @@ mod tests {
     fn latencies_are_per_api_with_consumer_and_follower_fetches_separate() {
         let metrics = Metrics::default();
         assert_eq!(metrics.latencies(), []);
-        metrics.record_latency(ApiKey::Produce, false, 5000, 2000);
-        metrics.record_latency(ApiKey::Fetch, false, 1000, 1000);
-        metrics.record_latency(ApiKey::Fetch, true, 1000, 1000);
+        metrics.record_latency(ApiKeys::Produce, false, 5000, 2000);
+        metrics.record_latency(ApiKeys::Fetch, false, 1000, 1000);
+        metrics.record_latency(ApiKeys::Fetch, true, 1000, 1000);
         let counts: Vec<_> = metrics
             .latencies()
             .iter()

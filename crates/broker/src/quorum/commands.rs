@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::{Command, CommandContext, Image, MetadataEnd, MutationQuota, Random};
+use ottla_metadata::{ControllerCommand, CommandContext, Image, MetadataEnd, MutationQuota, Random};
 use ottla_protocol::ids::{BrokerId, Now, Offset};
 use ottla_protocol::messages::BrokerRegistrationRequest;
-use ottla_rpc::{BrokerLiveness, CommandResult, ControllerChannel, ControllerClient, Probe};
+use ottla_rpc::{BrokerLiveness, ControllerReply, ControllerChannel, ControllerClient, Probe};
 use ottla_runtime::Runtime;
 use ottla_runtime::wait::Promise;
 use ottla_security::principal::ANONYMOUS;
@@ -13,10 +13,10 @@ use ottla_security::principal::ANONYMOUS;
 use super::MetadataQuorum;
 
 impl ControllerClient for MetadataQuorum {
-    fn send_command(&self, now: Now, command: Command) -> Arc<Promise<CommandResult>> {
+    fn submit_command(&self, now: Now, command: ControllerCommand) -> Arc<Promise<ControllerReply>> {
         match self.is_alone() {
             true => self.submit_locally(now, command),
-            false => self.channel.command(&command, now),
+            false => self.channel.submit_command(&command, now),
         }
     }
 }
@@ -31,7 +31,7 @@ impl MetadataQuorum {
     }
 
     /// Submits a command that comes from this node, not from a client, to the local controller.
-    pub(super) fn submit_locally(&self, now: Now, command: Command) -> Arc<Promise<CommandResult>> {
+    pub(super) fn submit_locally(&self, now: Now, command: ControllerCommand) -> Arc<Promise<ControllerReply>> {
         self.submit_as(now, ANONYMOUS, "", None, command)
     }
 
@@ -42,8 +42,8 @@ impl MetadataQuorum {
         principal: &str,
         client_host: &str,
         mutations: Option<&mut dyn MutationQuota>,
-        command: Command,
-    ) -> Arc<Promise<CommandResult>> {
+        command: ControllerCommand,
+    ) -> Arc<Promise<ControllerReply>> {
         let mut context = CommandContext {
             now,
             next_offset: Offset::NONE,

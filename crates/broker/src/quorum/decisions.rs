@@ -1,10 +1,10 @@
 //! Logs the controller's fencing, ISR changes and elections with their reasons.
 
 use ottla_metadata::{
-    Command, CommandContext, Controller, DiskCondition, DiskReport, Image, LeaderRecovery,
-    PartitionImage, VersionedRecord,
+    ControllerCommand, CommandContext, Controller, DiskCondition, DiskReport, Image, LeaderRecovery,
+    PartitionImage, VersionedMessage,
 };
-use ottla_protocol::MetadataRecord;
+use ottla_protocol::MetadataMessage;
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
 use ottla_runtime::LogLimit;
 
@@ -12,7 +12,7 @@ use ottla_runtime::LogLimit;
 pub(super) struct Decision {
     reason: String,
     before: Image,
-    records: Vec<MetadataRecord>,
+    records: Vec<MetadataMessage>,
 }
 
 /// One log rate limit per kind of change, so that thousands of ISR changes cannot hide a fencing.
@@ -28,7 +28,7 @@ pub(super) struct DecisionLog {
 impl Decision {
     /// Works out a command's reason before the controller handles it. `None` if the command is not logged.
     pub(super) fn of(
-        command: &Command,
+        command: &ControllerCommand,
         controller: &Controller,
         context: &CommandContext<'_>,
     ) -> Option<Self> {
@@ -36,14 +36,14 @@ impl Decision {
         // A single-node cluster does not log its broker's routine start and stop.
         let is_single = image.brokers().all(|broker| broker.id == controller.config().node_id);
         let reason = match command {
-            Command::FenceStale => controller.fencing_reason(context.now)?,
-            Command::BrokerHeartbeat(request) if request.want_fence => {
+            ControllerCommand::FenceStale => controller.fencing_reason(context.now)?,
+            ControllerCommand::BrokerHeartbeat(request) if request.want_fence => {
                 format!("broker {} requested to be fenced", request.broker_id)
             }
-            Command::BrokerHeartbeat(_) | Command::BrokerRegistration(_) if is_single => {
+            ControllerCommand::BrokerHeartbeat(_) | ControllerCommand::BrokerRegistration(_) if is_single => {
                 return None;
             }
-            Command::BrokerHeartbeat(request) => {
+            ControllerCommand::BrokerHeartbeat(request) => {
                 let broker = image.broker(BrokerId(request.broker_id))?;
                 let event = if request.want_shut_down {
                     "is shutting down"
@@ -60,24 +60,24 @@ impl Decision {
                 };
                 format!("broker {} {event}", broker.id)
             }
-            Command::BrokerRegistration(request) => {
+            ControllerCommand::BrokerRegistration(request) => {
                 let known = image.broker(BrokerId(request.broker_id));
                 let is_clean =
                     known.is_some_and(|known| known.epoch == request.previous_broker_epoch);
                 let state = if is_clean { "with intact logs" } else { "after an unclean shutdown" };
                 format!("broker {} registered {state}", request.broker_id)
             }
-            Command::UnregisterBroker(request) => {
+            ControllerCommand::UnregisterBroker(request) => {
                 format!("broker {} was unregistered", request.broker_id)
             }
-            Command::AlterPartition(request) => {
+            ControllerCommand::AlterPartition(request) => {
                 format!("leader {} requested it", request.broker_id)
             }
-            Command::AssignReplicasToDirs(request) => {
+            ControllerCommand::AssignReplicasToDirs(request) => {
                 format!("a log directory of broker {} is offline", request.broker_id)
             }
-            Command::AlterPartitionReassignments(_) => "the partition was reassigned".to_owned(),
-            Command::ElectLeaders(request) => {
+            ControllerCommand::AlterPartitionReassignments(_) => "the partition was reassigned".to_owned(),
+            ControllerCommand::ElectLeaders(request) => {
                 let kind = if request.election_type == 0 { "a preferred" } else { "an unclean" };
                 let origin = if context.client_host.is_empty() {
                     "the periodic check"
@@ -91,7 +91,7 @@ impl Decision {
         Some(Self { reason, before: image.clone(), records: Vec::new() })
     }
 
-    pub(super) fn with(self, records: &[VersionedRecord]) -> Self {
+    pub(super) fn with(self, records: &[VersionedMessage]) -> Self {
         Self { records: records.iter().map(|record| record.record.clone()).collect(), ..self }
     }
 }
@@ -106,16 +106,16 @@ impl DecisionLog {
         };
         for record in records {
             match record {
-                MetadataRecord::BrokerRegistrationChange(change) if change.fenced != 0 => {
+                MetadataMessage::BrokerRegistrationChange(change) if change.fenced != 0 => {
                     let action = if change.fenced > 0 { "fencing" } else { "unfencing" };
                     broker(change.broker_id, action);
                 }
-                MetadataRecord::RegisterBroker(new)
+                MetadataMessage::RegisterBroker(new)
                     if new.fenced && before.is_alive(BrokerId(new.broker_id)) =>
                 {
                     broker(new.broker_id, "fencing");
                 }
-                MetadataRecord::PartitionChange(change) => {
+                MetadataMessage::PartitionChange(change) => {
                     if let Some(topic) = before.topic_by_id(change.topic_id)
                         && let Some(old) = topic.partition(PartitionIndex(change.partition_id))
                         && let Ok(new) = old.changed_by(change)

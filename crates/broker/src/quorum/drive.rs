@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use ottla_metadata::{Command, Image, PlanningTask, Provenance};
+use ottla_metadata::{ControllerCommand, Image, PlanningTask, Provenance};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset};
 use ottla_raft::{
@@ -19,7 +19,7 @@ use ottla_storage::{StorageError, is_temporary};
 use super::retention::Retention;
 use super::status::StateGuard;
 use super::{
-    CommandResult, MetadataQuorum, QuorumError, QuorumJob, SessionClock, State, snapshot,
+    ControllerReply, MetadataQuorum, QuorumError, QuorumJob, SessionClock, State, snapshot,
     state_file,
 };
 
@@ -78,10 +78,10 @@ pub(super) struct Effects {
     /// Whether to submit a publish job.
     publish: bool,
     snapshot: bool,
-    /// Whether to submit [`Command::Activate`].
+    /// Whether to submit [`ControllerCommand::Activate`].
     activate: bool,
     requests: Vec<OutboundRequest>,
-    responses: Vec<(Arc<Promise<CommandResult>>, CommandResult)>,
+    responses: Vec<(Arc<Promise<ControllerReply>>, ControllerReply)>,
     vote: Option<VoteResult>,
     checked: Option<Result<(), Rejection>>,
     pub(super) wakes: Wakes,
@@ -222,7 +222,7 @@ impl MetadataQuorum {
             self.send_raft_request(outbound);
         }
         if effects.activate {
-            drop(self.submit_locally(self.runtime.now(), Command::Activate));
+            drop(self.submit_locally(self.runtime.now(), ControllerCommand::Activate));
             self.liveness.probe_all();
         }
         self.maybe_fetch(self.runtime.now());
@@ -464,7 +464,7 @@ impl State {
         self.controller.is_active() && self.raft.active_epoch().is_some()
     }
 
-    fn due_commands(&mut self, now: Now) -> Vec<Command> {
+    fn due_commands(&mut self, now: Now) -> Vec<ControllerCommand> {
         if !self.runs_controller() {
             return Vec::new();
         }
@@ -480,10 +480,10 @@ impl State {
             return Vec::new();
         }
         if self.needs_activation {
-            return vec![Command::Activate];
+            return vec![ControllerCommand::Activate];
         }
-        let mut commands = self.controller.due(now);
-        commands.extend(self.controller.check_elections(now));
+        let mut commands = self.controller.due_commands(now);
+        commands.extend(self.controller.due_elections(now));
         commands
     }
 
@@ -579,6 +579,6 @@ impl State {
         self.log.append_own(&bytes, None, *epoch, now)?;
         let offset = base.plus(i64::try_from(records.len()).unwrap_or(0) - 1);
         let at = Provenance { offset, epoch: *epoch, timestamp: now.wall };
-        self.controller.replay(at, &[]).map_err(QuorumError::replay)
+        self.controller.replay_batch(at, &[]).map_err(QuorumError::replay)
     }
 }

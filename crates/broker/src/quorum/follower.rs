@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::keys;
-use ottla_metadata::Controller;
 use ottla_protocol::codec::Message;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Now, Offset};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
@@ -99,7 +98,7 @@ impl MetadataQuorum {
             };
             quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, result }));
         };
-        self.send_request(TrafficClass::Metadata, to, version, &request, timeout, on_response);
+        self.call_address(TrafficClass::Metadata, to, version, &request, timeout, on_response);
     }
 
     /// Runs [`QuorumJob::FollowMetadata`].
@@ -229,8 +228,7 @@ impl MetadataQuorum {
             return Ok(truncated?);
         }
         // Continue even after an error: the log was truncated, and the next flush writes any missing file.
-        let settings = state.controller.config().clone();
-        state.controller = Controller::new(settings, snapshot.image.clone());
+        state.controller.load_snapshot(snapshot.image.clone());
         // The outcome of pending commands is unknown, so their senders must check or retry.
         state.fail_from(Offset::ZERO, ErrorCode::RequestTimedOut);
         state.writes.succeeded();
@@ -436,7 +434,7 @@ fn fetch_snapshot(quorum: &MetadataQuorum, download: Download) {
         });
         quorum.runtime.submit(QuorumJob::FollowMetadata(Followed { number, result }));
     };
-    quorum.send_request(TrafficClass::Metadata, to, version, &request, timeout, on_response);
+    quorum.call_address(TrafficClass::Metadata, to, version, &request, timeout, on_response);
 }
 
 impl Download {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ottla_metadata::batch::decode_batch;
+use ottla_metadata::batch::read_batch;
 use ottla_metadata::{Image, Loader};
 use ottla_protocol::ids::Offset;
 use ottla_protocol::records::batches;
@@ -101,9 +101,9 @@ fn replay_segment(
                 *voters = snapshot::voters_of(found).or(voters.take());
             }
             if offset >= start {
-                let (at, records) = decode_batch(&batch)
+                let (at, records) = read_batch(&batch)
                     .map_err(|error| QuorumError::Damaged { offset, reason: error.to_string() })?;
-                loader.apply_batch(at, &records).map_err(QuorumError::replay)?;
+                loader.replay_batch(at, &records).map_err(QuorumError::replay)?;
             }
         }
         if position == before {

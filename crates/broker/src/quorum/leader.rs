@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_metadata::Response;
+use ottla_metadata::ControllerResponse;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Now, Offset};
 use ottla_raft::{
@@ -14,7 +14,7 @@ use ottla_runtime::wait::{Promise, Waiter};
 use ottla_storage::{LogSlice, OpenMode, ReadError};
 
 use super::drive::Effects;
-use super::{CommandResult, MetadataQuorum, PendingBatch, QuorumError, QuorumJob, State, snapshot};
+use super::{ControllerReply, MetadataQuorum, PendingBatch, QuorumError, QuorumJob, State, snapshot};
 
 /// The stage that a voter change must reach before its request gets a response.
 #[derive(Debug, Clone, Copy)]
@@ -203,7 +203,7 @@ impl MetadataQuorum {
         &self,
         change: VoterChange,
         until: Until,
-    ) -> Arc<Promise<CommandResult>> {
+    ) -> Arc<Promise<ControllerReply>> {
         let promise = Promise::new();
         self.runtime.submit(QuorumJob::ChangeVoters(change, until, Arc::clone(&promise)));
         promise
@@ -213,7 +213,7 @@ impl MetadataQuorum {
         &self,
         change: VoterChange,
         until: Until,
-        promise: &Arc<Promise<CommandResult>>,
+        promise: &Arc<Promise<ControllerReply>>,
     ) {
         let mut effects = Effects::default();
         let changed = self.write_voters(self.runtime.now(), change, until, promise, &mut effects);
@@ -228,7 +228,7 @@ impl MetadataQuorum {
         now: Now,
         change: VoterChange,
         until: Until,
-        promise: &Arc<Promise<CommandResult>>,
+        promise: &Arc<Promise<ControllerReply>>,
         effects: &mut Effects,
     ) -> Result<(), Result<ErrorCode, QuorumError>> {
         let _step = self.step_lock.lock();
@@ -241,12 +241,12 @@ impl MetadataQuorum {
         let mut state = self.state.lock();
         match until {
             Until::Written => {
-                state.committed.responses.push((Arc::clone(promise), Ok(Response::Done)));
+                state.committed.responses.push((Arc::clone(promise), Ok(ControllerResponse::Done)));
                 state.publish_soon(effects);
             }
             Until::Committed => {
                 let at = state.controller.speculative().provenance();
-                let responses = vec![(Arc::clone(promise), Response::Done)];
+                let responses = vec![(Arc::clone(promise), ControllerResponse::Done)];
                 state.pending.push_back(PendingBatch { at, appended: now.monotonic, responses });
             }
         }

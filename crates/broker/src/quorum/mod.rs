@@ -48,9 +48,9 @@ pub use open::OpenQuorum;
 pub(crate) use open::QuorumDeps;
 use ottla_config::BrokerConfig;
 use ottla_locks::Mutex;
-use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, EncodedBatch, encode_batches};
+use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, EncodedBatch, write_batches};
 use ottla_metadata::{
-    Command, CommandContext, Controller, Image, Outcome, Provenance, Response, VersionedRecord,
+    ControllerCommand, CommandContext, Controller, Image, ControllerResult, Provenance, ControllerResponse, VersionedMessage,
 };
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_protocol::messages::{BeginTransactionRecord, EndTransactionRecord};
@@ -61,6 +61,7 @@ use ottla_raft::{
 };
 use ottla_replication::partition::Directory;
 pub use ottla_rpc::CommandResult;
+pub(crate) use ottla_rpc::ControllerReply;
 use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Sender};
 use ottla_runtime::wait::{Promise, WaitList};
 use ottla_runtime::{MetadataCache, Scheduler};
@@ -186,7 +187,7 @@ pub(crate) enum QuorumJob {
     SnapshotMetadata,
     PublishMetadata,
     StepQuorum(Step),
-    ChangeVoters(VoterChange, Until, Arc<Promise<CommandResult>>),
+    ChangeVoters(VoterChange, Until, Arc<Promise<ControllerReply>>),
     FollowMetadata(Followed),
     Delete(DeleteWork),
 }
@@ -196,9 +197,9 @@ impl MetadataQuorum {
     /// client's command, the image is published.
     pub fn handle_command(
         &self,
-        command: Command,
+        command: ControllerCommand,
         context: &mut CommandContext<'_>,
-    ) -> Arc<Promise<CommandResult>> {
+    ) -> Arc<Promise<ControllerReply>> {
         self.activate_if_standalone(&command, context.now);
         let promise = self.decide_and_append(command, context);
         self.run_jobs_if_standalone(context.now);
@@ -207,15 +208,15 @@ impl MetadataQuorum {
 
     fn decide_and_append(
         &self,
-        command: Command,
+        command: ControllerCommand,
         context: &mut CommandContext<'_>,
-    ) -> Arc<Promise<CommandResult>> {
+    ) -> Arc<Promise<ControllerReply>> {
         // On a follower, reject without taking the state lock, which a slow disk write may hold.
         if !self.is_leading() {
             return Promise::completed(Err(ErrorCode::NotController));
         }
         let mut state = self.state.lock();
-        let awaits_activation = state.needs_activation && command != Command::Activate;
+        let awaits_activation = state.needs_activation && command != ControllerCommand::Activate;
         if state.raft.active_epoch().is_none() || awaits_activation {
             return Promise::completed(Err(ErrorCode::NotController));
         }
@@ -223,7 +224,7 @@ impl MetadataQuorum {
         let kraft_version = state.raft.voters().kraft_version();
         state.controller.set_kraft_version(kraft_version);
         let decision = Decision::of(&command, &state.controller, context);
-        let Ok(outcome) = state.controller.handle(command, context) else {
+        let Ok(outcome) = state.controller.execute(command, context) else {
             return Promise::completed(Err(ErrorCode::NotController));
         };
         let promise = Promise::new();
@@ -255,8 +256,8 @@ impl MetadataQuorum {
     fn append_outcome(
         &self,
         mut state: StateGuard<'_>,
-        outcome: Outcome,
-        promise: &Arc<Promise<CommandResult>>,
+        outcome: ControllerResult,
+        promise: &Arc<Promise<ControllerReply>>,
         now: Now,
     ) -> bool {
         let mut effects = Effects::default();
@@ -418,7 +419,7 @@ struct State {
     /// Measures the controller's unresponsive time like `sessions`, at the finer resolution that
     /// fast failover needs.
     silences: SessionClock,
-    /// Whether [`Command::Activate`] has yet to run. Until it does, other commands are rejected: their
+    /// Whether [`ControllerCommand::Activate`] has yet to run. Until it does, other commands are rejected: their
     /// records could land in a metadata transaction that the previous leader left open.
     needs_activation: bool,
     /// The snapshots on the disk, oldest first.
@@ -433,16 +434,16 @@ struct State {
 struct PendingBatch {
     at: Provenance,
     appended: Monotonic,
-    responses: Vec<(Arc<Promise<CommandResult>>, Response)>,
+    responses: Vec<(Arc<Promise<ControllerReply>>, ControllerResponse)>,
 }
 
 /// The newest committed but unpublished image, and the responses that wait for its publication.
 #[derive(Default)]
 struct Committed {
     image: Option<Image>,
-    responses: Vec<(Arc<Promise<CommandResult>>, CommandResult)>,
+    responses: Vec<(Arc<Promise<ControllerReply>>, ControllerReply)>,
     /// Responses to the requests of other nodes, which are sent without waiting for publication.
-    immediate: Vec<(Arc<Promise<CommandResult>>, CommandResult)>,
+    immediate: Vec<(Arc<Promise<ControllerReply>>, ControllerReply)>,
 }
 
 impl Committed {
@@ -457,15 +458,15 @@ impl Committed {
 
 /// Whether the response is to a node's own request, not a client's. A node does not read its change back from
 /// this node's image, so it need not wait for publishing, which is slow when it creates or deletes logs.
-fn is_inter_node(response: &Response) -> bool {
+fn is_inter_node(response: &ControllerResponse) -> bool {
     matches!(
         response,
-        Response::BrokerHeartbeat(_)
-            | Response::BrokerRegistration(_)
-            | Response::ControllerRegistration(_)
-            | Response::AlterPartition(_)
-            | Response::AssignReplicasToDirs(_)
-            | Response::AllocateProducerIds(_)
+        ControllerResponse::BrokerHeartbeat(_)
+            | ControllerResponse::BrokerRegistration(_)
+            | ControllerResponse::ControllerRegistration(_)
+            | ControllerResponse::AlterPartition(_)
+            | ControllerResponse::AssignReplicasToDirs(_)
+            | ControllerResponse::AllocateProducerIds(_)
     )
 }
 
@@ -478,15 +479,15 @@ impl State {
     /// Appends a command's records to the log, and replays them into the controller's uncommitted state.
     fn append(
         &mut self,
-        outcome: Outcome,
-        promise: &Arc<Promise<CommandResult>>,
+        outcome: ControllerResult,
+        promise: &Arc<Promise<ControllerReply>>,
         now: Now,
         effects: &mut Effects,
     ) -> Result<(), QuorumError> {
         let epoch = self.raft.active_epoch().unwrap_or(LeaderEpoch::NONE);
         let position = BatchPlace { base: self.raft.log_end(), epoch, timestamp: now.wall };
-        let Outcome { mut records, atomic, response } = outcome;
-        let encode = |records: &[_]| encode_batches(records, position, BATCH_BYTES_MAX);
+        let ControllerResult { mut records, atomic, response } = outcome;
+        let encode = |records: &[_]| write_batches(records, position, BATCH_BYTES_MAX);
         let mut batches = encode(&records).map_err(QuorumError::encode)?;
         if atomic && batches.len() > 1 {
             records = in_transaction(records);
@@ -498,7 +499,7 @@ impl State {
             let records: Vec<_> = records.by_ref().take(batch.count as usize).collect();
             let offset = batch.base.plus(i64::from(batch.count) - 1);
             let at = Provenance { offset, epoch, timestamp: position.timestamp };
-            self.controller.replay(at, &records).map_err(QuorumError::replay)?;
+            self.controller.replay_batch(at, &records).map_err(QuorumError::replay)?;
             let appended = now.monotonic;
             self.pending.push_back(PendingBatch { at, appended, responses: Vec::new() });
         }
@@ -554,8 +555,8 @@ impl State {
 }
 
 /// Wraps records that exceed one batch in a metadata transaction (KIP-868), so that they apply atomically.
-fn in_transaction(records: Vec<VersionedRecord>) -> Vec<VersionedRecord> {
-    let begin = VersionedRecord::v0(BeginTransactionRecord::default());
-    let end = VersionedRecord::v0(EndTransactionRecord::default());
+fn in_transaction(records: Vec<VersionedMessage>) -> Vec<VersionedMessage> {
+    let begin = VersionedMessage::v0(BeginTransactionRecord::default());
+    let end = VersionedMessage::v0(EndTransactionRecord::default());
     std::iter::once(begin).chain(records).chain(std::iter::once(end)).collect()
 }

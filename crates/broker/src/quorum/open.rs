@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use ottla_config::{BrokerConfig, keys};
 use ottla_locks::Mutex;
-use ottla_metadata::batch::decode_batch;
-use ottla_metadata::{Controller, ControllerConfig, Image, Provenance, VersionedRecord};
+use ottla_metadata::batch::read_batch;
+use ottla_metadata::{Controller, ControllerConfig, Image, Provenance, VersionedMessage};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_protocol::records::batches;
 use ottla_raft::{
@@ -81,8 +81,8 @@ impl MetadataQuorum {
             SnapshotState::read(&*disk, &dir, open.static_voters)?;
         let start = image.provenance().offset.plus(1);
         let log = open_log(&disk, &dir, config, image.provenance(), now)?;
-        let settings = controller_config(config, &open.cluster_id, &voters, bootstrap);
-        let mut controller = Controller::new(settings, image);
+        let settings = controller_config(config, &open.cluster_id, &voters);
+        let mut controller = Controller::standby(settings, bootstrap, image);
         let mut before = None;
         replay(&log, start, &mut controller, &mut |at, found| {
             if let Some(found) = found {
@@ -244,7 +244,7 @@ struct SnapshotState {
     image: Image,
     voters: VoterSource,
     /// The bootstrap snapshot's records, which the cluster's first active controller appends to the log.
-    bootstrap: Vec<VersionedRecord>,
+    bootstrap: Vec<VersionedMessage>,
 }
 
 impl SnapshotState {
@@ -269,7 +269,7 @@ impl SnapshotState {
             return Ok(Self { image: snapshot.image, voters, bootstrap: Vec::new() });
         }
         // Start from an empty image: the first leader appends the bootstrap records to the log.
-        let bootstrap = snapshot.records.into_iter().map(VersionedRecord::v0).collect();
+        let bootstrap = snapshot.records.into_iter().map(VersionedMessage::v0).collect();
         Ok(Self { image: Image::default(), voters, bootstrap })
     }
 }
@@ -308,9 +308,9 @@ pub(super) fn replay(
                 let (offset, epoch) = (header.last_offset(), header.partition_leader_epoch);
                 (Provenance { offset, epoch, timestamp: header.max_timestamp }, Vec::new())
             } else {
-                decode_batch(&batch).map_err(|error| corrupt(&error))?
+                read_batch(&batch).map_err(|error| corrupt(&error))?
             };
-            controller.replay(provenance, &records).map_err(QuorumError::replay)?;
+            controller.replay_batch(provenance, &records).map_err(QuorumError::replay)?;
             on_batch(provenance, voters);
         }
         if next == at {
@@ -325,10 +325,9 @@ fn controller_config(
     config: &Arc<BrokerConfig>,
     cluster_id: &str,
     voters: &VoterSource,
-    bootstrap: Vec<VersionedRecord>,
 ) -> ControllerConfig {
     let mut settings =
-        ControllerConfig::new(Arc::clone(config), cluster_id, voters.kraft_version(), bootstrap);
+        ControllerConfig::new(Arc::clone(config), cluster_id, voters.kraft_version(), Vec::new());
     // Disable NoOp records by default: fetch responses already show that the leader is alive, and
     // followers need not fsync twice a second.
     if !config.is_set("metadata.max.idle.interval.ms") {

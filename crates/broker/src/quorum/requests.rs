@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_config::keys;
 use ottla_metadata::features::KRAFT_VERSION;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::{Message, Request};
+use ottla_protocol::codec::{Message, ApiRequest};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch};
 use ottla_protocol::messages::{
     AddRaftVoterRequest, ApiVersionsRequest, ApiVersionsResponse, BeginQuorumEpochRequest,
@@ -23,7 +23,7 @@ use ottla_rpc::{CallError, Sender, TrafficClass};
 use ottla_runtime::wait::Promise;
 
 use super::drive::{Requester, Step};
-use super::{CommandResult, MetadataQuorum, QuorumJob, Until};
+use super::{ControllerReply, MetadataQuorum, QuorumJob, Until};
 
 const TOPIC: &str = "__cluster_metadata";
 
@@ -91,7 +91,7 @@ impl MetadataQuorum {
         voter: Voter,
         address: Address,
         until: Until,
-    ) -> Arc<Promise<CommandResult>> {
+    ) -> Arc<Promise<ControllerReply>> {
         if self.kraft_version() == 0 {
             return Promise::completed(Err(ErrorCode::UnsupportedVersion));
         }
@@ -114,7 +114,7 @@ impl MetadataQuorum {
                 Err(error) => result.complete(Err(error)),
             };
         let (version, timeout) = (API_VERSIONS_VERSION, self.request_timeout());
-        self.send_request(TrafficClass::Quorum, address, version, &request, timeout, on_response);
+        self.call_address(TrafficClass::Quorum, address, version, &request, timeout, on_response);
         promise
     }
 
@@ -190,7 +190,7 @@ impl MetadataQuorum {
             quorum.on_voter_response(&sent, parsed);
         };
         let timeout = self.election_request_timeout();
-        self.send_request(TrafficClass::Quorum, to, version, request, timeout, on_response);
+        self.call_address(TrafficClass::Quorum, to, version, request, timeout, on_response);
     }
 
     fn on_voter_response(&self, sent: &Sent, response: Option<RaftResponse>) {
@@ -208,7 +208,7 @@ impl MetadataQuorum {
     }
 
     /// Sends a request to a voter and submits its response or failure to Raft.
-    fn send_to_voter<R: Request>(
+    fn send_to_voter<R: ApiRequest>(
         &self,
         sent: Arc<Sent>,
         request: &R,
@@ -222,7 +222,7 @@ impl MetadataQuorum {
             }
             quorum.on_voter_response(&sent, response.ok().and_then(parse));
         };
-        self.send_request(TrafficClass::Quorum, to, version, request, timeout, on_response);
+        self.call_address(TrafficClass::Quorum, to, version, request, timeout, on_response);
     }
 }
 

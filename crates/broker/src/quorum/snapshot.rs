@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use ottla_metadata::batch::{BatchPlace, decode_batch, encode_batches};
-use ottla_metadata::snapshot::image_records;
+use ottla_metadata::batch::{BatchPlace, read_batch, write_batches};
+use ottla_metadata::snapshot::to_records;
 use ottla_metadata::{Image, Provenance};
-use ottla_protocol::MetadataRecord;
+use ottla_protocol::MetadataMessage;
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::records::batches;
 use ottla_raft::{
@@ -33,7 +33,7 @@ pub(super) struct Snapshot {
     pub image: Image,
     pub voters: Option<VoterSet>,
     /// The records of the bootstrap snapshot; empty for any other.
-    pub records: Vec<MetadataRecord>,
+    pub records: Vec<MetadataMessage>,
 }
 
 /// All snapshots of the directory, oldest first.
@@ -77,10 +77,10 @@ pub(super) fn decode(
                 found.iter().any(|record| matches!(record, ControlRecord::KRaftVersion(1..)));
             voters = voters_of(found).or(voters).or(is_dynamic.then(VoterSet::default));
         } else {
-            let (_, records) = decode_batch(&batch).map_err(|error| corrupt(error.to_string()))?;
+            let (_, records) = read_batch(&batch).map_err(|error| corrupt(error.to_string()))?;
             records
                 .iter()
-                .try_for_each(|record| image.apply(record))
+                .try_for_each(|record| image.replay(record))
                 .map_err(QuorumError::replay)?;
             if id.end == Offset::ZERO {
                 bootstrap.extend(records);
@@ -177,10 +177,10 @@ fn encode(
     };
     let mut bytes = control(Offset::ZERO, header)?;
     let base = Offset(i64::try_from(header.len()).unwrap_or(0));
-    let records = image_records(image);
+    let records = to_records(image);
     let end = base.plus(i64::try_from(records.len()).unwrap_or(0));
     let position = BatchPlace { base, epoch: id.epoch, timestamp };
-    for batch in encode_batches(&records, position, BATCH_BYTES_MAX).map_err(QuorumError::encode)? {
+    for batch in write_batches(&records, position, BATCH_BYTES_MAX).map_err(QuorumError::encode)? {
         bytes.extend_from_slice(&batch.bytes);
     }
     bytes.extend_from_slice(&control(end, &[ControlRecord::SnapshotFooter])?);

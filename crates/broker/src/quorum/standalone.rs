@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_config::BrokerConfig;
 use ottla_locks::Mutex;
-use ottla_metadata::{Command, Random, SplitMix64};
+use ottla_metadata::{ControllerCommand, Random, SplitMix64};
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_raft::Address;
 use ottla_rpc::{BrokerLiveness, OnResponse, PeerClient, Probe, Route, Transport};
@@ -61,12 +61,12 @@ impl MetadataQuorum {
     }
 
     /// Activates a standalone controller before its first command. A broker does that at startup.
-    pub(super) fn activate_if_standalone(&self, next: &Command, now: Now) {
+    pub(super) fn activate_if_standalone(&self, next: &ControllerCommand, now: Now) {
         if self.standalone.is_some()
-            && *next != Command::Activate
+            && *next != ControllerCommand::Activate
             && self.state.lock().needs_activation
         {
-            drop(self.submit_locally(now, Command::Activate));
+            drop(self.submit_locally(now, ControllerCommand::Activate));
         }
     }
 

@@ -9,7 +9,7 @@ use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
-use ottla_protocol::{ApiKey, ErrorCode};
+use ottla_protocol::{ApiKeys, ErrorCode};
 use ottla_security::sasl::{Exchange, Login, Mechanism, Refusal, Step};
 
 use crate::observability::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
@@ -109,11 +109,11 @@ impl Authenticator {
     }
 
     /// Whether a request must go through [`Authenticator::handle`] first.
-    pub(super) fn intercepts(&self, key: ApiKey, now: Monotonic) -> bool {
+    pub(super) fn intercepts(&self, key: ApiKeys, now: Monotonic) -> bool {
         let is_authenticated = matches!(self.state, State::Authenticated);
         !is_authenticated
             || self.is_expired(now)
-            || matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
+            || matches!(key, ApiKeys::SaslHandshake | ApiKeys::SaslAuthenticate)
     }
 
     /// Handles an intercepted request. Also returns the client's identity if authentication is now complete.
@@ -122,9 +122,9 @@ impl Authenticator {
         ctx: &Context<'_>,
         body: Option<Decoder>,
     ) -> (Verdict, Option<Login>) {
-        let key = ctx.request.row.key;
+        let key = ctx.request.row.api;
         if let State::Initial { has_old_api_versions } = &mut self.state
-            && key == ApiKey::ApiVersions
+            && key == ApiKeys::ApiVersions
         {
             // Allow one valid ApiVersions request. An unsupported version has no `body`. From v3 on, the
             // handler validates the request, and records the client's software only if it is valid.
@@ -136,14 +136,14 @@ impl Authenticator {
             return (if is_second { closed() } else { Verdict::Pass }, None);
         }
         let verdict = match (&self.state, key) {
-            (State::Initial { .. } | State::Authenticated, ApiKey::SaslHandshake) => {
+            (State::Initial { .. } | State::Authenticated, ApiKeys::SaslHandshake) => {
                 self.handshake(ctx, body)
             }
             (State::Initial { .. }, _) => Verdict::Close(format!(
                 "unexpected {} request before authentication",
                 ctx.request.row.name()
             )),
-            (State::Exchange { .. }, ApiKey::SaslAuthenticate) => {
+            (State::Exchange { .. }, ApiKeys::SaslAuthenticate) => {
                 return self.authenticate(ctx, body);
             }
             (State::Exchange { .. }, _) => {
@@ -157,7 +157,7 @@ impl Authenticator {
             (State::Authenticated, _) if self.is_expired(ctx.now.monotonic) => Verdict::Close(
                 "the SASL session expired and the client did not re-authenticate".to_owned(),
             ),
-            (State::Authenticated, ApiKey::SaslAuthenticate) => {
+            (State::Authenticated, ApiKeys::SaslAuthenticate) => {
                 // Use the same error message as Kafka.
                 let message = "SaslAuthenticate request received after successful authentication";
                 respond(ctx, &error_response(ErrorCode::IllegalSaslState, message))

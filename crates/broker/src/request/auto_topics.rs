@@ -6,12 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_metadata::names::is_internal_topic;
-use ottla_metadata::{Command, Response};
+use ottla_metadata::{ControllerCommand, ControllerResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
-use ottla_rpc::{CommandResult, FORWARD_TIMEOUT};
+use ottla_rpc::{ControllerReply, FORWARD_TIMEOUT};
 use ottla_runtime::Runtime;
 
 use crate::coordinator::internal_topics::{automatic_topic, creation_error};
@@ -56,7 +56,7 @@ impl Context<'_> {
         }
         let (finish, audit_context) = (self.creation_callback(&own), self.audit_context());
         let request = CreateTopicsRequest { topics: own, ..Default::default() };
-        self.submit_unaudited(Command::CreateTopics(request)).on_complete(move |result| {
+        self.submit_unaudited(ControllerCommand::CreateTopics(request)).on_complete(move |result| {
             finish(result);
             if let Ok(response) = result {
                 audit::report(response, &audit_context, reason);
@@ -74,7 +74,7 @@ impl Context<'_> {
                 .and_then(|frame| forward::envelope(self, frame.bytes.slice(4..)));
         let Ok(envelope) = envelope else { return finish(&Err(ErrorCode::InvalidRequest)) };
         let deadline = self.now.monotonic.plus(FORWARD_TIMEOUT);
-        let promise = self.quorum.channel().forward(self.request.row.key, envelope, deadline);
+        let promise = self.quorum.channel().forward_request(self.request.row.api, envelope, deadline);
         promise.on_complete(move |result| finish(&result.clone().and_then(decode)));
     }
 
@@ -82,7 +82,7 @@ impl Context<'_> {
     fn creation_callback(
         &self,
         topics: &[CreatableTopic],
-    ) -> impl FnOnce(&CommandResult) + Send + use<> {
+    ) -> impl FnOnce(&ControllerReply) + Send + use<> {
         let names: Vec<_> = topics.iter().map(|topic| topic.name.to_string()).collect();
         let (runtime, health) = (Arc::clone(self.runtime), Arc::clone(self.health));
         let in_flight = Arc::clone(self.auto_topics);
@@ -93,8 +93,8 @@ impl Context<'_> {
     }
 }
 
-fn decode(response: Bytes) -> CommandResult {
+fn decode(response: Bytes) -> ControllerReply {
     let (_, response) = decode_response::<CreateTopicsRequest>(response, CREATE_TOPICS_VERSION)
         .map_err(|_| ErrorCode::UnknownServerError)?;
-    Ok(Response::CreateTopics(response))
+    Ok(ControllerResponse::CreateTopics(response))
 }

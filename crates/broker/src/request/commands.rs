@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_coordinator::CommandContext;
-use ottla_metadata::{Command, MutationQuota};
+use ottla_metadata::{ControllerCommand, MutationQuota};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::ProducerId;
 use ottla_protocol::messages::AllocateProducerIdsRequest;
-use ottla_rpc::CommandResult;
+use ottla_rpc::ControllerReply;
 use ottla_runtime::Runtime;
 use ottla_runtime::wait::Promise;
 
@@ -19,7 +19,7 @@ use crate::request::context::Context;
 
 impl Context<'_> {
     /// Submits a command to the active controller, and audits what it changed.
-    pub(super) fn command(&self, command: Command) -> Arc<Promise<CommandResult>> {
+    pub(super) fn command(&self, command: ControllerCommand) -> Arc<Promise<ControllerReply>> {
         let changes = RequestedChanges::of(&command);
         let promise = self.submit_unaudited(command);
         if let Some(changes) = changes {
@@ -35,9 +35,9 @@ impl Context<'_> {
     }
 
     /// Submits a command without an audit event.
-    pub(super) fn submit_unaudited(&self, command: Command) -> Arc<Promise<CommandResult>> {
+    pub(super) fn submit_unaudited(&self, command: ControllerCommand) -> Arc<Promise<ControllerReply>> {
         if !self.is_for_local_controller() {
-            return self.quorum.channel().command(&command, self.now);
+            return self.quorum.channel().submit_command(&command, self.now);
         }
         let host = self.connection.peer.ip().to_canonical().to_string();
         let submit = |command| {
@@ -85,7 +85,7 @@ impl Context<'_> {
                 broker_epoch: self.cache.epoch(),
                 ..AllocateProducerIdsRequest::default()
             };
-            self.command(Command::AllocateProducerIds(request))
+            self.command(ControllerCommand::AllocateProducerIds(request))
         })
     }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_locks::Mutex;
-use ottla_protocol::ApiKey;
+use ottla_protocol::ApiKeys;
 use ottla_protocol::codec::Decoder;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 use ottla_runtime::wait::{Waiter, Wake};
@@ -253,7 +253,7 @@ impl Connection {
     fn is_intercepted(&mut self, routed: &Routed, now: Now) -> bool {
         let Some(authenticator) = &mut self.authenticator else { return false };
         authenticator.begin(now.monotonic);
-        authenticator.intercepts(routed.request.row.key, now.monotonic)
+        authenticator.intercepts(routed.request.row.api, now.monotonic)
     }
 
     /// Runs one step of the authenticator. Returns whether the request goes on to its API's handler.
@@ -388,7 +388,7 @@ impl Connection {
             if let State::Ready(response) = first.state
                 && !response.parts.is_empty()
             {
-                self.transaction.on_response(first.request.row.key, first.usage.ended);
+                self.transaction.on_response(first.request.row.api, first.usage.ended);
                 self.info.trail.record_response(response.len());
                 let may_defer = first.usage.defer_read_until > Monotonic(0)
                     && self.consecutive_fetches >= DEFER_AFTER_FETCHES
@@ -465,20 +465,20 @@ impl Connection {
 
     /// Whether to disconnect the client because this broker is fenced after a disk failure and its metadata
     /// may be stale. The console and DescribeLogDirs stay available for diagnosis.
-    fn is_withdrawn(&self, key: ApiKey) -> bool {
+    fn is_withdrawn(&self, key: ApiKeys) -> bool {
         self.broker.components().lifecycle.is_withdrawn()
             && self.info.listener.kind == ListenerKind::Broker
             && self.info.id != INSIDE
-            && !matches!(key, ApiKey::ApiVersions | ApiKey::Envelope | ApiKey::DescribeLogDirs)
+            && !matches!(key, ApiKeys::ApiVersions | ApiKeys::Envelope | ApiKeys::DescribeLogDirs)
     }
 
     /// Updates the request metrics and the connection's statistics.
     fn track(&mut self, request: &RequestInfo, now: Now) {
-        let is_fetch = request.row.key == ApiKey::Fetch;
+        let is_fetch = request.row.api == ApiKeys::Fetch;
         self.consecutive_fetches =
             if is_fetch { self.consecutive_fetches.saturating_add(1) } else { 0 };
-        self.has_other_requests |= request.row.key != ApiKey::ApiVersions;
-        self.broker.components().metrics.count_request(request.row.key);
+        self.has_other_requests |= request.row.api != ApiKeys::ApiVersions;
+        self.broker.components().metrics.count_request(request.row.api);
         self.info.trail.record_request(request.size, now);
         if request.client_id != self.client_id {
             // Copy the id: the request's string keeps its whole frame alive.
@@ -491,7 +491,7 @@ impl Connection {
     fn start(&mut self, routed: Routed, now: Now) {
         self.deferred_read = None;
         let Routed { mut request, forwarded, body } = routed;
-        if self.is_withdrawn(request.row.key) {
+        if self.is_withdrawn(request.row.api) {
             return self.close("this broker is fenced because of a disk failure".to_owned());
         }
         // Do not forward an oversized request: the local decoder rejects it.
@@ -644,7 +644,7 @@ impl InFlight {
 fn record_latency(metrics: &Metrics, request: &RequestInfo, usage: &Usage, arrived: Monotonic) {
     let total_us = usage.ended.0.saturating_sub(arrived.0);
     metrics.record_latency(
-        request.row.key,
+        request.row.api,
         usage.is_from_replica,
         total_us,
         usage.handler_us.min(total_us),

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ottla_protocol::codec::{EncodeError, Request};
+use ottla_protocol::codec::{EncodeError, ApiRequest};
 use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
-use ottla_protocol::{ApiKey, ErrorCode};
+use ottla_protocol::{ApiKeys, ErrorCode};
 use ottla_rpc::{FORWARD_TIMEOUT, ForwardedClient};
 use ottla_runtime::wait::Promise;
 
@@ -26,7 +26,7 @@ pub(super) fn forward(ctx: &Context<'_>, frame: Bytes) -> ErasedReply {
         Err(error) => return ErasedReply::Close(format!("failed to forward the request: {error}")),
     };
     let deadline = ctx.now.monotonic.plus(FORWARD_TIMEOUT);
-    let promise = ctx.quorum.channel().forward(ctx.request.row.key, envelope, deadline);
+    let promise = ctx.quorum.channel().forward_request(ctx.request.row.api, envelope, deadline);
     ErasedReply::Wait(Box::new(Forwarded { promise, deadline, created: None, frame }))
 }
 
@@ -87,15 +87,15 @@ impl ErasedWait for Forwarded {
 /// Turns the controller's response into the client's. The controller computes the throttle time of the
 /// mutation quota, but only this broker can pause the client's connection.
 fn relay(ctx: &Context<'_>, response: Bytes) -> Result<Response, String> {
-    match ctx.request.row.key {
-        ApiKey::CreateTopics => throttled::<CreateTopicsRequest>(ctx, response),
-        ApiKey::CreatePartitions => throttled::<CreatePartitionsRequest>(ctx, response),
-        ApiKey::DeleteTopics => throttled::<DeleteTopicsRequest>(ctx, response),
+    match ctx.request.row.api {
+        ApiKeys::CreateTopics => throttled::<CreateTopicsRequest>(ctx, response),
+        ApiKeys::CreatePartitions => throttled::<CreatePartitionsRequest>(ctx, response),
+        ApiKeys::DeleteTopics => throttled::<DeleteTopicsRequest>(ctx, response),
         _ => Ok(with_size_prefix(response)),
     }
 }
 
-fn throttled<R: Request>(ctx: &Context<'_>, response: Bytes) -> Result<Response, String> {
+fn throttled<R: ApiRequest>(ctx: &Context<'_>, response: Bytes) -> Result<Response, String> {
     let (_, mut response) = decode_response::<R>(response, ctx.version())
         .map_err(|error| format!("failed to decode the controller's response: {error}"))?;
     ctx.count_response(&mut response);

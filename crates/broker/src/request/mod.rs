@@ -1,7 +1,7 @@
 //! The request layer: turns request frames into response frames. It performs no network I/O.
 //!
 //! - `connection`: one client's state machine. It authenticates, orders and parks requests, and throttles.
-//! - `router`: parses the header and finds the API's row in [`api::TABLE`].
+//! - `router`: parses the header and finds the API's row in `api::APIS`.
 //! - `context`: what a handler sees of the request, the connection and the broker's components. The other
 //!   modules here extend it with authorization, quotas and controller commands.
 //! - [`api`]: one handler per API. A handler responds at once, or returns an [`api::Wait`] to be parked.

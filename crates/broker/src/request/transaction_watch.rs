@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_protocol::ApiKey;
+use ottla_protocol::ApiKeys;
 use ottla_protocol::codec::Decoder;
 use ottla_protocol::ids::Monotonic;
 
@@ -34,8 +34,8 @@ impl TransactionWatch {
         body: Option<&Decoder>,
         now: Monotonic,
     ) {
-        match request.row.key {
-            ApiKey::AddOffsetsToTxn
+        match request.row.api {
+            ApiKeys::AddOffsetsToTxn
                 if is_librdkafka(software) && components.cache.image().broker_count() > 1 =>
             {
                 let fenced = components.fenced;
@@ -43,7 +43,7 @@ impl TransactionWatch {
                 self.stuck_at = is_at_risk.then(|| now.plus(STUCK_AFTER));
                 self.id = transactional_id(request, body);
             }
-            ApiKey::EndTxn if is_librdkafka(software) => {
+            ApiKeys::EndTxn if is_librdkafka(software) => {
                 // AddOffsetsToTxn arrived either on this connection or on one that the broker closed to wake
                 // the producer.
                 let has_offsets = self.stuck_at.take().is_some()
@@ -59,8 +59,8 @@ impl TransactionWatch {
     }
 
     /// Restarts the timeout when the AddOffsetsToTxn response is sent: the producer cannot proceed earlier.
-    pub(super) fn on_response(&mut self, key: ApiKey, now: Monotonic) {
-        if key == ApiKey::AddOffsetsToTxn {
+    pub(super) fn on_response(&mut self, key: ApiKeys, now: Monotonic) {
+        if key == ApiKeys::AddOffsetsToTxn {
             self.stuck_at = self.stuck_at.map(|at| at.max(now.plus(STUCK_AFTER)));
         }
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ottla_broker::Env;
 use ottla_protocol::Records;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::encode_request;
 use ottla_protocol::ids::{ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
@@ -81,7 +81,7 @@ impl Side {
     }
 }
 
-fn frame<R: Request>(version: i16, request: &R) -> Bytes {
+fn frame<R: ApiRequest>(version: i16, request: &R) -> Bytes {
     encode_request(version, 5, None, request).unwrap().bytes.slice(4..)
 }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
 use bytes::Bytes;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use ottla_protocol::messages::*;
@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 const TOPIC: ByteString = ByteString::from_static("t");
 const NOW: Now = Now { monotonic: Monotonic(0), wall: Timestamp(1_700_000_000_000) };
 
-fn encoded<R: Request>(version: i16, request: &R) -> Bytes {
+fn encoded<R: ApiRequest>(version: i16, request: &R) -> Bytes {
     let frame = frame::encode_request(version, 1, None, request).unwrap();
     frame.bytes.slice(4..)
 }

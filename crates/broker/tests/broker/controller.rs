@@ -16,7 +16,7 @@ use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, batches};
-use ottla_protocol::{ErrorCode, MetadataRecord, Records, Uuid};
+use ottla_protocol::{ErrorCode, MetadataMessage, Records, Uuid};
 use ottla_test_node::node::{Client, Node, formatted};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
@@ -57,7 +57,7 @@ fn registration(id: i32) -> m::BrokerRegistrationRequest {
         cluster_id: CLUSTER.into(),
         incarnation_id: Uuid::from_u128(id as u128 + 1000),
         listeners: vec![listener],
-        features: ottla_metadata::features::FEATURES.iter().map(feature).collect(),
+        features: ottla_metadata::features::SUPPORTED_FEATURES.iter().map(feature).collect(),
         log_dirs: vec![Uuid::from_u128(id as u128 + 5000)],
         previous_broker_epoch: -1,
         ..Default::default()
@@ -138,9 +138,9 @@ fn record_bytes(data: &PartitionData) -> Bytes {
 }
 
 /// The metadata records in the batches of an answer.
-fn records(bytes: &Bytes) -> Vec<MetadataRecord> {
+fn records(bytes: &Bytes) -> Vec<MetadataMessage> {
     let decode = |batch: Result<ottla_protocol::records::BatchView<'_>, _>| {
-        ottla_metadata::batch::decode_batch(&batch.unwrap()).unwrap().1
+        ottla_metadata::batch::read_batch(&batch.unwrap()).unwrap().1
     };
     batches(bytes).flat_map(decode).collect()
 }
@@ -363,7 +363,7 @@ fn a_follower_gets_the_log_and_then_waits_for_what_is_committed() {
     let bytes = record_bytes(&first);
     let end = batches(&bytes).last().unwrap().unwrap().header().last_offset().0 + 1;
     assert_eq!(end, first.high_watermark, "all that is committed");
-    let is_registration = |record: &MetadataRecord| matches!(record, MetadataRecord::RegisterBroker(r) if r.broker_id == 1);
+    let is_registration = |record: &MetadataMessage| matches!(record, MetadataMessage::RegisterBroker(r) if r.broker_id == 1);
     assert!(records(&bytes).iter().any(is_registration));
 
     let at_end = fetch(epoch, (end, epoch), 500);
@@ -386,7 +386,7 @@ fn a_follower_gets_the_log_and_then_waits_for_what_is_committed() {
     controller.settle(&node);
     let more = fetched(controller.answer::<m::FetchRequest>(17).expect("woken by the commit"));
     assert!(more.high_watermark > end);
-    let is_topic = |record: &MetadataRecord| matches!(record, MetadataRecord::Topic(_));
+    let is_topic = |record: &MetadataMessage| matches!(record, MetadataMessage::Topic(_));
     assert!(records(&record_bytes(&more)).iter().any(is_topic));
 
     // Without news the answer comes when its time is over, and the follower is known.
@@ -495,7 +495,7 @@ fn a_new_follower_begins_with_the_snapshot() {
             break;
         }
     }
-    let is_topic = |record: &MetadataRecord| matches!(record, MetadataRecord::Topic(_));
+    let is_topic = |record: &MetadataMessage| matches!(record, MetadataMessage::Topic(_));
     assert!(records(&whole.into()).iter().any(is_topic));
     for (what, id, position, leader_epoch, error) in [
         ("the bootstrap snapshot", (0, 0), 0, epoch, ErrorCode::SnapshotNotFound),

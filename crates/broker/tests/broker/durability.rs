@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ottla_protocol::Records;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::{Offset, PartitionIndex, Timestamp};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
@@ -21,7 +21,7 @@ use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 use ottla_test_node::node::{Client, Node, formatted, formatted_with};
 
-fn call<R: Request>(node: &Node, client: &mut Client, version: i16, request: &R) -> R::Response {
+fn call<R: ApiRequest>(node: &Node, client: &mut Client, version: i16, request: &R) -> R::Response {
     let frame = encode_request(version, 5, None, request).unwrap().bytes;
     client.send(node, frame.slice(4..));
     let answer = client.response().expect("an answer at once");

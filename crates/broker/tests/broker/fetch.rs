@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ottla_protocol::Records;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::encode_request;
 use ottla_protocol::ids::Timestamp;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
@@ -107,7 +107,7 @@ fn a_response_opens_few_files_and_the_next_one_serves_other_partitions() {
 }
 
 /// Sends a request without running the jobs that it submits, such as disk reads.
-fn send_without_jobs<R: Request>(client: &mut Client, node: &Node, version: i16, request: &R) {
+fn send_without_jobs<R: ApiRequest>(client: &mut Client, node: &Node, version: i16, request: &R) {
     let frame = encode_request(version, 5, None, request).unwrap().bytes;
     client.connection.frame(frame.slice(4..), node.world.now());
 }

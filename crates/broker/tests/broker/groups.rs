@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ottla_broker::Env;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages as m;
 use ottla_protocol::records::{Compression, batches};
 use ottla_protocol::{ErrorCode, frame};
@@ -12,17 +12,17 @@ use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 const GROUP: &str = "g";
 
-fn encoded<R: Request>(version: i16, request: &R) -> Bytes {
+fn encoded<R: ApiRequest>(version: i16, request: &R) -> Bytes {
     frame::encode_request(version, 1, None, request).unwrap().bytes.slice(4..)
 }
 
 /// Takes the answer, if there is one yet.
-fn answer<R: Request>(client: &mut Client, version: i16) -> Option<R::Response> {
+fn answer<R: ApiRequest>(client: &mut Client, version: i16) -> Option<R::Response> {
     let response = client.response()?;
     Some(frame::decode_response::<R>(response.slice(4..), version).unwrap().1)
 }
 
-fn ask<R: Request>(node: &Node, version: i16, request: &R) -> R::Response {
+fn ask<R: ApiRequest>(node: &Node, version: i16, request: &R) -> R::Response {
     let mut client = node.connect();
     client.send(node, encoded(version, request));
     answer::<R>(&mut client, version).expect("an answer")

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use ottla_broker::Env;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame;
 use ottla_protocol::ids::Timestamp;
 use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -27,17 +27,17 @@ impl Bench {
         Self { node, client }
     }
 
-    fn send<R: Request>(&mut self, version: i16, request: &R) {
+    fn send<R: ApiRequest>(&mut self, version: i16, request: &R) {
         let frame = frame::encode_request(version, 7, Some(&"c".into()), request).unwrap();
         self.client.send(&self.node, frame.bytes.slice(4..));
     }
 
-    fn receive<R: Request>(&mut self, version: i16) -> Option<R::Response> {
+    fn receive<R: ApiRequest>(&mut self, version: i16) -> Option<R::Response> {
         let bytes = self.client.response()?.slice(4..);
         Some(frame::decode_response::<R>(bytes, version).unwrap().1)
     }
 
-    fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+    fn call<R: ApiRequest>(&mut self, version: i16, request: &R) -> R::Response {
         self.send(version, request);
         self.receive::<R>(version).expect("a response at once")
     }

@@ -7,12 +7,12 @@ mod tokens;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_broker::request::api::{Rule, TABLE, row};
+use ottla_broker::request::api::{Rule, APIS, row};
 use ottla_broker::security::{Machine, Sasl};
 use ottla_broker::{Listener, ListenerKind};
 use ottla_config::BrokerConfig;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::{Message, Request};
+use ottla_protocol::codec::{Message, ApiRequest};
 use ottla_protocol::messages as m;
 use ottla_security::sasl::client::{Client as SaslClient, Credentials};
 use ottla_security::sasl::{Hash, Mechanism};
@@ -89,7 +89,7 @@ fn describe(node: &Node, user: &str, topic: &str) -> ErrorCode {
 
 #[test]
 fn only_these_apis_are_open_to_everybody() {
-    let open = TABLE.iter().filter(|row| row.rule == Rule::Open).map(|row| row.name());
+    let open = APIS.iter().filter(|row| row.rule == Rule::Open).map(|row| row.name());
     let expected = [
         "SaslHandshake",
         "ApiVersions",
@@ -108,8 +108,8 @@ fn only_these_apis_are_open_to_everybody() {
 }
 
 /// Sends a request as it is by default to a listener, and expects a refusal in its answer.
-fn refused<R: Request>(node: &Node, kind: ListenerKind) {
-    let version = *row(R::KEY.key()).unwrap().versions.end();
+fn refused<R: ApiRequest>(node: &Node, kind: ListenerKind) {
+    let version = *row(R::API.key()).unwrap().versions.end();
     let mut client = node.connect_as("User:mallory", listener(kind, None));
     let answer = client.call(node, version, &R::default());
     let mut refusal = R::Response::default();

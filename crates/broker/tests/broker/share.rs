@@ -1,14 +1,14 @@
 //! Share groups on the leader of a partition, with requests as members send them.
 
 use ottla_broker::observability::health::Cause;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages as m;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, records};
 use ottla_protocol::{Records, Uuid, frame};
 use ottla_test_node::node::{Client, Node, formatted};
 use ottla_testkit::{MemDisk, OpKind};
 
-fn call<R: Request>(node: &Node, version: i16, request: &R) -> R::Response {
+fn call<R: ApiRequest>(node: &Node, version: i16, request: &R) -> R::Response {
     let mut client = node.connect();
     client.send(node, frame::encode_request(version, 1, None, request).unwrap().bytes.slice(4..));
     let response = client.response().expect("a response");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_broker::Env;
 use ottla_broker::quorum::{MetadataQuorum, OpenQuorum, static_voters};
-use ottla_metadata::{Command, CommandContext, SplitMix64};
+use ottla_metadata::{ControllerCommand, CommandContext, SplitMix64};
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::AlterClientQuotasRequest;
 use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -28,7 +28,7 @@ fn open(node: &Node, disk: &MemDisk) -> MetadataQuorum {
     MetadataQuorum::open(open, &config, node.world.now()).unwrap()
 }
 
-fn commit(node: &Node, quorum: &MetadataQuorum, command: Command) {
+fn commit(node: &Node, quorum: &MetadataQuorum, command: ControllerCommand) {
     let before = quorum.image().provenance().offset;
     let mut context = CommandContext {
         now: node.world.now(),
@@ -44,19 +44,19 @@ fn commit(node: &Node, quorum: &MetadataQuorum, command: Command) {
     assert!(quorum.image().provenance().offset > before);
 }
 
-fn set_quota(rate: u32) -> Command {
+fn set_quota(rate: u32) -> ControllerCommand {
     let entity =
         vec![EntityData { entity_type: "user".into(), entity_name: None, ..<_>::default() }];
     let op = OpData { key: "producer_byte_rate".into(), value: rate.into(), ..<_>::default() };
     let entries = vec![EntryData { entity, ops: vec![op], ..<_>::default() }];
-    Command::AlterClientQuotas(AlterClientQuotasRequest { entries, ..<_>::default() })
+    ControllerCommand::AlterClientQuotas(AlterClientQuotasRequest { entries, ..<_>::default() })
 }
 
 #[test]
 fn commands_complete_and_survive_a_power_failure() {
     let (node, disk) = (Node::open(&formatted(), &[]).unwrap(), formatted());
     let quorum = open(&node, &disk);
-    commit(&node, &quorum, Command::Activate);
+    commit(&node, &quorum, ControllerCommand::Activate);
     commit(&node, &quorum, set_quota(1000));
     let recovered = open(&node, &disk.crash_drop_all());
     assert!(recovered.image().provenance().offset > quorum.image().provenance().offset);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::{ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::messages as m;
@@ -43,16 +43,16 @@ fn code(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap()
 }
 
-fn frame<R: Request>(version: i16, request: &R) -> Bytes {
+fn frame<R: ApiRequest>(version: i16, request: &R) -> Bytes {
     encode_request(version, 9, None, request).unwrap().bytes.slice(4..)
 }
 
-fn decode<R: Request>(version: i16, response: &Bytes) -> R::Response {
+fn decode<R: ApiRequest>(version: i16, response: &Bytes) -> R::Response {
     decode_response::<R>(response.slice(4..), version).unwrap().1
 }
 
 /// Sends a request that completes without advancing the clock, and returns its response.
-fn call<R: Request>(node: &Node, version: i16, request: &R) -> R::Response {
+fn call<R: ApiRequest>(node: &Node, version: i16, request: &R) -> R::Response {
     let mut client = node.connect();
     client.send(node, frame(version, request));
     let response = client.response().unwrap_or_else(|| panic!("{request:?} waits"));

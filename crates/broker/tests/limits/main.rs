@@ -14,7 +14,7 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 use ottla_broker::ListenerKind;
-use ottla_broker::request::api::TABLE;
+use ottla_broker::request::api::APIS;
 use ottla_protocol::frame::encode_request;
 use ottla_protocol::messages as m;
 use ottla_protocol::{ErrorCode, Records};
@@ -105,11 +105,11 @@ fn excessive(elements: Elements, bytes_max: usize) -> Vec<String> {
         ottla_codegen::schema::parse("rpc", include_str!("../../../protocol/schemas/rpc.schema"))
             .unwrap();
     let mut found = Vec::new();
-    for row in TABLE {
+    for row in APIS {
         let is_request = |one: &&ottla_codegen::schema::Message| {
-            one.kind == ottla_codegen::schema::Kind::Request && one.key == Some(row.key.key())
+            one.kind == ottla_codegen::schema::Kind::Request && one.key == Some(row.api.key())
         };
-        let message = messages.iter().find(is_request).unwrap();
+        let message = messages.iter().rfind(is_request).unwrap();
         for version in
             std::collections::BTreeSet::from([*row.versions.start(), *row.versions.end()])
         {

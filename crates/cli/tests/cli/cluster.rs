@@ -7,7 +7,7 @@ use crate::support::trio::{IDS, Trio};
 use crate::support::until;
 use bytes::Bytes;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::{Request, encode_to_bytes};
+use ottla_protocol::codec::{ApiRequest, encode_to_bytes};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages as m;
 use serde_json::{Value, json};
@@ -301,7 +301,7 @@ fn forwarded_to(controller: &str) -> i16 {
 }
 
 /// What a controller answers to a request of this version.
-fn answer_of<R: Request>(controller: &str, version: i16, request: &R) -> R::Response {
+fn answer_of<R: ApiRequest>(controller: &str, version: i16, request: &R) -> R::Response {
     let mut stream = TcpStream::connect(controller).unwrap();
     stream.write_all(&encode_request(version, 1, None, request).unwrap().bytes).unwrap();
     let mut size = [0; 4];

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, Kind, Type, Valid, refuse_unsafe};
-use ottla_protocol::codec::{Records, Request};
+use ottla_protocol::codec::{Records, ApiRequest};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::Timestamp;
 use ottla_protocol::messages as m;
@@ -156,7 +156,7 @@ impl Node {
         Ok(Self { process, stream: stream.map_err(|error| format!("connecting: {error}"))? })
     }
 
-    fn call<R: Request>(&self, version: i16, request: &R) -> Result<R::Response, String> {
+    fn call<R: ApiRequest>(&self, version: i16, request: &R) -> Result<R::Response, String> {
         let name = std::any::type_name::<R>().rsplit("::").next().unwrap_or_default();
         let fail = |error: std::io::Error| format!("{name}: {error}");
         let mut stream = &self.stream;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages::consumer_group_describe_response::Assignment;
 use ottla_protocol::messages::list_groups_response::ListedGroup;
 use ottla_protocol::messages::offset_commit_request::{
@@ -80,7 +80,7 @@ pub struct CommittedOffset {
 
 impl Cluster {
     /// Sends a request to a group's coordinator, at the highest common version.
-    pub(super) async fn call_group<R: Request>(
+    pub(super) async fn call_group<R: ApiRequest>(
         &mut self,
         group: &str,
         request: &R,

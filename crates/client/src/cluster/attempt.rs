@@ -5,8 +5,8 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{Either, join_all, pending, select};
-use ottla_protocol::ApiKey;
-use ottla_protocol::codec::Request;
+use ottla_protocol::ApiKeys;
+use ottla_protocol::codec::ApiRequest;
 
 use super::{Cluster, Target};
 use crate::failure::{Failure, Outcome};
@@ -49,13 +49,13 @@ impl Cluster {
 
     /// Sends a request. If a reused connection fails, reconnects once: the broker may just have closed it. A
     /// request that timed out is not resent, because the broker may have applied it.
-    pub(super) async fn call_address<R: Request>(
+    pub(super) async fn call_address<R: ApiRequest>(
         &mut self,
         address: &Address,
         request: &R,
         max: i16,
     ) -> Outcome<R::Response> {
-        let limit = self.attempt_timeout().filter(|_| fails_over(R::KEY));
+        let limit = self.attempt_timeout().filter(|_| fails_over(R::API));
         loop {
             let cached = self.take_connection(address);
             let (is_reused, started) = (cached.is_some(), Instant::now());
@@ -91,7 +91,7 @@ impl Cluster {
 
     /// Like [`Self::call_any_max`], for the lookups that all other requests depend on. If the next broker responds
     /// first, it replaces the bootstrap broker.
-    pub(crate) async fn look_up<R: Request>(
+    pub(crate) async fn look_up<R: ApiRequest>(
         &mut self,
         request: &R,
         max: i16,
@@ -199,8 +199,8 @@ pub(crate) fn advertised(failure: Failure, id: i32, address: &Address) -> Failur
 }
 
 /// Whether a request is safe to repeat, and its callers do so at the broker that takes over.
-const fn fails_over(key: ApiKey) -> bool {
-    use ApiKey as K;
+const fn fails_over(key: ApiKeys) -> bool {
+    use ApiKeys as K;
     matches!(
         key,
         K::Metadata

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::codec::Records;
-use ottla_protocol::frame::{RequestFrame, encode_response};
+use ottla_protocol::frame::{ReceivedRequest, response_frame};
 use ottla_protocol::messages::{self as m, FetchRequest, ProduceRequest};
 use ottla_protocol::records::{batches, records};
-use ottla_protocol::{ApiKey, ErrorCode};
+use ottla_protocol::{ApiKeys, ErrorCode};
 
 use crate::consume::LIMITS;
 use crate::failure::Failure;
@@ -71,7 +71,7 @@ impl Connector for Mock {
 impl Transport for Link {
     fn request(&mut self, frame: Bytes) -> ResponseFuture<'_> {
         let mut state = self.0.state();
-        if RequestFrame::parse(frame.clone()).unwrap().key == ApiKey::Produce
+        if ReceivedRequest::parse(frame.clone()).unwrap().key == ApiKeys::Produce
             && take(&mut state.timeouts)
         {
             return Box::pin(async {
@@ -81,7 +81,7 @@ impl Transport for Link {
         }
         Box::pin(std::future::ready(match state.dead.contains(&self.1) {
             true => Err(Failure::Unreachable("connection refused".to_owned())),
-            false => Ok(state.respond(self.1, RequestFrame::parse(frame).unwrap())),
+            false => Ok(state.respond(self.1, ReceivedRequest::parse(frame).unwrap())),
         }))
     }
 }
@@ -98,13 +98,13 @@ fn take(count: &mut u32) -> bool {
 }
 
 impl State {
-    fn respond(&mut self, broker: u16, frame: RequestFrame) -> Bytes {
+    fn respond(&mut self, broker: u16, frame: ReceivedRequest) -> Bytes {
         let (key, version, id) = (frame.key, frame.version, frame.header.correlation_id);
         macro_rules! reply {
             ($type:ident, $fill:expr) => {{
                 let mut response = m::$type::default();
                 Some(&mut response).into_iter().for_each($fill);
-                encode_response(key, version, id, &response).unwrap().bytes.slice(4..)
+                response_frame(key, version, id, &response).unwrap().bytes.slice(4..)
             }};
             ($type:ident, $topics:ident.$name:ident, $parts:ident, $fill:expr) => {
                 reply!($type, |response| {
@@ -117,35 +117,35 @@ impl State {
             };
         }
         match key {
-            ApiKey::ApiVersions => reply!(ApiVersionsResponse, |response| {
+            ApiKeys::ApiVersions => reply!(ApiVersionsResponse, |response| {
                 for key in 0..100 {
                     let api = add(&mut response.api_keys);
                     (api.api_key, api.max_version) = (key, i16::MAX);
                 }
             }),
-            ApiKey::Metadata => {
+            ApiKeys::Metadata => {
                 reply!(MetadataResponse, |response| self.describe(broker, response))
             }
-            ApiKey::InitProducerId => reply!(InitProducerIdResponse, |one| one.producer_id = 1),
-            ApiKey::CreateTopics => {
+            ApiKeys::InitProducerId => reply!(InitProducerIdResponse, |one| one.producer_id = 1),
+            ApiKeys::CreateTopics => {
                 reply!(CreateTopicsResponse, |one| add(&mut one.topics).num_partitions = 1)
             }
-            ApiKey::ListOffsets => reply!(ListOffsetsResponse, topics.name, partitions, |_| ()),
-            ApiKey::DeleteRecords => reply!(DeleteRecordsResponse, topics.name, partitions, |_| ()),
-            ApiKey::DescribeProducers => {
+            ApiKeys::ListOffsets => reply!(ListOffsetsResponse, topics.name, partitions, |_| ()),
+            ApiKeys::DeleteRecords => reply!(DeleteRecordsResponse, topics.name, partitions, |_| ()),
+            ApiKeys::DescribeProducers => {
                 reply!(DescribeProducersResponse, topics.name, partitions, |_| ())
             }
-            ApiKey::OffsetForLeaderEpoch => {
+            ApiKeys::OffsetForLeaderEpoch => {
                 reply!(OffsetForLeaderEpochResponse, topics.topic, partitions, |_| ())
             }
-            ApiKey::Fetch => {
+            ApiKeys::Fetch => {
                 let index =
                     frame.decode::<FetchRequest>().unwrap().topics[0].partitions[0].partition;
                 reply!(FetchResponse, responses.topic, partitions, |part| {
                     (part.partition_index, part.records) = (index, self.first_batch.clone());
                 })
             }
-            ApiKey::Produce => {
+            ApiKeys::Produce => {
                 let request: ProduceRequest = frame.decode().unwrap();
                 let data = &request.topic_data[0].partition_data[0];
                 reply!(ProduceResponse, responses.name, partition_responses, |part| {

@@ -65,6 +65,6 @@ pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> NodeReport {
         process: host.process(),
         certificates: host.certificates(),
         connections: broker.clients.len(),
-        requests: broker.metrics.requests().map(|(_, count)| count).sum(),
+        requests: broker.metrics.request_counts().map(|(_, count)| count).sum(),
     }
 }

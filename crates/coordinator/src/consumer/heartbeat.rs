@@ -229,7 +229,7 @@ impl GroupShard {
                     "SubscribedTopicRegex {text:.1000} is not a valid pattern. It must have RE2/J's syntax, \
                      at most {PATTERN_BYTES_MAX} bytes, and compile to at most {COMPILED_BYTES_MAX} bytes."
 );
-                Rejection(error, message)
+                Rejection::new(error, message)
             })?;
         }
         if let Some(old) = stored_id.filter(|old| *old != member_id) {
@@ -289,7 +289,7 @@ impl GroupShard {
                     "ServerAssignor {name} is not supported. Supported assignors: {}.",
                     known.join(", ")
                 );
-                Err(Rejection(ErrorCode::UnsupportedAssignor, message))
+                Err(Rejection::new(ErrorCode::UnsupportedAssignor, message))
             }
             _ => Ok(()),
         }
@@ -319,7 +319,7 @@ impl GroupShard {
                          consumer group: they use a custom assignor, or \
                          group.consumer.migration.policy or group.consumer.max.size forbids it."
                     );
-                    Rejection(ErrorCode::GroupIdNotFound, message)
+                    Rejection::new(ErrorCode::GroupIdNotFound, message)
                 })
             }
             None if self.groups_count() >= self.config.groups_max => Err(Rejection::group_limit()),

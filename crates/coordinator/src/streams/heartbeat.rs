@@ -229,7 +229,7 @@ impl GroupShard {
         let id = &request.group_id;
         let group_not_found = || {
             let message = format!("Group {id} not found, or it is not a streams group.");
-            Rejection(ErrorCode::GroupIdNotFound, message)
+            Rejection::new(ErrorCode::GroupIdNotFound, message)
         };
         let is_other = self.consumers.contains_key(id) || self.shares.contains_key(id);
         if request.member_epoch != JOIN_EPOCH || is_other {

@@ -79,7 +79,7 @@ fn check_changelogs(topology: &Topology) -> Result<(), Rejection> {
             "Changelog topic {} must have an undefined partition count, but has {}.",
             topic.name, topic.partitions
         );
-        Err(Rejection(ErrorCode::StreamsInvalidTopology, message))
+        Err(Rejection::new(ErrorCode::StreamsInvalidTopology, message))
     })
 }
 
@@ -88,7 +88,7 @@ pub(super) fn check_inputs(
     topology: &StreamsGroupTopologyValue,
     configured: &ConfiguredTopology,
 ) -> Result<(), Rejection> {
-    let invalid = |message| Err(Rejection(ErrorCode::StreamsInvalidTopology, message));
+    let invalid = |message| Err(Rejection::new(ErrorCode::StreamsInvalidTopology, message));
     if let Some(name) = &configured.unwritten {
         return invalid(format!(
             "Repartition topic {name} has no partition count, and no source topic leads to it."

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ottla_coordinator::{Command, GroupConfig, Machine, Response, Ticket};
 use ottla_metadata::Image;
 use ottla_protocol::ids::ProducerId;
-use ottla_protocol::log_record::{ConsumerOffsetsKey, ConsumerOffsetsValue, key_type};
+use ottla_protocol::log_record::{GroupRecordKey, GroupRecordValue, key_type};
 use ottla_protocol::messages::describe_groups_response::DescribedGroup;
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use ottla_protocol::messages::leave_group_request::MemberIdentity;
@@ -29,7 +29,7 @@ use ottla_protocol::messages::{
     OffsetCommitRequest, OffsetDeleteRequest, SyncGroupRequest, TopicRecord,
     TxnOffsetCommitRequest,
 };
-use ottla_protocol::{ByteString, ErrorCode, MetadataRecord, Uuid, codec};
+use ottla_protocol::{ByteString, ErrorCode, MetadataMessage, Uuid, codec};
 
 use crate::node::{Entry, GroupNode as Node};
 
@@ -70,7 +70,7 @@ fn image(topics: &BTreeMap<&str, &str>) -> Image {
     for (name, id) in topics {
         let topic_id = Uuid::from_u128(id.parse().unwrap());
         let record = TopicRecord { name: (*name).into(), topic_id, ..Default::default() };
-        image.apply(&MetadataRecord::Topic(record)).unwrap();
+        image.replay(&MetadataMessage::Topic(record)).unwrap();
     }
     image
 }
@@ -486,24 +486,24 @@ impl Script {
         for entry in &self.node.log[self.shown..] {
             let Entry::Record(producer, record) = entry else { continue };
             let kind = key_type(&record.key).unwrap();
-            let key = match ConsumerOffsetsKey::decode(record.key.clone()).unwrap() {
-                ConsumerOffsetsKey::OffsetCommit(k) => {
+            let key = match GroupRecordKey::decode(record.key.clone()).unwrap() {
+                GroupRecordKey::OffsetCommit(k) => {
                     format!("offset {}/{}-{}", k.group, k.topic, k.partition)
                 }
-                ConsumerOffsetsKey::GroupMetadata(k) => format!("group {}", k.group),
+                GroupRecordKey::GroupMetadata(k) => format!("group {}", k.group),
                 other => panic!("{other:?}"),
             };
             let value = match &record.value {
                 None => "deleted".to_owned(),
-                Some(value) => match ConsumerOffsetsValue::decode(kind, value.clone()).unwrap() {
-                    (ConsumerOffsetsValue::OffsetCommit(v), version) => {
+                Some(value) => match GroupRecordValue::decode(kind, value.clone()).unwrap() {
+                    (GroupRecordValue::OffsetCommit(v), version) => {
                         let expires = match v.expire_timestamp {
                             -1 => "",
                             _ => " expires",
                         };
                         format!("= {} v{version}{expires}", v.offset)
                     }
-                    (ConsumerOffsetsValue::GroupMetadata(v), version) => {
+                    (GroupRecordValue::GroupMetadata(v), version) => {
                         let members = v.members.iter().map(|m| {
                             let assignment = String::from_utf8_lossy(&m.assignment);
                             format!("{}:{assignment}", self.alias(&m.member_id))

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use ottla_client::Connection;
 use ottla_embedded::{Broker, Cluster};
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages::{
     AddOffsetsToTxnRequest, FindCoordinatorRequest, FindCoordinatorResponse, InitProducerIdRequest,
     MetadataRequest, ShareGroupHeartbeatRequest,
@@ -17,7 +17,7 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
 /// Sends a request exactly once.
-async fn call<R: Request>(address: &str, request: &R) -> R::Response {
+async fn call<R: ApiRequest>(address: &str, request: &R) -> R::Response {
     let (address, access) = (address.parse().unwrap(), <_>::default());
     Connection::open(&address, TIMEOUT, &access).await.unwrap().call(request, 3).await.unwrap()
 }

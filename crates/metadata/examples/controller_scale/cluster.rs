@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::BrokerConfig;
-use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, decode_batch, encode_batches};
-use ottla_metadata::features::FEATURES;
+use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, read_batch, write_batches};
+use ottla_metadata::features::SUPPORTED_FEATURES;
 use ottla_metadata::{
-    Command, CommandContext, Controller, ControllerConfig, Image, Loader, LogReport, Provenance,
-    Response, SplitMix64, StorageReport, VersionedRecord, bootstrap, snapshot,
+    CommandContext, Controller, ControllerCommand, ControllerConfig, ControllerResponse, Image,
+    Loader, LogReport, Provenance, SplitMix64, StorageReport, VersionedMessage, bootstrap,
+    snapshot,
 };
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{
@@ -101,16 +102,16 @@ impl Cluster {
 
     /// Replaces the controller with one that starts from `image`.
     pub(super) fn fail_over(&mut self, image: Image) {
-        self.controller = Controller::new(self.controller.config().clone(), image);
+        self.controller.load_snapshot(image);
         self.epoch.0 += 1;
         self.call(|cluster| {
             cluster.controller.activate(cluster.now());
             (Vec::new(), ())
         });
-        self.submit(Command::Activate);
+        self.submit(ControllerCommand::Activate);
     }
 
-    pub(super) fn submit(&mut self, command: impl Into<Command>) -> Response {
+    pub(super) fn submit(&mut self, command: impl Into<ControllerCommand>) -> ControllerResponse {
         let command = command.into();
         self.call(|cluster| {
             let mut context = CommandContext {
@@ -121,15 +122,15 @@ impl Cluster {
                 client_host: "127.0.0.1",
                 mutations: None,
             };
-            let outcome = cluster.controller.handle(command, &mut context).unwrap();
+            let outcome = cluster.controller.execute(command, &mut context).unwrap();
             cluster.controller.take_notices();
             (outcome.records, outcome.response)
         })
     }
 
-    pub(super) fn request<R: TryFrom<Response, Error = Response>>(
+    pub(super) fn request<R: TryFrom<ControllerResponse, Error = ControllerResponse>>(
         &mut self,
-        request: impl Into<Command>,
+        request: impl Into<ControllerCommand>,
     ) -> R {
         R::try_from(self.submit(request)).unwrap()
     }
@@ -137,20 +138,20 @@ impl Cluster {
     /// Measures one call: `decide`, then the encoding, replay and commit of the records that it returns.
     pub(super) fn call<T>(
         &mut self,
-        decide: impl FnOnce(&mut Self) -> (Vec<VersionedRecord>, T),
+        decide: impl FnOnce(&mut Self) -> (Vec<VersionedMessage>, T),
     ) -> T {
         let start = (self.meter)();
         let (records, result) = decide(self);
         let (epoch, timestamp) = (self.epoch, self.now().wall);
         let place = BatchPlace { base: self.log_end, epoch, timestamp };
-        let encoded = encode_batches(&records, place, BATCH_BYTES_MAX).unwrap();
+        let encoded = write_batches(&records, place, BATCH_BYTES_MAX).unwrap();
         self.cost.records += records.len();
         let mut records = records.into_iter().map(|versioned| versioned.record);
         for batch in &encoded {
             let records: Vec<_> = records.by_ref().take(batch.count as usize).collect();
             self.log_end = batch.base.plus(i64::from(batch.count));
             let at = Provenance { offset: self.log_end.plus(-1), epoch, timestamp };
-            self.controller.replay(at, &records).unwrap();
+            self.controller.replay_batch(at, &records).unwrap();
         }
         let committed = self.controller.commit(self.log_end).cloned();
         let spent = (self.meter)() - start;
@@ -174,8 +175,8 @@ impl Cluster {
         let place =
             BatchPlace { base: Offset::ZERO, epoch: self.epoch, timestamp: self.now().wall };
         let (records, encoded) = self.unlocked(|cluster| {
-            let records = snapshot::image_records(cluster.image());
-            (records.len(), encode_batches(&records, place, 1 << 20).unwrap())
+            let records = snapshot::to_records(cluster.image());
+            (records.len(), write_batches(&records, place, 1 << 20).unwrap())
         });
         self.cost.records += records;
         self.cost.largest_batch_bytes = encoded.iter().map(|one| one.bytes.len()).max().unwrap();
@@ -193,7 +194,7 @@ impl Cluster {
     /// Registers a new process of a broker. Its next heartbeat unfences it.
     pub(super) fn start(&mut self, id: i32, was_shutdown_clean: bool) {
         use m::broker_registration_request::{Feature, Listener};
-        let features = FEATURES.into_iter().map(|feature| Feature {
+        let features = SUPPORTED_FEATURES.iter().map(|feature| Feature {
             name: feature.name.into(),
             min_supported_version: feature.min,
             max_supported_version: feature.max,
@@ -335,8 +336,8 @@ impl Cluster {
         let now = self.now();
         loop {
             let commands = self.call(|cluster| {
-                let mut commands = cluster.controller.due(now);
-                commands.extend(cluster.controller.check_elections(now));
+                let mut commands = cluster.controller.due_commands(now);
+                commands.extend(cluster.controller.due_elections(now));
                 (Vec::new(), commands)
             });
             if commands.is_empty() {
@@ -347,7 +348,7 @@ impl Cluster {
             }
         }
         let task = self.call(|cluster| {
-            let step = cluster.controller.heal_without_planning(now).unwrap_or_default();
+            let step = cluster.controller.step_healing(now).unwrap_or_default();
             (step.records, step.planning)
         });
         if let Some(task) = task {
@@ -376,8 +377,8 @@ impl Cluster {
 fn replay(loader: &mut Loader, bytes: &[u8]) -> usize {
     let mut count = 0;
     for batch in batches(bytes) {
-        let (at, records) = decode_batch(&batch.unwrap()).unwrap();
-        loader.apply_batch(at, &records).unwrap();
+        let (at, records) = read_batch(&batch.unwrap()).unwrap();
+        loader.replay_batch(at, &records).unwrap();
         count += records.len();
     }
     count

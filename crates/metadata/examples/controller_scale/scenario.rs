@@ -82,7 +82,7 @@ fn count(image: &Image, matches: impl Fn(&PartitionImage) -> bool) -> usize {
 }
 
 fn configure(cluster: &mut Cluster, key: &str, value: &str) {
-    cluster.call(|_| (vec![ConfigResource::default_broker().to_record(key, Some(value))], ()));
+    cluster.call(|_| (vec![ConfigResource::default_broker().config_record(key, Some(value))], ()));
 }
 
 fn create(cluster: &mut Cluster, topics: &[String]) {

@@ -20,9 +20,9 @@ use ottla_security::{
 
 use super::acl_search::AclSearch;
 use super::{Env, Run};
-use crate::command::ApiError;
+use crate::command::CommandError;
 use crate::image::convert::{acl_record, text};
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 /// The maximum number of ACLs in one DeleteAcls response. An ACL counts once for each filter that
 /// matches it.
@@ -32,7 +32,7 @@ impl Run for CreateAclsRequest {
     type Response = CreateAclsResponse;
 
     /// Validates each ACL independently. Creating an existing ACL succeeds without a record.
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, CreateAclsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, CreateAclsResponse) {
         let mut new_acls: Vec<Acl> = Vec::new();
         let mut seen = BTreeSet::new();
         let mut create = |creation: &AclCreation| {
@@ -47,7 +47,7 @@ impl Run for CreateAclsRequest {
             }
             Ok(())
         };
-        let result = |created: Result<(), ApiError>| match created {
+        let result = |created: Result<(), CommandError>| match created {
             Ok(()) => AclCreationResult { error_message: None, ..Default::default() },
             Err(error) => AclCreationResult {
                 error_code: error.code.code(),
@@ -56,13 +56,13 @@ impl Run for CreateAclsRequest {
             },
         };
         let results = self.creations.iter().map(|creation| result(create(creation))).collect();
-        let records = new_acls.iter().map(|acl| VersionedRecord::v0(acl_record(acl))).collect();
+        let records = new_acls.iter().map(|acl| VersionedMessage::v0(acl_record(acl))).collect();
         (records, CreateAclsResponse { results, ..Default::default() })
     }
 }
 
-fn validate(env: &Env<'_, '_>, creation: &AclCreation) -> Result<Acl, ApiError> {
-    let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
+fn validate(env: &Env<'_, '_>, creation: &AclCreation) -> Result<Acl, CommandError> {
+    let invalid = |message: String| Err(CommandError::new(ErrorCode::InvalidRequest, message));
     let Some(kind) = ResourceType::from_code(creation.resource_type) else {
         return invalid(format!("invalid ACL resource type {}", creation.resource_type));
     };
@@ -96,7 +96,7 @@ fn validate(env: &Env<'_, '_>, creation: &AclCreation) -> Result<Acl, ApiError> 
     }
     if host.contains('/') && !env.image.metadata_version().has_host_blocks() {
         let message = "CIDR blocks in ACLs require metadata.version 32 (4.4-IV1)";
-        return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
+        return Err(CommandError::new(ErrorCode::UnsupportedVersion, message));
     }
     Ok(Acl {
         id: ottla_protocol::Uuid::ZERO,
@@ -114,7 +114,7 @@ impl Run for DeleteAclsRequest {
     type Response = DeleteAclsResponse;
 
     /// An ACL that matches several filters is listed in each filter's result, but deleted once.
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, DeleteAclsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, DeleteAclsResponse) {
         let mut deleted = BTreeSet::new();
         let mut filter_results = Vec::new();
         let mut matches_left = MATCHES_MAX;
@@ -144,7 +144,7 @@ impl Run for DeleteAclsRequest {
             });
         }
         let remove = |id| RemoveAccessControlEntryRecord { id, ..Default::default() };
-        let records = deleted.into_iter().map(|id| VersionedRecord::v0(remove(id))).collect();
+        let records = deleted.into_iter().map(|id| VersionedMessage::v0(remove(id))).collect();
         (records, DeleteAclsResponse { filter_results, ..Default::default() })
     }
 }

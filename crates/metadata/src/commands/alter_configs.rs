@@ -17,11 +17,11 @@ use ottla_protocol::messages::{
 use ottla_security::jaas::Section;
 
 use super::{Env, Run, append_item, count, invalid};
-use crate::command::ApiError;
+use crate::command::CommandError;
 use crate::configs::{check_may_be_tiered, effective_broker, values};
 use crate::healing::LEDGER_KEY;
 use crate::image::{ConfigResource, TopicImage};
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 use crate::{recovery_history, remote_tombstones};
 
 const MIN_ISR: &str = "min.insync.replicas";
@@ -43,13 +43,13 @@ impl Run for IncrementalAlterConfigsRequest {
     fn run(
         &self,
         env: &mut Env<'_, '_>,
-    ) -> (Vec<VersionedRecord>, IncrementalAlterConfigsResponse) {
+    ) -> (Vec<VersionedMessage>, IncrementalAlterConfigsResponse) {
         let counts = count(self.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let mut records = Vec::new();
         let mut responses = Vec::new();
         for requested in &self.resources {
             let key = (requested.resource_type, &*requested.resource_name);
-            let changes = || -> Result<Vec<Change<'_>>, ApiError> {
+            let changes = || -> Result<Vec<Change<'_>>, CommandError> {
                 requested
                     .configs
                     .iter()
@@ -77,7 +77,7 @@ impl Run for IncrementalAlterConfigsRequest {
 impl Run for AlterConfigsRequest {
     type Response = AlterConfigsResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, AlterConfigsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, AlterConfigsResponse) {
         let counts = count(self.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let mut records = Vec::new();
         let mut responses = Vec::new();
@@ -103,7 +103,10 @@ impl Run for AlterConfigsRequest {
     }
 }
 
-fn check_unique(counts: &BTreeMap<(i8, &str), usize>, key: &(i8, &str)) -> Result<(), ApiError> {
+fn check_unique(
+    counts: &BTreeMap<(i8, &str), usize>,
+    key: &(i8, &str),
+) -> Result<(), CommandError> {
     if counts.get(key).is_some_and(|count| *count > 1) {
         return Err(invalid("the request contains the resource more than once"));
     }
@@ -114,7 +117,7 @@ fn change<'a>(
     name: &'a str,
     operation: i8,
     value: Option<&'a str>,
-) -> Result<Change<'a>, ApiError> {
+) -> Result<Change<'a>, CommandError> {
     let operation = Operation::from_wire(operation)
         .ok_or_else(|| invalid(format!("unknown operation {operation}")))?;
     Ok(Change { name, operation, value })
@@ -126,12 +129,12 @@ enum Target {
     Broker(BrokerLayer, ConfigResource, BrokerId),
 }
 
-fn target(env: &Env<'_, '_>, (kind, name): (i8, &str)) -> Result<Target, ApiError> {
+fn target(env: &Env<'_, '_>, (kind, name): (i8, &str)) -> Result<Target, CommandError> {
     let resource = ConfigResource::new(kind, name);
     match kind {
         ConfigResource::TOPIC if env.image.topic(name).is_none() => {
             let message = format!("topic {name:?} does not exist");
-            Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message))
+            Err(CommandError::new(ErrorCode::UnknownTopicOrPartition, message))
         }
         ConfigResource::TOPIC => Ok(Target::Values(Kind::Topic, resource)),
         ConfigResource::GROUP | ConfigResource::CLIENT_METRICS if name.is_empty() => {
@@ -164,7 +167,7 @@ fn alter(
     env: &Env<'_, '_>,
     key: (i8, &str),
     changes: &[Change<'_>],
-) -> Result<Vec<VersionedRecord>, ApiError> {
+) -> Result<Vec<VersionedMessage>, CommandError> {
     match target(env, key)? {
         Target::Values(kind, resource) => {
             let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
@@ -188,7 +191,7 @@ fn alter(
 }
 
 /// Rejects a config change that enables tiered storage for an internal topic.
-fn check_internal_topic(resource: &ConfigResource, delta: &Delta) -> Result<(), ApiError> {
+fn check_internal_topic(resource: &ConfigResource, delta: &Delta) -> Result<(), CommandError> {
     if resource.kind == ConfigResource::TOPIC && enables_tiering(&applied(Settings::new(), delta)) {
         check_may_be_tiered(&resource.name)?;
     }
@@ -200,7 +203,7 @@ fn check_store_id(
     env: &Env<'_, '_>,
     resource: &ConfigResource,
     delta: &Delta,
-) -> Result<(), ApiError> {
+) -> Result<(), CommandError> {
     let new = delta
         .iter()
         .find(|(key, _)| key == REMOTE_STORAGE_ID)
@@ -210,7 +213,7 @@ fn check_store_id(
             let message = format!(
                 "{REMOTE_STORAGE_ID} is already {old}; delete it to use another object store"
             );
-            Err(ApiError::new(ErrorCode::InvalidConfig, message))
+            Err(CommandError::new(ErrorCode::InvalidConfig, message))
         }
         _ => Ok(()),
     }
@@ -221,7 +224,7 @@ fn check_default_policy(
     env: &Env<'_, '_>,
     resource: &ConfigResource,
     delta: &Delta,
-) -> Result<(), ApiError> {
+) -> Result<(), CommandError> {
     if !delta.iter().any(|(key, _)| key == "log.cleanup.policy") {
         return Ok(());
     }
@@ -247,7 +250,7 @@ fn check_default_policy(
          every topic with remote.storage.enable=true",
         topic.name
     );
-    Err(ApiError::new(ErrorCode::InvalidConfig, message))
+    Err(CommandError::new(ErrorCode::InvalidConfig, message))
 }
 
 fn applied(mut settings: Settings, delta: &Delta) -> Settings {
@@ -261,7 +264,7 @@ fn applied(mut settings: Settings, delta: &Delta) -> Settings {
 }
 
 /// Rejects a `sasl.jaas.config` that is malformed or names a login module that Ottla does not implement.
-fn check_login_modules(delta: &Delta) -> Result<(), ApiError> {
+fn check_login_modules(delta: &Delta) -> Result<(), CommandError> {
     for (key, value) in delta.iter().filter(|(key, _)| key.ends_with("sasl.jaas.config")) {
         if let Some(Err(error)) = value.as_deref().map(Section::parse) {
             return Err(invalid(format!("{key}: {error}")));
@@ -274,7 +277,7 @@ fn replace(
     env: &Env<'_, '_>,
     key: (i8, &str),
     settings: &[(&str, Option<&str>)],
-) -> Result<Vec<VersionedRecord>, ApiError> {
+) -> Result<Vec<VersionedMessage>, CommandError> {
     match target(env, key)? {
         Target::Values(kind, resource) => {
             let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
@@ -312,12 +315,12 @@ fn records(
     env: &Env<'_, '_>,
     resource: &ConfigResource,
     delta: &Delta,
-) -> Result<Vec<VersionedRecord>, ApiError> {
+) -> Result<Vec<VersionedMessage>, CommandError> {
     let mut records: Vec<_> =
-        delta.iter().map(|(key, value)| resource.to_record(key, value.as_deref())).collect();
+        delta.iter().map(|(key, value)| resource.config_record(key, value.as_deref())).collect();
     if let Some(((key, _), _)) = delta.iter().zip(&records).find(|(_, one)| !one.is_encodable()) {
         let message = format!("the value of {key} would exceed the limit of {} bytes", i16::MAX);
-        return Err(ApiError::new(ErrorCode::InvalidConfig, message));
+        return Err(CommandError::new(ErrorCode::InvalidConfig, message));
     }
     let Some((_, value)) =
         delta.iter().find(|(key, _)| key == MIN_ISR).filter(|_| env.image.elr_enabled())
@@ -330,14 +333,14 @@ fn records(
             "{MIN_ISR} cannot be set per broker while eligible leader replicas (ELR) are \
                  enabled"
         );
-        return Err(ApiError::new(ErrorCode::InvalidConfig, message));
+        return Err(CommandError::new(ErrorCode::InvalidConfig, message));
     }
     if is_broker && value.is_none() {
         let message = format!(
             "the cluster-wide {MIN_ISR} cannot be removed while eligible leader replicas (ELR) \
              are enabled"
         );
-        return Err(ApiError::new(ErrorCode::InvalidConfig, message));
+        return Err(CommandError::new(ErrorCode::InvalidConfig, message));
     }
     if is_broker {
         records.extend(env.image.topics().flat_map(|topic| clear_elrs(env, topic)));
@@ -354,7 +357,7 @@ fn records(
 ///
 /// A leaderless partition commits nothing, so its ELR stays valid. Its next election applies the new
 /// min ISR, and clears the ELR if the new leader can commit alone.
-pub(super) fn clear_elrs(env: &Env<'_, '_>, topic: &TopicImage) -> Vec<VersionedRecord> {
+pub(super) fn clear_elrs(env: &Env<'_, '_>, topic: &TopicImage) -> Vec<VersionedMessage> {
     let version = env.image.metadata_version().partition_record();
     let with_elr = topic
         .partitions()
@@ -367,5 +370,5 @@ pub(super) fn clear_elrs(env: &Env<'_, '_>, topic: &TopicImage) -> Vec<Versioned
         last_known_elr: Some(Vec::new()),
         ..Default::default()
     });
-    changes.map(|change| VersionedRecord::new(change, version)).collect()
+    changes.map(|change| VersionedMessage::new(change, version)).collect()
 }

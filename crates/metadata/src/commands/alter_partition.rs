@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use ottla_protocol::ErrorCode;
-use ottla_protocol::MetadataRecord;
+use ottla_protocol::MetadataMessage;
 use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages::alter_partition_request::{self as request, BrokerState};
@@ -21,7 +21,7 @@ use crate::election::{self, PartitionChange};
 use crate::image::convert::raw_ids;
 use crate::image::replay::NO_LEADER_CHANGE;
 use crate::image::{LeaderRecovery, PartitionImage, TopicImage};
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 /// Tags the request so that the controller bumps the partition epoch if it rejects the ISR change
 /// with INELIGIBLE_REPLICA.
@@ -43,7 +43,7 @@ fn fences_duplicates(request: &AlterPartitionRequest) -> bool {
 impl Run for AlterPartitionRequest {
     type Response = AlterPartitionResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, AlterPartitionResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, AlterPartitionResponse) {
         if self.topics.is_empty() {
             return (Vec::new(), AlterPartitionResponse::default());
         }
@@ -68,7 +68,7 @@ impl Run for AlterPartitionRequest {
                         leader_recovery_state: -1,
                         ..Default::default()
                     };
-                    records.push(VersionedRecord::new(
+                    records.push(VersionedMessage::new(
                         bump,
                         env.image.metadata_version().partition_record(),
                     ));
@@ -92,7 +92,7 @@ impl Run for AlterPartitionRequest {
 /// Usually the leader's metadata only lags, and the record changes nothing. But the epochs can also
 /// diverge: each node computes them during replay, and earlier releases did not bump them for a
 /// ClearElrRecord. Diverged epochs would block ISR changes forever.
-fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<VersionedRecord> {
+fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<VersionedMessage> {
     /// The controller reconciles its partition epoch with the leader's only if they differ by at
     /// most this much. Without a limit, one request could raise the epoch to `i32::MAX`.
     const DRIFT_MAX: u32 = 100;
@@ -111,7 +111,7 @@ fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<Ver
                 // pending ISR change only when it sees a higher epoch.
                 record.partition_epoch =
                     state.partition_epoch.max(proposal.partition_epoch.saturating_add(1));
-                records.push(VersionedRecord::new(record, version));
+                records.push(VersionedMessage::new(record, version));
             }
         }
     }
@@ -122,15 +122,15 @@ fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<Ver
 enum Altered {
     /// The partition keeps its leader. The first field is the PartitionChangeRecord to append, or
     /// `None` if nothing changed. The second field is the resulting partition state.
-    Isr(Option<VersionedRecord>, Box<PartitionImage>),
+    Isr(Option<VersionedMessage>, Box<PartitionImage>),
     /// Another member of the ISR becomes the leader.
-    HandedOver(VersionedRecord),
+    HandedOver(VersionedMessage),
 }
 
 fn partition_response(
     partition_index: i32,
     altered: Result<Altered, ErrorCode>,
-    records: &mut Vec<VersionedRecord>,
+    records: &mut Vec<VersionedMessage>,
 ) -> response::PartitionData {
     match altered {
         Ok(Altered::HandedOver(record)) => {
@@ -191,7 +191,7 @@ fn alter(
     change.recovery = LeaderRecovery::from_code(proposal.leader_recovery_state);
     let Some(record) = change.build() else { return Ok(Altered::Isr(None, Box::new(old.clone()))) };
     let after = match &record.record {
-        MetadataRecord::PartitionChange(body) => {
+        MetadataMessage::PartitionChange(body) => {
             old.changed_by(body).map_err(|_| ErrorCode::UnknownServerError)?
         }
         _ => old.clone(),

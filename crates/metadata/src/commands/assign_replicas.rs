@@ -13,7 +13,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use super::{Env, Run, isr_updates};
 use crate::election::Departure;
 use crate::image::replay::NO_LEADER_CHANGE;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 /// The directory assignments that an AssignReplicasToDirs request has changed so far. Maps each
 /// changed partition to the log directory ids of all its replicas.
@@ -22,7 +22,7 @@ type Pending = BTreeMap<(Uuid, PartitionIndex), Vec<Uuid>>;
 impl Run for AssignReplicasToDirsRequest {
     type Response = AssignReplicasToDirsResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, AssignReplicasToDirsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, AssignReplicasToDirsResponse) {
         let sender = match env.image.metadata_version().has_directories() {
             true => env.broker(self.broker_id, self.broker_epoch),
             false => Err(ErrorCode::UnsupportedVersion),
@@ -69,7 +69,7 @@ impl Run for AssignReplicasToDirsRequest {
                 directories: Some(directories),
                 ..Default::default()
             };
-            VersionedRecord::new(record, version)
+            VersionedMessage::new(record, version)
         };
         let mut records: Vec<_> = pending.into_iter().map(record).collect();
         records.extend(remove_incomplete(env, broker, &records));
@@ -84,8 +84,8 @@ impl Run for AssignReplicasToDirsRequest {
 fn remove_incomplete(
     env: &Env<'_, '_>,
     broker: BrokerId,
-    assignments: &[VersionedRecord],
-) -> Vec<VersionedRecord> {
+    assignments: &[VersionedMessage],
+) -> Vec<VersionedMessage> {
     let Some(image) = env.image_after(assignments) else { return Vec::new() };
     isr_updates::remove_replicas(env, &image, broker, |id, after| {
         let before = env.image.partition(id.topic, id.index)?;

@@ -14,7 +14,7 @@ use super::{Env, Run};
 use crate::disk_report::DiskReport;
 use crate::early_fencing::Guards;
 use crate::image::BrokerRegistration;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -30,7 +30,7 @@ enum State {
 impl Run for BrokerHeartbeatRequest {
     type Response = BrokerHeartbeatResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, BrokerHeartbeatResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, BrokerHeartbeatResponse) {
         let image = env.image;
         let id = BrokerId(self.broker_id);
         let Some(broker) = image.broker(id).filter(|broker| broker.epoch == self.broker_epoch)
@@ -138,7 +138,7 @@ fn records(
     broker: &BrokerRegistration,
     next: State,
     env: &Env<'_, '_>,
-) -> Vec<VersionedRecord> {
+) -> Vec<VersionedMessage> {
     let mut records = Vec::new();
     match (current_state(broker), next) {
         (State::Fenced, State::Unfenced) => {
@@ -188,7 +188,7 @@ fn records(
 fn change(
     broker: &BrokerRegistration,
     set: impl FnOnce(&mut BrokerRegistrationChangeRecord),
-) -> VersionedRecord {
+) -> VersionedMessage {
     let mut record = BrokerRegistrationChangeRecord {
         broker_id: broker.id.0,
         broker_epoch: broker.epoch,
@@ -201,7 +201,7 @@ fn change(
         record if record.in_controlled_shutdown != 0 => 1,
         _ => 0,
     };
-    VersionedRecord::new(record, version)
+    VersionedMessage::new(record, version)
 }
 
 /// Returns the log directories that are still online, if the heartbeat reports a newly failed

@@ -8,14 +8,14 @@ use ottla_protocol::messages::alter_client_quotas_response as response;
 use ottla_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 
 use super::{Env, Run, append_item, invalid};
-use crate::command::ApiError;
+use crate::command::CommandError;
 use crate::image::QuotaEntity;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 impl Run for AlterClientQuotasRequest {
     type Response = AlterClientQuotasResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, AlterClientQuotasResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, AlterClientQuotasResponse) {
         let mut records = Vec::new();
         let mut entries = Vec::new();
         for entry in &self.entries {
@@ -40,7 +40,7 @@ impl Run for AlterClientQuotasRequest {
     }
 }
 
-fn alter(env: &Env<'_, '_>, entry: &EntryData) -> Result<Vec<VersionedRecord>, ApiError> {
+fn alter(env: &Env<'_, '_>, entry: &EntryData) -> Result<Vec<VersionedMessage>, CommandError> {
     let (entity, kind) = entity(entry)?;
     let current = env.image.quota(&entity);
     let mut records = Vec::new();
@@ -55,7 +55,7 @@ fn alter(env: &Env<'_, '_>, entry: &EntryData) -> Result<Vec<VersionedRecord>, A
             kind.validate(&op.key, value)?;
         }
         if known != wanted {
-            records.push(VersionedRecord::v0(entity.to_record(&op.key, wanted)));
+            records.push(VersionedMessage::v0(entity.to_record(&op.key, wanted)));
         }
     }
     Ok(records)
@@ -63,7 +63,7 @@ fn alter(env: &Env<'_, '_>, entry: &EntryData) -> Result<Vec<VersionedRecord>, A
 
 /// Validates a quota entity: a user, a client id, both, or an IP address alone. A null name selects
 /// the default entity of its type.
-fn entity(entry: &EntryData) -> Result<(QuotaEntity, ottla_config::QuotaEntity), ApiError> {
+fn entity(entry: &EntryData) -> Result<(QuotaEntity, ottla_config::QuotaEntity), CommandError> {
     let mut entity = QuotaEntity::default();
     for part in &entry.entity {
         let (kind, name) = (&*part.entity_type, part.entity_name.as_deref());

@@ -12,25 +12,25 @@ use super::{
     Env, NEW_PARTITIONS_MAX, Run, append_item, check_assignment, check_not_cordoned, count,
     first_of_each,
 };
-use crate::command::ApiError;
+use crate::command::CommandError;
 use crate::image::TopicImage;
 use crate::placement::place;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 impl Run for CreatePartitionsRequest {
     type Response = CreatePartitionsResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, CreatePartitionsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, CreatePartitionsResponse) {
         let counts = count(self.topics.iter().map(|topic| &*topic.name));
         let mut records = Vec::new();
         let mut results = Vec::new();
         for topic in first_of_each(&self.topics, |topic| &topic.name) {
             let is_duplicate = counts.get(&*topic.name).is_some_and(|count| *count > 1);
             let added = if self.timeout_ms <= 0 {
-                Err(ApiError::code(ErrorCode::RequestTimedOut))
+                Err(CommandError::code(ErrorCode::RequestTimedOut))
             } else if is_duplicate {
                 let message = "the request contains the topic more than once";
-                Err(ApiError::new(ErrorCode::InvalidRequest, message))
+                Err(CommandError::new(ErrorCode::InvalidRequest, message))
             } else {
                 let remaining = NEW_PARTITIONS_MAX.saturating_sub(records.len());
                 add(env, topic, remaining)
@@ -55,13 +55,13 @@ fn add(
     env: &mut Env<'_, '_>,
     requested: &CreatePartitionsTopic,
     remaining: usize,
-) -> Result<Vec<VersionedRecord>, ApiError> {
+) -> Result<Vec<VersionedMessage>, CommandError> {
     let image = env.image;
     let topic = image
         .topic(&requested.name)
-        .ok_or_else(|| ApiError::code(ErrorCode::UnknownTopicOrPartition))?;
+        .ok_or_else(|| CommandError::code(ErrorCode::UnknownTopicOrPartition))?;
     let current = topic.partition_count();
-    let invalid = |message: String| ApiError::new(ErrorCode::InvalidPartitions, message);
+    let invalid = |message: String| CommandError::new(ErrorCode::InvalidPartitions, message);
     let wanted = usize::try_from(requested.count).unwrap_or(0);
     if wanted <= current {
         return Err(invalid(format!(
@@ -74,7 +74,7 @@ fn add(
         let message = format!(
             "the request adds {new} partitions; the limit per request is {NEW_PARTITIONS_MAX}"
         );
-        return Err(ApiError::new(ErrorCode::PolicyViolation, message));
+        return Err(CommandError::new(ErrorCode::PolicyViolation, message));
     }
     let assignments = assignments(env, topic, requested, new)?;
     let version = image.metadata_version().partition_record();
@@ -82,7 +82,7 @@ fn add(
     for (index, replicas) in (current..).zip(assignments) {
         let partition = new_partition(env, index, replicas)?;
         let index = PartitionIndex(i32::try_from(index).unwrap_or(i32::MAX));
-        records.push(VersionedRecord::new(partition.to_record(topic.id, index, version), version));
+        records.push(VersionedMessage::new(partition.to_record(topic.id, index, version), version));
     }
     env.charge_mutations(new)?;
     Ok(records)
@@ -93,17 +93,17 @@ fn assignments(
     topic: &TopicImage,
     requested: &CreatePartitionsTopic,
     new: usize,
-) -> Result<Vec<Vec<BrokerId>>, ApiError> {
+) -> Result<Vec<Vec<BrokerId>>, CommandError> {
     let factor = topic.partitions().next().map_or(1, |(_, first)| first.replicas.len());
     let Some(given) = &requested.assignments else {
         return place(env.image, env.ctx.random, new, factor).map_err(|error| {
-            ApiError::new(ErrorCode::InvalidReplicationFactor, error.to_string())
+            CommandError::new(ErrorCode::InvalidReplicationFactor, error.to_string())
         });
     };
     if given.len() != new {
         let message =
             format!("the request adds {new} partitions but contains {} assignments", given.len());
-        return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
+        return Err(CommandError::new(ErrorCode::InvalidReplicaAssignment, message));
     }
     let current = topic.partition_count();
     let check = |(index, given): (usize, &Vec<i32>)| {

@@ -16,25 +16,25 @@ use super::{
     Env, NEW_PARTITIONS_MAX, Run, active, check_assignment, check_not_cordoned, count,
     first_of_each, invalid,
 };
-use crate::command::ApiError;
+use crate::command::CommandError;
 use crate::configs::effective_broker;
 use crate::image::{ConfigMap, ConfigResource, LeaderRecovery, PartitionImage};
 use crate::names::{METADATA_TOPIC, validate_topic_name};
 use crate::placement::{default_directory, place};
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 use crate::remote_tombstones::RemoteTombstone;
 use crate::restored_topic::RestoredTopic;
 use crate::snapshot::topic_record;
 
 struct Created {
-    records: Vec<VersionedRecord>,
+    records: Vec<VersionedMessage>,
     result: CreatableTopicResult,
 }
 
 impl Run for CreateTopicsRequest {
     type Response = CreateTopicsResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, CreateTopicsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, CreateTopicsResponse) {
         let counts = count(self.topics.iter().map(|topic| &*topic.name));
         let request_error = request_error(self, env);
         let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
@@ -71,9 +71,9 @@ impl Run for CreateTopicsRequest {
 
 /// Checks the timeout and the total partition count of a CreateTopics request. A returned error
 /// applies to every topic in the request.
-fn request_error(request: &CreateTopicsRequest, env: &Env<'_, '_>) -> Option<ApiError> {
+fn request_error(request: &CreateTopicsRequest, env: &Env<'_, '_>) -> Option<CommandError> {
     if request.timeout_ms <= 0 {
-        return Some(ApiError::code(ErrorCode::RequestTimedOut));
+        return Some(CommandError::code(ErrorCode::RequestTimedOut));
     }
     if request.topics.len() > 1
         && request.topics.iter().any(|topic| RestoredTopic::read(topic).is_some())
@@ -89,7 +89,7 @@ fn request_error(request: &CreateTopicsRequest, env: &Env<'_, '_>) -> Option<Api
         total.saturating_add(usize::try_from(wanted).unwrap_or(0))
     });
     (total > NEW_PARTITIONS_MAX).then(|| {
-        ApiError::new(
+        CommandError::new(
             ErrorCode::PolicyViolation,
             format!(
                 "the request creates {total} partitions; the limit per request is \
@@ -103,16 +103,16 @@ fn check_name(
     env: &Env<'_, '_>,
     name: &str,
     keys: &mut BTreeMap<String, String>,
-) -> Result<(), ApiError> {
+) -> Result<(), CommandError> {
     if name == METADATA_TOPIC {
         let message = format!("{METADATA_TOPIC} is the metadata log and cannot be created");
-        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+        return Err(CommandError::new(ErrorCode::InvalidRequest, message));
     }
-    let invalid = |message: String| ApiError::new(ErrorCode::InvalidTopicException, message);
+    let invalid = |message: String| CommandError::new(ErrorCode::InvalidTopicException, message);
     validate_topic_name(name).map_err(|error| invalid(error.to_string()))?;
     if env.image.topic(name).is_some() {
         let message = format!("topic {name:?} already exists");
-        return Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
+        return Err(CommandError::new(ErrorCode::TopicAlreadyExists, message));
     }
     let Some(key) = crate::names::collision_key(name) else { return Ok(()) };
     let other = env.image.colliding_topic(name).or_else(|| keys.get(&key).map(String::as_str));
@@ -130,7 +130,7 @@ fn create(
     env: &mut Env<'_, '_>,
     topic: &CreatableTopic,
     broker: &BrokerConfig,
-) -> Result<Created, ApiError> {
+) -> Result<Created, CommandError> {
     let configs = configs(topic, broker)?;
     let assignments = if topic.assignments.is_empty() {
         automatic_assignment(env, topic)?
@@ -151,17 +151,17 @@ fn create(
             next_producer_id,
             ..Default::default()
         };
-        records.push(VersionedRecord::v0(record));
+        records.push(VersionedMessage::v0(record));
     }
     let resource = ConfigResource::topic(&topic.name);
-    records.extend(configs.iter().map(|(key, value)| resource.to_record(key, Some(value))));
+    records.extend(configs.iter().map(|(key, value)| resource.config_record(key, Some(value))));
     let count = assignments.len();
     let version = env.image.metadata_version().partition_record();
     for (index, replicas) in assignments.into_iter().enumerate() {
         let mut partition = new_partition(env, index, replicas)?;
         partition.leader_epoch = restored.map_or(partition.leader_epoch, |it| it.leader_epoch);
         let index = PartitionIndex(i32::try_from(index).unwrap_or(i32::MAX));
-        records.push(VersionedRecord::new(partition.to_record(id, index, version), version));
+        records.push(VersionedMessage::new(partition.to_record(id, index, version), version));
     }
     env.charge_mutations(count)?;
     let described = ottla_config::created_topic(&configs, broker).into_iter();
@@ -190,14 +190,14 @@ fn check_restore(
     env: &Env<'_, '_>,
     topic: &CreatableTopic,
     configs: &ConfigMap,
-) -> Result<Option<RestoredTopic>, ApiError> {
+) -> Result<Option<RestoredTopic>, CommandError> {
     let restored = match (RestoredTopic::read(topic), RestoreState::read(configs)) {
         (None, None) => return Ok(None),
         (Some(restored), Some(_)) if ottla_config::enables_tiering(configs) => restored,
         _ => {
             let message =
                 format!("only `ottla remote restore` sets {}; remove it", RestoreState::KEY);
-            return Err(ApiError::new(ErrorCode::InvalidConfig, message));
+            return Err(CommandError::new(ErrorCode::InvalidConfig, message));
         }
     };
     let RestoredTopic { id, leader_epoch, next_producer_id } = restored;
@@ -215,7 +215,7 @@ fn check_restore(
     Ok(Some(restored))
 }
 
-fn failure(topic: &CreatableTopic, error: &ApiError) -> CreatableTopicResult {
+fn failure(topic: &CreatableTopic, error: &CommandError) -> CreatableTopicResult {
     CreatableTopicResult {
         name: topic.name.clone(),
         error_code: error.code.code(),
@@ -227,7 +227,7 @@ fn failure(topic: &CreatableTopic, error: &ApiError) -> CreatableTopicResult {
     }
 }
 
-fn configs(topic: &CreatableTopic, broker: &BrokerConfig) -> Result<ConfigMap, ApiError> {
+fn configs(topic: &CreatableTopic, broker: &BrokerConfig) -> Result<ConfigMap, CommandError> {
     let given: Vec<_> = topic.configs.iter().map(|c| (&*c.name, c.value.as_deref())).collect();
     let configs = ottla_config::for_new_topic(&given, broker)?;
     if ottla_config::enables_tiering(&configs) {
@@ -240,7 +240,7 @@ fn configs(topic: &CreatableTopic, broker: &BrokerConfig) -> Result<ConfigMap, A
 fn automatic_assignment(
     env: &mut Env<'_, '_>,
     topic: &CreatableTopic,
-) -> Result<Vec<Vec<BrokerId>>, ApiError> {
+) -> Result<Vec<Vec<BrokerId>>, CommandError> {
     let factor = match topic.replication_factor {
         -1 => env.config.default_replication_factor,
         factor => factor,
@@ -248,7 +248,7 @@ fn automatic_assignment(
     let factor = usize::try_from(factor).ok().filter(|factor| *factor > 0).ok_or_else(|| {
         let message =
             format!("replication factor {factor}: must be at least 1, or -1 for the default");
-        ApiError::new(ErrorCode::InvalidReplicationFactor, message)
+        CommandError::new(ErrorCode::InvalidReplicationFactor, message)
     })?;
     let partitions = match topic.num_partitions {
         -1 => env.config.default_partitions,
@@ -258,24 +258,24 @@ fn automatic_assignment(
         usize::try_from(partitions).ok().filter(|count| *count > 0).ok_or_else(|| {
             let message =
                 format!("{partitions} partitions: must be at least 1, or -1 for the default");
-            ApiError::new(ErrorCode::InvalidPartitions, message)
+            CommandError::new(ErrorCode::InvalidPartitions, message)
         })?;
     place(env.image, env.ctx.random, partitions, factor)
-        .map_err(|error| ApiError::new(ErrorCode::InvalidReplicationFactor, error.to_string()))
+        .map_err(|error| CommandError::new(ErrorCode::InvalidReplicationFactor, error.to_string()))
 }
 
 /// Validates the manual replica assignment of a topic.
 fn manual_assignment(
     env: &Env<'_, '_>,
     topic: &CreatableTopic,
-) -> Result<Vec<Vec<BrokerId>>, ApiError> {
+) -> Result<Vec<Vec<BrokerId>>, CommandError> {
     if topic.replication_factor != -1 || topic.num_partitions != -1 {
-        return Err(ApiError::new(
+        return Err(CommandError::new(
             ErrorCode::InvalidRequest,
             "with a manual assignment the number of partitions and the replication factor must be -1",
         ));
     }
-    let invalid = |message: String| ApiError::new(ErrorCode::InvalidReplicaAssignment, message);
+    let invalid = |message: String| CommandError::new(ErrorCode::InvalidReplicaAssignment, message);
     let mut by_index: BTreeMap<i32, &CreatableReplicaAssignment> = BTreeMap::new();
     for assignment in &topic.assignments {
         let index = assignment.partition_index;
@@ -304,11 +304,11 @@ pub(super) fn new_partition(
     env: &Env<'_, '_>,
     index: usize,
     replicas: Vec<BrokerId>,
-) -> Result<PartitionImage, ApiError> {
+) -> Result<PartitionImage, CommandError> {
     let isr = active(env.image, &replicas);
     let Some(leader) = isr.first().copied() else {
         let message = format!("all replicas of partition {index} are fenced or shutting down");
-        return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
+        return Err(CommandError::new(ErrorCode::InvalidReplicaAssignment, message));
     };
     let directories = replicas.iter().map(|id| default_directory(env.image.broker(*id))).collect();
     Ok(PartitionImage {

@@ -10,15 +10,15 @@ use ottla_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, Remove
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::{Env, Run, invalid};
-use crate::command::ApiError;
+use crate::command::CommandError;
 use crate::image::convert::text;
 use crate::image::{ConfigResource, TopicImage};
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 impl Run for DeleteTopicsRequest {
     type Response = DeleteTopicsResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, DeleteTopicsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, DeleteTopicsResponse) {
         // Before version 6, the request has only topic names, in a separate field.
         let by_name = |name| DeleteTopicState { name: Some(name), ..Default::default() };
         let named = self.topic_names.iter().cloned().map(by_name);
@@ -36,7 +36,7 @@ impl Run for DeleteTopicsRequest {
                 continue;
             }
             let found = if self.timeout_ms <= 0 {
-                Err(ApiError::code(ErrorCode::RequestTimedOut))
+                Err(CommandError::code(ErrorCode::RequestTimedOut))
             } else if repeated.contains(&key(state)) {
                 Err(invalid("the request contains the topic more than once"))
             } else {
@@ -54,7 +54,7 @@ impl Run for DeleteTopicsRequest {
                         continue;
                     }
                     let record = RemoveTopicRecord { topic_id: topic.id, ..Default::default() };
-                    records.push(VersionedRecord::v0(record));
+                    records.push(VersionedMessage::v0(record));
                     responses.push(DeletableTopicResult {
                         name: Some(text(&topic.name)),
                         error_message: None,
@@ -83,13 +83,13 @@ fn repeated(states: &[DeleteTopicState]) -> BTreeSet<(Option<String>, Uuid)> {
     given.filter(|key| !seen.insert(key.clone())).collect::<Vec<_>>().into_iter().collect()
 }
 
-fn find<'a>(env: &Env<'a, '_>, state: &DeleteTopicState) -> Result<&'a TopicImage, ApiError> {
+fn find<'a>(env: &Env<'a, '_>, state: &DeleteTopicState) -> Result<&'a TopicImage, CommandError> {
     match (&state.name, state.topic_id) {
         (Some(_), id) if !id.is_zero() => {
             Err(invalid("specify a topic by name or by ID, not both"))
         }
         (Some(name), _) => env.image.topic(name).ok_or_else(|| {
-            ApiError::new(
+            CommandError::new(
                 ErrorCode::UnknownTopicOrPartition,
                 format!("topic {:?} does not exist", &**name),
             )
@@ -98,7 +98,7 @@ fn find<'a>(env: &Env<'a, '_>, state: &DeleteTopicState) -> Result<&'a TopicImag
             Err(invalid("the request specifies neither a topic name nor a topic ID"))
         }
         (None, id) => env.image.topic_by_id(id).ok_or_else(|| {
-            ApiError::new(ErrorCode::UnknownTopicId, format!("topic ID {id} does not exist"))
+            CommandError::new(ErrorCode::UnknownTopicId, format!("topic ID {id} does not exist"))
         }),
     }
 }
@@ -107,7 +107,7 @@ fn find<'a>(env: &Env<'a, '_>, state: &DeleteTopicState) -> Result<&'a TopicImag
 fn check_not_pending<'a>(
     env: &Env<'_, '_>,
     topic: &'a TopicImage,
-) -> Result<&'a TopicImage, ApiError> {
+) -> Result<&'a TopicImage, CommandError> {
     let overrides = env.image.config(&ConfigResource::topic(&topic.name));
     if overrides.and_then(RestoreState::read) != Some(RestoreState::Pending) {
         return Ok(topic);
@@ -118,10 +118,10 @@ fn check_not_pending<'a>(
         topic.name,
         RestoreState::KEY
     );
-    Err(ApiError::new(ErrorCode::PolicyViolation, message))
+    Err(CommandError::new(ErrorCode::PolicyViolation, message))
 }
 
-fn failure(state: &DeleteTopicState, error: &ApiError) -> DeletableTopicResult {
+fn failure(state: &DeleteTopicState, error: &CommandError) -> DeletableTopicResult {
     DeletableTopicResult {
         name: state.name.clone(),
         topic_id: state.topic_id,

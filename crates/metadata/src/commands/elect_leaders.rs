@@ -7,15 +7,15 @@ use ottla_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaE
 use ottla_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
 use super::{Env, Run, active, append_item};
-use crate::command::ApiError;
+use crate::command::CommandError;
 use crate::election::{self, Election, PartitionChange};
 use crate::image::{PartitionId, PartitionImage, TopicImage};
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 impl Run for ElectLeadersRequest {
     type Response = ElectLeadersResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, ElectLeadersResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, ElectLeadersResponse) {
         let kind = match self.election_type {
             0 => Ok(Election::Preferred),
             1 => Ok(Election::Unclean),
@@ -31,7 +31,7 @@ impl Run for ElectLeadersRequest {
                     let topic = env.image.topic(&requested.topic);
                     let one = |index: &i32| {
                         let elected = kind
-                            .map_err(ApiError::code)
+                            .map_err(CommandError::code)
                             .and_then(|kind| elect(env, topic, *index, kind));
                         partition_result(*index, elected, &mut records)
                     };
@@ -61,7 +61,7 @@ impl Run for ElectLeadersRequest {
 fn elect_all(
     env: &Env<'_, '_>,
     kind: Election,
-    records: &mut Vec<VersionedRecord>,
+    records: &mut Vec<VersionedMessage>,
     results: &mut Vec<ReplicaElectionResult>,
 ) {
     for topic in env.image.topics() {
@@ -81,8 +81,8 @@ fn elect_all(
 
 fn partition_result(
     partition_id: i32,
-    elected: Result<VersionedRecord, ApiError>,
-    records: &mut Vec<VersionedRecord>,
+    elected: Result<VersionedMessage, CommandError>,
+    records: &mut Vec<VersionedMessage>,
 ) -> PartitionResult {
     let (error_code, error_message) = append_item(records, elected.map(|record| [record]));
     PartitionResult { partition_id, error_code, error_message, ..Default::default() }
@@ -93,10 +93,13 @@ fn elect(
     topic: Option<&TopicImage>,
     index: i32,
     kind: Election,
-) -> Result<VersionedRecord, ApiError> {
+) -> Result<VersionedMessage, CommandError> {
     let at = PartitionIndex(index);
     let unknown = || {
-        ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic or partition does not exist")
+        CommandError::new(
+            ErrorCode::UnknownTopicOrPartition,
+            "the topic or partition does not exist",
+        )
     };
     let topic = topic.ok_or_else(unknown)?;
     let partition = topic.partition(at).ok_or_else(unknown)?;
@@ -105,7 +108,7 @@ fn elect(
         _ => partition.leader != BrokerId::NONE,
     };
     if not_needed {
-        return Err(ApiError::new(
+        return Err(CommandError::new(
             ErrorCode::ElectionNotNeeded,
             "the partition does not need a leader election",
         ));
@@ -115,7 +118,7 @@ fn elect(
         if active(env.image, &[preferred]).is_empty() || !partition.isr.contains(&preferred) {
             let message =
                 format!("the preferred leader {preferred} is not in the ISR or is offline");
-            return Err(ApiError::new(ErrorCode::PreferredLeaderNotAvailable, message));
+            return Err(CommandError::new(ErrorCode::PreferredLeaderNotAvailable, message));
         }
     }
     let min_isr = election::min_isr(env.image, &topic.name, env.config.min_insync_replicas);
@@ -125,7 +128,7 @@ fn elect(
         env.recovery.best_active(env.image, PartitionId { topic: topic.id, index: at });
     let none = || {
         let message = "all replicas of the partition are offline";
-        ApiError::new(ErrorCode::EligibleLeadersNotAvailable, message)
+        CommandError::new(ErrorCode::EligibleLeadersNotAvailable, message)
     };
     if active(env.image, &partition.replicas).is_empty() {
         return Err(none());

@@ -5,42 +5,39 @@ use ottla_protocol::messages as m;
 
 use super::{Env, isr_updates, tokens};
 use crate::bootstrap;
-use crate::command::{Command, Response};
+use crate::command::{ControllerCommand, ControllerResponse};
 use crate::early_fencing::Guards;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 /// Runs a command that the controller itself has scheduled.
 pub(crate) fn run_internal(
-    command: Command,
+    command: ControllerCommand,
     env: &mut Env<'_, '_>,
-) -> (Vec<VersionedRecord>, Response) {
+) -> (Vec<VersionedMessage>, ControllerResponse) {
     let records = match command {
-        Command::Activate => activate(env),
-        Command::NoOp => vec![VersionedRecord::v0(m::NoOpRecord::default())],
-        Command::FenceStale => fence_stale(env),
-        Command::ExpireTokens => tokens::remove_expired(env),
+        ControllerCommand::Activate => activate(env),
+        ControllerCommand::NoOp => vec![VersionedMessage::v0(m::NoOpRecord::default())],
+        ControllerCommand::FenceStale => fence_stale(env),
+        ControllerCommand::ExpireTokens => tokens::remove_expired(env),
         _ => Vec::new(),
     };
-    (records, Response::Done)
+    (records, ControllerResponse::Done)
 }
 
 /// Aborts any metadata transaction that the previous controller left open. Also writes the
 /// bootstrap records if the cluster has no finalized feature levels yet.
-fn activate(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
+fn activate(env: &Env<'_, '_>) -> Vec<VersionedMessage> {
     let mut records = Vec::new();
     if env.in_transaction {
-        records.push(bootstrap::abort_record("the active controller changed"));
+        records.push(bootstrap::abort_transaction("the active controller changed"));
     }
     if env.visible.features().next().is_none() {
-        records.extend(bootstrap::activation_records(
-            &env.config.bootstrap,
-            env.config.min_insync_replicas,
-        ));
+        records.extend(bootstrap::initial_records(env.bootstrap, env.config.min_insync_replicas));
     }
     records
 }
 
-fn fence_stale(env: &mut Env<'_, '_>) -> Vec<VersionedRecord> {
+fn fence_stale(env: &mut Env<'_, '_>) -> Vec<VersionedMessage> {
     let stale = env.heartbeats.stale(env.image, env.ctx.now.monotonic, env.config.session_timeout);
     let guards = Guards { image: env.image, config: env.config, disks: env.disks };
     // Fence only one broker per command. If several brokers have failed, the next command then sees

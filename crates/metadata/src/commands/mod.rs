@@ -29,7 +29,7 @@ use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
 
-use crate::command::{ApiError, CommandContext};
+use crate::command::{CommandContext, CommandError};
 use crate::controller::ControllerConfig;
 use crate::disk_report::Disks;
 use crate::fast_failover::Detector;
@@ -37,13 +37,13 @@ use crate::healing::Healer;
 use crate::heartbeats::Heartbeats;
 use crate::image::{BrokerRegistration, Image};
 use crate::placement::is_cordoned;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 use crate::recovery::Recovery;
 
 pub use alter_partition::fence_duplicates;
 pub(crate) use internal::run_internal;
 pub(crate) use reassignments::reassign;
-pub use scram::credential_record;
+pub use scram::scram_record;
 
 /// The maximum number of partitions that one request may create.
 pub(crate) const NEW_PARTITIONS_MAX: usize = 10_000;
@@ -55,6 +55,7 @@ pub(crate) struct Env<'a, 'c> {
     pub(crate) visible: &'a Image,
     pub(crate) in_transaction: bool,
     pub(crate) config: &'a ControllerConfig,
+    pub(crate) bootstrap: &'a [VersionedMessage],
     pub(crate) heartbeats: &'a mut Heartbeats,
     pub(crate) detector: &'a mut Detector,
     pub(crate) disks: &'a mut Disks,
@@ -66,7 +67,7 @@ pub(crate) struct Env<'a, 'c> {
 /// A request that the controller handles.
 pub(crate) trait Run {
     type Response;
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, Self::Response);
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, Self::Response);
 }
 
 impl Env<'_, '_> {
@@ -79,15 +80,15 @@ impl Env<'_, '_> {
 
     /// Returns a copy of the image with `records` applied. A command uses it to build further
     /// records that depend on `records`.
-    fn image_after(&self, records: &[VersionedRecord]) -> Option<Image> {
+    fn image_after(&self, records: &[VersionedMessage]) -> Option<Image> {
         let mut image = self.image.clone();
-        records.iter().try_for_each(|record| image.apply(&record.record)).ok()?;
+        records.iter().try_for_each(|record| image.replay(&record.record)).ok()?;
         Some(image)
     }
 
     /// Charges the creation or deletion of `partitions` partitions to the client's controller
     /// mutation quota.
-    fn charge_mutations(&mut self, partitions: usize) -> Result<(), ApiError> {
+    fn charge_mutations(&mut self, partitions: usize) -> Result<(), CommandError> {
         match &mut self.ctx.mutations {
             Some(quota) => Ok(quota.record(partitions)?),
             None => Ok(()),
@@ -100,15 +101,15 @@ impl Env<'_, '_> {
     }
 }
 
-fn invalid(message: impl Into<String>) -> ApiError {
-    ApiError::new(ErrorCode::InvalidRequest, message)
+fn invalid(message: impl Into<String>) -> CommandError {
+    CommandError::new(ErrorCode::InvalidRequest, message)
 }
 
 /// Adds the records for one item of a request, such as a topic, to `records` if the item succeeded.
 /// Returns the error code and message for the item's entry in the response.
 fn append_item(
-    records: &mut Vec<VersionedRecord>,
-    item: Result<impl IntoIterator<Item = VersionedRecord>, ApiError>,
+    records: &mut Vec<VersionedMessage>,
+    item: Result<impl IntoIterator<Item = VersionedMessage>, CommandError>,
 ) -> (i16, Option<ByteString>) {
     match item {
         Ok(added) => {
@@ -141,9 +142,9 @@ fn check_assignment(
     partition: usize,
     replicas: &[i32],
     factor: Option<usize>,
-) -> Result<Vec<BrokerId>, ApiError> {
+) -> Result<Vec<BrokerId>, CommandError> {
     let invalid =
-        |message: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
+        |message: String| Err(CommandError::new(ErrorCode::InvalidReplicaAssignment, message));
     if replicas.is_empty() {
         return invalid(format!("the assignment of partition {partition} has no replicas"));
     }
@@ -178,14 +179,14 @@ fn check_not_cordoned(
     image: &Image,
     partition: usize,
     replicas: &[BrokerId],
-) -> Result<(), ApiError> {
+) -> Result<(), CommandError> {
     let is_closed = |id: &&BrokerId| image.broker(**id).is_some_and(is_cordoned);
     let Some(id) = replicas.iter().find(is_closed) else { return Ok(()) };
     let message = format!(
         "the assignment of partition {partition} includes broker {id}, whose log directories are \
          all cordoned"
     );
-    Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message))
+    Err(CommandError::new(ErrorCode::InvalidReplicaAssignment, message))
 }
 
 /// The replicas whose brokers are neither fenced nor in controlled shutdown.

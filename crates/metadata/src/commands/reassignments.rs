@@ -13,12 +13,12 @@ use ottla_protocol::messages::{
 };
 
 use super::{Env, Run, append_item, check_assignment, check_not_cordoned};
-use crate::command::ApiError;
+use crate::command::CommandError;
 use crate::controller::ControllerConfig;
 use crate::election::{self, PartitionChange};
 use crate::image::convert::raw_ids;
 use crate::image::{Image, PartitionImage, TopicImage};
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 impl Run for AlterPartitionReassignmentsRequest {
     type Response = AlterPartitionReassignmentsResponse;
@@ -26,7 +26,7 @@ impl Run for AlterPartitionReassignmentsRequest {
     fn run(
         &self,
         env: &mut Env<'_, '_>,
-    ) -> (Vec<VersionedRecord>, AlterPartitionReassignmentsResponse) {
+    ) -> (Vec<VersionedMessage>, AlterPartitionReassignmentsResponse) {
         let mut records = Vec::new();
         let mut responses = Vec::new();
         for requested in &self.topics {
@@ -64,8 +64,8 @@ impl Run for AlterPartitionReassignmentsRequest {
     }
 }
 
-fn unknown_partition() -> ApiError {
-    ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic or partition does not exist")
+fn unknown_partition() -> CommandError {
+    CommandError::new(ErrorCode::UnknownTopicOrPartition, "the topic or partition does not exist")
 }
 
 /// Builds the record that reassigns a partition to the replicas in `target`. If `target` is `None`,
@@ -77,7 +77,7 @@ pub(crate) fn reassign(
     index: PartitionIndex,
     target: Option<&[i32]>,
     factor_may_change: bool,
-) -> Result<Option<VersionedRecord>, ApiError> {
+) -> Result<Option<VersionedMessage>, CommandError> {
     let partition = topic.partition(index).ok_or_else(unknown_partition)?;
     let min_isr = election::min_isr(image, &topic.name, config.min_insync_replicas);
     let mut change = PartitionChange::new(image, topic, index, partition, min_isr);
@@ -93,7 +93,7 @@ pub(crate) fn reassign(
                     factor,
                     target.len()
                 );
-                return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));
+                return Err(CommandError::new(ErrorCode::InvalidReplicationFactor, message));
             }
             let missing = |from: &[BrokerId], of: &[BrokerId]| -> Vec<BrokerId> {
                 of.iter().copied().filter(|id| !from.contains(id)).collect()
@@ -112,16 +112,19 @@ fn original(partition: &PartitionImage) -> Vec<BrokerId> {
     partition.replicas.iter().copied().filter(|id| !partition.adding.contains(id)).collect()
 }
 
-fn cancel(partition: &PartitionImage, change: &mut PartitionChange<'_>) -> Result<(), ApiError> {
+fn cancel(
+    partition: &PartitionImage,
+    change: &mut PartitionChange<'_>,
+) -> Result<(), CommandError> {
     if !partition.is_reassigning() {
-        return Err(ApiError::code(ErrorCode::NoReassignmentInProgress));
+        return Err(CommandError::code(ErrorCode::NoReassignmentInProgress));
     }
     change.replicas = original(partition);
     change.isr.retain(|id| !partition.adding.contains(id));
     if change.isr.is_empty() {
         let message =
             "the reassignment cannot be canceled: none of the original replicas is in the ISR";
-        return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
+        return Err(CommandError::new(ErrorCode::InvalidReplicaAssignment, message));
     }
     change.adding.clear();
     change.removing.clear();
@@ -134,7 +137,7 @@ impl Run for ListPartitionReassignmentsRequest {
     fn run(
         &self,
         env: &mut Env<'_, '_>,
-    ) -> (Vec<VersionedRecord>, ListPartitionReassignmentsResponse) {
+    ) -> (Vec<VersionedMessage>, ListPartitionReassignmentsResponse) {
         let describe = |(index, partition): (PartitionIndex, &PartitionImage)| {
             list_response::OngoingPartitionReassignment {
                 partition_index: index.0,

@@ -15,14 +15,14 @@ use crate::features::KRAFT_VERSION;
 use crate::image::{BrokerRegistration, Image, Listener, PartitionImage, VersionRange};
 use crate::metadata_end::MetadataEnd;
 use crate::placement::{MIGRATING_DIRECTORY, RESERVED_DIRECTORIES, UNASSIGNED_DIRECTORY};
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 use crate::recovery_history::PastRecovery;
 use crate::synced_topics::SyncedTopics;
 
 impl Run for BrokerRegistrationRequest {
     type Response = BrokerRegistrationResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, BrokerRegistrationResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, BrokerRegistrationResponse) {
         if let Err(code) = check(self, env) {
             let response = BrokerRegistrationResponse {
                 error_code: code.code(),
@@ -62,7 +62,7 @@ impl Run for BrokerRegistrationRequest {
         }
         let version = env.image.metadata_version();
         let record =
-            VersionedRecord::new(broker.to_record(version), version.register_broker_record());
+            VersionedMessage::new(broker.to_record(version), version.register_broker_record());
         records.push(record);
         env.heartbeats.touch(id, broker.epoch, env.ctx.now.monotonic, Offset::NONE);
         (records, BrokerRegistrationResponse { broker_epoch: broker.epoch, ..Default::default() })

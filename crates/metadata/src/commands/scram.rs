@@ -13,10 +13,10 @@ use ottla_protocol::messages::{
 use ottla_security::sasl::{Hash, ScramKeys};
 
 use super::{Env, Run, append_item};
-use crate::command::ApiError;
+use crate::command::CommandError;
 use crate::image::ScramCredential;
 use crate::image::convert::text;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 /// The allowed SCRAM iteration counts: fewer weaken the hash, and more slow down authentication.
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16384;
@@ -29,8 +29,9 @@ impl Run for AlterUserScramCredentialsRequest {
     fn run(
         &self,
         env: &mut Env<'_, '_>,
-    ) -> (Vec<VersionedRecord>, AlterUserScramCredentialsResponse) {
-        let mut users: BTreeMap<&str, Result<Vec<VersionedRecord>, ApiError>> = BTreeMap::new();
+    ) -> (Vec<VersionedMessage>, AlterUserScramCredentialsResponse) {
+        let mut users: BTreeMap<&str, Result<Vec<VersionedMessage>, CommandError>> =
+            BTreeMap::new();
         let mut seen = BTreeSet::new();
         let deletions = self.deletions.iter().map(|d| (&*d.name, d.mechanism, None));
         let upsertions = self.upsertions.iter().map(|u| (&*u.name, u.mechanism, Some(u)));
@@ -41,7 +42,7 @@ impl Run for AlterUserScramCredentialsRequest {
                 alter(env, user, mechanism, upsertion)
             } else {
                 let message = "the request alters a credential twice";
-                Err(ApiError::new(ErrorCode::DuplicateResource, message))
+                Err(CommandError::new(ErrorCode::DuplicateResource, message))
             };
             match altered {
                 Ok(record) => records.push(record),
@@ -68,28 +69,28 @@ fn alter(
     user: &str,
     mechanism: i8,
     upsertion: Option<&ScramCredentialUpsertion>,
-) -> Result<VersionedRecord, ApiError> {
+) -> Result<VersionedMessage, CommandError> {
     let unacceptable =
-        |message: &str| Err(ApiError::new(ErrorCode::UnacceptableCredential, message));
+        |message: &str| Err(CommandError::new(ErrorCode::UnacceptableCredential, message));
     if !env.image.metadata_version().has_scram() {
         let message = "SCRAM credentials require metadata.version 11 (3.5-IV2)";
-        return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
+        return Err(CommandError::new(ErrorCode::UnsupportedVersion, message));
     }
     if user.is_empty() {
         return unacceptable("the user name is empty");
     }
     if Hash::from_code(mechanism).is_none() {
         let message = format!("unknown SCRAM mechanism {mechanism}");
-        return Err(ApiError::new(ErrorCode::UnsupportedSaslMechanism, message));
+        return Err(CommandError::new(ErrorCode::UnsupportedSaslMechanism, message));
     }
     let Some(upsertion) = upsertion else {
         if env.image.scram_credential(mechanism, user).is_none() {
             let message = "the user has no such credential";
-            return Err(ApiError::new(ErrorCode::ResourceNotFound, message));
+            return Err(CommandError::new(ErrorCode::ResourceNotFound, message));
         }
         let record =
             RemoveUserScramCredentialRecord { name: text(user), mechanism, ..Default::default() };
-        return Ok(VersionedRecord::v0(record));
+        return Ok(VersionedMessage::v0(record));
     };
     if upsertion.salted_password.is_empty() {
         return unacceptable("the salted password is empty");
@@ -97,12 +98,12 @@ fn alter(
     if !ITERATIONS.contains(&upsertion.iterations) {
         return unacceptable("the number of iterations must be from 4096 to 16384");
     }
-    Ok(credential_record(upsertion))
+    Ok(scram_record(upsertion))
 }
 
 /// Builds the UserScramCredentialRecord for an upsertion that is already validated.
 #[must_use]
-pub fn credential_record(upsertion: &ScramCredentialUpsertion) -> VersionedRecord {
+pub fn scram_record(upsertion: &ScramCredentialUpsertion) -> VersionedMessage {
     let hash = Hash::from_code(upsertion.mechanism).unwrap_or(Hash::Sha256);
     let iterations = u32::try_from(upsertion.iterations).unwrap_or_default();
     let salted = (upsertion.salt.to_vec(), iterations);
@@ -113,5 +114,5 @@ pub fn credential_record(upsertion: &ScramCredentialUpsertion) -> VersionedRecor
         server_key: Bytes::copy_from_slice(keys.server_key.reveal()),
         iterations: upsertion.iterations,
     };
-    VersionedRecord::v0(credential.to_record(upsertion.mechanism, &upsertion.name))
+    VersionedMessage::v0(credential.to_record(upsertion.mechanism, &upsertion.name))
 }

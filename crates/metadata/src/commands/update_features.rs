@@ -10,11 +10,11 @@ use ottla_protocol::messages::{FeatureLevelRecord, UpdateFeaturesRequest, Update
 
 use super::alter_configs::clear_elrs;
 use super::{Env, Run, invalid};
-use crate::command::ApiError;
+use crate::command::CommandError;
 use crate::features::{self, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
 use crate::image::ConfigResource;
 use crate::image::convert::text;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 /// The values of the `UpgradeType` field in an UpdateFeatures request (KIP-778).
 const UPGRADE: i8 = 1;
@@ -38,7 +38,7 @@ impl Run for UpdateFeaturesRequest {
 
     /// Applies all updates or none, and responds with the first error. Before version 2, a
     /// successful response also has a result for each feature.
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, UpdateFeaturesResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, UpdateFeaturesResponse) {
         let mut names = BTreeSet::new();
         let mut records = Vec::new();
         // metadata.version goes first, because the other features depend on its new level.
@@ -70,7 +70,7 @@ impl Run for UpdateFeaturesRequest {
         };
         let response = UpdateFeaturesResponse {
             error_code: rejection.as_ref().map_or(0, |error| error.code.code()),
-            error_message: rejection.as_ref().and_then(ApiError::text),
+            error_message: rejection.as_ref().and_then(CommandError::text),
             results: self
                 .feature_updates
                 .iter()
@@ -87,8 +87,9 @@ fn apply(
     env: &Env<'_, '_>,
     update: &FeatureUpdateKey,
     proposal: Proposal,
-) -> Result<Vec<VersionedRecord>, ApiError> {
-    let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message));
+) -> Result<Vec<VersionedMessage>, CommandError> {
+    let invalid =
+        |message: String| Err(CommandError::new(ErrorCode::InvalidUpdateVersion, message));
     let (name, level) = (&*update.feature, update.max_version_level);
     let upgrade_type = match (update.upgrade_type, update.allow_downgrade) {
         (0 | UPGRADE, true) => SAFE_DOWNGRADE, // Version 0 of the request has only the flag.
@@ -149,7 +150,7 @@ fn apply(
     }
     let record =
         FeatureLevelRecord { name: text(name), feature_level: level, ..Default::default() };
-    let mut records = vec![VersionedRecord::v0(record)];
+    let mut records = vec![VersionedMessage::v0(record)];
     if name == ELR_VERSION && level > 0 {
         records.append(&mut enable_elr(env, proposal.version)?);
     }
@@ -158,21 +159,21 @@ fn apply(
 
 /// Checks that every registered node supports the feature level. A node that does not list the
 /// feature supports only level 0.
-fn check_node_support(env: &Env<'_, '_>, name: &str, level: i16) -> Result<(), ApiError> {
+fn check_node_support(env: &Env<'_, '_>, name: &str, level: i16) -> Result<(), CommandError> {
     let brokers = env.image.brokers().map(|broker| ("broker", broker.id, &broker.features));
     let controllers = env.image.controllers().map(|node| ("controller", node.id, &node.features));
     for (role, id, supported) in brokers.chain(controllers) {
         let (min, max) = supported.get(name).map_or((0, 0), |range| (range.min, range.max));
         if !(min..=max).contains(&level) && level > 0 {
             let message = format!("{role} {id} supports {name} from {min} to {max}, not {level}");
-            return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message));
+            return Err(CommandError::new(ErrorCode::InvalidUpdateVersion, message));
         }
     }
     Ok(())
 }
 
 /// Checks that every voter of a static quorum has registered the feature levels that it supports.
-fn check_voters_registered(env: &Env<'_, '_>) -> Result<(), ApiError> {
+fn check_voters_registered(env: &Env<'_, '_>) -> Result<(), CommandError> {
     if env.config.kraft_version > 0 || !env.image.metadata_version().has_controller_registration() {
         return Ok(());
     }
@@ -181,7 +182,7 @@ fn check_voters_registered(env: &Env<'_, '_>) -> Result<(), ApiError> {
         |id: &BrokerId| *id != env.config.node_id && env.image.controller(*id).is_none();
     let Some(id) = voters.find(is_unknown) else { return Ok(()) };
     let message = format!("controller {id} has not registered its supported levels; start it");
-    Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
+    Err(CommandError::new(ErrorCode::InvalidUpdateVersion, message))
 }
 
 /// Builds the config records that ELR requires (KIP-966): all nodes must agree on
@@ -189,14 +190,14 @@ fn check_voters_registered(env: &Env<'_, '_>) -> Result<(), ApiError> {
 fn enable_elr(
     env: &Env<'_, '_>,
     version: MetadataVersion,
-) -> Result<Vec<VersionedRecord>, ApiError> {
+) -> Result<Vec<VersionedMessage>, CommandError> {
     const KEY: &str = "min.insync.replicas";
     if !version.has_elr() {
         let message = format!(
             "{ELR_VERSION} requires metadata.version 23 (4.0-IV1), but metadata.version is {}",
             version.0
         );
-        return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message));
+        return Err(CommandError::new(ErrorCode::InvalidUpdateVersion, message));
     }
     let mut records = Vec::new();
     let cluster = ConfigResource::default_broker();
@@ -209,7 +210,8 @@ fn enable_elr(
     };
     let with_value =
         env.image.configs().filter(|(_, map)| map.contains_key(KEY)).map(|(resource, _)| resource);
-    records.extend(with_value.filter(of_one_broker).map(|resource| resource.to_record(KEY, None)));
+    records
+        .extend(with_value.filter(of_one_broker).map(|resource| resource.config_record(KEY, None)));
     if !env.image.elr_enabled() {
         // While the feature was disabled, leaders may have committed under another min ISR.
         records.extend(env.image.topics().flat_map(|topic| clear_elrs(env, topic)));

@@ -31,7 +31,7 @@ use crate::configs::effective_broker;
 use crate::controller::ControllerConfig;
 use crate::image::{ConfigResource, Image};
 use crate::placement::is_cordoned;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 /// The controller checks its automatic reassignments every `BUSY_INTERVAL` while it is planning or
 /// running any. Otherwise, it checks at least every `IDLE_INTERVAL` whether any are needed.
@@ -52,10 +52,9 @@ const CHANGES_MAX: usize = 1000;
 /// The result of one run of the controller's periodic task that reassigns replicas away from dead
 /// brokers and onto new brokers.
 #[derive(Debug, Default)]
-#[non_exhaustive]
-pub struct HealingStep {
+pub struct HealingResult {
     /// The records that the caller must append to the metadata log atomically.
-    pub records: Vec<VersionedRecord>,
+    pub records: Vec<VersionedMessage>,
     /// Log messages that describe the reassignment plans that the controller has just adopted.
     pub events: Vec<String>,
     /// A warning that explains why the controller cannot reassign replicas automatically. It is
@@ -67,8 +66,8 @@ pub struct HealingStep {
 
 /// Selects whether the controller computes a reassignment plan itself or leaves that to the caller.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum PlanningMode {
-    /// The caller computes the reassignment plan, by running [`HealingStep::planning`] on another
+pub enum PlanningMode {
+    /// The caller computes the reassignment plan, by running [`HealingResult::planning`] on another
     /// thread.
     #[default]
     Deferred,
@@ -160,7 +159,7 @@ impl Healer {
         config: &ControllerConfig,
         now: Monotonic,
         mode: PlanningMode,
-    ) -> HealingStep {
+    ) -> HealingResult {
         self.mode = mode;
         let settings = Settings::of(image, config);
         let holders: BTreeSet<BrokerId> = image.replica_holders().collect();
@@ -183,7 +182,7 @@ impl Healer {
             self.planned = None;
             self.planning.iter_mut().for_each(|planning| planning.has_move_ended = true);
         }
-        let mut result = HealingStep::default();
+        let mut result = HealingResult::default();
         if !settings.is_enabled {
             *self = Self::default();
         } else if let Some(goal) = self.goal(&mut step, &holders, settings, now, &mut result) {
@@ -210,7 +209,7 @@ impl Healer {
         holders: &BTreeSet<BrokerId>,
         settings: Settings,
         now: Monotonic,
-        result: &mut HealingStep,
+        result: &mut HealingResult,
     ) -> Option<Goal> {
         let down = self.down_since.iter().filter(|(id, _)| holders.contains(id));
         let down: BTreeMap<i32, Monotonic> = down.map(|(id, since)| (id.0, *since)).collect();
@@ -252,7 +251,7 @@ impl Healer {
         step: &mut Step<'_>,
         settings: Settings,
         now: Monotonic,
-        result: &mut HealingStep,
+        result: &mut HealingResult,
     ) {
         if let Goal::Drain(dead) = &goal {
             step.redirect_moves(dead);
@@ -287,7 +286,7 @@ impl Healer {
         goal: Goal,
         step: &mut Step<'_>,
         now: Monotonic,
-        result: &mut HealingStep,
+        result: &mut HealingResult,
     ) {
         if self.planning.is_none() {
             let Some(reports) = self.reports.collect(&step.image, step.config, now) else { return };
@@ -315,7 +314,13 @@ impl Healer {
     /// Adds a log message about a new reassignment plan to `result`. Also adds a warning if some
     /// partitions cannot be reassigned. `is_moving` means that the controller's own reassignments
     /// are in progress. The warning then omits partitions that are already being reassigned.
-    fn report_plan(&mut self, goal: &Goal, plan: &Plan, is_moving: bool, result: &mut HealingStep) {
+    fn report_plan(
+        &mut self,
+        goal: &Goal,
+        plan: &Plan,
+        is_moving: bool,
+        result: &mut HealingResult,
+    ) {
         let task = match goal {
             Goal::Drain(brokers) => {
                 format!("replace the replicas of dead broker(s) {:?}", Vec::from_iter(brokers))
@@ -353,7 +358,7 @@ impl Healer {
     }
 
     /// Reports a warning unless it repeats the previous one.
-    fn warn(&mut self, warning: String, result: &mut HealingStep) {
+    fn warn(&mut self, warning: String, result: &mut HealingResult) {
         if self.warning.as_ref() != Some(&warning) {
             self.warning = Some(warning.clone());
             result.warning = Some(warning);

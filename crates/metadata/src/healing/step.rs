@@ -17,7 +17,7 @@ use crate::controller::ControllerConfig;
 use crate::image::convert::raw_ids;
 use crate::image::{ConfigResource, Image};
 use crate::placement::is_cordoned;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 const RATE: &str = "follower.replication.throttled.rate";
 const THROTTLED_REPLICAS: &str = "follower.replication.throttled.replicas";
@@ -32,7 +32,7 @@ pub(super) struct Step<'a> {
     pub(super) config: &'a ControllerConfig,
     pub(super) ledger: Ledger,
     stored: Option<Ledger>,
-    records: Vec<VersionedRecord>,
+    records: Vec<VersionedMessage>,
 }
 
 impl<'a> Step<'a> {
@@ -177,7 +177,7 @@ impl<'a> Step<'a> {
     /// Ends one run of the controller's automatic reassignment task. Updates the brokers' throttle
     /// rates and the task's stored state. Returns all records that the run produced, and the new
     /// state.
-    pub(super) fn finish(mut self, settings: Settings) -> (Vec<VersionedRecord>, Option<Ledger>) {
+    pub(super) fn finish(mut self, settings: Settings) -> (Vec<VersionedMessage>, Option<Ledger>) {
         let moved = std::mem::take(&mut self.records);
         let destinations: BTreeSet<_> =
             self.ledger.moves.iter().map(|one| one.destination).collect();
@@ -201,7 +201,7 @@ impl<'a> Step<'a> {
             self.ledger.rates.extend(wanted.map(|rate| (id, rate)));
             let wanted = wanted.map(|rate| rate.to_string());
             if wanted != current {
-                self.records.push(resource.to_record(RATE, wanted.as_deref()));
+                self.records.push(resource.config_record(RATE, wanted.as_deref()));
             }
         }
         self.records.extend(moved);
@@ -235,7 +235,7 @@ impl<'a> Step<'a> {
         entries.retain(|other| *other != entry);
         entries.extend(is_throttled.then_some(entry.as_str()));
         let value = (!entries.is_empty()).then(|| entries.join(","));
-        let record = resource.to_record(THROTTLED_REPLICAS, value.as_deref());
+        let record = resource.config_record(THROTTLED_REPLICAS, value.as_deref());
         // An operator's entries can make the throttled-replicas list too long for a ConfigRecord.
         // In that case, the new replica catches up without a throttle.
         let fits = record.is_encodable();
@@ -243,7 +243,7 @@ impl<'a> Step<'a> {
         fits
     }
 
-    fn push(&mut self, record: Option<VersionedRecord>) {
-        self.records.extend(record.filter(|record| self.image.apply(&record.record).is_ok()));
+    fn push(&mut self, record: Option<VersionedMessage>) {
+        self.records.extend(record.filter(|record| self.image.replay(&record.record).is_ok()));
     }
 }

@@ -17,7 +17,7 @@ use super::{
     Listener, PartitionImage, QuotaEntity, ReplayError, ScramCredential, VersionRange,
 };
 use crate::features::MetadataVersion;
-use crate::record::VersionedRecord;
+use crate::record::VersionedMessage;
 
 pub(crate) fn ids(raw: &[i32]) -> Vec<BrokerId> {
     raw.iter().copied().map(BrokerId).collect()
@@ -231,8 +231,9 @@ impl ConfigResource {
     /// Builds the ConfigRecord that sets a config of this resource, or deletes it if `value` is
     /// `None`.
     #[must_use]
-    pub fn to_record(&self, key: &str, value: Option<&str>) -> VersionedRecord {
-        VersionedRecord::v0(m::ConfigRecord {
+    #[doc(hidden)]
+    pub fn config_record(&self, key: &str, value: Option<&str>) -> VersionedMessage {
+        VersionedMessage::v0(m::ConfigRecord {
             resource_type: self.kind,
             resource_name: text(&self.name),
             name: text(key),

@@ -13,7 +13,7 @@ use super::{ConfigResource, Image};
 
 /// The metadata changes that a broker must apply.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Difference {
+pub struct MetadataDelta {
     /// The topics that were created or deleted, or whose partitions changed.
     pub topics: BTreeSet<Uuid>,
     /// The names of the topics whose dynamic configs changed.
@@ -31,12 +31,13 @@ pub struct Difference {
 impl Image {
     /// Computes the changes from `before` to this image.
     #[must_use]
-    pub fn difference(&self, before: &Self) -> Difference {
-        let mut found = Difference {
+    #[doc(hidden)]
+    pub fn delta_from(&self, before: &Self) -> MetadataDelta {
+        let mut found = MetadataDelta {
             topics: changed(&before.topics, &self.topics).copied().collect(),
             quotas: changed(&before.quotas, &self.quotas).next().is_some(),
             features: changed(&before.features, &self.features).next().is_some(),
-            ..Difference::default()
+            ..MetadataDelta::default()
         };
         for resource in changed(&before.configs, &self.configs) {
             match resource.kind {

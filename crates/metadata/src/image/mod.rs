@@ -23,7 +23,7 @@ use crate::features::{ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVers
 use crate::placement::{MIGRATING_DIRECTORY, UNASSIGNED_DIRECTORY};
 
 pub use cluster::{BrokerRegistration, ControllerRegistration, Listener, VersionRange};
-pub use difference::Difference;
+pub use difference::MetadataDelta;
 pub(crate) use indexes::{Indexed, PartitionId};
 pub use replay::ReplayError;
 pub use revision::{Revision, TopicNames};

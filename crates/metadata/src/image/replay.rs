@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, PartitionIndex};
 use ottla_protocol::messages as m;
-use ottla_protocol::{MetadataRecord, Uuid};
+use ottla_protocol::{MetadataMessage, Uuid};
 
 use super::convert::{acl_from_record, directories, ids, recovery, set_or_remove};
 use super::{
     BrokerRegistration, ConfigResource, ControllerRegistration, DelegationToken, Image,
     PartitionId, PartitionImage, ProducerIdBlock, QuotaEntity, ScramCredential, TopicImage,
 };
-use crate::record::record_name;
 
 /// A record is inconsistent with the image, so the log is corrupt or incomplete. The node must
 /// stop.
@@ -76,8 +75,9 @@ impl Image {
     /// # Errors
     ///
     /// Fails if the record is inconsistent with the image, which then stays unchanged.
-    pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
-        use MetadataRecord as R;
+    #[doc(hidden)]
+    pub fn replay(&mut self, record: &MetadataMessage) -> Result<(), ReplayError> {
+        use MetadataMessage as R;
         match record {
             R::Topic(record) => self.topic_record(record)?,
             R::RemoveTopic(record) => self.remove_topic_record(record.topic_id)?,
@@ -110,7 +110,7 @@ impl Image {
             }
             R::NoOp(_) => {}
             R::BeginTransaction(_) | R::EndTransaction(_) | R::AbortTransaction(_) => {
-                return Err(ReplayError::Transaction(record_name(record)));
+                return Err(ReplayError::Transaction(record.name()));
             }
         }
         self.revise(record);
@@ -210,24 +210,24 @@ impl Image {
         }
     }
 
-    fn apply_node(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
-        let name = record_name(record);
+    fn apply_node(&mut self, record: &MetadataMessage) -> Result<(), ReplayError> {
+        let name = record.name();
         match record {
-            MetadataRecord::RegisterBroker(record) => {
+            MetadataMessage::RegisterBroker(record) => {
                 let broker = BrokerRegistration::from_record(record);
                 self.brokers.insert(broker.id, Arc::new(broker));
             }
-            MetadataRecord::UnregisterBroker(record) => {
+            MetadataMessage::UnregisterBroker(record) => {
                 self.registered(name, record.broker_id, record.broker_epoch)?;
                 self.brokers.remove(&BrokerId(record.broker_id));
             }
-            MetadataRecord::FenceBroker(record) => {
+            MetadataMessage::FenceBroker(record) => {
                 self.registered(name, record.id, record.epoch)?.fenced = true;
             }
-            MetadataRecord::UnfenceBroker(record) => {
+            MetadataMessage::UnfenceBroker(record) => {
                 self.registered(name, record.id, record.epoch)?.fenced = false;
             }
-            MetadataRecord::BrokerRegistrationChange(record) => {
+            MetadataMessage::BrokerRegistrationChange(record) => {
                 let broker = self.registered(name, record.broker_id, record.broker_epoch)?;
                 match record.fenced {
                     1.. => broker.fenced = true,
@@ -242,11 +242,11 @@ impl Image {
                     broker.cordoned_dirs = Some(cordoned.clone());
                 }
             }
-            MetadataRecord::RegisterController(record) => {
+            MetadataMessage::RegisterController(record) => {
                 let controller = ControllerRegistration::from_record(record);
                 self.controllers.insert(controller.id, Arc::new(controller));
             }
-            MetadataRecord::UnregisterController(record) => {
+            MetadataMessage::UnregisterController(record) => {
                 self.controllers.remove(&BrokerId(record.controller_id));
             }
             _ => {}
@@ -265,26 +265,26 @@ impl Image {
         found.map(Arc::make_mut).ok_or(ReplayError::UnknownBroker { record, id, epoch })
     }
 
-    fn apply_security(&mut self, record: &MetadataRecord) {
+    fn apply_security(&mut self, record: &MetadataMessage) {
         match record {
-            MetadataRecord::UserScramCredential(record) => {
+            MetadataMessage::UserScramCredential(record) => {
                 let key = (record.mechanism, Arc::from(&*record.name));
                 self.scram.insert(key, Arc::new(ScramCredential::from_record(record)));
             }
-            MetadataRecord::RemoveUserScramCredential(record) => {
+            MetadataMessage::RemoveUserScramCredential(record) => {
                 self.scram.remove(&(record.mechanism, Arc::from(&*record.name)));
             }
-            MetadataRecord::AccessControlEntry(record) => {
+            MetadataMessage::AccessControlEntry(record) => {
                 self.rules.insert(acl_from_record(record));
             }
-            MetadataRecord::RemoveAccessControlEntry(record) => {
+            MetadataMessage::RemoveAccessControlEntry(record) => {
                 self.rules.remove(record.id);
             }
-            MetadataRecord::DelegationToken(record) => {
+            MetadataMessage::DelegationToken(record) => {
                 let token = Arc::new(DelegationToken::from_record(record));
                 self.tokens.insert(Arc::from(&*record.token_id), token);
             }
-            MetadataRecord::RemoveDelegationToken(record) => {
+            MetadataMessage::RemoveDelegationToken(record) => {
                 self.tokens.remove::<str>(&record.token_id);
             }
             _ => {}

@@ -1,10 +1,10 @@
 //! Tests of registration, heartbeats, fencing and controlled shutdown, with Kafka's error codes.
 
 use ottla_fixtures::controller::{CLUSTER, Cluster, dir, incarnation, registration};
-use ottla_metadata::{Command, LeaderRecovery, MetadataEnd, record_name};
+use ottla_metadata::{ControllerCommand, LeaderRecovery, MetadataEnd};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex};
 use ottla_protocol::messages as m;
-use ottla_protocol::{MetadataRecord, Uuid};
+use ottla_protocol::{MetadataMessage, Uuid};
 
 const P0: PartitionIndex = PartitionIndex(0);
 
@@ -121,14 +121,14 @@ fn a_lone_broker_shuts_down_and_comes_back_as_in_kafka() {
     let request = m::BrokerHeartbeatRequest { want_shut_down: true, ..cluster.heartbeat(1) };
     let records = cluster.records(request.clone());
     let [change, partition] = records.as_slice() else { panic!("{records:?}") };
-    let MetadataRecord::BrokerRegistrationChange(body) = &change.record else { panic!() };
+    let MetadataMessage::BrokerRegistrationChange(body) = &change.record else { panic!() };
     assert_eq!((change.version, body.fenced, body.in_controlled_shutdown), (1, 0, 1));
-    let MetadataRecord::PartitionChange(body) = &partition.record else { panic!() };
+    let MetadataMessage::PartitionChange(body) = &partition.record else { panic!() };
     assert_eq!((body.isr.as_deref(), body.leader), (Some(&[][..]), -1));
     assert_eq!(body.eligible_leader_replicas.as_deref(), Some(&[1][..]));
     assert_eq!(body.last_known_elr.as_deref(), Some(&[1][..]));
     let records = cluster.records(request);
-    let [MetadataRecord::BrokerRegistrationChange(body)] =
+    let [MetadataMessage::BrokerRegistrationChange(body)] =
         &records.iter().map(|r| r.record.clone()).collect::<Vec<_>>()[..]
     else {
         panic!("{records:?}")
@@ -153,8 +153,11 @@ fn a_broker_that_died_is_out_of_the_elr_and_still_leads_its_only_replica() {
     let mut cluster = Cluster::brokers(&[1]);
     let topic = cluster.create("t", &[&[1]]);
     cluster.millis = 9001;
-    assert_eq!(cluster.controller.due(cluster.now()), [Command::FenceStale, Command::NoOp]);
-    cluster.records(Command::FenceStale);
+    assert_eq!(
+        cluster.controller.due_commands(cluster.now()),
+        [ControllerCommand::FenceStale, ControllerCommand::NoOp]
+    );
+    cluster.records(ControllerCommand::FenceStale);
     let partition = cluster.image().partition(topic, P0).unwrap();
     assert_eq!((partition.leader(), partition.elr.as_slice()), (None, &[BrokerId(1)][..]));
     cluster.start_broker(1, incarnation(2));
@@ -197,8 +200,8 @@ fn leadership_moves_when_a_leader_is_fenced_and_the_follower_stays() {
         "the idle record"
     );
     cluster.millis = 9000;
-    let records = cluster.records(Command::FenceStale);
-    let names: Vec<_> = records.iter().map(|record| record_name(&record.record)).collect();
+    let records = cluster.records(ControllerCommand::FenceStale);
+    let names: Vec<_> = records.iter().map(|record| record.record.name()).collect();
     assert_eq!(names, ["PartitionChangeRecord", "BrokerRegistrationChangeRecord"]);
     let partition = cluster.image().partition(topic, P0).unwrap();
     assert_eq!((partition.leader(), partition.leader_epoch), (Some(BrokerId(2)), LeaderEpoch(1)));
@@ -207,7 +210,7 @@ fn leadership_moves_when_a_leader_is_fenced_and_the_follower_stays() {
         (&[BrokerId(2)][..], 0),
         "min ISR is 1"
     );
-    assert!(cluster.records(Command::FenceStale).is_empty(), "broker 2 was heard from");
+    assert!(cluster.records(ControllerCommand::FenceStale).is_empty(), "broker 2 was heard from");
 }
 
 #[test]
@@ -263,17 +266,17 @@ fn unregistering_a_broker_moves_its_leaderships() {
 fn an_idle_controller_writes_no_op_records() {
     let mut cluster = Cluster::new();
     cluster.millis = 499;
-    assert_eq!(cluster.controller.due(cluster.now()), []);
+    assert_eq!(cluster.controller.due_commands(cluster.now()), []);
     cluster.millis = 500;
-    assert_eq!(cluster.controller.due(cluster.now()), [Command::NoOp]);
-    assert_eq!(record_name(&cluster.records(Command::NoOp)[0].record), "NoOpRecord");
+    assert_eq!(cluster.controller.due_commands(cluster.now()), [ControllerCommand::NoOp]);
+    assert_eq!(record_name(&cluster.records(ControllerCommand::NoOp)[0].record), "NoOpRecord");
     assert_eq!(cluster.controller.next_deadline(), Monotonic(1_000_000));
 }
 
 #[test]
 fn an_activated_log_is_not_bootstrapped_again() {
     let mut cluster = Cluster::new();
-    assert!(cluster.records(Command::Activate).is_empty());
+    assert!(cluster.records(ControllerCommand::Activate).is_empty());
     cluster.controller.resign();
     assert_eq!(cluster.controller.next_deadline(), Monotonic::NEVER);
 }
@@ -352,11 +355,13 @@ fn a_delayed_registration_does_not_replace_a_newer_one() {
 #[test]
 fn a_failed_append_does_not_delay_the_fencing_of_a_dead_broker() {
     let unregister = m::UnregisterBrokerRequest { broker_id: 2, ..Default::default() };
-    for command in [Command::from(unregister), registration(2, incarnation(99)).into()] {
+    for command in [ControllerCommand::from(unregister), registration(2, incarnation(99)).into()] {
         let mut cluster = Cluster::brokers(&[1, 2]);
         cluster.millis += 10_000;
         cluster.send_heartbeat(1, false, false);
         assert!(!cluster.run_without_append(command).0.is_empty());
-        assert!(cluster.controller.due(cluster.now()).contains(&Command::FenceStale));
+        assert!(
+            cluster.controller.due_commands(cluster.now()).contains(&ControllerCommand::FenceStale)
+        );
     }
 }

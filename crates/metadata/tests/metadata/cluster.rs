@@ -2,7 +2,7 @@
 //! codes.
 
 use ottla_fixtures::controller::{Cluster, dir, incarnation, registration};
-use ottla_metadata::Command;
+use ottla_metadata::ControllerCommand;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, PartitionIndex};
 use ottla_protocol::messages as m;
@@ -76,7 +76,7 @@ fn metadata_version_can_be_downgraded_unless_the_format_changed() {
             feature_level: from,
             ..Default::default()
         };
-        cluster.append(&[ottla_metadata::VersionedRecord::v0(level)]);
+        cluster.append(&[ottla_metadata::VersionedMessage::v0(level)]);
         let response: m::UpdateFeaturesResponse =
             cluster.request(update("metadata.version", to, 2));
         assert_eq!(response.error_code, code, "{from} to {to}");
@@ -248,7 +248,7 @@ fn replicas_below_min_isr_stay_eligible_until_the_isr_is_full_again() {
     cluster.millis = 5000;
     cluster.send_heartbeat(1, false, false);
     cluster.millis = 9000;
-    cluster.records(Command::FenceStale);
+    cluster.records(ControllerCommand::FenceStale);
     let partition = cluster.image().partition(id, P0).unwrap();
     assert_eq!(
         (partition.isr.as_slice(), partition.elr.as_slice()),

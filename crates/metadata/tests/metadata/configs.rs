@@ -1,7 +1,7 @@
 //! Tests of IncrementalAlterConfigs and AlterConfigs, with Kafka's error codes.
 
 use ottla_fixtures::controller::Cluster;
-use ottla_metadata::{ConfigResource, record_name};
+use ottla_metadata::ConfigResource;
 use ottla_protocol::messages as m;
 use ottla_protocol::messages::alter_configs_request as replace;
 use ottla_protocol::messages::incremental_alter_configs_request as alter;
@@ -120,7 +120,7 @@ fn a_new_min_isr_clears_only_the_elrs_of_partitions_with_a_leader() {
         cluster.send_heartbeat(1, true, false);
         let change = ("min.insync.replicas", SET, Some("3"));
         let records = cluster.records(request(vec![resource(kind, name, &[change])]));
-        let names: Vec<_> = records.iter().map(|record| record_name(&record.record)).collect();
+        let names: Vec<_> = records.iter().map(|record| record.record.name()).collect();
         assert_eq!(names, ["ConfigRecord", "PartitionChangeRecord"], "{kind} {name}");
         assert_eq!((cluster.partition().elr.len(), cluster.partition().partition_epoch), (0, 2));
     }
@@ -131,7 +131,7 @@ fn a_clear_elr_record_bumps_the_epochs_of_the_partitions_that_it_changes() {
     let mut cluster = Cluster::brokers(&[1, 2]);
     cluster.create("t", &[&[1], &[2]]);
     cluster.send_heartbeat(1, true, false);
-    cluster.append(&[ottla_metadata::VersionedRecord::v0(m::ClearElrRecord::default())]);
+    cluster.append(&[ottla_metadata::VersionedMessage::v0(m::ClearElrRecord::default())]);
     let partitions = cluster.image().topic("t").unwrap().partitions();
     assert_eq!(partitions.map(|(_, state)| state.partition_epoch).collect::<Vec<_>>(), [2, 0]);
 }

@@ -78,7 +78,7 @@ fn an_impaired_broker_that_follows_ever_changing_metadata_is_unfenced() {
             let mut request = if follows { cluster.heartbeat(1) } else { stale.clone() };
             DiskReport { condition: DiskCondition::Impaired, stalled: Vec::new() }
                 .attach(&mut request);
-            cluster.run(ottla_metadata::Command::NoOp);
+            cluster.run(ottla_metadata::ControllerCommand::NoOp);
             cluster.millis += 2000;
             cluster.run(request);
         }

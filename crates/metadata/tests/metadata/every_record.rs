@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use ottla_fixtures::controller::Cluster;
-use ottla_metadata::snapshot::{image_records, read_image};
-use ottla_metadata::{Image, record_name};
+use ottla_metadata::Image;
+use ottla_metadata::snapshot::{from_records, to_records};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages as m;
-use ottla_protocol::{MetadataRecord, Uuid};
+use ottla_protocol::{MetadataMessage, Uuid};
 
 /// Builds an image that holds every kind of metadata.
 fn full() -> Image {
@@ -15,7 +15,7 @@ fn full() -> Image {
     cluster.create("a.b", &[&[1, 2], &[2, 1]]);
     cluster.send_heartbeat(2, true, false);
     let mut image = cluster.image().clone();
-    let records: Vec<MetadataRecord> = vec![
+    let records: Vec<MetadataMessage> = vec![
         m::RegisterControllerRecord {
             controller_id: 1,
             zk_migration_ready: true,
@@ -75,7 +75,7 @@ fn full() -> Image {
         .into(),
     ];
     for record in &records {
-        image.apply(record).unwrap();
+        image.replay(record).unwrap();
     }
     image
 }
@@ -83,15 +83,18 @@ fn full() -> Image {
 #[test]
 fn every_record_type_survives_a_snapshot() {
     let image = full();
-    let records = image_records(&image);
-    let names: std::collections::BTreeSet<_> =
-        records.iter().map(|r| record_name(&r.record)).collect();
+    let records = to_records(&image);
+    let names: std::collections::BTreeSet<_> = records.iter().map(|r| r.record.name()).collect();
     assert_eq!(names.len(), 12, "{names:?}");
     for record in &records {
         let bytes = record.record.encode(record.version).unwrap();
-        assert_eq!(MetadataRecord::decode(bytes).unwrap(), (record.record.clone(), record.version));
+        assert_eq!(
+            MetadataMessage::decode(bytes).unwrap(),
+            (record.record.clone(), record.version)
+        );
     }
-    let read = read_image(image.provenance(), records.iter().map(|record| &record.record)).unwrap();
+    let read =
+        from_records(image.provenance(), records.iter().map(|record| &record.record)).unwrap();
     assert_eq!(read, image);
 }
 
@@ -101,7 +104,7 @@ fn a_snapshot_omits_removed_metadata() {
     let topic = image.topic("a.b").unwrap().id;
     let epoch = |id| image.broker(BrokerId(id)).unwrap().epoch;
     let (first, second) = (epoch(1), epoch(2));
-    let removals: Vec<MetadataRecord> = vec![
+    let removals: Vec<MetadataMessage> = vec![
         m::RemoveTopicRecord { topic_id: topic, ..Default::default() }.into(),
         m::UnregisterBrokerRecord { broker_id: 1, broker_epoch: first, ..Default::default() }
             .into(),
@@ -131,10 +134,10 @@ fn a_snapshot_omits_removed_metadata() {
         m::NoOpRecord::default().into(),
     ];
     for record in &removals {
-        image.apply(record).unwrap();
+        image.replay(record).unwrap();
     }
     let names: std::collections::BTreeSet<_> =
-        image_records(&image).iter().map(|r| record_name(&r.record)).collect();
+        to_records(&image).iter().map(|r| r.record.name()).collect();
     let left =
         ["ConfigRecord", "FeatureLevelRecord", "ProducerIdsRecord", "ZkMigrationStateRecord"];
     assert!(names.iter().eq(left.iter()), "{names:?}");
@@ -145,7 +148,7 @@ fn an_inconsistent_record_is_an_error_and_changes_nothing() {
     let image = full();
     let nowhere = Uuid::from_u128(77);
     let topic_id = image.topic("a.b").unwrap().id;
-    let inconsistent: Vec<MetadataRecord> = vec![
+    let inconsistent: Vec<MetadataMessage> = vec![
         m::TopicRecord { name: "a.b".into(), topic_id: nowhere, ..Default::default() }.into(),
         m::PartitionRecord { topic_id: nowhere, ..Default::default() }.into(),
         m::PartitionRecord {
@@ -200,6 +203,6 @@ fn a_feature_level_record_for_kraft_version_is_ignored() {
         feature_level: 1,
         ..Default::default()
     };
-    image.apply(&record.into()).unwrap();
+    image.replay(&record.into()).unwrap();
     assert_eq!(image.features().count(), 0);
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_config::BrokerConfig;
 use ottla_fixtures::controller::{Cluster, incarnation, registration};
 use ottla_metadata::fast_failover::Observer;
-use ottla_metadata::{Command, ControllerConfig};
+use ottla_metadata::{ControllerCommand, ControllerConfig};
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
 use ottla_protocol::{ErrorCode, messages as m};
@@ -83,7 +83,7 @@ impl World {
         let now = self.cluster.now();
         self.cluster.controller.review_silent_brokers(Duration::ZERO, now);
         self.reasons.extend(self.cluster.controller.fencing_reason(now));
-        for command in self.cluster.controller.due(now) {
+        for command in self.cluster.controller.due_commands(now) {
             self.cluster.run(command);
         }
     }
@@ -370,6 +370,6 @@ fn a_broker_that_becomes_the_last_isr_member_after_the_verdict_keeps_its_session
     // Broker 2 leaves the ISR and is unfenced again before the controller acts on the verdict.
     world.cluster.send_heartbeat(2, true, false);
     world.cluster.send_heartbeat(2, false, false);
-    world.cluster.run(Command::FenceStale);
+    world.cluster.run(ControllerCommand::FenceStale);
     assert!(world.cluster.image().is_alive(BrokerId(3)));
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_fixtures::controller::{Cluster, incarnation};
-use ottla_metadata::{ConfigResource, PartitionImage, PlanningTask, StorageReport};
+use ottla_metadata::{ConfigResource, PartitionImage, PlanningMode, PlanningTask, StorageReport};
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages as m;
 
@@ -36,7 +36,7 @@ impl Healing {
 
     fn set(&mut self, broker: &str, key: &str, value: &str) {
         let record =
-            ConfigResource::new(ConfigResource::BROKER, broker).to_record(key, Some(value));
+            ConfigResource::new(ConfigResource::BROKER, broker).config_record(key, Some(value));
         self.cluster.append(&[record]);
     }
 
@@ -64,11 +64,9 @@ impl Healing {
                 }
             }
             let now = self.cluster.now();
-            let step = match self.tasks {
-                Some(_) => self.cluster.controller.heal_without_planning(now),
-                None => self.cluster.controller.heal(now),
-            };
-            if let Some(step) = step {
+            let mode =
+                if self.tasks.is_some() { PlanningMode::Deferred } else { PlanningMode::Inline };
+            if let Some(step) = self.cluster.controller.step_healing(now, mode) {
                 if let Some(task) = step.planning {
                     self.tasks.as_mut().unwrap().push(task);
                 }
@@ -178,7 +176,7 @@ fn a_plan_skips_the_partitions_that_changed_while_it_was_computed() {
     let replicas = Some(vec![1]);
     let change =
         m::PartitionChangeRecord { topic_id, partition_id: 0, replicas, ..Default::default() };
-    healing.cluster.append(&[ottla_metadata::VersionedRecord::v0(change)]);
+    healing.cluster.append(&[ottla_metadata::VersionedMessage::v0(change)]);
     assert_eq!(healing.adding(), NOBODY);
     task.run();
     healing.wait(1);
@@ -450,7 +448,7 @@ fn a_blocked_plan_is_repeated_less_often_in_a_large_cluster() {
 fn a_full_throttle_list_does_not_stop_a_move() {
     let mut healing = Healing::new(3, &[&[1, 3]]);
     let full = vec!["7:7"; 8192].join(",");
-    healing.cluster.append(&[ConfigResource::topic("t").to_record(THROTTLED, Some(&full))]);
+    healing.cluster.append(&[ConfigResource::topic("t").config_record(THROTTLED, Some(&full))]);
     healing.kill(3);
     healing.wait(DELAY_SECONDS + 10);
     assert_eq!(healing.adding(), [2]);

@@ -1,9 +1,9 @@
 //! Decodes and re-encodes a metadata log and a bootstrap snapshot that Kafka 4.4.0 wrote.
 
-use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, decode_batch, encode_batches};
-use ottla_metadata::snapshot::{image_records, read_image};
-use ottla_metadata::{ConfigResource, Image, Loader, VersionedRecord, bootstrap};
-use ottla_protocol::MetadataRecord;
+use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, read_batch, write_batches};
+use ottla_metadata::snapshot::{from_records, to_records};
+use ottla_metadata::{ConfigResource, Image, Loader, VersionedMessage, bootstrap};
+use ottla_protocol::MetadataMessage;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Timestamp};
 use ottla_protocol::records::{BatchView, WalkLimits, batches, records};
 
@@ -21,12 +21,12 @@ fn place_of(batch: &BatchView<'_>) -> BatchPlace {
     BatchPlace { base, epoch, timestamp: header.max_timestamp }
 }
 
-/// Decodes a batch's records with their schema versions, which `decode_batch` drops.
-fn versioned(batch: &BatchView<'_>) -> Vec<VersionedRecord> {
+/// Decodes a batch's records with their schema versions, which `read_batch` drops.
+fn versioned(batch: &BatchView<'_>) -> Vec<VersionedMessage> {
     let limits = WalkLimits { inflated_bytes_max: 1 << 20 };
     let decode = |value: &[u8]| {
-        let (record, version) = MetadataRecord::decode(value.to_vec().into()).unwrap();
-        VersionedRecord { record, version }
+        let (record, version) = MetadataMessage::decode(value.to_vec().into()).unwrap();
+        VersionedMessage { record, version }
     };
     records(batch, &limits).unwrap().map(|record| decode(&record.unwrap().value.unwrap())).collect()
 }
@@ -34,8 +34,8 @@ fn versioned(batch: &BatchView<'_>) -> Vec<VersionedRecord> {
 fn load(file: &[u8]) -> Loader {
     let mut loader = Loader::default();
     for batch in batches(file) {
-        let (at, records) = decode_batch(&batch.unwrap()).unwrap();
-        loader.apply_batch(at, &records).unwrap();
+        let (at, records) = read_batch(&batch.unwrap()).unwrap();
+        loader.replay_batch(at, &records).unwrap();
     }
     loader
 }
@@ -44,7 +44,7 @@ fn load(file: &[u8]) -> Loader {
 fn every_data_batch_is_written_as_kafka_wrote_it() {
     for batch in data_batches(FORMAT).into_iter().chain(data_batches(LOG)) {
         let records = versioned(&batch);
-        let ours = encode_batches(&records, place_of(&batch), BATCH_BYTES_MAX).unwrap();
+        let ours = write_batches(&records, place_of(&batch), BATCH_BYTES_MAX).unwrap();
         assert_eq!(ours.len(), 1);
         assert_eq!(ours[0].bytes, batch.bytes(), "at offset {}", batch.header().base_offset);
     }
@@ -53,18 +53,18 @@ fn every_data_batch_is_written_as_kafka_wrote_it() {
 #[test]
 fn format_writes_the_feature_levels_of_kafka() {
     let [batch] = data_batches(FORMAT)[..] else { panic!("one data batch") };
-    assert_eq!(bootstrap::format_records(&[]), versioned(&batch));
-    let older = bootstrap::format_records(&[("metadata.version", 21), ("share.version", 0)]);
+    assert_eq!(bootstrap::feature_records(&[]), versioned(&batch));
+    let older = bootstrap::feature_records(&[("metadata.version", 21), ("share.version", 0)]);
     assert_eq!(older.len(), 5, "level 0 is left out");
 }
 
 #[test]
 fn the_first_activation_writes_what_kafka_writes() {
     let theirs = versioned(&data_batches(LOG)[0]);
-    let ours = |min_isr| bootstrap::activation_records(&bootstrap::format_records(&[]), min_isr);
+    let ours = |min_isr| bootstrap::initial_records(&bootstrap::feature_records(&[]), min_isr);
     assert_eq!(ours(1), theirs);
     let static_min_isr =
-        ConfigResource::default_broker().to_record("min.insync.replicas", Some("2"));
+        ConfigResource::default_broker().config_record("min.insync.replicas", Some("2"));
     assert!(ours(2).contains(&static_min_isr));
 }
 
@@ -101,10 +101,10 @@ fn kafkas_log_gives_the_image_of_that_cluster() {
 fn a_snapshot_gives_the_same_image_after_every_batch() {
     let mut loader = Loader::default();
     for batch in batches(LOG) {
-        let (at, records) = decode_batch(&batch.unwrap()).unwrap();
-        loader.apply_batch(at, &records).unwrap();
-        let written = image_records(loader.image());
-        let read = read_image(at, written.iter().map(|record| &record.record)).unwrap();
+        let (at, records) = read_batch(&batch.unwrap()).unwrap();
+        loader.replay_batch(at, &records).unwrap();
+        let written = to_records(loader.image());
+        let read = from_records(at, written.iter().map(|record| &record.record)).unwrap();
         assert_eq!(&read, loader.image(), "after offset {}", at.offset);
     }
 }
@@ -114,27 +114,27 @@ fn an_open_transaction_is_not_visible() {
     let batch = data_batches(LOG)[0];
     let records: Vec<_> = versioned(&batch).into_iter().map(|record| record.record).collect();
     let (_, open) = records.split_last().unwrap();
-    let (at, _) = decode_batch(&batch).unwrap();
+    let (at, _) = read_batch(&batch).unwrap();
     let mut loader = Loader::default();
-    loader.apply_batch(at, open).unwrap();
+    loader.replay_batch(at, open).unwrap();
     assert!(loader.in_transaction());
     assert_eq!(loader.image().features().count(), 0);
     assert_eq!(loader.image().provenance(), at);
     assert_eq!(loader.working().features().count(), 6);
     let mut aborted = loader.clone();
-    aborted.apply_batch(at, [&bootstrap::abort_record("test").record]).unwrap();
+    aborted.replay_batch(at, [&bootstrap::abort_transaction("test").record]).unwrap();
     assert_eq!(aborted.image().features().count(), 0);
     assert_eq!(aborted.working(), aborted.image());
-    loader.apply_batch(at, records.last()).unwrap();
+    loader.replay_batch(at, records.last()).unwrap();
     assert_eq!(loader.image().features().count(), 6);
-    loader.apply_batch(at, records.last()).unwrap_err();
+    loader.replay_batch(at, records.last()).unwrap_err();
 }
 
 #[test]
 fn batches_are_split_by_size() {
-    let records = image_records(load(LOG).image());
+    let records = to_records(load(LOG).image());
     let place = BatchPlace { base: Offset(7), epoch: LeaderEpoch(3), timestamp: Timestamp(9) };
-    let batches = encode_batches(&records, place, 200).unwrap();
+    let batches = write_batches(&records, place, 200).unwrap();
     assert!(batches.len() > 3);
     let mut next = Offset(7);
     for batch in &batches {
@@ -142,11 +142,11 @@ fn batches_are_split_by_size() {
         next = next.plus(i64::from(batch.count));
     }
     assert_eq!(next, Offset(7).plus(records.len() as i64));
-    let decoded: Vec<MetadataRecord> = batches
+    let decoded: Vec<MetadataMessage> = batches
         .iter()
-        .flat_map(|batch| decode_batch(&BatchView::parse(&batch.bytes).unwrap()).unwrap().1)
+        .flat_map(|batch| read_batch(&BatchView::parse(&batch.bytes).unwrap()).unwrap().1)
         .collect();
-    let image = read_image(load(LOG).image().provenance(), &decoded).unwrap();
+    let image = from_records(load(LOG).image().provenance(), &decoded).unwrap();
     assert_eq!(&image, load(LOG).image());
     assert_ne!(image, Image::default());
 }

@@ -128,7 +128,7 @@ fn topics_of_any_size_spread_the_leaderships_of_a_failed_broker() {
 /// Runs the periodic checks at a time and returns the number of elections.
 fn check_at(cluster: &mut Cluster, millis: u64) -> usize {
     cluster.millis = millis;
-    let commands = cluster.controller.check_elections(cluster.now());
+    let commands = cluster.controller.due_elections(cluster.now());
     commands.into_iter().map(|command| cluster.records(command).len()).sum()
 }
 
@@ -207,7 +207,7 @@ fn the_active_controllers_own_dynamic_config_decides_unclean_elections() {
         let mut cluster = Cluster::brokers(&[1, 2, 3]);
         cluster.create("t", &[&[3, 2]]);
         cluster.append(&[
-            ConfigResource::default_broker().to_record(KEY, Some(cluster_wide)),
+            ConfigResource::default_broker().config_record(KEY, Some(cluster_wide)),
             ConfigResource::broker(BrokerId(1)).to_record(KEY, Some(own)),
         ]);
         propose(&mut cluster, &[3]);
@@ -293,7 +293,7 @@ fn brokers_that_expire_together_are_fenced_in_turn_and_none_stays_leader() {
     cluster.millis = 10_000;
     cluster.send_heartbeat(3, false, false);
     for leader in [2, 3, 3] {
-        cluster.run(ottla_metadata::Command::FenceStale);
+        cluster.run(ottla_metadata::ControllerCommand::FenceStale);
         assert_eq!(cluster.partition().leader.0, leader);
     }
 }

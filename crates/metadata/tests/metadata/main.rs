@@ -11,6 +11,7 @@ mod acl_filters;
 mod admin;
 mod brokers;
 mod cluster;
+mod compat;
 mod configs;
 mod early_fencing;
 mod every_record;

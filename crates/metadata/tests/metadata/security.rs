@@ -109,7 +109,7 @@ fn a_token_can_be_renewed_up_to_its_maximum_lifetime() {
     cluster.millis += 50 * 3_600_000;
     let late: m::RenewDelegationTokenResponse = cluster.request(renew(&created.hmac, -1));
     assert_eq!(late.error_code, 66);
-    for command in cluster.controller.due(cluster.now()) {
+    for command in cluster.controller.due_commands(cluster.now()) {
         cluster.run(command);
     }
     assert_eq!(cluster.image().delegation_tokens().count(), 0);
@@ -134,5 +134,5 @@ fn a_token_that_does_not_fit_into_a_record_is_not_created() {
         ..Default::default()
     }];
     let outcome = cluster.run(m::CreateDelegationTokenRequest { renewers, ..Default::default() });
-    assert_eq!(outcome, (Vec::new(), ottla_metadata::Response::Done));
+    assert_eq!(outcome, (Vec::new(), ottla_metadata::ControllerResponse::Done));
 }

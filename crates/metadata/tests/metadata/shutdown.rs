@@ -1,7 +1,7 @@
 //! Controlled shutdown on an idle, busy or degraded cluster.
 
 use ottla_fixtures::controller::Cluster;
-use ottla_metadata::{Command, DiskCondition, DiskReport};
+use ottla_metadata::{ControllerCommand, DiskCondition, DiskReport};
 
 /// Creates a cluster in which broker 2 has begun its controlled shutdown.
 fn stopping(replicas: &[i32]) -> Cluster {
@@ -29,7 +29,7 @@ fn a_new_controller_waits_for_the_other_brokers_but_for_no_further_record() {
 fn later_records_do_not_prolong_the_wait() {
     let mut cluster = stopping(&[2, 3]);
     let informed = cluster.heartbeat(3);
-    cluster.run(Command::NoOp);
+    cluster.run(ControllerCommand::NoOp);
     assert!(!may_exit(&mut cluster, 2));
     cluster.run(informed);
     assert!(may_exit(&mut cluster, 2));
@@ -40,7 +40,7 @@ fn a_frozen_broker_is_awaited_only_until_it_is_fenced() {
     let mut cluster = stopping(&[2, 3]);
     cluster.millis = 9000;
     assert!(!may_exit(&mut cluster, 2));
-    cluster.run(Command::FenceStale);
+    cluster.run(ControllerCommand::FenceStale);
     assert!(may_exit(&mut cluster, 2));
 }
 
@@ -55,7 +55,7 @@ fn stopping_brokers_do_not_wait_for_each_other() {
 fn a_broker_that_is_fenced_meanwhile_may_exit_at_once() {
     let mut cluster = stopping(&[2, 3]);
     cluster.millis = 9000;
-    cluster.run(Command::FenceStale);
+    cluster.run(ControllerCommand::FenceStale);
     assert!(may_exit(&mut cluster, 2));
 }
 
@@ -63,7 +63,7 @@ fn a_broker_that_is_fenced_meanwhile_may_exit_at_once() {
 fn a_delayed_heartbeat_that_unfences_a_stopping_broker_does_not_strand_it() {
     let mut cluster = stopping(&[2]);
     cluster.millis = 9000;
-    cluster.run(Command::FenceStale);
+    cluster.run(ControllerCommand::FenceStale);
     cluster.send_heartbeat(2, false, false);
     may_exit(&mut cluster, 2);
     cluster.send_heartbeat(3, false, false);

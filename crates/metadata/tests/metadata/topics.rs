@@ -1,7 +1,7 @@
 //! Tests of CreateTopics, DeleteTopics and CreatePartitions, with Kafka's error codes.
 
 use ottla_fixtures::controller::{Cluster, dir};
-use ottla_metadata::{Command, ConfigResource};
+use ottla_metadata::{ConfigResource, ControllerCommand};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages as m;
 use ottla_protocol::messages::create_partitions_request::{
@@ -11,7 +11,7 @@ use ottla_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
-use ottla_protocol::{MetadataRecord, Uuid};
+use ottla_protocol::{MetadataMessage, Uuid};
 
 fn topic(name: &str, partitions: i32, factor: i16) -> CreatableTopic {
     CreatableTopic {
@@ -48,12 +48,12 @@ fn creating_a_topic_writes_topic_config_and_partition_records() {
     };
     let requested = CreatableTopic { configs: vec![config], ..topic("a.b", 3, 1) };
     let (records, response) = cluster.run(create(vec![requested]));
-    let names: Vec<_> = records.iter().map(|r| ottla_metadata::record_name(&r.record)).collect();
+    let names: Vec<_> = records.iter().map(|r| ottla_metadata::r.record.name()).collect();
     assert_eq!(
         names,
         ["TopicRecord", "ConfigRecord", "PartitionRecord", "PartitionRecord", "PartitionRecord"]
     );
-    let MetadataRecord::Partition(partition) = &records[4].record else { panic!() };
+    let MetadataMessage::Partition(partition) = &records[4].record else { panic!() };
     assert_eq!((partition.partition_id, partition.leader, partition.leader_epoch), (2, 1, 0));
     assert_eq!(
         (partition.isr.as_slice(), partition.directories.as_slice()),
@@ -274,13 +274,13 @@ fn uncommitted_topics_exist_for_the_next_command_and_can_be_discarded() {
         client_host: "",
         mutations: None,
     };
-    let command = Command::from(create(vec![topic("a", 1, 1)]));
-    let outcome = cluster.controller.handle(command.clone(), &mut ctx).unwrap();
+    let command = ControllerCommand::from(create(vec![topic("a", 1, 1)]));
+    let outcome = cluster.controller.execute(command.clone(), &mut ctx).unwrap();
     assert!(outcome.atomic);
     let at =
         ottla_metadata::Provenance { offset: cluster.next.plus(1), ..cluster.image().provenance() };
-    cluster.controller.replay(at, outcome.records.iter().map(|r| &r.record)).unwrap();
-    let again = cluster.controller.handle(command, &mut ctx).unwrap();
+    cluster.controller.replay_batch(at, outcome.records.iter().map(|r| &r.record)).unwrap();
+    let again = cluster.controller.execute(command, &mut ctx).unwrap();
     assert!(again.records.is_empty());
     assert!(cluster.image().topic("a").is_none());
     assert!(
@@ -341,7 +341,7 @@ fn an_image_tells_which_partitions_have_changed() {
     (replicas[7], replicas[900]) = (&[1, 3], &[3, 2]);
     cluster.create("t", &replicas);
     let before = cluster.image().clone();
-    cluster.run(Command::NoOp);
+    cluster.run(ControllerCommand::NoOp);
     assert!(cluster.image().shares_layout_with(&before));
 
     cluster.send_heartbeat(3, true, false);

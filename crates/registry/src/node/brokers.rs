@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_broker::{Broker, Channel};
 use ottla_local::LocalConnection;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::BrokerId;
 use tokio::sync::oneshot;
@@ -23,7 +23,7 @@ pub(super) enum Purpose {
     Survey,
 }
 
-pub(super) async fn call<R: Request>(
+pub(super) async fn call<R: ApiRequest>(
     broker: &Arc<Broker>,
     to: BrokerId,
     purpose: Purpose,

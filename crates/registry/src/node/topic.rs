@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_broker::Broker;
 use ottla_config::{SCHEMA_TOPICS_IN_USE, keys};
-use ottla_metadata::{ConfigResource, Response};
+use ottla_metadata::{ConfigResource, ControllerResponse};
 use ottla_protocol::append_condition::{AppendCondition, CONDITIONAL_ACKS};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -113,7 +113,7 @@ impl Topic {
             ..Default::default()
         };
         let result = ottla_local::completion(&self.broker.create_topics(vec![topic])).await;
-        let Ok(Response::CreateTopics(response)) = result else {
+        let Ok(ControllerResponse::CreateTopics(response)) = result else {
             return Err("the controller did not respond".to_owned());
         };
         match response
@@ -146,7 +146,7 @@ impl Topic {
         let promise =
             self.broker.set_cluster_config(SCHEMA_TOPICS_IN_USE, names.trim_start_matches(','));
         match ottla_local::completion(&promise).await {
-            Ok(Response::IncrementalAlterConfigs(response))
+            Ok(ControllerResponse::IncrementalAlterConfigs(response))
                 if response.responses.iter().all(|it| it.error_code == 0) =>
             {
                 Ok(())

@@ -30,7 +30,7 @@ use ottla_config::keys;
 use ottla_locks::Mutex;
 use ottla_metadata::{Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, PartitionIndex};
 use ottla_protocol::messages::FetchRequest;
 use ottla_protocol::messages::fetch_request::{
@@ -341,7 +341,7 @@ impl ReplicaManager {
             || leader.is_some_and(|leader| throttled.contains((index.0, leader)))
     }
 
-    fn send_to_leader<R: Request>(
+    fn send_to_leader<R: ApiRequest>(
         &self,
         id: FetcherId,
         version: i16,
@@ -350,7 +350,7 @@ impl ReplicaManager {
     ) {
         let timeout = self.cache.duration(keys::REPLICA_SOCKET_TIMEOUT_MS);
         let route = Route { class: TrafficClass::Replicas, channel: id.channel() };
-        self.send_to_broker(route, id.group.leader, version, request, timeout, then);
+        self.call_broker(route, id.group.leader, version, request, timeout, then);
     }
 }
 

@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_locks::Mutex;
-use ottla_metadata::{Command, Response};
+use ottla_metadata::{ControllerCommand, ControllerResponse};
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::AlterPartitionRequest;
 use ottla_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use ottla_protocol::{ErrorCode, Uuid};
-use ottla_rpc::CommandResult;
+use ottla_rpc::ControllerReply;
 use ottla_runtime::wait::Promise;
 use ottla_runtime::{LogLimit, MetadataCache};
 
@@ -38,7 +38,7 @@ struct State {
     candidates: BTreeSet<PartitionId>,
     /// The proposals of the request in flight, or those to send again.
     undecided: BTreeMap<PartitionId, PartitionData>,
-    in_flight: Option<Arc<Promise<CommandResult>>>,
+    in_flight: Option<Arc<Promise<ControllerReply>>>,
     next_at: Monotonic,
 }
 
@@ -70,8 +70,8 @@ impl Outcome {
 }
 
 impl State {
-    fn complete(&mut self, result: &CommandResult, partitions: &Partitions, now: Monotonic) {
-        let errors = partition_errors(result);
+    fn complete(&mut self, result: &ControllerReply, partitions: &Partitions, now: Monotonic) {
+        let errors = alter_partition_errors(result);
         for (id, proposal) in std::mem::take(&mut self.undecided) {
             let Some(partition) = partitions.get(id.0, id.1.0) else { continue };
             match Outcome::of(errors.get(&id).copied()) {
@@ -125,7 +125,7 @@ impl Proposals {
         if !state.undecided.is_empty() {
             let proposals = state.undecided.iter().map(|(id, data)| (id.0, data.clone()));
             let response =
-                manager.controller.send_command(now, alter_partition(&manager.cache, proposals));
+                manager.controller.submit_command(now, alter_partition_command(&manager.cache, proposals));
             let runtime = Arc::clone(&manager.runtime);
             response.on_complete(move |_| runtime.schedule(runtime.monotonic()));
             state.in_flight = Some(response);
@@ -155,10 +155,10 @@ impl Proposals {
 }
 
 /// Builds this broker's AlterPartition request from proposals and their topic ids.
-pub fn alter_partition(
+pub fn alter_partition_command(
     cache: &MetadataCache,
     proposals: impl IntoIterator<Item = (Uuid, PartitionData)>,
-) -> Command {
+) -> ControllerCommand {
     let mut topics: BTreeMap<Uuid, Vec<PartitionData>> = BTreeMap::new();
     for (topic, proposal) in proposals {
         topics.entry(topic).or_default().push(proposal);
@@ -171,12 +171,12 @@ pub fn alter_partition(
         ..AlterPartitionRequest::default()
     };
     ottla_metadata::fence_duplicates(&mut request);
-    Command::AlterPartition(request)
+    ControllerCommand::AlterPartition(request)
 }
 
 /// Returns the error code of each partition in an AlterPartition response; empty if the request failed.
-pub fn partition_errors(result: &CommandResult) -> BTreeMap<PartitionId, ErrorCode> {
-    let Ok(Response::AlterPartition(response)) = result else { return BTreeMap::new() };
+pub fn alter_partition_errors(result: &ControllerReply) -> BTreeMap<PartitionId, ErrorCode> {
+    let Ok(ControllerResponse::AlterPartition(response)) = result else { return BTreeMap::new() };
     let topics = response.topics.iter().filter(|_| response.error_code == 0);
     let errors = topics.flat_map(|topic| {
         topic.partitions.iter().filter_map(|partition| {

@@ -21,7 +21,7 @@ use ottla_protocol::messages::{
     FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, PartitionRecord,
 };
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
-use ottla_protocol::{ErrorCode, MetadataRecord, Records};
+use ottla_protocol::{ErrorCode, MetadataMessage, Records};
 use ottla_replication::partition::{Directory, Partition};
 use ottla_replication::{LocalLogs, Partitions, ReplicaJob, ReplicaManager};
 use ottla_runtime::Runtime;
@@ -81,7 +81,7 @@ impl Follower {
             let (replicas, isr) = (vec![2, LOCAL], vec![2, LOCAL]);
             let (topic_id, leader, leader_epoch) = (TOPIC_ID, 2, 0);
             let base = PartitionRecord { topic_id, leader, leader_epoch, ..Default::default() };
-            MetadataRecord::from(PartitionRecord { partition_id, replicas, isr, ..base })
+            MetadataMessage::from(PartitionRecord { partition_id, replicas, isr, ..base })
         };
         let image = image([topic].into_iter().chain((0..partitions).map(partition)));
         let deps = Deps::new(settings, Arc::clone(&image));

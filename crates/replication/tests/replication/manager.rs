@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_config::TopicConfig;
 use ottla_fixtures::fake::{BROKER_EPOCH, Deps, LOCAL, SentRequest, TOPIC_ID, image, only, topic};
-use ottla_metadata::Command;
+use ottla_metadata::ControllerCommand;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_protocol::messages::fetch_request::FetchPartition;
 use ottla_protocol::messages::fetch_response::{
@@ -113,8 +113,8 @@ impl Fixture {
     }
 }
 
-fn alter_partition(command: Command) -> AlterPartitionRequest {
-    let Command::AlterPartition(request) = command else { panic!("expected AlterPartition") };
+fn alter_partition(command: ControllerCommand) -> AlterPartitionRequest {
+    let ControllerCommand::AlterPartition(request) = command else { panic!("expected AlterPartition") };
     request
 }
 

@@ -92,8 +92,8 @@ fn dynamic_settings(config: &BrokerConfig, image: &Image) -> [Settings; 2] {
 #[cfg(test)]
 mod tests {
     use ottla_metadata::Provenance;
-    use ottla_metadata::snapshot::read_image;
-    use ottla_protocol::MetadataRecord;
+    use ottla_metadata::snapshot::from_records;
+    use ottla_protocol::MetadataMessage;
     use ottla_protocol::messages::{ConfigRecord, FeatureLevelRecord};
 
     use super::*;
@@ -103,10 +103,10 @@ mod tests {
         let feature = |name: &str, feature_level| {
             let record =
                 FeatureLevelRecord { name: name.into(), feature_level, ..Default::default() };
-            MetadataRecord::FeatureLevel(record)
+            MetadataMessage::FeatureLevel(record)
         };
         let class = |node: &str| {
-            MetadataRecord::Config(ConfigRecord {
+            MetadataMessage::Config(ConfigRecord {
                 resource_type: ConfigResource::BROKER,
                 resource_name: node.into(),
                 name: "principal.builder.class".into(),
@@ -123,7 +123,7 @@ mod tests {
             (class("1"), Some("com.example.Mine")),
         ] {
             let at: Provenance = Image::default().provenance();
-            let error = check_image(&config, &read_image(at, [&record]).unwrap()).err();
+            let error = check_image(&config, &from_records(at, [&record]).unwrap()).err();
             let error = error.map(|error| error.to_string());
             assert_eq!(error.is_some(), problem.is_some(), "{record:?}: {error:?}");
             assert!(error.unwrap_or_default().contains(problem.unwrap_or_default()), "{record:?}");

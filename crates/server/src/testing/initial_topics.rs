@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use ottla_broker::Broker;
-use ottla_metadata::Response;
+use ottla_metadata::ControllerResponse;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
@@ -131,9 +131,9 @@ fn brokers_for(broker: &Broker, topics: &[CreatableTopic]) -> usize {
     factors.max().filter(|_| !broker.quorum.is_alone()).unwrap_or(1)
 }
 
-fn check(result: Result<Response, ErrorCode>) -> Result<(), String> {
+fn check(result: Result<ControllerResponse, ErrorCode>) -> Result<(), String> {
     let response = result.map_err(|error| format!("failed to create the topics: {error}"))?;
-    let Response::CreateTopics(response) = response else {
+    let ControllerResponse::CreateTopics(response) = response else {
         return Err("failed to create the topics: unexpected response".to_owned());
     };
     response.topics.iter().try_for_each(|topic| {

@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use ottla_net::client::{Client, ClientOptions};
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::{
@@ -45,7 +45,7 @@ fn start(options: &Options, runtime: &Runtime) -> Result<Node, StartError> {
     Node::start(&options.load()?, runtime, Arc::new(AtomicBool::new(false)))
 }
 
-async fn call<R: Request>(node: &Node, version: i16, request: &R) -> R::Response {
+async fn call<R: ApiRequest>(node: &Node, version: i16, request: &R) -> R::Response {
     let [(_, address), ..] = node.addresses() else { panic!("no listener") };
     let options = ClientOptions { request_timeout: Duration::from_secs(30), ..Default::default() };
     let mut client = Client::connect("127.0.0.1", address.port(), options).await.unwrap();

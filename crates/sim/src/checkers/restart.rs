@@ -7,7 +7,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_broker::{Broker, Connection};
 use ottla_protocol::Records;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -195,9 +195,9 @@ fn audit(
 }
 
 impl Auditor {
-    fn send<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, String> {
+    fn send<R: ApiRequest>(&mut self, version: i16, request: &R) -> Result<R::Response, String> {
         use ottla_broker::Env;
-        let name = R::KEY.name();
+        let name = R::API.name();
         let id = ByteString::from_static("audit");
         let frame = encode_request(version, 1, Some(&id), request).map_err(|e| e.to_string())?;
         self.connection.frame(frame.bytes.slice(4..), self.env.now());

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_testkit::Rng;
 
@@ -106,7 +106,7 @@ impl Context<'_> {
     }
 
     /// Decodes a response. A malformed one is a violation.
-    pub(crate) fn decode<R: Request>(&mut self, frame: Bytes, version: i16) -> Option<R::Response> {
+    pub(crate) fn decode<R: ApiRequest>(&mut self, frame: Bytes, version: i16) -> Option<R::Response> {
         match decode_response::<R>(frame, version) {
             Ok((_, response)) => Some(response),
             Err(error) => {
@@ -166,12 +166,12 @@ impl Connections {
     }
 
     /// Sends a request and returns its correlation id.
-    pub(crate) fn send<R: Request>(&mut self, cx: &mut Context<'_>, version: i16, body: &R) -> i32 {
+    pub(crate) fn send<R: ApiRequest>(&mut self, cx: &mut Context<'_>, version: i16, body: &R) -> i32 {
         self.send_with(cx, version, body, true)
     }
 
     /// Like [`Connections::send`]. `expects_response` is false for a Produce with `acks=0`.
-    pub(crate) fn send_with<R: Request>(
+    pub(crate) fn send_with<R: ApiRequest>(
         &mut self,
         cx: &mut Context<'_>,
         version: i16,
@@ -191,7 +191,7 @@ impl Connections {
         let encoded =
             encode_request(version, correlation, Some(&id), body).expect("a valid request");
         let frame = encoded.bytes.slice(4..);
-        let api = R::KEY.name();
+        let api = R::API.name();
         cx.commands.push(Command::Send { connection, correlation, frame, expects_response, api });
         correlation
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ottla_broker::jobs::{Job, JobQueue, JobSequence};
 use ottla_broker::{Broker, Connection, ListenerKind, OpenTask, Response, Stage};
 use ottla_config::BrokerConfig;
-use ottla_protocol::ApiKey;
+use ottla_protocol::ApiKeys;
 use ottla_protocol::ids::Now;
 use ottla_testkit::Rng;
 
@@ -23,16 +23,16 @@ use crate::time::{EPOCH_MS, now_at};
 use crate::topology::{NodeId, Topology};
 
 /// The broker APIs that touch no partition, and so still respond while a disk hangs.
-const DISKLESS: [ApiKey; 9] = [
-    ApiKey::ApiVersions,
-    ApiKey::Metadata,
-    ApiKey::FindCoordinator,
-    ApiKey::CreateTopics,
-    ApiKey::DeleteTopics,
-    ApiKey::ElectLeaders,
-    ApiKey::AlterPartitionReassignments,
-    ApiKey::AddRaftVoter,
-    ApiKey::RemoveRaftVoter,
+const DISKLESS: [ApiKeys; 9] = [
+    ApiKeys::ApiVersions,
+    ApiKeys::Metadata,
+    ApiKeys::FindCoordinator,
+    ApiKeys::CreateTopics,
+    ApiKeys::DeleteTopics,
+    ApiKeys::ElectLeaders,
+    ApiKeys::AlterPartitionReassignments,
+    ApiKeys::AddRaftVoter,
+    ApiKeys::RemoveRaftVoter,
 ];
 
 /// Identifies the jobs that run in order. Those of different keys interleave at random.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use ottla_broker::ListenerKind;
-use ottla_protocol::ApiKey;
+use ottla_protocol::ApiKeys;
 use ottla_protocol::codec::Message;
 use ottla_protocol::messages::VoteRequest;
 use ottla_testkit::Rng;
@@ -127,8 +127,8 @@ pub(crate) struct Network {
 }
 
 /// The API key of a request. `frame` excludes the size prefix.
-pub(crate) fn api_of(frame: &[u8]) -> ApiKey {
-    ApiKey::from_key(i16::from_be_bytes([frame[0], frame[1]])).expect("a known API")
+pub(crate) fn api_of(frame: &[u8]) -> ApiKeys {
+    ApiKeys::from_key(i16::from_be_bytes([frame[0], frame[1]])).expect("a known API")
 }
 
 /// The correlation id of a response. `response` excludes the size prefix.
@@ -234,7 +234,7 @@ impl Network {
     /// Whether `node` imitates Kafka 3.9 and `frame` is a Vote too new for it, so it closes the connection.
     pub(crate) fn is_unknown_to(&self, node: NodeId, frame: &[u8]) -> bool {
         let newest = VoteRequest::VERSIONS.end().to_be_bytes();
-        self.legacy_voters.contains(&node) && api_of(frame) == ApiKey::Vote && frame[2..4] == newest
+        self.legacy_voters.contains(&node) && api_of(frame) == ApiKeys::Vote && frame[2..4] == newest
     }
 
     /// The travel time of a packet. It is never zero, so that time passes in every exchange.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ottla_broker::{Call, CallError, Channel, TrafficClass};
-use ottla_protocol::ApiKey;
+use ottla_protocol::ApiKeys;
 
 use super::Simulation;
 use super::lifecycle::Task;
@@ -37,7 +37,7 @@ pub(crate) struct PeerQueue {
 #[derive(Clone, Copy)]
 pub(crate) struct PeerConnection {
     pub(crate) id: ConnectionId,
-    last_api: ApiKey,
+    last_api: ApiKeys,
     last_used: u64,
 }
 
@@ -114,7 +114,7 @@ impl Simulation {
     pub(crate) fn abandon_peer(&mut self, connection: Option<PeerConnection>) {
         let Some(connection) = connection else { return };
         self.abandon(connection.id);
-        if connection.last_api == ApiKey::WriteTxnMarkers && self.workload.has_v1_transactions() {
+        if connection.last_api == ApiKeys::WriteTxnMarkers && self.workload.has_v1_transactions() {
             self.discard(connection.id);
         }
     }

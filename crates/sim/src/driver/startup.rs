@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use ottla_broker::{Broker, OpenTask, StartBroker};
 use ottla_config::BrokerConfig;
-use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, encode_batches};
-use ottla_metadata::bootstrap::format_records;
+use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, write_batches};
+use ottla_metadata::bootstrap::feature_records;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, Timestamp};
 use ottla_raft::{ControlPlace, ControlRecord, VoterSet, encode_control, snapshot_header};
@@ -35,10 +35,10 @@ pub(crate) fn bootstrap(voters: Option<&VoterSet>, features: &[(&str, i16)]) -> 
         encode_control(records, ControlPlace { base, epoch, timestamp }).expect("control records")
     };
     let mut bytes = control(Offset::ZERO, &header).to_vec();
-    let records = format_records(features);
+    let records = feature_records(features);
     let base = Offset(header.len() as i64);
     let place = BatchPlace { base, epoch, timestamp };
-    for batch in encode_batches(&records, place, BATCH_BYTES_MAX).expect("bootstrap records") {
+    for batch in write_batches(&records, place, BATCH_BYTES_MAX).expect("bootstrap records") {
         bytes.extend_from_slice(&batch.bytes);
     }
     let end = base.plus(records.len() as i64);

@@ -105,7 +105,7 @@ mod tests {
                 leader_epoch,
                 ..Default::default()
             };
-            image.apply(&record.into()).unwrap();
+            image.replay(&record.into()).unwrap();
             let state = image.partition(topic_id, key.index).unwrap();
             outages.replace(vec![(key, state)], Monotonic(now));
             assert_eq!(outages.since(key, state), since.map(Monotonic), "step {now}");

@@ -11,11 +11,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_metadata::{Command, Response};
+use ottla_metadata::{ControllerCommand, ControllerResponse};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::AllocateProducerIdsRequest;
 use ottla_replication::PartitionKey;
-use ottla_rpc::CommandResult;
+use ottla_rpc::ControllerReply;
 
 use super::RemoteLogManager;
 use super::delete::Reason;
@@ -129,7 +129,7 @@ impl RemoteLogManager {
         };
         let then =
             self.callback(move |this, next_id| this.queue_image_check(listed, next_id, deadline));
-        let promise = self.deps.controller.send_command(now, Command::AllocateProducerIds(request));
+        let promise = self.deps.controller.submit_command(now, ControllerCommand::AllocateProducerIds(request));
         promise.on_complete(move |result| then(next_producer_id(result)));
     }
 
@@ -170,8 +170,8 @@ fn describe_stray(RemoteSegment { topic, partition, .. }: &RemoteSegment) -> Str
 }
 
 /// Returns the first producer id after an allocated block; `None` if the command failed.
-fn next_producer_id(result: &CommandResult) -> Option<i64> {
-    let Ok(Response::AllocateProducerIds(block)) = result else { return None };
+fn next_producer_id(result: &ControllerReply) -> Option<i64> {
+    let Ok(ControllerResponse::AllocateProducerIds(block)) = result else { return None };
     let len = i64::from(block.producer_id_len);
     (block.error_code == 0).then(|| block.producer_id_start.saturating_add(len))
 }

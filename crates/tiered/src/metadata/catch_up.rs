@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_metadata::Command;
+use ottla_metadata::ControllerCommand;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::AllocateProducerIdsRequest;
 use ottla_replication::PartitionKey;
@@ -31,13 +31,13 @@ impl RemoteLogMetadata {
     /// Calls `then` in a job with those of `partitions` whose log reflects every event that was committed
     /// before this call. The others have timed out.
     pub(crate) fn catch_up(&self, partitions: BTreeSet<PartitionKey>, then: OnCaughtUp) {
-        let command = Command::AllocateProducerIds(AllocateProducerIdsRequest {
+        let command = ControllerCommand::AllocateProducerIds(AllocateProducerIdsRequest {
             broker_id: self.deps.cache.node_id().0,
             broker_epoch: self.deps.cache.epoch(),
             ..Default::default()
         });
         let handle = self.handle.clone();
-        self.deps.controller.send_command(self.deps.runtime.now(), command).on_complete(
+        self.deps.controller.submit_command(self.deps.runtime.now(), command).on_complete(
             move |result| {
                 let ids = allocated_ids(result);
                 later(&handle, move |metadata| {

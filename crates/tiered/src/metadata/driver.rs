@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_config::{REMOTE_LOG_METADATA_TOPIC, keys};
-use ottla_metadata::{Command, ConfigResource, Image};
+use ottla_metadata::{ControllerCommand, ConfigResource, Image};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::AllocateProducerIdsRequest;
@@ -335,7 +335,7 @@ impl Driver {
                 broker_epoch: metadata.deps.cache.epoch(),
                 ..Default::default()
             };
-            metadata.send_command(Command::AllocateProducerIds(request), |result| {
+            metadata.submit_command(ControllerCommand::AllocateProducerIds(request), |result| {
                 Message::ProducerIds(allocated_ids(result))
             });
         }

@@ -36,10 +36,10 @@ use std::sync::{Arc, Weak};
 use imbl::OrdMap;
 use ottla_config::{MetadataTopicConfig, REMOTE_LOG_METADATA_TOPIC};
 use ottla_locks::{Mutex, RwLock};
-use ottla_metadata::Command;
+use ottla_metadata::ControllerCommand;
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
 use ottla_replication::{PartitionKey, Partitions, ReplicaJob};
-use ottla_rpc::{CommandResult, ControllerClient, PeerClient, Sender};
+use ottla_rpc::{ControllerReply, ControllerClient, PeerClient, Sender};
 use ottla_runtime::wait::{Waiter, Wake};
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::Disk;
@@ -347,9 +347,9 @@ impl RemoteLogMetadata {
     }
 
     /// Sends a command to the controller, and posts the message that `to_message` makes of the result.
-    fn send_command(&self, command: Command, to_message: fn(&CommandResult) -> Message) {
+    fn submit_command(&self, command: ControllerCommand, to_message: fn(&ControllerReply) -> Message) {
         let handle = self.handle.clone();
-        let promise = self.deps.controller.send_command(self.deps.runtime.now(), command);
+        let promise = self.deps.controller.submit_command(self.deps.runtime.now(), command);
         promise.on_complete(move |result| {
             let message = to_message(result);
             let job = handle.job("PostRemoteMetadata", None, move |this| this.post(message));

@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_config::REMOTE_LOG_METADATA_TOPIC;
-use ottla_metadata::Response;
+use ottla_metadata::ControllerResponse;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, Now, ProducerEpoch, ProducerId};
 use ottla_protocol::records::{BatchBuilder, BatchHeader, BatchOptions, BuildError, sequence_plus};
 use ottla_replication::PartitionKey;
-use ottla_rpc::CommandResult;
+use ottla_rpc::ControllerReply;
 
 use super::RequestId;
 use super::retry::Retry;
@@ -309,8 +309,8 @@ pub(super) fn write_error(reason: &str) -> String {
 }
 
 /// Returns the block of producer ids in the controller's response.
-pub(super) fn allocated_ids(result: &CommandResult) -> Result<Range<i64>, ErrorCode> {
-    let Response::AllocateProducerIds(block) = result.as_ref().map_err(|error| *error)? else {
+pub(super) fn allocated_ids(result: &ControllerReply) -> Result<Range<i64>, ErrorCode> {
+    let ControllerResponse::AllocateProducerIds(block) = result.as_ref().map_err(|error| *error)? else {
         return Err(ErrorCode::UnknownServerError);
     };
     let (start, len) = (block.producer_id_start, i64::from(block.producer_id_len));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::REMOTE_LOG_METADATA_TOPIC;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::ids::{BrokerId, Monotonic, Offset};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -240,7 +240,7 @@ fn produce<'a>(
     true
 }
 
-fn send<R: Request>(
+fn send<R: ApiRequest>(
     run: &Run<'_>,
     call: Call,
     version: i16,
@@ -249,7 +249,7 @@ fn send<R: Request>(
 ) {
     let route = Route { class: TrafficClass::RemoteMetadata, channel: Channel(call.kind as u8) };
     let (metadata, to) = (run.metadata, call.leader);
-    metadata.send_to_broker(route, to, version, request, REQUEST_TIMEOUT, move |this, response| {
+    metadata.call_broker(route, to, version, request, REQUEST_TIMEOUT, move |this, response| {
         this.post(Message::Response(match response {
             Some(response) => parse(call, response),
             None => Response { call, results: BTreeMap::new(), missing: NO_RESPONSE },

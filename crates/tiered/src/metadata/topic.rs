@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use ottla_config::{MetadataTopicConfig, REMOTE_LOG_METADATA_TOPIC};
-use ottla_metadata::{Command, Image, Response, TopicImage};
+use ottla_metadata::{ControllerCommand, Image, ControllerResponse, TopicImage};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_replication::PartitionKey;
-use ottla_rpc::CommandResult;
+use ottla_rpc::ControllerReply;
 
 use super::driver::Message;
 use super::retry::{Problem, Retry};
@@ -75,7 +75,7 @@ impl TopicSetup {
                 let brokers = deps.is_only_voter.then(|| image.broker_count());
                 let topics = vec![definition(&deps.topic, brokers)];
                 let request = CreateTopicsRequest { topics, ..Default::default() };
-                metadata.send_command(Command::CreateTopics(request), |result| {
+                metadata.submit_command(ControllerCommand::CreateTopics(request), |result| {
                     Message::TopicCreated(creation_result(result))
                 });
             }
@@ -133,9 +133,9 @@ fn definition(config: &MetadataTopicConfig, brokers: Option<usize>) -> Creatable
     }
 }
 
-fn creation_result(result: &CommandResult) -> Result<(), String> {
+fn creation_result(result: &ControllerReply) -> Result<(), String> {
     let topic = match result {
-        Ok(Response::CreateTopics(response)) => response.topics.first(),
+        Ok(ControllerResponse::CreateTopics(response)) => response.topics.first(),
         Ok(_) => None,
         Err(error) => {
             return Err(format!("{error}; check that the controller quorum is available"));
@@ -183,7 +183,7 @@ mod tests {
         let result = |error: ErrorCode| {
             let topic = CreatableTopicResult { error_code: error.code(), ..Default::default() };
             let response = CreateTopicsResponse { topics: vec![topic], ..Default::default() };
-            creation_result(&Ok(Response::CreateTopics(response)))
+            creation_result(&Ok(ControllerResponse::CreateTopics(response)))
         };
         assert_eq!(result(ErrorCode::TopicAlreadyExists), Ok(()));
         let message = result(ErrorCode::InvalidReplicationFactor).unwrap_err();

@@ -107,7 +107,7 @@ fn wanted(options: &Options, change: Change) -> Outcome<BTreeMap<String, i16>> {
         }
         let version = version(release)?;
         levels.insert(METADATA_VERSION.to_owned(), version.0);
-        let others = features::FEATURES.iter().filter(|feature| feature.name != METADATA_VERSION);
+        let others = features::SUPPORTED_FEATURES.iter().filter(|feature| feature.name != METADATA_VERSION);
         let others = others.map(|f| (f.name.to_owned(), level_of(f.name, version)));
         // As in Kafka, an upgrade leaves a feature alone that the release does not enable.
         levels.extend(others.filter(|(_, level)| change != Change::Upgrade || *level > 0));
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn a_release_stands_for_the_levels_of_all_features() {
         let levels = levels_of("--release-version 4.0", Change::Downgrade).unwrap();
-        assert_eq!(levels.len(), features::FEATURES.len());
+        assert_eq!(levels.len(), features::SUPPORTED_FEATURES.len());
         let levels = levels_of("--release-version 4.0", Change::Upgrade).unwrap();
         assert!(levels.values().all(|level| *level > 0), "{levels:?}");
         assert_eq!((levels["metadata.version"], levels["transaction.version"]), (25, 2));

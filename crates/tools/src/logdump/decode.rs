@@ -3,11 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use ottla_protocol::MetadataRecord;
+use ottla_protocol::MetadataMessage;
 use ottla_protocol::codec::{Element, Inspect, Inspector, Message, decode_prefix};
 use ottla_protocol::log_record::{
-    ConsumerOffsetsKey, ConsumerOffsetsValue, RecordError, ShareGroupStateKey,
-    ShareGroupStateValue, TransactionStateKey, TransactionStateValue, key_type,
+    GroupRecordKey, GroupRecordValue, RecordError, ShareRecordKey,
+    ShareRecordValue, TransactionRecordKey, TransactionRecordValue, key_type,
 };
 use ottla_protocol::messages::{
     EndTxnMarker, KRaftVersionRecord, LeaderChangeMessage, SnapshotFooterRecord,
@@ -41,11 +41,11 @@ pub(crate) fn record(decode: Decode, key: Option<Bytes>, value: Option<Bytes>) -
     }
     match decode {
         Decode::Plain => (bytes_value(key.as_deref()), bytes_value(value.as_deref())),
-        Decode::Offsets => coordinator!(ConsumerOffsetsKey, ConsumerOffsetsValue),
-        Decode::Transactions => coordinator!(TransactionStateKey, TransactionStateValue),
-        Decode::ShareState => coordinator!(ShareGroupStateKey, ShareGroupStateValue),
+        Decode::Offsets => coordinator!(GroupRecordKey, GroupRecordValue),
+        Decode::Transactions => coordinator!(TransactionRecordKey, TransactionRecordValue),
+        Decode::ShareState => coordinator!(ShareRecordKey, ShareRecordValue),
         Decode::Metadata => {
-            let shown = value.map(|value| match MetadataRecord::decode(value.clone()) {
+            let shown = value.map(|value| match MetadataMessage::decode(value.clone()) {
                 Ok((record, version)) => versioned(record.name(), version, &record),
                 Err(error) => unreadable(&error, &value),
             });

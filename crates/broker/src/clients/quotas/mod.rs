@@ -305,7 +305,7 @@ mod tests {
                 value: *value,
                 ..ClientQuotaRecord::default()
             };
-            image.apply(&record.into()).unwrap();
+            image.replay(&record.into()).unwrap();
         }
         quotas.replace(&image);
         quotas

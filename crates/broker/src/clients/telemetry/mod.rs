@@ -171,7 +171,7 @@ mod tests {
                     value: Some((*value).into()),
                     ..ConfigRecord::default()
                 };
-                image.apply(&record.into()).unwrap();
+                image.replay(&record.into()).unwrap();
             }
         }
         telemetry.replace(&image);

@@ -14,7 +14,7 @@ use bytestring::ByteString;
 pub use event::{AuditActor, AuditEvent, AuditKind, AuditOutcome, Forwarder};
 use indexmap::IndexMap;
 use ottla_locks::Mutex;
-use ottla_protocol::ErrorCode;
+use ottla_protocol::Errors;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_runtime::Runtime;
 pub(crate) use requested::RequestedChanges;
@@ -144,9 +144,9 @@ impl AuditContext {
 
     /// Reports a change that the controller rejected, to the audit log only.
     fn report_failure(&self, resource: (&str, &str), code: i16) {
-        let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
+        let error = Errors::from_code(code).unwrap_or(Errors::UnknownServerError);
         let outcome = match error {
-            ErrorCode::NotController | ErrorCode::RequestTimedOut => AuditOutcome::Unknown,
+            Errors::NotController | Errors::RequestTimedOut => AuditOutcome::Unknown,
             _ => AuditOutcome::Failure,
         };
         self.audit(outcome, resource, &error.to_string());

@@ -2,7 +2,7 @@
 
 use bytestring::ByteString;
 use ottla_config::{Kind, Operation};
-use ottla_metadata::Command;
+use ottla_metadata::ControllerCommand;
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::alter_client_quotas_request::EntryData;
 use ottla_protocol::messages::alter_configs_request::AlterConfigsResource;
@@ -13,7 +13,7 @@ use ottla_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterUserScramCredentialsRequest, DeleteTopicsRequest,
     incremental_alter_configs_request as incremental,
 };
-use ottla_rpc::CommandResult;
+use ottla_rpc::ControllerReply;
 use ottla_security::Acl;
 use ottla_security::acl::CLUSTER_NAME;
 
@@ -47,53 +47,53 @@ impl Part {
 
 impl RequestedChanges {
     /// Describes a command's changes. `None` if the command is not administrative or is `validate_only`.
-    pub(crate) fn of(command: &Command) -> Option<Self> {
+    pub(crate) fn of(command: &ControllerCommand) -> Option<Self> {
         let token = |line: &str| vec![Part::whole("delegation-token", "", line.to_owned())];
         Some(Self(match command {
-            Command::CreateTopics(request) if !request.validate_only => request
+            ControllerCommand::CreateTopics(request) if !request.validate_only => request
                 .topics
                 .iter()
                 .map(|topic| Part::named(TOPIC, &topic.name, String::new()))
                 .collect(),
-            Command::DeleteTopics(request) => deleted_topics(request),
-            Command::CreatePartitions(request) if !request.validate_only => {
+            ControllerCommand::DeleteTopics(request) => deleted_topics(request),
+            ControllerCommand::CreatePartitions(request) if !request.validate_only => {
                 request.topics.iter().map(partitions).collect()
             }
-            Command::IncrementalAlterConfigs(request) if !request.validate_only => {
+            ControllerCommand::IncrementalAlterConfigs(request) if !request.validate_only => {
                 request.resources.iter().map(incremental_config).collect()
             }
-            Command::AlterConfigs(request) if !request.validate_only => {
+            ControllerCommand::AlterConfigs(request) if !request.validate_only => {
                 request.resources.iter().map(replaced_config).collect()
             }
-            Command::AlterClientQuotas(request) if !request.validate_only => {
+            ControllerCommand::AlterClientQuotas(request) if !request.validate_only => {
                 request.entries.iter().map(quota).collect()
             }
-            Command::AlterUserScramCredentials(request) => users(request),
-            Command::UpdateFeatures(request) if !request.validate_only => {
+            ControllerCommand::AlterUserScramCredentials(request) => users(request),
+            ControllerCommand::UpdateFeatures(request) if !request.validate_only => {
                 request.feature_updates.iter().map(feature).collect()
             }
-            Command::UnregisterBroker(request) => {
+            ControllerCommand::UnregisterBroker(request) => {
                 let id = request.broker_id;
                 vec![Part::whole(BROKER, id, format!("broker {id} unregistered"))]
             }
-            Command::UnregisterController(request) => {
+            ControllerCommand::UnregisterController(request) => {
                 let id = request.controller_id;
                 vec![Part::whole(CONTROLLER, id, format!("controller {id} unregistered"))]
             }
-            Command::CreateAcls(request) => request.creations.iter().enumerate().map(acl).collect(),
-            Command::DeleteAcls(_) => vec![Part::whole("acl", "", String::new())],
-            Command::AlterPartitionReassignments(request) => reassignments(request),
-            Command::ElectLeaders(_) => vec![Part::whole("cluster", CLUSTER_NAME, String::new())],
-            Command::CreateDelegationToken(_) => token(""),
+            ControllerCommand::CreateAcls(request) => request.creations.iter().enumerate().map(acl).collect(),
+            ControllerCommand::DeleteAcls(_) => vec![Part::whole("acl", "", String::new())],
+            ControllerCommand::AlterPartitionReassignments(request) => reassignments(request),
+            ControllerCommand::ElectLeaders(_) => vec![Part::whole("cluster", CLUSTER_NAME, String::new())],
+            ControllerCommand::CreateDelegationToken(_) => token(""),
             // Do not name the token: these requests identify it by its HMAC, which is its password.
-            Command::RenewDelegationToken(_) => token("delegation token renewed"),
-            Command::ExpireDelegationToken(_) => token("delegation token expiry changed"),
+            ControllerCommand::RenewDelegationToken(_) => token("delegation token renewed"),
+            ControllerCommand::ExpireDelegationToken(_) => token("delegation token expiry changed"),
             _ => return None,
         }))
     }
 
     /// Reports whether each requested change succeeded.
-    pub(crate) fn report(self, result: &CommandResult, audit_context: &AuditContext) {
+    pub(crate) fn report(self, result: &ControllerReply, audit_context: &AuditContext) {
         let mut codes = result.as_ref().map(results::error_codes);
         for part in &self.0 {
             let code = match &mut codes {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ottla_metadata::Response;
+use ottla_metadata::ControllerResponse;
 use ottla_metadata::names::is_internal_topic;
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::{
@@ -36,13 +36,13 @@ impl ErrorCodes {
     }
 }
 
-pub(super) fn error_codes(response: &Response) -> ErrorCodes {
+pub(super) fn error_codes(response: &ControllerResponse) -> ErrorCodes {
     let whole = |code: i16| ErrorCodes::from_iter([(String::new(), code)]);
     match response {
-        Response::CreateTopics(r) => {
+        ControllerResponse::CreateTopics(r) => {
             r.topics.iter().map(|t| (t.name.to_string(), t.error_code)).collect()
         }
-        Response::DeleteTopics(r) => {
+        ControllerResponse::DeleteTopics(r) => {
             let keys = r.responses.iter().flat_map(|topic| {
                 let name = topic.name.as_ref().map(ToString::to_string);
                 let keys = name.into_iter().chain([topic.topic_id.to_string()]);
@@ -50,18 +50,18 @@ pub(super) fn error_codes(response: &Response) -> ErrorCodes {
             });
             keys.collect()
         }
-        Response::CreatePartitions(r) => {
+        ControllerResponse::CreatePartitions(r) => {
             r.results.iter().map(|t| (t.name.to_string(), t.error_code)).collect()
         }
-        Response::IncrementalAlterConfigs(r) => {
+        ControllerResponse::IncrementalAlterConfigs(r) => {
             let parts = r.responses.iter();
             parts.map(|r| (resource_key(r.resource_type, &r.resource_name), r.error_code)).collect()
         }
-        Response::AlterConfigs(r) => {
+        ControllerResponse::AlterConfigs(r) => {
             let parts = r.responses.iter();
             parts.map(|r| (resource_key(r.resource_type, &r.resource_name), r.error_code)).collect()
         }
-        Response::AlterClientQuotas(r) => {
+        ControllerResponse::AlterClientQuotas(r) => {
             let parts = r.entries.iter().map(|entry| {
                 let parts = entry.entity.iter();
                 let entity = parts.map(|part| (&*part.entity_type, part.entity_name.as_deref()));
@@ -69,32 +69,32 @@ pub(super) fn error_codes(response: &Response) -> ErrorCodes {
             });
             parts.collect()
         }
-        Response::AlterUserScramCredentials(r) => {
+        ControllerResponse::AlterUserScramCredentials(r) => {
             r.results.iter().map(|u| (u.user.to_string(), u.error_code)).collect()
         }
-        Response::CreateAcls(r) => {
+        ControllerResponse::CreateAcls(r) => {
             r.results.iter().enumerate().map(|(at, acl)| (at.to_string(), acl.error_code)).collect()
         }
-        Response::AlterPartitionReassignments(r) if r.error_code == 0 => {
+        ControllerResponse::AlterPartitionReassignments(r) if r.error_code == 0 => {
             let parts = r.responses.iter().flat_map(|topic| {
                 let partitions = topic.partitions.iter();
                 partitions.map(|p| (format!("{} {}", p.partition_index, topic.name), p.error_code))
             });
             parts.collect()
         }
-        Response::AlterPartitionReassignments(r) => whole(r.error_code),
-        Response::UpdateFeatures(r) => {
+        ControllerResponse::AlterPartitionReassignments(r) => whole(r.error_code),
+        ControllerResponse::UpdateFeatures(r) => {
             whole(first_error(r.results.iter().map(|f| f.error_code).chain([r.error_code])))
         }
-        Response::DeleteAcls(r) => {
+        ControllerResponse::DeleteAcls(r) => {
             whole(first_error(r.filter_results.iter().map(|filter| filter.error_code)))
         }
-        Response::UnregisterBroker(r) => whole(r.error_code),
-        Response::UnregisterController(r) => whole(r.error_code),
-        Response::ElectLeaders(r) => whole(r.error_code),
-        Response::CreateDelegationToken(r) => whole(r.error_code),
-        Response::RenewDelegationToken(r) => whole(r.error_code),
-        Response::ExpireDelegationToken(r) => whole(r.error_code),
+        ControllerResponse::UnregisterBroker(r) => whole(r.error_code),
+        ControllerResponse::UnregisterController(r) => whole(r.error_code),
+        ControllerResponse::ElectLeaders(r) => whole(r.error_code),
+        ControllerResponse::CreateDelegationToken(r) => whole(r.error_code),
+        ControllerResponse::RenewDelegationToken(r) => whole(r.error_code),
+        ControllerResponse::ExpireDelegationToken(r) => whole(r.error_code),
         _ => ErrorCodes(BTreeMap::new()),
     }
 }
@@ -105,13 +105,13 @@ fn first_error(mut codes: impl Iterator<Item = i16>) -> i16 {
 
 /// Reports the changes whose details are in the response, such as created topics and deleted ACLs. `reason`
 /// follows the word "created" in a new topic's log line.
-pub(crate) fn report(response: &Response, audit_context: &AuditContext, reason: &str) {
+pub(crate) fn report(response: &ControllerResponse, audit_context: &AuditContext, reason: &str) {
     match response {
-        Response::CreateTopics(response) => created_topics(response, audit_context, reason),
-        Response::DeleteTopics(response) => deleted_topics(response, audit_context),
-        Response::DeleteAcls(response) => deleted_acls(response, audit_context),
-        Response::ElectLeaders(response) => elections(response, audit_context),
-        Response::CreateDelegationToken(token) if token.error_code == 0 => {
+        ControllerResponse::CreateTopics(response) => created_topics(response, audit_context, reason),
+        ControllerResponse::DeleteTopics(response) => deleted_topics(response, audit_context),
+        ControllerResponse::DeleteAcls(response) => deleted_acls(response, audit_context),
+        ControllerResponse::ElectLeaders(response) => elections(response, audit_context),
+        ControllerResponse::CreateDelegationToken(token) if token.error_code == 0 => {
             let owner = quoted(&format!("{}:{}", token.principal_type, token.principal_name));
             let line = format!("delegation token {} created for {owner}", quoted(&token.token_id));
             audit_context.report(("delegation-token", &token.token_id), line);

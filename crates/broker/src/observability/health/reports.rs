@@ -1,10 +1,10 @@
 //! The messages of the health issues that the logs and the coordinators raise.
 
-use ottla_metadata::Response;
+use ottla_metadata::ControllerResponse;
 use ottla_metadata::names::is_internal_topic;
 use ottla_protocol::ids::Now;
 use ottla_replication::partition::{Directory, Partition, PartitionError};
-use ottla_rpc::CommandResult;
+use ottla_rpc::ControllerReply;
 
 use super::{Cause, HealthIssues, quoted};
 
@@ -91,8 +91,8 @@ impl HealthIssues {
     }
 
     /// Records the failures in the result of automatic topic creation.
-    pub(crate) fn on_auto_created(&self, result: &CommandResult, now: Now) {
-        let Ok(Response::CreateTopics(response)) = result else { return };
+    pub(crate) fn on_auto_created(&self, result: &ControllerReply, now: Now) {
+        let Ok(ControllerResponse::CreateTopics(response)) = result else { return };
         for topic in &response.topics {
             // NONE, TOPIC_ALREADY_EXISTS (a race between clients), THROTTLING_QUOTA_EXCEEDED (retriable).
             const BENIGN: [i16; 3] = [0, 36, 89];

@@ -5,13 +5,13 @@ use ottla_protocol::ids::{ProducerEpoch, ProducerId};
 use ottla_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, error_response, first_use, group, transaction};
+use super::{ApiHandler, Operation, Reply, Rule, error_response, first_use, group, transaction};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::request::context::Context;
 
 pub(super) struct AddOffsetsToTxn;
 
-impl Handler for AddOffsetsToTxn {
+impl ApiHandler for AddOffsetsToTxn {
     type Request = AddOffsetsToTxnRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=4;
     const RULE: Rule = Rule::TransactionalId(Operation::Write); // Also requires Read on the group.

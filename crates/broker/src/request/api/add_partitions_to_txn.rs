@@ -17,7 +17,7 @@ use ottla_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResp
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, error_response, gather, transaction};
+use super::{ApiHandler, Operation, Reply, Rule, error_response, gather, transaction};
 use crate::request::context::Context;
 
 /// The first version that only brokers send, with several transactions per request.
@@ -25,7 +25,7 @@ const BATCHED_FROM: i16 = 4;
 
 pub(super) struct AddPartitionsToTxn;
 
-impl Handler for AddPartitionsToTxn {
+impl ApiHandler for AddPartitionsToTxn {
     type Request = AddPartitionsToTxnRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=5;
     const RULE: Rule = Rule::TransactionalId(Operation::Write);

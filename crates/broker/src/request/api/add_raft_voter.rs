@@ -6,14 +6,14 @@ use ottla_protocol::messages::add_raft_voter_request::Listener;
 use ottla_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_raft::{Address, Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter};
 
-use super::{Handler, Operation, Reply, Rule, Wait, error_with_message, raft, wait_until};
+use super::{ApiHandler, Operation, Reply, Rule, Wait, error_with_message, raft, wait_until};
 use crate::observability::audit::CONTROLLER;
 use crate::quorum::Until;
 use crate::request::context::Context;
 
 pub(super) struct AddRaftVoter;
 
-impl Handler for AddRaftVoter {
+impl ApiHandler for AddRaftVoter {
     type Request = AddRaftVoterRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::Alter);

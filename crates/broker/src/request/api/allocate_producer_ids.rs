@@ -2,12 +2,12 @@
 
 use ottla_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 
-use super::{Handler, Operation, Reply, Rule, controller, error_response};
+use super::{ApiHandler, Operation, Reply, Rule, controller, error_response};
 use crate::request::context::Context;
 
 pub(super) struct AllocateProducerIds;
 
-impl Handler for AllocateProducerIds {
+impl ApiHandler for AllocateProducerIds {
     type Request = AllocateProducerIdsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);

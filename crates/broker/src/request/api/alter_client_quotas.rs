@@ -5,13 +5,13 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
 use ottla_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 
-use super::{Handler, Operation, Reply, Rule, controller};
+use super::{ApiHandler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
 pub(super) struct AlterClientQuotas;
 
-impl Handler for AlterClientQuotas {
+impl ApiHandler for AlterClientQuotas {
     type Request = AlterClientQuotasRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::AlterConfigs);

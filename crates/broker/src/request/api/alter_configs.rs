@@ -11,12 +11,12 @@ use ottla_protocol::messages::alter_configs_response::AlterConfigsResourceRespon
 use ottla_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::config_resource::{self, ResourceError};
-use super::{Handler, Operation, Reply, Rule, limits};
+use super::{ApiHandler, Operation, Reply, Rule, limits};
 use crate::request::context::Context;
 
 pub(super) struct AlterConfigs;
 
-impl Handler for AlterConfigs {
+impl ApiHandler for AlterConfigs {
     type Request = AlterConfigsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const RULE: Rule = Rule::EachResource(Operation::AlterConfigs);

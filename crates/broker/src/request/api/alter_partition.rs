@@ -2,12 +2,12 @@
 
 use ottla_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 
-use super::{Handler, Operation, Reply, Rule, controller, error_response};
+use super::{ApiHandler, Operation, Reply, Rule, controller, error_response};
 use crate::request::context::Context;
 
 pub(super) struct AlterPartition;
 
-impl Handler for AlterPartition {
+impl ApiHandler for AlterPartition {
     type Request = AlterPartitionRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 2..=3;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);

@@ -10,13 +10,13 @@ use ottla_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
 
-use super::{Handler, Operation, Reply, Rule, controller};
+use super::{ApiHandler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
 pub(super) struct AlterPartitionReassignments;
 
-impl Handler for AlterPartitionReassignments {
+impl ApiHandler for AlterPartitionReassignments {
     type Request = AlterPartitionReassignmentsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::Alter);

@@ -14,13 +14,13 @@ use ottla_protocol::{ErrorCode, Uuid};
 use ottla_replication::LocalLogs;
 use ottla_storage::dirs;
 
-use super::{Handler, Operation, Reply, Rule};
+use super::{ApiHandler, Operation, Reply, Rule};
 use crate::observability::audit::TOPIC;
 use crate::request::context::Context;
 
 pub(super) struct AlterReplicaLogDirs;
 
-impl Handler for AlterReplicaLogDirs {
+impl ApiHandler for AlterReplicaLogDirs {
     type Request = AlterReplicaLogDirsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
     const RULE: Rule = Rule::Cluster(Operation::Alter);

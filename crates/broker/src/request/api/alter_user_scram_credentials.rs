@@ -9,13 +9,13 @@ use ottla_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
 };
 
-use super::{Handler, Operation, Reply, Rule, controller};
+use super::{ApiHandler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
 pub(super) struct AlterUserScramCredentials;
 
-impl Handler for AlterUserScramCredentials {
+impl ApiHandler for AlterUserScramCredentials {
     type Request = AlterUserScramCredentialsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::Alter);

@@ -4,14 +4,14 @@ use ottla_protocol::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use ottla_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use ottla_protocol::{ApiKey, ErrorCode};
+use ottla_protocol::{ApiKeys, ErrorCode};
 
-use super::{Handler, Reply, Row, Rule, TABLE, error_response};
+use super::{ApiHandler, Reply, Row, Rule, APIS, error_response};
 use crate::request::context::Context;
 
 pub(super) struct ApiVersions;
 
-impl Handler for ApiVersions {
+impl ApiHandler for ApiVersions {
     type Request = ApiVersionsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=5;
     const RULE: Rule = Rule::Open;
@@ -64,19 +64,19 @@ fn check(ctx: &Context<'_>, request: &ApiVersionsRequest) -> Result<(), ErrorCod
 
 fn api(row: &Row) -> ApiVersion {
     ApiVersion {
-        api_key: row.key.key(),
+        api_key: row.api.key(),
         min_version: row.advertised_min,
         max_version: *row.versions.end(),
         ..ApiVersion::default()
     }
 }
 
-const fn is_telemetry(key: ApiKey) -> bool {
-    matches!(key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
+const fn is_telemetry(key: ApiKeys) -> bool {
+    matches!(key, ApiKeys::GetTelemetrySubscriptions | ApiKeys::PushTelemetry)
 }
 
 fn response(ctx: &Context<'_>) -> ApiVersionsResponse {
-    let supported = ottla_metadata::features::FEATURES.iter();
+    let supported = ottla_metadata::features::SUPPORTED_FEATURES.iter();
     // Before version 4, clients reject features whose minimum level is 0 (KAFKA-17011).
     let advertised = supported.filter(|feature| ctx.version() >= 4 || feature.min > 0);
     let supported_features = advertised.map(|feature| SupportedFeatureKey {
@@ -94,15 +94,15 @@ fn response(ctx: &Context<'_>) -> ApiVersionsResponse {
     });
     let kind = ctx.connection.listener.kind;
     let telemetry = ctx.telemetry.has_subscriptions();
-    let rows = TABLE
+    let rows = APIS
         .iter()
-        .filter(|row| row.is_advertised_on(kind) && (telemetry || !is_telemetry(row.key)));
+        .filter(|row| row.is_advertised_on(kind) && (telemetry || !is_telemetry(row.api)));
     // Forwarded APIs advertise only the versions that every controller supports.
     let level = ctx.image.metadata_version();
     let api_version = |row: &Row| {
         let mut versions = api(row);
         if row.forwarded && !ctx.quorum.is_alone() {
-            versions.max_version = level.known_version(row.key, versions.max_version);
+            versions.max_version = level.api_version(row.api, versions.max_version);
         }
         versions
     };

@@ -2,12 +2,12 @@
 
 use ottla_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
 
-use super::{Handler, Operation, Reply, Rule, controller, error_response};
+use super::{ApiHandler, Operation, Reply, Rule, controller, error_response};
 use crate::request::context::Context;
 
 pub(super) struct AssignReplicasToDirs;
 
-impl Handler for AssignReplicasToDirs {
+impl ApiHandler for AssignReplicasToDirs {
     type Request = AssignReplicasToDirsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);

@@ -10,12 +10,12 @@ use ottla_protocol::messages::{
 };
 use ottla_raft::{Address, BeginEpochRequest, ReplicaKey};
 
-use super::{Handler, Operation, Reply, Rule, raft};
+use super::{ApiHandler, Operation, Reply, Rule, raft};
 use crate::request::context::Context;
 
 pub(super) struct BeginQuorumEpoch;
 
-impl Handler for BeginQuorumEpoch {
+impl ApiHandler for BeginQuorumEpoch {
     type Request = BeginQuorumEpochRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);

@@ -3,13 +3,13 @@
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
-use super::{Handler, Operation, Reply, Rule, controller};
+use super::{ApiHandler, Operation, Reply, Rule, controller};
 use crate::clients::listener::ListenerKind;
 use crate::request::context::Context;
 
 pub(super) struct BrokerHeartbeat;
 
-impl Handler for BrokerHeartbeat {
+impl ApiHandler for BrokerHeartbeat {
     type Request = BrokerHeartbeatRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);

@@ -2,12 +2,12 @@
 
 use ottla_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 
-use super::{Handler, Operation, Reply, Rule, controller};
+use super::{ApiHandler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 
 pub(super) struct BrokerRegistration;
 
-impl Handler for BrokerRegistration {
+impl ApiHandler for BrokerRegistration {
     type Request = BrokerRegistrationRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=4;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);

@@ -7,12 +7,12 @@ use ottla_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescri
 use ottla_security::Resource;
 
 use super::describe_groups::submit_describe;
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{ApiHandler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
 pub(super) struct ConsumerGroupDescribe;
 
-impl Handler for ConsumerGroupDescribe {
+impl ApiHandler for ConsumerGroupDescribe {
     type Request = ConsumerGroupDescribeRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);

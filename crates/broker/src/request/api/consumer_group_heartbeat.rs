@@ -7,7 +7,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, error_with_message, group};
+use super::{ApiHandler, Operation, Reply, Rule, error_with_message, group};
 use crate::request::context::Context;
 
 /// The client-side workaround for a disabled consumer protocol.
@@ -15,7 +15,7 @@ const ADVICE: &str = "set group.protocol=classic in the consumer";
 
 pub(super) struct ConsumerGroupHeartbeat;
 
-impl Handler for ConsumerGroupHeartbeat {
+impl ApiHandler for ConsumerGroupHeartbeat {
     type Request = ConsumerGroupHeartbeatRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Group(Operation::Read);

@@ -3,7 +3,7 @@
 //! The controller is usually on this node: `request/forward.rs` sends a client's request to a remote one before
 //! any handler runs.
 
-use ottla_metadata::{Command, Response};
+use ottla_metadata::{ControllerCommand, ControllerResponse};
 use ottla_protocol::ErrorCode;
 
 use super::{Reply, wait_until};
@@ -17,12 +17,12 @@ pub(super) const TIMEOUT_MS: i32 = 30_000;
 /// still be committed.
 pub(super) fn submit<R>(
     ctx: &Context<'_>,
-    command: impl Into<Command>,
+    command: impl Into<ControllerCommand>,
     timeout_ms: i32,
     on_error: impl FnOnce(ErrorCode) -> R + Send + 'static,
 ) -> Reply<R>
 where
-    R: TryFrom<Response> + Send + 'static,
+    R: TryFrom<ControllerResponse> + Send + 'static,
 {
     submit_then(ctx, command, timeout_ms, |result| result.unwrap_or_else(on_error))
 }
@@ -30,12 +30,12 @@ where
 /// Like [`submit`], but `finish` post-processes the controller's response or error.
 pub(super) fn submit_then<Q, R>(
     ctx: &Context<'_>,
-    command: impl Into<Command>,
+    command: impl Into<ControllerCommand>,
     timeout_ms: i32,
     finish: impl FnOnce(Result<Q, ErrorCode>) -> R + Send + 'static,
 ) -> Reply<R>
 where
-    Q: TryFrom<Response> + Send + 'static,
+    Q: TryFrom<ControllerResponse> + Send + 'static,
     R: Send + 'static,
 {
     let promise = ctx.command(command.into());

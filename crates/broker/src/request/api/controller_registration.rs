@@ -2,12 +2,12 @@
 
 use ottla_protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
 
-use super::{Handler, Operation, Reply, Rule, controller};
+use super::{ApiHandler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 
 pub(super) struct ControllerRegistration;
 
-impl Handler for ControllerRegistration {
+impl ApiHandler for ControllerRegistration {
     type Request = ControllerRegistrationRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);

@@ -4,13 +4,13 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_acls_response::AclCreationResult;
 use ottla_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 
-use super::{Handler, Operation, Reply, Rule, acls, controller};
+use super::{ApiHandler, Operation, Reply, Rule, acls, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
 pub(super) struct CreateAcls;
 
-impl Handler for CreateAcls {
+impl ApiHandler for CreateAcls {
     type Request = CreateAclsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
     const RULE: Rule = Rule::Cluster(Operation::Alter);

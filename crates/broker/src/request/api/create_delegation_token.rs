@@ -4,12 +4,12 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use ottla_security::{Resource, principal};
 
-use super::{Handler, Operation, Reply, Rule, controller, delegation_token};
+use super::{ApiHandler, Operation, Reply, Rule, controller, delegation_token};
 use crate::request::context::Context;
 
 pub(super) struct CreateDelegationToken;
 
-impl Handler for CreateDelegationToken {
+impl ApiHandler for CreateDelegationToken {
     type Request = CreateDelegationTokenRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
     // A token for another owner requires CreateTokens on that user.

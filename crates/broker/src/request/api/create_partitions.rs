@@ -6,12 +6,12 @@ use ottla_protocol::messages::create_partitions_response::CreatePartitionsTopicR
 use ottla_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, controller};
+use super::{ApiHandler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 
 pub(super) struct CreatePartitions;
 
-impl Handler for CreatePartitions {
+impl ApiHandler for CreatePartitions {
     type Request = CreatePartitionsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=3;
     const RULE: Rule = Rule::EachTopic(Operation::Alter);

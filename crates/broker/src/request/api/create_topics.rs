@@ -6,14 +6,14 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_metadata::{Image, RestoredTopic};
 use ottla_protocol::codec::Message;
-use ottla_protocol::frame::{RequestFrame, decode_response};
+use ottla_protocol::frame::{ReceivedRequest, decode_response};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use ottla_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use ottla_protocol::{ApiKey, ErrorCode};
+use ottla_protocol::{ApiKeys, ErrorCode};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, controller};
+use super::{ApiHandler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
@@ -22,7 +22,7 @@ const METADATA_WAIT_MS: i32 = 2000;
 
 pub(super) struct CreateTopics;
 
-impl Handler for CreateTopics {
+impl ApiHandler for CreateTopics {
     type Request = CreateTopicsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 2..=7;
     const RULE: Rule = Rule::EachTopic(Operation::Create);
@@ -86,7 +86,7 @@ pub(crate) struct NewTopics {
 impl NewTopics {
     /// Reads the controller's `response` to a forwarded `request`; `None` if it created no topic.
     pub(crate) fn of(ctx: &Context<'_>, request: &Bytes, response: &Bytes) -> Option<Self> {
-        if ctx.request.row.key != ApiKey::CreateTopics {
+        if ctx.request.row.api != ApiKeys::CreateTopics {
             return None;
         }
         let (_, response) =
@@ -110,7 +110,7 @@ impl NewTopics {
 }
 
 fn is_validate_only(request: &Bytes) -> Option<bool> {
-    let RequestFrame { mut body, version, .. } = RequestFrame::parse(request.clone()).ok()?;
+    let ReceivedRequest { mut body, version, .. } = ReceivedRequest::parse(request.clone()).ok()?;
     Some(CreateTopicsRequest::decode(&mut body, version).ok()?.validate_only)
 }
 

@@ -4,13 +4,13 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use ottla_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 
-use super::{Handler, Operation, Reply, Rule, acls, controller};
+use super::{ApiHandler, Operation, Reply, Rule, acls, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
 pub(super) struct DeleteAcls;
 
-impl Handler for DeleteAcls {
+impl ApiHandler for DeleteAcls {
     type Request = DeleteAclsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
     const RULE: Rule = Rule::Cluster(Operation::Alter);

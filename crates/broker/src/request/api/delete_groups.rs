@@ -14,7 +14,7 @@ use ottla_security::Resource;
 
 use super::gather::gather_then;
 use super::share_group_offsets::{delete_state, deletion_error};
-use super::{Handler, Operation, Reply, Rule, describe_groups, group};
+use super::{ApiHandler, Operation, Reply, Rule, describe_groups, group};
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
@@ -25,7 +25,7 @@ pub(super) struct DeleteGroups;
 /// The groups that cannot be deleted, each with its error.
 type Failures = BTreeMap<ByteString, ErrorCode>;
 
-impl Handler for DeleteGroups {
+impl ApiHandler for DeleteGroups {
     type Request = DeleteGroupsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=3;
     const RULE: Rule = Rule::Group(Operation::Delete);

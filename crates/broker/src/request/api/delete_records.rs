@@ -15,7 +15,7 @@ use ottla_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use ottla_replication::partition::Partition;
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, wait_until};
+use super::{ApiHandler, Operation, Reply, Rule, wait_until};
 use crate::observability::audit::TOPIC;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
@@ -25,7 +25,7 @@ const TO_HIGH_WATERMARK: i64 = -1;
 
 pub(super) struct DeleteRecords;
 
-impl Handler for DeleteRecords {
+impl ApiHandler for DeleteRecords {
     type Request = DeleteRecordsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const RULE: Rule = Rule::EachTopic(Operation::Delete);

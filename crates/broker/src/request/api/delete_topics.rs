@@ -7,13 +7,13 @@ use ottla_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, controller};
+use super::{ApiHandler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
 pub(super) struct DeleteTopics;
 
-impl Handler for DeleteTopics {
+impl ApiHandler for DeleteTopics {
     type Request = DeleteTopicsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=6;
     const RULE: Rule = Rule::EachTopic(Operation::Delete);

@@ -7,14 +7,14 @@ use ottla_protocol::messages::describe_acls_response::{AclDescription, DescribeA
 use ottla_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use ottla_security::{Acl, Filter};
 
-use super::{Handler, Operation, Reply, Rule, acls, error_with_message};
+use super::{ApiHandler, Operation, Reply, Rule, acls, error_with_message};
 use crate::clients::listener::ListenerKind;
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
 pub(super) struct DescribeAcls;
 
-impl Handler for DescribeAcls {
+impl ApiHandler for DescribeAcls {
     type Request = DescribeAclsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
     const RULE: Rule = Rule::Cluster(Operation::Describe);

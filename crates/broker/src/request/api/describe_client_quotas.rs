@@ -8,12 +8,12 @@ use ottla_protocol::messages::describe_client_quotas_request::ComponentData;
 use ottla_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use ottla_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 
-use super::{Handler, Operation, Reply, Rule};
+use super::{ApiHandler, Operation, Reply, Rule};
 use crate::request::context::Context;
 
 pub(super) struct DescribeClientQuotas;
 
-impl Handler for DescribeClientQuotas {
+impl ApiHandler for DescribeClientQuotas {
     type Request = DescribeClientQuotasRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::DescribeConfigs);

@@ -6,7 +6,7 @@ use ottla_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, error_with_message, operations, raft};
+use super::{ApiHandler, Operation, Reply, Rule, error_with_message, operations, raft};
 use crate::clients::listener::ListenerKind;
 use crate::request::context::{BrokerEndpoint, Context};
 use crate::security::NOT_AUTHORIZED;
@@ -20,7 +20,7 @@ const ENDPOINT_TYPE_FROM: i16 = 1;
 
 pub(super) struct DescribeCluster;
 
-impl Handler for DescribeCluster {
+impl ApiHandler for DescribeCluster {
     type Request = DescribeClusterRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const RULE: Rule = Rule::Open; // Controller listeners require Alter on the cluster.

@@ -125,7 +125,7 @@ impl<'a> Builder<'a> {
             ResponseHeader { correlation_id: request.correlation_id, ..Default::default() };
         let count = i32::try_from(self.request.resources.len()).unwrap_or(i32::MAX);
         let encoded = Encoder::run(&|e| {
-            header.encode(e, request.row.key.response_header_version(request.version))?;
+            header.encode(e, request.row.api.response_header_version(request.version))?;
             e.i32(throttled.throttle_time_ms);
             if self.is_flexible() {
                 e.uvarint(count.unsigned_abs() + 1)

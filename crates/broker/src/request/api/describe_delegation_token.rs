@@ -9,12 +9,12 @@ use ottla_protocol::messages::describe_delegation_token_response::{
 use ottla_protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 use ottla_security::{Resource, principal};
 
-use super::{Handler, Operation, Reply, Rule, delegation_token, error_response};
+use super::{ApiHandler, Operation, Reply, Rule, delegation_token, error_response};
 use crate::request::context::Context;
 
 pub(super) struct DescribeDelegationToken;
 
-impl Handler for DescribeDelegationToken {
+impl ApiHandler for DescribeDelegationToken {
     type Request = DescribeDelegationTokenRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=3;
     const RULE: Rule = Rule::Open;

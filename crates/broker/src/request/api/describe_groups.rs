@@ -10,12 +10,12 @@ use ottla_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{ApiHandler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
 pub(super) struct DescribeGroups;
 
-impl Handler for DescribeGroups {
+impl ApiHandler for DescribeGroups {
     type Request = DescribeGroupsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=6;
     const RULE: Rule = Rule::Group(Operation::Describe);

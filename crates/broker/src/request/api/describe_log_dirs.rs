@@ -14,7 +14,7 @@ use ottla_replication::partition::{Directory, Partition};
 use ottla_replication::{LocalLogs, PartitionKey};
 use ottla_tiered::RemoteLogManager;
 
-use super::{Handler, Operation, Reply, Rule};
+use super::{ApiHandler, Operation, Reply, Rule};
 use crate::observability::health::REPORT_TAG;
 use crate::request::context::Context;
 
@@ -22,7 +22,7 @@ pub(super) struct DescribeLogDirs;
 
 type Topics = BTreeMap<ByteString, Vec<DescribeLogDirsPartition>>;
 
-impl Handler for DescribeLogDirs {
+impl ApiHandler for DescribeLogDirs {
     type Request = DescribeLogDirsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=5;
     const RULE: Rule = Rule::Cluster(Operation::Describe);

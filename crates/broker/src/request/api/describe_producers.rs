@@ -7,13 +7,13 @@ use ottla_protocol::messages::describe_producers_response::{
 use ottla_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule};
+use super::{ApiHandler, Operation, Reply, Rule};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
 pub(super) struct DescribeProducers;
 
-impl Handler for DescribeProducers {
+impl ApiHandler for DescribeProducers {
     type Request = DescribeProducersRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::EachTopic(Operation::Read);

@@ -13,7 +13,7 @@ use ottla_raft::{Description, ReplicaDescription};
 use ottla_security::Resource;
 
 use super::raft::METADATA_TOPIC;
-use super::{Handler, Operation, Reply, Rule, error_with_message};
+use super::{ApiHandler, Operation, Reply, Rule, error_with_message};
 use crate::observability::health::REPORT_TAG;
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
@@ -23,7 +23,7 @@ const DIRECTORIES_FROM: i16 = 2;
 
 pub(super) struct DescribeQuorum;
 
-impl Handler for DescribeQuorum {
+impl ApiHandler for DescribeQuorum {
     type Request = DescribeQuorumRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const RULE: Rule = Rule::ClusterEither(Operation::Describe, Operation::ClusterAction);

@@ -15,12 +15,12 @@ use ottla_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPart
 use ottla_security::Resource;
 
 use super::metadata::{ids, offline, reachable_leader};
-use super::{Handler, Operation, Reply, Rule, operations};
+use super::{ApiHandler, Operation, Reply, Rule, operations};
 use crate::request::context::Context;
 
 pub(super) struct DescribeTopicPartitions;
 
-impl Handler for DescribeTopicPartitions {
+impl ApiHandler for DescribeTopicPartitions {
     type Request = DescribeTopicPartitionsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::FilterEach(Operation::Describe);

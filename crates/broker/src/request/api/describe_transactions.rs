@@ -7,12 +7,12 @@ use ottla_protocol::messages::{DescribeTransactionsRequest, DescribeTransactions
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, gather, transaction};
+use super::{ApiHandler, Operation, Reply, Rule, gather, transaction};
 use crate::request::context::Context;
 
 pub(super) struct DescribeTransactions;
 
-impl Handler for DescribeTransactions {
+impl ApiHandler for DescribeTransactions {
     type Request = DescribeTransactionsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::TransactionalId(Operation::Describe);

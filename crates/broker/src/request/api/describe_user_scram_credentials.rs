@@ -12,12 +12,12 @@ use ottla_protocol::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
 
-use super::{Handler, Operation, Reply, Rule};
+use super::{ApiHandler, Operation, Reply, Rule};
 use crate::request::context::Context;
 
 pub(super) struct DescribeUserScramCredentials;
 
-impl Handler for DescribeUserScramCredentials {
+impl ApiHandler for DescribeUserScramCredentials {
     type Request = DescribeUserScramCredentialsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::Describe);

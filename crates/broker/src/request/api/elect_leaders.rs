@@ -6,13 +6,13 @@ use ottla_protocol::messages::elect_leaders_request::TopicPartitions;
 use ottla_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use ottla_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
-use super::{Handler, Operation, Reply, Rule, controller};
+use super::{ApiHandler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
 pub(super) struct ElectLeaders;
 
-impl Handler for ElectLeaders {
+impl ApiHandler for ElectLeaders {
     type Request = ElectLeadersRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const RULE: Rule = Rule::Cluster(Operation::Alter);

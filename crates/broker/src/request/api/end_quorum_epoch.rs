@@ -9,12 +9,12 @@ use ottla_protocol::messages::{
 use ottla_raft::EndEpochRequest;
 
 use super::begin_quorum_epoch::quorum_epoch_helpers;
-use super::{Handler, Operation, Reply, Rule, raft};
+use super::{ApiHandler, Operation, Reply, Rule, raft};
 use crate::request::context::Context;
 
 pub(super) struct EndQuorumEpoch;
 
-impl Handler for EndQuorumEpoch {
+impl ApiHandler for EndQuorumEpoch {
     type Request = EndQuorumEpochRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);

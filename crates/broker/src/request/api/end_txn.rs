@@ -4,12 +4,12 @@ use ottla_coordinator::{TxnCommand, TxnResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{EndTxnRequest, EndTxnResponse};
 
-use super::{Handler, Operation, Reply, Rule, error_response, transaction};
+use super::{ApiHandler, Operation, Reply, Rule, error_response, transaction};
 use crate::request::context::Context;
 
 pub(super) struct EndTxn;
 
-impl Handler for EndTxn {
+impl ApiHandler for EndTxn {
     type Request = EndTxnRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=5; // v5 bumps the epoch (KIP-890).
     const RULE: Rule = Rule::TransactionalId(Operation::Write);

@@ -12,11 +12,11 @@ use bytes::{Bytes, BytesMut};
 use ottla_protocol::codec::{Decoder, Message};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
-use ottla_protocol::{ApiKey, ErrorCode};
+use ottla_protocol::{ApiKeys, ErrorCode};
 use ottla_runtime::wait::Promise;
 
 use super::{
-    ErasedReply, ErasedWait, Handler, Operation, Reply, Rule, Wait, error_response, wait_until,
+    ErasedReply, ErasedWait, ApiHandler, Operation, Reply, Rule, Wait, error_response, wait_until,
 };
 use crate::broker::jobs::Job;
 use crate::clients::ConnectionInfo;
@@ -34,31 +34,31 @@ pub const QUESTION: [u8; 2] = (-1_i16).to_be_bytes();
 const QUERY_TIMEOUT_MS: i32 = 30_000;
 
 /// The APIs that a console sends to other brokers. Keep those of the previous release for rolling upgrades.
-const CONSOLE_APIS: &[ApiKey] = &[
-    ApiKey::AlterShareGroupOffsets,
-    ApiKey::ApiVersions,
-    ApiKey::ConsumerGroupDescribe,
-    ApiKey::DeleteGroups,
-    ApiKey::DeleteRecords,
-    ApiKey::DescribeConfigs,
-    ApiKey::DescribeGroups,
-    ApiKey::DescribeLogDirs,
-    ApiKey::DescribeProducers,
-    ApiKey::DescribeShareGroupOffsets,
-    ApiKey::Fetch,
-    ApiKey::InitProducerId,
-    ApiKey::ListOffsets,
-    ApiKey::Metadata,
-    ApiKey::OffsetCommit,
-    ApiKey::OffsetFetch,
-    ApiKey::Produce,
-    ApiKey::ShareGroupDescribe,
-    ApiKey::StreamsGroupDescribe,
+const CONSOLE_APIS: &[ApiKeys] = &[
+    ApiKeys::AlterShareGroupOffsets,
+    ApiKeys::ApiVersions,
+    ApiKeys::ConsumerGroupDescribe,
+    ApiKeys::DeleteGroups,
+    ApiKeys::DeleteRecords,
+    ApiKeys::DescribeConfigs,
+    ApiKeys::DescribeGroups,
+    ApiKeys::DescribeLogDirs,
+    ApiKeys::DescribeProducers,
+    ApiKeys::DescribeShareGroupOffsets,
+    ApiKeys::Fetch,
+    ApiKeys::InitProducerId,
+    ApiKeys::ListOffsets,
+    ApiKeys::Metadata,
+    ApiKeys::OffsetCommit,
+    ApiKeys::OffsetFetch,
+    ApiKeys::Produce,
+    ApiKeys::ShareGroupDescribe,
+    ApiKeys::StreamsGroupDescribe,
 ];
 
 pub(super) struct Envelope;
 
-impl Handler for Envelope {
+impl ApiHandler for Envelope {
     type Request = EnvelopeRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
@@ -155,7 +155,7 @@ fn unwrap_request(
     let Routed { request, body, .. } = routed.map_err(|error| {
         tracing::debug!("rejected a forwarded request: {error}");
         match error {
-            RouteError::UnknownApi { key, .. } if super::row(key).is_some() => {
+            RouteError::UnknownApi { key, .. } if ApiKeys::from_key(key).and_then(super::find).is_some() => {
                 ErrorCode::InvalidRequest
             }
             RouteError::UnsupportedVersion { row, .. } if !row.forwarded => {
@@ -165,7 +165,7 @@ fn unwrap_request(
         }
     })?;
     let is_allowed = match is_from_console(ctx) {
-        true => CONSOLE_APIS.contains(&request.row.key),
+        true => CONSOLE_APIS.contains(&request.row.api),
         false => request.row.forwarded,
     };
     let body = body.filter(|_| is_allowed).ok_or(ErrorCode::InvalidRequest)?;

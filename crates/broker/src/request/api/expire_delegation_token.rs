@@ -3,12 +3,12 @@
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 
-use super::{Handler, Reply, Rule, controller, delegation_token};
+use super::{ApiHandler, Reply, Rule, controller, delegation_token};
 use crate::request::context::Context;
 
 pub(super) struct ExpireDelegationToken;
 
-impl Handler for ExpireDelegationToken {
+impl ApiHandler for ExpireDelegationToken {
     type Request = ExpireDelegationTokenRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
     const RULE: Rule = Rule::Open;

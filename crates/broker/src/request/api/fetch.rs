@@ -29,7 +29,7 @@ use ottla_storage::LogSlice;
 use self::remote::{RemoteOutcome, RemotePass, RemoteWait};
 use self::response::{endpoints, partition_data, push};
 use self::session::{SessionUse, find};
-use super::{Handler, Operation, Reply, Rule, Wait, error_response, raft_fetch};
+use super::{ApiHandler, Operation, Reply, Rule, Wait, error_response, raft_fetch};
 use crate::broker::jobs::Job;
 use crate::clients::fetch_sessions::{
     FetchKey, FetchWant, Outcome, Pending, SessionPartition, Told,
@@ -55,7 +55,7 @@ const COLD_LOADS_MAX: usize = 20;
 
 pub(super) struct Fetch;
 
-impl Handler for Fetch {
+impl ApiHandler for Fetch {
     type Request = FetchRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 4..=18;
     const RULE: Rule = Rule::EachTopic(Operation::Read);

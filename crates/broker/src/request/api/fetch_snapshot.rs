@@ -11,13 +11,13 @@ use ottla_protocol::messages::{
 use ottla_protocol::{ErrorCode, Records};
 use ottla_raft::{ReplicaKey, SnapshotKey};
 
-use super::{Handler, Operation, Reply, Rule, error_response, raft};
+use super::{ApiHandler, Operation, Reply, Rule, error_response, raft};
 use crate::quorum::SnapshotPiece;
 use crate::request::context::Context;
 
 pub(super) struct FetchSnapshot;
 
-impl Handler for FetchSnapshot {
+impl ApiHandler for FetchSnapshot {
     type Request = FetchSnapshotRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);

@@ -9,7 +9,7 @@ use ottla_protocol::messages::find_coordinator_response::Coordinator;
 use ottla_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, first_use};
+use super::{ApiHandler, Operation, Reply, Rule, first_use};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
@@ -33,7 +33,7 @@ const SHARE_KEYS_FROM: i16 = 6;
 
 pub(super) struct FindCoordinator;
 
-impl Handler for FindCoordinator {
+impl ApiHandler for FindCoordinator {
     type Request = FindCoordinatorRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=6;
     const RULE: Rule = Rule::Group(Operation::Describe);

@@ -105,6 +105,6 @@ fn lacks_topic(ctx: &Context<'_>, broker: BrokerId, topic: &str) -> Arc<Promise<
         result.complete(code == Some(ErrorCode::UnknownTopicOrPartition.code()));
     };
     let class = TrafficClass::Transactions;
-    ctx.coordinators.send_to_broker(class, broker, METADATA_VERSION, &request, WAIT_MAX, then);
+    ctx.coordinators.call_broker(class, broker, METADATA_VERSION, &request, WAIT_MAX, then);
     promise
 }

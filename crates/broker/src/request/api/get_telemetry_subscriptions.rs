@@ -6,7 +6,7 @@ use ottla_protocol::messages::{
     GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
 };
 
-use super::{Handler, Reply, Rule, error_response};
+use super::{ApiHandler, Reply, Rule, error_response};
 use crate::request::context::Context;
 
 /// The accepted compression codecs, in order of preference: zstd, lz4, gzip, snappy.
@@ -14,7 +14,7 @@ const CODECS: [i8; 4] = [4, 3, 1, 2];
 
 pub(super) struct GetTelemetrySubscriptions;
 
-impl Handler for GetTelemetrySubscriptions {
+impl ApiHandler for GetTelemetrySubscriptions {
     type Request = GetTelemetrySubscriptionsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Open;

@@ -3,12 +3,12 @@
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{ApiHandler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
 pub(super) struct Heartbeat;
 
-impl Handler for Heartbeat {
+impl ApiHandler for Heartbeat {
     type Request = HeartbeatRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=4;
     const RULE: Rule = Rule::Group(Operation::Read);

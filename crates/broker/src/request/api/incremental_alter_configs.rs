@@ -13,14 +13,14 @@ use ottla_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterC
 use ottla_security::Resource;
 
 use super::config_resource::{self, BROKER_LOGGER, ResourceError};
-use super::{Handler, Operation, Reply, Rule, controller, limits};
+use super::{ApiHandler, Operation, Reply, Rule, controller, limits};
 use crate::observability::audit::BROKER;
 use crate::observability::loggers;
 use crate::request::context::Context;
 
 pub(super) struct IncrementalAlterConfigs;
 
-impl Handler for IncrementalAlterConfigs {
+impl ApiHandler for IncrementalAlterConfigs {
     type Request = IncrementalAlterConfigsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::EachResource(Operation::AlterConfigs);

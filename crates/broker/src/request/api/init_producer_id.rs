@@ -7,12 +7,12 @@ use ottla_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use ottla_security::{Resource, ResourceType};
 
 use super::transaction::{self, PRODUCER_ID_WAIT_MS};
-use super::{Handler, Operation, Reply, Rule, wait_until};
+use super::{ApiHandler, Operation, Reply, Rule, wait_until};
 use crate::request::context::Context;
 
 pub(super) struct InitProducerId;
 
-impl Handler for InitProducerId {
+impl ApiHandler for InitProducerId {
     type Request = InitProducerIdRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=5;
     const RULE: Rule = Rule::Producer;

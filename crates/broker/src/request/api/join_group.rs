@@ -4,12 +4,12 @@
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{ApiHandler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
 pub(super) struct JoinGroup;
 
-impl Handler for JoinGroup {
+impl ApiHandler for JoinGroup {
     type Request = JoinGroupRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=9;
     const RULE: Rule = Rule::Group(Operation::Read);

@@ -4,12 +4,12 @@
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{ApiHandler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
 pub(super) struct LeaveGroup;
 
-impl Handler for LeaveGroup {
+impl ApiHandler for LeaveGroup {
     type Request = LeaveGroupRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=5;
     const RULE: Rule = Rule::Group(Operation::Read);

@@ -1,7 +1,7 @@
 //! Limits on the size of one request. They bound the memory and the time that its handler needs.
 
-use ottla_protocol::ApiKey;
-use ottla_protocol::codec::{DecodeError, Decoder, Request};
+use ottla_protocol::ApiKeys;
+use ottla_protocol::codec::{DecodeError, Decoder, ApiRequest};
 
 use super::{Row, Throttle};
 use crate::clients::listener::ListenerKind;
@@ -42,7 +42,7 @@ pub(super) enum Rejection {
 }
 
 /// Decodes a request within its API's limits. Returns it with its cost, in items.
-pub(super) fn decode<R: Request>(
+pub(super) fn decode<R: ApiRequest>(
     ctx: &Context<'_>,
     mut body: Decoder,
 ) -> Result<(R, usize), Rejection> {
@@ -74,7 +74,7 @@ pub(super) fn is_expensive(ctx: &Context<'_>, cost: usize) -> bool {
     let max =
         if is_data_path(ctx.request.row) { DATA_PATH_INLINE_COST_MAX } else { INLINE_COST_MAX };
     // Never queue an Envelope: the request inside it is queued too, and would wait for the Envelope's slot.
-    cost > max && !is_control_plane(ctx) && ctx.request.row.key != ApiKey::Envelope
+    cost > max && !is_control_plane(ctx) && ctx.request.row.api != ApiKeys::Envelope
 }
 
 fn is_data_path(row: &Row) -> bool {

@@ -8,7 +8,7 @@ use ottla_protocol::messages::list_config_resources_response::ConfigResource;
 use ottla_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
 use super::config_resource::BROKER_LOGGER;
-use super::{Handler, Operation, Reply, Rule, error_response};
+use super::{ApiHandler, Operation, Reply, Rule, error_response};
 use crate::request::context::Context;
 
 /// All resource types, in numeric order.
@@ -17,7 +17,7 @@ const ALL: [i8; 5] =
 
 pub(super) struct ListConfigResources;
 
-impl Handler for ListConfigResources {
+impl ApiHandler for ListConfigResources {
     type Request = ListConfigResourcesRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::DescribeConfigs);

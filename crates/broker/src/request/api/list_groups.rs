@@ -5,12 +5,12 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{ApiHandler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
 pub(super) struct ListGroups;
 
-impl Handler for ListGroups {
+impl ApiHandler for ListGroups {
     type Request = ListGroupsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=5;
     const RULE: Rule = Rule::FilterEach(Operation::Describe);

@@ -21,7 +21,7 @@ use ottla_replication::partition::{Offsets, Partition};
 use ottla_security::Resource;
 use ottla_storage::{FoundTimestamp, Log};
 
-use super::{Handler, Operation, Reply, Rule, Wait, wait_until};
+use super::{ApiHandler, Operation, Reply, Rule, Wait, wait_until};
 use crate::coordinator::lag::{TIMESTAMPS_MAX, TIMESTAMPS_TIMEOUT_MS, read_tag, write_tag};
 use crate::log::RecordTimes;
 use crate::log::time_search::{Searched, TimeQuery, TimeSearch};
@@ -78,7 +78,7 @@ enum Outcome {
     Remote(Monotonic),
 }
 
-impl Handler for ListOffsets {
+impl ApiHandler for ListOffsets {
     type Request = ListOffsetsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=11;
     const RULE: Rule = Rule::EachTopic(Operation::Describe);

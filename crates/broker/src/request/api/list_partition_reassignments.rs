@@ -4,12 +4,12 @@ use ottla_protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 
-use super::{Handler, Operation, Reply, Rule, controller};
+use super::{ApiHandler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 
 pub(super) struct ListPartitionReassignments;
 
-impl Handler for ListPartitionReassignments {
+impl ApiHandler for ListPartitionReassignments {
     type Request = ListPartitionReassignmentsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::Describe);

@@ -5,12 +5,12 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, error_response, gather};
+use super::{ApiHandler, Operation, Reply, Rule, error_response, gather};
 use crate::request::context::Context;
 
 pub(super) struct ListTransactions;
 
-impl Handler for ListTransactions {
+impl ApiHandler for ListTransactions {
     type Request = ListTransactionsRequest;
     // v1 filters by duration (KIP-994), v2 by a pattern (KIP-1152).
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;

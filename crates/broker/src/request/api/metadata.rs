@@ -17,7 +17,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use ottla_replication::partition::is_directory_id;
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, Wait, operations};
+use super::{ApiHandler, Operation, Reply, Rule, Wait, operations};
 use crate::clients::librdkafka::is_librdkafka;
 use crate::request::context::Context;
 
@@ -36,7 +36,7 @@ const FIRST_REQUESTS: u64 = 3;
 
 pub(super) struct Metadata;
 
-impl Handler for Metadata {
+impl ApiHandler for Metadata {
     type Request = MetadataRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=13;
     const RULE: Rule = Rule::FilterEach(Operation::Describe);

@@ -1,7 +1,7 @@
 //! The API table: one row and one handler per API.
 //!
 //! The router, the ApiVersions response, metrics, the request log and `docs/reference/apis.md` derive from
-//! [`TABLE`]. To add an API, implement [`Handler`] in `api/<name>.rs` and add its row to the table.
+//! `APIS`. `docs/internals/extending.md` has the steps to add an API.
 
 mod acls;
 mod add_offsets_to_txn;
@@ -109,33 +109,34 @@ mod write_txn_markers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use ottla_protocol::codec::{DecodeError, Decoder, Message, Request};
+use ottla_protocol::codec::{DecodeError, Decoder, Message, ApiRequest};
 use ottla_protocol::ids::Monotonic;
-use ottla_protocol::{ApiKey, ErrorCode, frame};
+use ottla_protocol::{ApiKey, ApiKeys, ErrorCode, Errors, frame};
 pub use ottla_security::Operation;
 use ottla_security::Resource;
 
 use self::limits::Rejection;
 use crate::clients::listener::ListenerKind;
+pub use crate::compat::apis::{Handler, ResponseOf, TABLE, row};
 use crate::observability::metrics::{Latencies, Metrics};
 use crate::request::connection::{Part, Response};
 use crate::request::context::Context;
 use crate::security::NOT_AUTHORIZED;
 
 /// The handler of one API, with its supported versions and its authorization rule.
-pub trait Handler: 'static {
+pub(crate) trait ApiHandler: 'static {
     /// The request type, which determines the API key and the response type.
-    type Request: Request;
+    type Request: ApiRequest;
     /// The supported request versions.
     const VERSIONS: RangeInclusive<i16>;
     /// The authorization rule.
     const RULE: Rule;
-    /// The default for [`Handler::cost`], for APIs whose estimate does not depend on the request.
+    /// The default for [`ApiHandler::cost`], for APIs whose estimate does not depend on the request.
     const COST: usize = 0;
 
     /// Handles a request, or parks it. Must not block. [`Rule::Cluster`] and [`Rule::ClusterEither`] are
     /// checked before this call; the handler must enforce every other rule itself.
-    fn handle(ctx: &Context<'_>, request: Self::Request) -> Reply<ResponseOf<Self>>;
+    fn handle(ctx: &Context<'_>, request: Self::Request) -> Reply<ApiResponse<Self>>;
 
     /// Estimates the number of array elements in the response, for APIs whose response can be far larger than
     /// the request. A request with a high cost waits for admission and does not run on a network thread.
@@ -149,14 +150,14 @@ pub trait Handler: 'static {
         _ctx: &Context<'_>,
         _request: &Self::Request,
         error: ErrorCode,
-    ) -> Option<ResponseOf<Self>> {
-        let mut response = ResponseOf::<Self>::default();
+    ) -> Option<ApiResponse<Self>> {
+        let mut response = ApiResponse::<Self>::default();
         response.fail(error.code(), Some(NOT_AUTHORIZED)).then_some(response)
     }
 }
 
 /// The response type of a handler.
-pub type ResponseOf<H> = <<H as Handler>::Request as Request>::Response;
+type ApiResponse<H> = <<H as ApiHandler>::Request as ApiRequest>::Response;
 
 /// The result of a handler.
 pub enum Reply<R> {
@@ -270,9 +271,12 @@ pub enum Throttle {
     Exempt,
 }
 
-/// One API's entry in [`TABLE`]: its handler, and how its requests are routed and limited.
+/// One API's entry in `APIS`: its handler, and how its requests are routed and limited.
 pub struct Row {
-    /// The API key.
+    /// The API.
+    pub api: ApiKeys,
+    /// The API of a row of [`TABLE`]. It has no meaning for an API that Kafka 4.4 lacks.
+    #[deprecated(note = "use `api`")]
     pub key: ApiKey,
     /// The supported request versions.
     pub versions: RangeInclusive<i16>,
@@ -308,18 +312,20 @@ impl Row {
     /// Returns Kafka's name for the API.
     #[must_use]
     pub fn name(&self) -> &'static str {
-        self.key.name()
+        self.api.name()
     }
 
-    const fn of<H: Handler>() -> Self {
+    const fn of<H: ApiHandler>() -> Self {
         Self::new::<H::Request>(H::VERSIONS, H::RULE, |ctx, body| {
             run(ctx, body, H::cost, handle::<H>)
         })
     }
 
-    const fn new<R: Request>(versions: RangeInclusive<i16>, rule: Rule, run: Run) -> Self {
+    #[expect(deprecated, reason = "fills the released field")]
+    const fn new<R: ApiRequest>(versions: RangeInclusive<i16>, rule: Rule, run: Run) -> Self {
         Self {
-            key: R::KEY,
+            api: R::API,
+            key: crate::compat::apis::released_key(R::API),
             advertised_min: *versions.start(),
             versions,
             rule,
@@ -352,14 +358,14 @@ impl Row {
     #[must_use]
     pub fn is_served_on(&self, kind: ListenerKind) -> bool {
         // Brokers do not advertise Envelope, and its handler restricts it to the inter-broker listener.
-        self.is_advertised_on(kind) || (kind, self.key) == (ListenerKind::Broker, ApiKey::Envelope)
+        self.is_advertised_on(kind) || (kind, self.api) == (ListenerKind::Broker, ApiKeys::Envelope)
     }
 
     /// Whether ApiVersions lists the API on listeners of this kind, as the request's schema specifies.
     pub(super) fn is_advertised_on(&self, kind: ListenerKind) -> bool {
         match kind {
-            ListenerKind::Broker => self.key.on_broker(),
-            ListenerKind::Controller => self.key.on_controller(),
+            ListenerKind::Broker => self.api.on_broker(),
+            ListenerKind::Controller => self.api.on_controller(),
         }
     }
 
@@ -390,7 +396,8 @@ impl Row {
 }
 
 /// Every supported API, sorted by key.
-pub static TABLE: &[Row] = &[
+#[doc(hidden)]
+pub static APIS: &[Row] = &[
     // Advertise version 0, although only 3 and later are accepted: librdkafka before 2.10 fails otherwise.
     Row::of::<produce::Produce>().pipelined().advertised_from(0).throttled(Throttle::Produce),
     Row::of::<fetch::Fetch>().throttled(Throttle::Fetch),
@@ -494,10 +501,9 @@ pub(super) fn is_forwardable(frame: &[u8]) -> bool {
     frame.len() <= limits::BYTES_MAX
 }
 
-/// Returns the row of an API key, if the API is supported.
-#[must_use]
-pub fn row(key: i16) -> Option<&'static Row> {
-    TABLE.iter().find(|row| row.key.key() == key)
+/// Returns the row of an API, if it is supported.
+pub(crate) fn find(api: ApiKeys) -> Option<&'static Row> {
+    APIS.iter().find(|row| row.api == api)
 }
 
 /// A [`Reply`] whose response is already encoded.
@@ -543,7 +549,7 @@ impl<R: Message> ErasedWait for Erased<R> {
 }
 
 /// Decodes a request within its limits, and handles it now or once it is admitted.
-fn run<R: Request + 'static>(
+fn run<R: ApiRequest + 'static>(
     ctx: &Context<'_>,
     mut body: Decoder,
     cost: fn(&Context<'_>, &R) -> usize,
@@ -567,7 +573,7 @@ fn run<R: Request + 'static>(
     }))
 }
 
-fn handle<H: Handler>(ctx: &Context<'_>, request: H::Request) -> ErasedReply {
+fn handle<H: ApiHandler>(ctx: &Context<'_>, request: H::Request) -> ErasedReply {
     let checked = match H::RULE {
         Rule::Cluster(operation) => ctx.check(operation, Resource::Cluster),
         Rule::ClusterEither(_, other) if ctx.authorize_quietly(other, Resource::Cluster) => Ok(()),
@@ -591,14 +597,14 @@ fn handle<H: Handler>(ctx: &Context<'_>, request: H::Request) -> ErasedReply {
 }
 
 /// Builds a response with only a top-level error code, and a null message if the API has that field.
-fn error_response<R: Message>(error: ErrorCode) -> R {
+fn error_response<R: Message>(error: impl Into<Errors>) -> R {
     error_with_message(error, None)
 }
 
 /// Builds a response with only a top-level error code and message.
-fn error_with_message<R: Message>(error: ErrorCode, message: Option<&str>) -> R {
+fn error_with_message<R: Message>(error: impl Into<Errors>, message: Option<&str>) -> R {
     let mut response = R::default();
-    let has_error_code = response.fail(error.code(), message);
+    let has_error_code = response.fail(error.into().code(), message);
     debug_assert!(has_error_code, "{} has no top-level error code", R::NAME);
     response
 }
@@ -618,7 +624,7 @@ pub(super) fn unsupported_version(ctx: &Context<'_>) -> ErasedReply {
 pub(super) fn encode<R: Message>(ctx: &Context<'_>, response: &R) -> Result<Response, String> {
     let request = ctx.request;
     let encoded =
-        frame::encode_response(request.row.key, request.version, request.correlation_id, response)
+        frame::response_frame(request.row.api, request.version, request.correlation_id, response)
             .map_err(|error| {
                 let name = request.row.name();
                 tracing::error!(
@@ -668,12 +674,12 @@ impl Metrics {
     /// Returns the latencies of the APIs that have received requests, under Kafka's request names.
     #[must_use]
     pub fn latencies(&self) -> Vec<(&'static str, Latencies)> {
-        self.latencies_of(TABLE.iter().map(|row| (row.key, row.name())))
+        self.latencies_of(APIS.iter().map(|row| (row.api, row.name())))
     }
 
     /// Returns the number of started requests for every API of the table.
-    pub fn requests(&self) -> impl Iterator<Item = (ApiKey, u64)> {
-        TABLE.iter().map(move |row| (row.key, self.request_count(row.key)))
+    pub fn request_counts(&self) -> impl Iterator<Item = (ApiKeys, u64)> {
+        APIS.iter().map(move |row| (row.api, self.request_count(row.api)))
     }
 }
 
@@ -683,9 +689,9 @@ mod tests {
 
     #[test]
     fn rows_are_sorted_unique_and_within_the_schemas() {
-        assert!(TABLE.windows(2).all(|pair| pair[0].key.key() < pair[1].key.key()));
-        for row in TABLE {
-            let known = row.key.versions();
+        assert!(APIS.windows(2).all(|pair| pair[0].api.key() < pair[1].api.key()));
+        for row in APIS {
+            let known = row.api.versions();
             assert!(
                 known.contains(row.versions.start()) && known.contains(row.versions.end()),
                 "{row:?}"
@@ -696,9 +702,9 @@ mod tests {
     #[test]
     fn every_api_of_the_table_has_a_counter_of_its_own() {
         let metrics = Metrics::default();
-        for row in TABLE {
-            metrics.count_request(row.key);
+        for row in APIS {
+            metrics.count_request(row.api);
         }
-        assert!(metrics.requests().all(|(_, count)| count == 1));
+        assert!(metrics.request_counts().all(|(_, count)| count == 1));
     }
 }

@@ -12,7 +12,7 @@ use ottla_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{ApiHandler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
 /// The first version with topic ids.
@@ -20,7 +20,7 @@ const BY_ID: i16 = 10;
 
 pub(super) struct OffsetCommit;
 
-impl Handler for OffsetCommit {
+impl ApiHandler for OffsetCommit {
     type Request = OffsetCommitRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 2..=10;
     const RULE: Rule = Rule::Group(Operation::Read);

@@ -10,14 +10,14 @@ use ottla_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use ottla_security::Resource;
 
 use super::offset_commit::readable;
-use super::{Handler, Operation, Reply, Rule, error_response, group};
+use super::{ApiHandler, Operation, Reply, Rule, error_response, group};
 use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
 
 pub(super) struct OffsetDelete;
 
-impl Handler for OffsetDelete {
+impl ApiHandler for OffsetDelete {
     type Request = OffsetDeleteRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Group(Operation::Delete);

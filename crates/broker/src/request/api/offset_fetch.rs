@@ -15,7 +15,7 @@ use ottla_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{ApiHandler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
 /// The first version with topic ids.
@@ -26,7 +26,7 @@ const GROUPS_MAX: usize = 50_000;
 
 pub(super) struct OffsetFetch;
 
-impl Handler for OffsetFetch {
+impl ApiHandler for OffsetFetch {
     type Request = OffsetFetchRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=10;
     const RULE: Rule = Rule::Group(Operation::Describe);

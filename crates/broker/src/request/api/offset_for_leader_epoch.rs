@@ -11,12 +11,12 @@ use ottla_protocol::messages::offset_for_leader_epoch_response::{
 use ottla_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule};
+use super::{ApiHandler, Operation, Reply, Rule};
 use crate::request::context::Context;
 
 pub(super) struct OffsetForLeaderEpoch;
 
-impl Handler for OffsetForLeaderEpoch {
+impl ApiHandler for OffsetForLeaderEpoch {
     type Request = OffsetForLeaderEpochRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 2..=4;
     const RULE: Rule = Rule::EachTopic(Operation::Describe);

@@ -27,7 +27,7 @@ use ottla_storage::{VerificationGuard, framing_error};
 use super::produce_recompression::recompression_ticket;
 use super::produce_txn::{self, Guards};
 use super::txn_verification::Verification;
-use super::{Handler, Operation, Reply, Rule, Wait};
+use super::{ApiHandler, Operation, Reply, Rule, Wait};
 use crate::clients::quotas::Quota;
 use crate::log::append::{BatchValidator, Failure};
 use crate::request::admission::AdmissionTicket;
@@ -45,7 +45,7 @@ const ADMIN_CLIENT: &str = "__admin_client";
 
 pub(super) struct Produce;
 
-impl Handler for Produce {
+impl ApiHandler for Produce {
     type Request = ProduceRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13; // v12 adds partitions to transactions.
     // A transactional request also needs Write on its transactional id.

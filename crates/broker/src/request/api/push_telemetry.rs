@@ -3,13 +3,13 @@
 use ottla_config::keys;
 use ottla_protocol::messages::{PushTelemetryRequest, PushTelemetryResponse};
 
-use super::{Handler, Reply, Rule};
+use super::{ApiHandler, Reply, Rule};
 use crate::clients::telemetry::Push;
 use crate::request::context::Context;
 
 pub(super) struct PushTelemetry;
 
-impl Handler for PushTelemetry {
+impl ApiHandler for PushTelemetry {
     type Request = PushTelemetryRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Open;

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::{Rule, TABLE, Throttle};
+use super::{Rule, APIS, Throttle};
 use crate::clients::listener::ListenerKind;
 
 const HEAD: &str = "# APIs
@@ -23,7 +23,7 @@ Generated from `crates/broker/src/request/api/mod.rs` by `make docs`; do not edi
 #[must_use]
 pub fn reference_markdown() -> String {
     let mut page = HEAD.to_owned();
-    for row in TABLE {
+    for row in APIS {
         let (min, max) = (row.versions.start(), row.versions.end());
         let versions = if min == max { min.to_string() } else { format!("{min}-{max}") };
         let rule = match row.rule {
@@ -53,14 +53,14 @@ pub fn reference_markdown() -> String {
         };
         let broker = row.is_served_on(ListenerKind::Broker);
         let listeners = match (broker, row.is_served_on(ListenerKind::Controller)) {
-            _ if row.key == ottla_protocol::ApiKey::Envelope => {
+            _ if row.api == ottla_protocol::ApiKeys::Envelope => {
                 "controller, [inter-broker](security.md#forwarded-requests)"
             }
             (true, true) => "both",
             (true, false) => "broker",
             (false, _) => "controller",
         };
-        let (key, name, items) = (row.key.key(), row.name(), row.items_max);
+        let (key, name, items) = (row.api.key(), row.name(), row.items_max);
         let _infallible = writeln!(
             page,
             "| {key} | {name} | {versions} | {listeners} | {rule} | {quota} | {items} |"

@@ -5,14 +5,14 @@ use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ottla_raft::{ReplicaKey, VoterChange};
 
-use super::{Handler, Operation, Reply, Rule, error_with_message, raft};
+use super::{ApiHandler, Operation, Reply, Rule, error_with_message, raft};
 use crate::observability::audit::CONTROLLER;
 use crate::quorum::Until;
 use crate::request::context::Context;
 
 pub(super) struct RemoveRaftVoter;
 
-impl Handler for RemoveRaftVoter {
+impl ApiHandler for RemoveRaftVoter {
     type Request = RemoveRaftVoterRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::Alter);

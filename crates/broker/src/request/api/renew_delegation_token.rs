@@ -3,12 +3,12 @@
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
-use super::{Handler, Reply, Rule, controller, delegation_token};
+use super::{ApiHandler, Reply, Rule, controller, delegation_token};
 use crate::request::context::Context;
 
 pub(super) struct RenewDelegationToken;
 
-impl Handler for RenewDelegationToken {
+impl ApiHandler for RenewDelegationToken {
     type Request = RenewDelegationTokenRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
     const RULE: Rule = Rule::Open;

@@ -3,12 +3,12 @@
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
-use super::{Handler, Reply, Rule, error_with_message};
+use super::{ApiHandler, Reply, Rule, error_with_message};
 use crate::request::context::Context;
 
 pub(super) struct SaslAuthenticate;
 
-impl Handler for SaslAuthenticate {
+impl ApiHandler for SaslAuthenticate {
     type Request = SaslAuthenticateRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const RULE: Rule = Rule::Open;

@@ -3,12 +3,12 @@
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 
-use super::{Handler, Reply, Rule, error_response};
+use super::{ApiHandler, Reply, Rule, error_response};
 use crate::request::context::Context;
 
 pub(super) struct SaslHandshake;
 
-impl Handler for SaslHandshake {
+impl ApiHandler for SaslHandshake {
     type Request = SaslHandshakeRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Open;

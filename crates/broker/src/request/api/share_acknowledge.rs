@@ -11,13 +11,13 @@ use ottla_protocol::messages::share_acknowledge_response::{
 use ottla_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 
 use super::share::{Acknowledgements, current_leader, member};
-use super::{Handler, Operation, Reply, Rule, Wait, error_response};
+use super::{ApiHandler, Operation, Reply, Rule, Wait, error_response};
 use crate::request::context::Context;
 use crate::share::{FINAL_EPOCH, INITIAL_EPOCH, settings};
 
 pub(super) struct ShareAcknowledge;
 
-impl Handler for ShareAcknowledge {
+impl ApiHandler for ShareAcknowledge {
     type Request = ShareAcknowledgeRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
     const RULE: Rule = Rule::Group(Operation::Read);

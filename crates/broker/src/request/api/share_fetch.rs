@@ -16,7 +16,7 @@ use ottla_security::Resource;
 
 use super::fetch::is_unreadable;
 use super::share::{Acknowledgements, PartitionId, current_leader, member};
-use super::{Handler, Operation, Reply, Rule, Wait, error_response};
+use super::{ApiHandler, Operation, Reply, Rule, Wait, error_response};
 use crate::request::context::Context;
 use crate::share::{
     AcquireRequest, AcquiredBatches, Batches, FINAL_EPOCH, INITIAL_EPOCH, Member, ShareSession,
@@ -46,7 +46,7 @@ fn is_urgent_error(error: ErrorCode) -> bool {
         .contains(&error)
 }
 
-impl Handler for ShareFetch {
+impl ApiHandler for ShareFetch {
     type Request = ShareFetchRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
     const RULE: Rule = Rule::Group(Operation::Read);

@@ -7,12 +7,12 @@ use ottla_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResp
 use ottla_security::Resource;
 
 use super::describe_groups::submit_describe;
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{ApiHandler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
 pub(super) struct ShareGroupDescribe;
 
-impl Handler for ShareGroupDescribe {
+impl ApiHandler for ShareGroupDescribe {
     type Request = ShareGroupDescribeRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);

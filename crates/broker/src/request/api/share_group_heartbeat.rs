@@ -5,7 +5,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, error_response, first_use, group};
+use super::{ApiHandler, Operation, Reply, Rule, error_response, first_use, group};
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::request::context::Context;
 
@@ -15,7 +15,7 @@ const PENDING_INTERVAL_MS: i32 = 20;
 
 pub(super) struct ShareGroupHeartbeat;
 
-impl Handler for ShareGroupHeartbeat {
+impl ApiHandler for ShareGroupHeartbeat {
     type Request = ShareGroupHeartbeatRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=1;
     const RULE: Rule = Rule::Group(Operation::Read);

@@ -24,7 +24,7 @@ use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::gather::{gather, gather_then, gather_with};
-use super::{Handler, Operation, Reply, Rule, error_with_message, group};
+use super::{ApiHandler, Operation, Reply, Rule, error_with_message, group};
 use crate::coordinator::lag::{self, Found};
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::observability::audit::GROUP;
@@ -107,7 +107,7 @@ impl Row {
     }
 }
 
-impl Handler for DescribeShareGroupOffsets {
+impl ApiHandler for DescribeShareGroupOffsets {
     type Request = DescribeShareGroupOffsetsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);
@@ -259,7 +259,7 @@ fn lag(ctx: &Context<'_>, row: &Row, state: &ShareState, leaders: &Found) -> i64
 
 pub(super) struct AlterShareGroupOffsets;
 
-impl Handler for AlterShareGroupOffsets {
+impl ApiHandler for AlterShareGroupOffsets {
     type Request = AlterShareGroupOffsetsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Group(Operation::Read);
@@ -370,7 +370,7 @@ fn alter(
 
 pub(super) struct DeleteShareGroupOffsets;
 
-impl Handler for DeleteShareGroupOffsets {
+impl ApiHandler for DeleteShareGroupOffsets {
     type Request = DeleteShareGroupOffsetsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Group(Operation::Delete);

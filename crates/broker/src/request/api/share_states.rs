@@ -14,7 +14,7 @@ use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::share_group_offsets::error_message;
-use super::{Handler, Operation, Reply, Rule};
+use super::{ApiHandler, Operation, Reply, Rule};
 use crate::request::context::Context;
 
 /// The operation requested for each partition, grouped by topic.
@@ -77,7 +77,7 @@ fn immediate_response<R>(reply: Reply<R>) -> Option<R> {
 
 pub(super) struct InitializeShareGroupState;
 
-impl Handler for InitializeShareGroupState {
+impl ApiHandler for InitializeShareGroupState {
     type Request = InitializeShareGroupStateRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
@@ -120,7 +120,7 @@ impl Handler for InitializeShareGroupState {
 
 pub(super) struct ReadShareGroupState;
 
-impl Handler for ReadShareGroupState {
+impl ApiHandler for ReadShareGroupState {
     type Request = ReadShareGroupStateRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
@@ -175,7 +175,7 @@ impl Handler for ReadShareGroupState {
 
 pub(super) struct WriteShareGroupState;
 
-impl Handler for WriteShareGroupState {
+impl ApiHandler for WriteShareGroupState {
     type Request = WriteShareGroupStateRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
@@ -230,7 +230,7 @@ impl Handler for WriteShareGroupState {
 
 pub(super) struct DeleteShareGroupState;
 
-impl Handler for DeleteShareGroupState {
+impl ApiHandler for DeleteShareGroupState {
     type Request = DeleteShareGroupStateRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
@@ -270,7 +270,7 @@ impl Handler for DeleteShareGroupState {
 
 pub(super) struct ReadShareGroupStateSummary;
 
-impl Handler for ReadShareGroupStateSummary {
+impl ApiHandler for ReadShareGroupStateSummary {
     type Request = ReadShareGroupStateSummaryRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);

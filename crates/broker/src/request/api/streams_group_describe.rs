@@ -7,7 +7,7 @@ use ottla_protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribe
 use ottla_security::Resource;
 
 use super::describe_groups::submit_describe;
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{ApiHandler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
 /// The status "no topology description is stored". It always applies: storing one requires a Kafka
@@ -16,7 +16,7 @@ const NOTHING_STORED: i8 = 1;
 
 pub(super) struct StreamsGroupDescribe;
 
-impl Handler for StreamsGroupDescribe {
+impl ApiHandler for StreamsGroupDescribe {
     type Request = StreamsGroupDescribeRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);

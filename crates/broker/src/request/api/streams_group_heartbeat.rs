@@ -12,7 +12,7 @@ use ottla_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbe
 use ottla_protocol::{ByteString, ErrorCode};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{ApiHandler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
 /// The status code for a topology whose internal topics are missing.
@@ -20,7 +20,7 @@ const MISSING_INTERNAL_TOPICS: i8 = 3;
 
 pub(super) struct StreamsGroupHeartbeat;
 
-impl Handler for StreamsGroupHeartbeat {
+impl ApiHandler for StreamsGroupHeartbeat {
     type Request = StreamsGroupHeartbeatRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Group(Operation::Read);

@@ -7,12 +7,12 @@ use ottla_protocol::messages::{
 };
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, error_with_message};
+use super::{ApiHandler, Operation, Reply, Rule, error_with_message};
 use crate::request::context::Context;
 
 pub(super) struct StreamsGroupTopologyDescriptionUpdate;
 
-impl Handler for StreamsGroupTopologyDescriptionUpdate {
+impl ApiHandler for StreamsGroupTopologyDescriptionUpdate {
     type Request = StreamsGroupTopologyDescriptionUpdateRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Group(Operation::Read);

@@ -3,12 +3,12 @@
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
-use super::{Handler, Operation, Reply, Rule, group};
+use super::{ApiHandler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
 pub(super) struct SyncGroup;
 
-impl Handler for SyncGroup {
+impl ApiHandler for SyncGroup {
     type Request = SyncGroupRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=5;
     const RULE: Rule = Rule::Group(Operation::Read);

@@ -17,7 +17,7 @@ use ottla_storage::VerificationGuard;
 
 use super::offset_commit::readable;
 use super::txn_verification::{Support, Verification, Writer};
-use super::{Handler, Operation, Reply, Rule, Wait, group};
+use super::{ApiHandler, Operation, Reply, Rule, Wait, group};
 use crate::request::context::Context;
 
 /// The first version whose clients handle COORDINATOR_LOAD_IN_PROGRESS.
@@ -31,7 +31,7 @@ const BY_ID: i16 = 6;
 
 pub(super) struct TxnOffsetCommit;
 
-impl Handler for TxnOffsetCommit {
+impl ApiHandler for TxnOffsetCommit {
     type Request = TxnOffsetCommitRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=6;
     // The request also needs Read on the group and on each topic.

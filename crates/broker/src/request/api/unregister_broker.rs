@@ -2,12 +2,12 @@
 
 use ottla_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-use super::{Handler, Operation, Reply, Rule, controller};
+use super::{ApiHandler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 
 pub(super) struct UnregisterBroker;
 
-impl Handler for UnregisterBroker {
+impl ApiHandler for UnregisterBroker {
     type Request = UnregisterBrokerRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::Alter);

@@ -2,12 +2,12 @@
 
 use ottla_protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 
-use super::{Handler, Operation, Reply, Rule, controller};
+use super::{ApiHandler, Operation, Reply, Rule, controller};
 use crate::request::context::Context;
 
 pub(super) struct UnregisterController;
 
-impl Handler for UnregisterController {
+impl ApiHandler for UnregisterController {
     type Request = UnregisterControllerRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::Alter);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::Response;
+use ottla_metadata::ControllerResponse;
 use ottla_metadata::features::KRAFT_VERSION;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Timestamp;
@@ -12,13 +12,13 @@ use ottla_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ottla_raft::VoterChange;
 use ottla_runtime::wait::Promise;
 
-use super::{Handler, Operation, Reply, Rule, controller, wait_until};
-use crate::quorum::{CommandResult, Until};
+use super::{ApiHandler, Operation, Reply, Rule, controller, wait_until};
+use crate::quorum::{ControllerReply, Until};
 use crate::request::context::Context;
 
 pub(super) struct UpdateFeatures;
 
-impl Handler for UpdateFeatures {
+impl ApiHandler for UpdateFeatures {
     type Request = UpdateFeaturesRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const RULE: Rule = Rule::Cluster(Operation::Alter);
@@ -51,7 +51,7 @@ fn is_kraft_upgrade(update: &FeatureUpdateKey) -> bool {
 struct KraftUpgrade {
     request: UpdateFeaturesRequest,
     step: Step,
-    pending: Arc<Promise<CommandResult>>,
+    pending: Arc<Promise<ControllerReply>>,
 }
 
 #[derive(Clone, Copy)]
@@ -81,7 +81,7 @@ impl KraftUpgrade {
                 None => return expired.then(|| self.failure(ErrorCode::RequestTimedOut)),
             };
             (self.step, self.pending) = match (self.step, response) {
-                (Step::Validate, Response::UpdateFeatures(response)) => {
+                (Step::Validate, ControllerResponse::UpdateFeatures(response)) => {
                     if response.error_code != 0 {
                         return Some(response);
                     }
@@ -100,7 +100,7 @@ impl KraftUpgrade {
                 (Step::WriteVoters, _) => {
                     (Step::WriteFeatures, ctx.command(self.request.clone().into()))
                 }
-                (Step::WriteFeatures, Response::UpdateFeatures(response)) => return Some(response),
+                (Step::WriteFeatures, ControllerResponse::UpdateFeatures(response)) => return Some(response),
                 _ => return Some(self.failure(ErrorCode::UnknownServerError)),
             };
         }

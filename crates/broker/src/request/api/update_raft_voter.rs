@@ -8,13 +8,13 @@ use ottla_protocol::messages::update_raft_voter_response::CurrentLeader;
 use ottla_protocol::messages::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 use ottla_raft::{Endpoint, ReplicaKey, Voter, VoterChange};
 
-use super::{Handler, Operation, Reply, Rule, raft};
+use super::{ApiHandler, Operation, Reply, Rule, raft};
 use crate::quorum::Until;
 use crate::request::context::Context;
 
 pub(super) struct UpdateRaftVoter;
 
-impl Handler for UpdateRaftVoter {
+impl ApiHandler for UpdateRaftVoter {
     type Request = UpdateRaftVoterRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);

@@ -6,12 +6,12 @@ use ottla_protocol::messages::vote_response::{NodeEndpoint, PartitionData, Topic
 use ottla_protocol::messages::{VoteRequest, VoteResponse, vote_request as request};
 use ottla_raft::{ReplicaKey, VoteResult};
 
-use super::{Handler, Operation, Reply, Rule, error_response, raft};
+use super::{ApiHandler, Operation, Reply, Rule, error_response, raft};
 use crate::request::context::Context;
 
 pub(super) struct Vote;
 
-impl Handler for Vote {
+impl ApiHandler for Vote {
     type Request = VoteRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);

@@ -13,7 +13,7 @@ use ottla_protocol::messages::write_txn_markers_response::{
 use ottla_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ottla_storage::{TxnEnd, TxnMarker};
 
-use super::{Handler, Operation, Reply, Rule, Wait};
+use super::{ApiHandler, Operation, Reply, Rule, Wait};
 use crate::coordinator::transaction_markers::{AppendedMarker, is_bumped};
 use crate::request::context::Context;
 
@@ -22,7 +22,7 @@ const ISR_CHECK_MS: i32 = 500;
 
 pub(super) struct WriteTxnMarkers;
 
-impl Handler for WriteTxnMarkers {
+impl ApiHandler for WriteTxnMarkers {
     type Request = WriteTxnMarkersRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2; // v2 has the transaction.version.
     const RULE: Rule = Rule::ClusterEither(Operation::ClusterAction, Operation::Alter);

@@ -6,12 +6,12 @@ use std::sync::{Arc, OnceLock};
 use ottla_config::keys;
 use ottla_coordinator::TopicPartition;
 use ottla_locks::Mutex;
-use ottla_metadata::{Command, Response};
+use ottla_metadata::{ControllerCommand, ControllerResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
-use ottla_rpc::CommandResult;
+use ottla_rpc::ControllerReply;
 
 use super::{Source, WriteError};
 use crate::log::topic_config;
@@ -124,15 +124,15 @@ impl SharePartitionManager {
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
         let now = self.deps.runtime.now();
-        let promise = self.deps.controller.send_command(now, Command::CreateTopics(request));
+        let promise = self.deps.controller.submit_command(now, ControllerCommand::CreateTopics(request));
         let outcome = Arc::clone(&creation);
         promise.on_complete(move |result| drop(outcome.set(creation_error(result))));
         creation
     }
 }
 
-fn creation_error(result: &CommandResult) -> Option<WriteError> {
-    let Ok(Response::CreateTopics(response)) = result else { return None };
+fn creation_error(result: &ControllerReply) -> Option<WriteError> {
+    let Ok(ControllerResponse::CreateTopics(response)) = result else { return None };
     let topic = response.topics.first().filter(|topic| topic.error_code != 0)?;
     let error = ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
     let cause = topic.error_message.as_deref().map_or_else(|| error.to_string(), str::to_owned);

@@ -166,7 +166,7 @@ impl SharePartitionManager {
             }
             shares.end_write(&destination);
         };
-        self.send_to_broker(route, to, PRODUCE_VERSION, &request, timeout, on_response);
+        self.call_broker(route, to, PRODUCE_VERSION, &request, timeout, on_response);
     }
 
     fn append_batches(&self, destination: &Destination, key: ShareKey, batches: Vec<Encoded>) {

@@ -11,10 +11,10 @@ use ottla_broker::jobs::Job;
 use ottla_broker::wait::Wake;
 use ottla_broker::{Broker, Connection, ConnectionInfo, Env, Listener, Part, StartBroker};
 use ottla_config::BrokerConfig;
-use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, encode_batches};
-use ottla_metadata::bootstrap::format_records;
+use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, write_batches};
+use ottla_metadata::bootstrap::feature_records;
 use ottla_protocol::Uuid;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use ottla_raft::{
@@ -105,7 +105,7 @@ impl TestBroker {
     }
 
     /// Sends a request and gives its answer.
-    pub(crate) fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+    pub(crate) fn call<R: ApiRequest>(&mut self, version: i16, request: &R) -> R::Response {
         let frame = encode_request(version, 5, None, request).unwrap().bytes;
         self.connection.frame(frame.slice(4..), self.env.now());
         let response = loop {
@@ -169,10 +169,10 @@ fn format(disk: &MemDisk) {
         encode_control(records, ControlPlace { base, epoch, timestamp }).unwrap()
     };
     let mut snapshot = control(Offset::ZERO, &header).to_vec();
-    let records = format_records(&[]);
+    let records = feature_records(&[]);
     let base = Offset(header.len() as i64);
     let place = BatchPlace { base, epoch, timestamp };
-    for batch in encode_batches(&records, place, BATCH_BYTES_MAX).unwrap() {
+    for batch in write_batches(&records, place, BATCH_BYTES_MAX).unwrap() {
         snapshot.extend_from_slice(&batch.bytes);
     }
     let end = base.plus(records.len() as i64);

@@ -114,7 +114,7 @@ fn the_last_isr_member_with_a_hung_disk_yields_to_an_eligible_leader_replica() {
     let mut cluster = Cluster::start(2);
     cluster.create("t", &[2, 1]);
     cluster.configure((2, "t"), &[("min.insync.replicas", "2")]);
-    cluster.holds = |from, call| from == 1 && is_api(call, ApiKey::Fetch);
+    cluster.holds = |from, call| from == 1 && is_api(call, ApiKeys::Fetch);
     cluster.run_for(1000);
     cluster.produce(2, "t", "x");
     cluster.run_for(46_000);
@@ -129,7 +129,7 @@ fn a_broker_with_stale_metadata_yields_to_an_eligible_leader_replica_that_it_saw
     let mut cluster = Cluster::start(3);
     cluster.create("t", &[2, 3]);
     cluster.configure((2, "t"), &[("min.insync.replicas", "2")]);
-    cluster.holds = |from, call| from == 3 && is_api(call, ApiKey::BrokerHeartbeat);
+    cluster.holds = |from, call| from == 3 && is_api(call, ApiKeys::BrokerHeartbeat);
     cluster.run_for(12_000);
     assert!(cluster.is_fenced(3));
     cluster.disks[1].fail(full("*/__cluster_metadata-0/*"));
@@ -177,7 +177,7 @@ fn a_new_replica_goes_to_another_directory_when_the_first_fails() {
 #[test]
 fn a_directory_assignment_is_retried_until_it_succeeds() {
     let mut cluster = with_two_directories();
-    cluster.holds = |_, call| is_api(call, ApiKey::AssignReplicasToDirs);
+    cluster.holds = |_, call| is_api(call, ApiKeys::AssignReplicasToDirs);
     cluster.create("t", &[2]);
     cluster.run_without_responses(40_000);
     cluster.heal();
@@ -232,7 +232,7 @@ fn a_move_between_directories_drops_what_the_follower_truncated() {
     assert_eq!(cluster.produce(2, "t", "committed"), Some((0, 0)));
     // The copy takes an uncommitted record, and then waits for its assignment.
     cluster.holds = |from, call| {
-        is_api(call, ApiKey::AssignReplicasToDirs)
+        is_api(call, ApiKeys::AssignReplicasToDirs)
             || (from, call.line) == (1, TrafficClass::Replicas)
     };
     cluster.run_for(1000);
@@ -256,7 +256,7 @@ fn a_move_between_directories_drops_what_the_follower_truncated() {
 
 /// A stopped node whose topic `t` has `remote.storage.enable=true`, although the broker has no tiered storage.
 fn with_tiered_topic() -> Cluster {
-    use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, encode_batches};
+    use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, write_batches};
     let mut cluster = Cluster::start(1);
     cluster.create("t", &[1]);
     let end = cluster.node(1).broker.image().provenance();
@@ -270,7 +270,7 @@ fn with_tiered_topic() -> Cluster {
     };
     let place = BatchPlace { base: end.offset.plus(1), epoch: end.epoch, timestamp: end.timestamp };
     let batches =
-        encode_batches(&[ottla_metadata::VersionedRecord::v0(setting)], place, BATCH_BYTES_MAX)
+        write_batches(&[ottla_metadata::VersionedMessage::v0(setting)], place, BATCH_BYTES_MAX)
             .unwrap();
     let (disk, log) =
         (cluster.disks[0].clone(), "/data/__cluster_metadata-0/00000000000000000000.log");
@@ -380,7 +380,7 @@ fn the_future_log_of_a_move_replaces_a_log_whose_disk_failed() {
     let mut cluster = with_two_directories();
     cluster.create("t", &[2]);
     assert_eq!(cluster.produce(2, "t", "only copy"), Some((0, 0)));
-    cluster.holds = |_, call| is_api(call, ApiKey::AssignReplicasToDirs);
+    cluster.holds = |_, call| is_api(call, ApiKeys::AssignReplicasToDirs);
     begin_move(&mut cluster);
     cluster.run_for(200);
     // The controller records the new directory, and the broker dies before it switches.

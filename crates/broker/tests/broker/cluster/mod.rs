@@ -17,7 +17,7 @@ mod slow_metadata;
 use std::path::Path;
 
 use ottla_broker::{Call, CallError, ListenerKind, Stage, TrafficClass};
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
 use ottla_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -45,7 +45,7 @@ use ottla_protocol::messages::{
     UpdateFeaturesRequest, share_fetch_request,
 };
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
-use ottla_protocol::{ApiKey, ErrorCode, messages as m};
+use ottla_protocol::{ApiKeys, ErrorCode, messages as m};
 use ottla_protocol::{Records, ids::Timestamp};
 use ottla_raft::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet};
 use ottla_storage::Disk;
@@ -84,7 +84,7 @@ struct Cluster {
     held: Vec<(i32, Call)>,
 }
 
-fn is_api(call: &Call, key: ApiKey) -> bool {
+fn is_api(call: &Call, key: ApiKeys) -> bool {
     call.frame[4..6] == key.key().to_be_bytes()
 }
 
@@ -401,7 +401,7 @@ impl Cluster {
     }
 
     /// Asks a node; the answer comes within four seconds, or is none.
-    fn ask<R: Request>(&mut self, id: i32, version: i16, request: &R) -> Option<R::Response> {
+    fn ask<R: ApiRequest>(&mut self, id: i32, version: i16, request: &R) -> Option<R::Response> {
         let mut client = self.node(id).connect();
         client.ask(self.node(id), version, request);
         for _ in 0..400 {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ottla_broker::jobs::{Job, JobQueue, JobSequence};
 use ottla_protocol::Records;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::*;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, records};
@@ -87,7 +87,7 @@ impl Fixture {
     }
 
     /// Sends a request, and runs only the jobs that requests wait for.
-    fn call<R: Request>(&self, version: i16, request: &R) -> R::Response {
+    fn call<R: ApiRequest>(&self, version: i16, request: &R) -> R::Response {
         let frame = ottla_protocol::frame::encode_request(version, 5, None, request).unwrap().bytes;
         let mut client = self.node.connect();
         client.connection.frame(frame.slice(4..), self.node.broker.env().now());

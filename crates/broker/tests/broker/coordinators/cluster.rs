@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ottla_broker::{Call, CallError, Channel, ListenerKind, Stage, TrafficClass};
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::ids::Timestamp;
 use ottla_protocol::messages as m;
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
@@ -146,13 +146,13 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn send<R: Request>(&self, node: i32, version: i16, request: &R) -> Sent<R> {
+    pub(crate) fn send<R: ApiRequest>(&self, node: i32, version: i16, request: &R) -> Sent<R> {
         let mut client = self.node(node).connect();
         client.ask(self.node(node), version, request);
         Sent { node, version, client, request: std::marker::PhantomData }
     }
 
-    pub(crate) fn receive<R: Request>(&mut self, mut sent: Sent<R>) -> R::Response {
+    pub(crate) fn receive<R: ApiRequest>(&mut self, mut sent: Sent<R>) -> R::Response {
         for _ in 0..50 {
             sent.client.settle(self.node(sent.node));
             if let Some(response) = sent.client.answer::<R>(sent.version) {
@@ -164,7 +164,7 @@ impl Cluster {
     }
 
     /// Lets a parked request take its next step.
-    pub(crate) fn poll<R: Request>(&self, sent: &mut Sent<R>) {
+    pub(crate) fn poll<R: ApiRequest>(&self, sent: &mut Sent<R>) {
         sent.client.settle(self.node(sent.node));
     }
 
@@ -174,7 +174,7 @@ impl Cluster {
         selected.map(|(_, connection)| connection.calls.len()).sum()
     }
 
-    pub(crate) fn call<R: Request>(&mut self, node: i32, version: i16, request: &R) -> R::Response {
+    pub(crate) fn call<R: ApiRequest>(&mut self, node: i32, version: i16, request: &R) -> R::Response {
         self.receive(self.send(node, version, request))
     }
 

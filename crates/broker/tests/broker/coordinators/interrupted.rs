@@ -1,7 +1,7 @@
 //! A group coordinator crashes between the steps of an operation on a share group.
 
 use ottla_broker::coordinator::group::OFFSETS_TOPIC;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::{ErrorCode, messages as m};
 
 use super::cluster::{Cluster, code};
@@ -59,7 +59,7 @@ fn assert_consumable(cluster: &mut Cluster, coordinator: i32, case: &str) {
     assert_eq!(code(response.results[0].partitions[0].error_code), ErrorCode::None, "{case}");
 }
 
-fn crash_after_each_step<R: Request>(request: &R) {
+fn crash_after_each_step<R: ApiRequest>(request: &R) {
     for (joins, steps) in
         [false, true].into_iter().flat_map(|joins| (1..=3).map(move |n| (joins, n)))
     {

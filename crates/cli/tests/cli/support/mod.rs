@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_server::{Node, Options};
 pub(crate) use ottla_testkit::scratch;
@@ -181,12 +181,12 @@ pub(crate) fn fails(line: &str) -> (i32, String) {
 }
 
 /// Asks the node without the binary.
-pub(crate) fn call<R: Request>(version: i16, request: &R) -> R::Response {
+pub(crate) fn call<R: ApiRequest>(version: i16, request: &R) -> R::Response {
     call_at(&node().address, version, request)
 }
 
 /// Like [`call`], for the node at `address`.
-pub(crate) fn call_at<R: Request>(address: &str, version: i16, request: &R) -> R::Response {
+pub(crate) fn call_at<R: ApiRequest>(address: &str, version: i16, request: &R) -> R::Response {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(&encode_request(version, 1, None, request).unwrap().bytes).unwrap();
     let mut size = [0; 4];

@@ -55,7 +55,7 @@ impl GroupShard {
         let fresh = ShareGroup::default();
         let group_not_found = || {
             let message = format!("Group {group_id} not found, or it is not a share group.");
-            Rejection(ErrorCode::GroupIdNotFound, message)
+            Rejection::new(ErrorCode::GroupIdNotFound, message)
         };
         let group = match self.shares.get(group_id) {
             Some(group) => group,

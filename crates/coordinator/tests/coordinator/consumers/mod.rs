@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use ottla_coordinator::{Command, GroupConfig, GroupShard, Machine, Response, TopicFilter};
 use ottla_metadata::Image;
-use ottla_protocol::log_record::{ConsumerOffsetsValue, key_type};
+use ottla_protocol::log_record::{GroupRecordValue, key_type};
 use ottla_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -28,7 +28,7 @@ use ottla_protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest,
     PartitionRecord, SyncGroupRequest, TopicRecord,
 };
-use ottla_protocol::{ByteString, ErrorCode, MetadataRecord, Uuid, codec};
+use ottla_protocol::{ByteString, ErrorCode, MetadataMessage, Uuid, codec};
 
 use crate::node::{Entry, GroupNode};
 
@@ -44,10 +44,10 @@ pub(crate) fn image(topics: &[(u128, i32)]) -> Image {
     for (id, partitions) in topics {
         let topic_id = Uuid::from_u128(*id);
         let record = TopicRecord { name: format!("t{id}").into(), topic_id, ..Default::default() };
-        image.apply(&MetadataRecord::Topic(record)).unwrap();
+        image.replay(&MetadataMessage::Topic(record)).unwrap();
         for partition_id in 0..*partitions {
             let record = PartitionRecord { partition_id, topic_id, ..Default::default() };
-            image.apply(&MetadataRecord::Partition(record)).unwrap();
+            image.replay(&MetadataMessage::Partition(record)).unwrap();
         }
     }
     image
@@ -556,17 +556,17 @@ fn the_metadata_hash_equals_kafkas() {
     let topic_id = Uuid::from_u128(0x2270_c23f_248d_4ecb_b823_2c9f_5843_33b6);
     let mut image = Image::default();
     let record = TopicRecord { name: "ta".into(), topic_id, ..Default::default() };
-    image.apply(&MetadataRecord::Topic(record)).unwrap();
+    image.replay(&MetadataMessage::Topic(record)).unwrap();
     for partition_id in 0..4 {
         let record = PartitionRecord { partition_id, topic_id, ..Default::default() };
-        image.apply(&MetadataRecord::Partition(record)).unwrap();
+        image.replay(&MetadataMessage::Partition(record)).unwrap();
     }
     let mut group = Group::new(&[], 0);
     group.node.delete_topics(image);
     group.heartbeat(join("a", "ta"));
     let Entry::Record(_, record) = group.node.log[1].clone() else { panic!() };
-    let value = ConsumerOffsetsValue::decode(key_type(&record.key).unwrap(), record.value.unwrap());
-    let Ok((ConsumerOffsetsValue::ConsumerGroupMetadata(value), _)) = value else { panic!() };
+    let value = GroupRecordValue::decode(key_type(&record.key).unwrap(), record.value.unwrap());
+    let Ok((GroupRecordValue::ConsumerGroupMetadata(value), _)) = value else { panic!() };
     assert_eq!(value.metadata_hash, -9_036_989_285_835_150_164);
 }
 

@@ -11,7 +11,7 @@ use ottla_coordinator::{
     TxnResponse,
 };
 use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use ottla_protocol::log_record::{TransactionStateKey, TransactionStateValue, encode_value};
+use ottla_protocol::log_record::{TransactionRecordKey, TransactionRecordValue, encode_value};
 use ottla_protocol::messages::{EndTxnRequest, InitProducerIdRequest, ListTransactionsRequest};
 use ottla_protocol::{ByteString, ErrorCode};
 
@@ -174,8 +174,8 @@ impl Script {
         let Some(Entry::Record(_, record)) = self.node.log.last().cloned() else {
             panic!("no log")
         };
-        let (TransactionStateValue::TransactionLog(mut value), version) =
-            TransactionStateValue::decode(0, record.value.unwrap()).unwrap();
+        let (TransactionRecordValue::TransactionLog(mut value), version) =
+            TransactionRecordValue::decode(0, record.value.unwrap()).unwrap();
         value.producer_epoch = epoch;
         let value = Some(encode_value(&value, version).unwrap());
         self.node.log.push(Entry::Record(ProducerId::NONE, LogRecord { key: record.key, value }));
@@ -357,8 +357,8 @@ impl Script {
                 self.out.push(format!("{} {value}", hex(&record.key)));
                 continue;
             }
-            let TransactionStateKey::TransactionLog(key) =
-                TransactionStateKey::decode(record.key.clone()).unwrap();
+            let TransactionRecordKey::TransactionLog(key) =
+                TransactionRecordKey::decode(record.key.clone()).unwrap();
             let value = record.value.clone().map_or("forgotten".to_owned(), shown);
             self.out.push(format!("log: {} {value}", key.transactional_id));
         }
@@ -367,8 +367,8 @@ impl Script {
 }
 
 fn shown(value: bytes::Bytes) -> String {
-    let (TransactionStateValue::TransactionLog(v), version) =
-        TransactionStateValue::decode(0, value).unwrap();
+    let (TransactionRecordValue::TransactionLog(v), version) =
+        TransactionRecordValue::decode(0, value).unwrap();
     let states =
         ["Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort"];
     let mut text = format!(

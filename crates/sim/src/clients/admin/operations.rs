@@ -2,7 +2,7 @@
 //! fail. It only exercises those code paths; the other clients check that their guarantees still hold.
 
 use bytes::Bytes;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages as m;
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
@@ -26,7 +26,7 @@ pub(crate) struct OperationsAdmin {
 }
 
 impl OperationsAdmin {
-    fn send<R: Request>(&mut self, cx: &mut Context<'_>, request: &R) {
+    fn send<R: ApiRequest>(&mut self, cx: &mut Context<'_>, request: &R) {
         self.connections.send(cx, *R::VERSIONS.start(), request);
         self.is_waiting = true;
     }

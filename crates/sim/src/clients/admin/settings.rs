@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::Request;
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages as m;
 use ottla_protocol::messages::create_acls_request::AclCreation;
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -47,7 +47,7 @@ impl SettingsAdmin {
         Self { topology, connections: Connections::default(), in_flight: None }
     }
 
-    fn send<R: Request + 'static>(
+    fn send<R: ApiRequest + 'static>(
         &mut self,
         cx: &mut Context<'_>,
         request: &R,
