@@ -14,6 +14,7 @@ from pathlib import Path
 
 from benchmarks.suite import BenchmarkError, brokers, probe, setup
 from benchmarks.suite.probe import Reader, array, compact, compact_string, int32, string
+from harness.wire import request_header
 
 PRODUCE, JOIN_GROUP, LEAVE_GROUP, LIST_GROUPS, INIT_PRODUCER_ID, CONSUMER_GROUP_HEARTBEAT = 0, 11, 13, 16, 22, 68
 NULL = NO_TAGS = b"\0"
@@ -54,7 +55,7 @@ class Client:
 
     def call(self, api_key: int, version: int, body: bytes, error_at: int) -> Reader:
         """Returns the response after its error code, which is at the position `error_at`. Retries while the coordinator is not ready."""
-        frame = struct.pack(">hhi", api_key, version, 0) + string(self.name) + body
+        frame = request_header(api_key, version, self.name.encode()) + body
         for _ in range(600):
             self.connection.sendall(int32(len(frame)) + frame)
             size = Reader(self.connection.recv(4, socket.MSG_WAITALL)).integer()

@@ -17,6 +17,7 @@ from pathlib import Path
 from benchmarks.suite import BenchmarkError, machine
 
 from harness.cluster import Cluster
+from harness.wire import request_header
 
 TOPIC = "orders"
 OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR = 8, 9, 10
@@ -29,7 +30,7 @@ def string(text: str) -> bytes:
 
 def request(address: str, api: int, version: int, body: bytes) -> bytes:
     host, port = address.rsplit(":", 1)
-    frame = struct.pack(">hhi", api, version, 0) + string("coordinator-load") + body
+    frame = request_header(api, version, b"coordinator-load") + body
     with socket.create_connection((host, int(port)), timeout=60) as connection, connection.makefile("rb") as responses:
         connection.sendall(struct.pack(">i", len(frame)) + frame)
         return responses.read(struct.unpack(">i", responses.read(4))[0])

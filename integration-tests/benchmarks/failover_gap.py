@@ -27,7 +27,7 @@ from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 from harness import install
 from harness.cluster import START_SECONDS, Cluster, Node
 from harness.network import Network
-from harness.report import until
+from harness.waiting import until
 
 TOPIC = "failover-gap"
 FAULTS = ("leader", "quorum", "restart", "all", "freeze", "freeze-quorum")

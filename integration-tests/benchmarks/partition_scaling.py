@@ -14,7 +14,7 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
 from harness.cluster import START_SECONDS, Cluster
-from harness.report import until
+from harness.waiting import until
 
 # Partitions per topic, and topics per request.
 PARTITIONS, TOPICS = 100, 10

@@ -13,7 +13,6 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import install
 from harness.broker import KINDS, Broker
-from harness.report import expect
 from harness.tools import run_in_jvm
 
 TOPIC = "share-group"
@@ -26,19 +25,19 @@ def fill(broker: Broker, count: int) -> None:
     producer = Producer({"bootstrap.servers": broker.address, "linger.ms": 20, "queue.buffering.max.messages": count})
     for number in range(count):
         producer.produce(TOPIC, b"x" * 100, partition=number % PARTITIONS)
-    expect(producer.flush(60), 0, "unsent")
+    assert producer.flush(60) == 0, "unsent"
 
 
 def consume(broker: Broker, group: str, count: int) -> tuple[float, float]:
     """Returns records per second, and the broker's CPU seconds per million records."""
     status, _, err = run_in_jvm("kafka-configs", "--bootstrap-server", broker.address, "--alter", "--entity-type", "groups",
                                 "--entity-name", group, "--add-config", "share.auto.offset.reset=earliest")
-    expect(status, 0, err)
+    assert status == 0, err
     before = broker.cpu_seconds()
     command = [*install.JAVA, "-cp", f"{install.jars('clients')}:{install.CACHE / 'java'}", "ShareSpeed"]
     done = subprocess.run([*command, broker.address, group, TOPIC, str(count)], stdin=subprocess.DEVNULL,
                           capture_output=True, text=True, timeout=300)
-    expect(done.returncode, 0, done.stderr[-500:])
+    assert done.returncode == 0, done.stderr[-500:]
     return count / float(done.stdout), 1e6 / count * (broker.cpu_seconds() - before)
 
 

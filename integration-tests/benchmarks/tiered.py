@@ -34,7 +34,7 @@ from benchmarks.suite import BenchmarkError, kbench, probe, setup
 from harness import install
 from harness.broker import Broker, BrokerError
 from harness.object_store import Directory, Minio, signed
-from harness.report import Skip
+from unittest import SkipTest
 
 TOPIC = "tiered"
 RECORD_BYTES = 100_000
@@ -304,5 +304,5 @@ def main() -> None:
 if __name__ == "__main__":
     try:
         main()
-    except (BenchmarkError, BrokerError, install.InstallError, Skip) as error:
+    except (BenchmarkError, BrokerError, install.InstallError, SkipTest) as error:
         sys.exit(f"error: {error}")

@@ -2,7 +2,8 @@
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from harness.report import fresh, until
+from harness.names import fresh
+from harness.waiting import until
 
 
 def create_topic(broker, name, partitions=1, config=None):

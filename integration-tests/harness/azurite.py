@@ -18,7 +18,7 @@ from xml.etree import ElementTree
 from harness import install
 from harness.broker import free_ports
 from harness.object_store import BUCKET, PREFIX, SECRET_KEY, Store
-from harness.report import until
+from harness.waiting import until
 
 ACCOUNT, ACCOUNT_KEY = "testaccount", base64.b64encode(SECRET_KEY.encode()).decode()
 

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from harness import install
 from harness.ports import PORTS, reserve
+from harness.wire import request_frame
 
 KINDS = ("ottla", "kafka")
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
@@ -182,8 +183,7 @@ def free_ports(count):
 
 def request(connection, api_key, version, body=b"", correlation_id=1):
     """Sends one request with header version 1 and returns the answer's bytes after its correlation id."""
-    frame = struct.pack(">hhih", api_key, version, correlation_id, 2) + b"it" + body
-    connection.sendall(struct.pack(">i", len(frame)) + frame)
+    connection.sendall(request_frame(api_key, version, body, correlation_id=correlation_id))
     return read_exactly(connection, struct.unpack(">i", read_exactly(connection, 4))[0])[4:]
 
 

@@ -11,7 +11,7 @@ import uuid
 from pathlib import Path
 
 from harness.broker import Broker, BrokerError, free_ports
-from harness.report import until
+from harness.waiting import until
 
 # The id of the first controller that is no broker; those of brokers begin with 1.
 CONTROLLER = 100

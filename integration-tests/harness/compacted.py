@@ -11,7 +11,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import clients
 from harness.admin import led
-from harness.report import expect, until
+from harness.waiting import until
 
 BROKER_SETTINGS = {"log.cleaner.backoff.ms": "200"}
 CONFIG = {"cleanup.policy": "compact", "segment.ms": "200", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "0"}
@@ -50,7 +50,7 @@ class CompactedTopics:
                 for key in keys:
                     written[key] = None if key in written else f"{key} of round {number} " * 40
                     producer.produce(topic, written[key], key)
-                expect(producer.flush(SECONDS), 0, "unacknowledged records")
+                assert producer.flush(SECONDS) == 0, "unacknowledged records"
             is_aborted = transactions and number % 3 == 1
             if transactions:
                 (producer.abort_transaction if is_aborted else producer.commit_transaction)(SECONDS)
@@ -69,7 +69,7 @@ class CompactedTopics:
             for record in clients.read(client, self.cluster.address, self.latest, SECONDS):
                 found[record["topic"]][text(record["key"])] = text(record["value"])
         for topic, latest in self.latest.items():
-            expect(live(found[topic]), live(latest), f"{topic} as read by {client}")
+            assert live(found[topic]) == live(latest), f"{topic} as read by {client}"
 
 
 def text(digits):

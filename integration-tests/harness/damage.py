@@ -10,8 +10,8 @@ from tempfile import TemporaryDirectory
 from harness import node_health, tiering
 from harness.cluster import Cluster, Node
 from harness.object_store import Directory
-from harness.report import expect, until
 from harness.tiered_topic import EARLIEST, Topic
+from harness.waiting import until
 
 CHANGES = ("emptied", "deleted", "older")
 # Two records fill a segment.
@@ -83,7 +83,7 @@ class Site:
         assert before, "the store has no objects"
         yield
         time.sleep(QUIET_SECONDS)
-        expect(sorted(before - keys()), [], "deleted objects")
+        assert sorted(before - keys()) == [], "deleted objects"
 
     def expect_issue(self, cause: str) -> None:
         until(f"a {cause} issue", lambda: node_health.issues(self.first, cause))
@@ -111,7 +111,7 @@ def grow(topic: Topic) -> None:
 def expect_intact(topic: Topic) -> None:
     """Tiering continues, and every record is readable."""
     grow(topic)
-    expect(topic.offset(EARLIEST), 0, f"the log start offset of {topic.name}")
+    assert topic.offset(EARLIEST) == 0, f"the log start offset of {topic.name}"
     topic.verify(seconds=30)
 
 

@@ -6,8 +6,9 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from harness.admin import create_topic
-from harness.report import expect, fresh, until
+from harness.names import fresh
 from harness.transactions import producer
+from harness.waiting import until
 
 PARTITIONS = 50
 TOPIC = "__consumer_offsets"
@@ -97,10 +98,10 @@ class Groups:
         for group, want in self.wanted.items():
             asked = [TopicPartition(self.topic, number) for number in range(PARTITIONS)]
             found = {at.partition: (at.offset, at.metadata or None) for at in committed(broker, group, asked)}
-            expect({number: at for number, at in found.items() if at[0] >= 0}, want, f"{group}: offsets")
+            assert {number: at for number, at in found.items() if at[0] >= 0} == want, f"{group}: offsets"
         admin = AdminClient({"bootstrap.servers": broker})
         listed = {one.group_id for one in admin.list_consumer_groups().result(30).valid}
-        expect(set(self.wanted) & listed, {group for group, want in self.wanted.items() if want}, "groups in the list")
+        assert set(self.wanted) & listed == {group for group, want in self.wanted.items() if want}, "groups in the list"
 
 
 def consumer(broker, group):

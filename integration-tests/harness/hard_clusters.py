@@ -10,7 +10,7 @@ from confluent_kafka import Producer
 from harness.broker import free_ports
 from harness.cluster import Cluster, Node
 from harness.command_lines import ottla, split
-from harness.report import expect, until
+from harness.waiting import until
 
 SECONDS = 90
 # The ACLs of the user after whom a state is named.
@@ -89,7 +89,7 @@ class HardCluster:
     def run(self, line: str, node: Node | None = None) -> str:
         """Runs a line with Ottla's tools as a super user, and expects it to succeed."""
         code, out, errors = ottla(*split(line, f"--bootstrap-server {(node or self.live[0]).address}", self.variables))
-        expect(code, 0, f"{line}: {out} {errors}: exit code")
+        assert code == 0, f"{line}: {out} {errors}: exit code"
         return out
 
     def anonymous(self, text: str) -> str:
@@ -122,7 +122,7 @@ class HardCluster:
                 plain.produce(topic, f"{topic}-{partition}-{number}", partition=partition)
         for _ in range(50 if self.state == "reassigning" else 0):
             plain.produce("bulk", "x" * 20_000)
-        expect((transactional.flush(SECONDS), plain.flush(SECONDS)), (0, 0), "unsent records:")
+        assert (transactional.flush(SECONDS), plain.flush(SECONDS)) == (0, 0), "unsent records"
         for group, topics in GROUPS.items():
             self.run(f"consumer-groups @ --group {group} --reset-offsets --to-offset 1 --execute --topic {' --topic '.join(topics)}")
         for group in ("queue", "task"):
@@ -172,6 +172,6 @@ def running(state: str, is_impatient: bool) -> Iterator[HardCluster]:
         hard.degrade()
         yield hard
         if state.startswith("frozen"):
-            expect(hard.cluster.fencings(hard.cluster.brokers[2]), [], "fencings of the frozen broker:")
+            assert hard.cluster.fencings(hard.cluster.brokers[2]) == [], "fencings of the frozen broker"
     finally:
         hard.cluster.remove()

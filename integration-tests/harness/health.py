@@ -8,7 +8,6 @@ from confluent_kafka.admin import AdminClient, PartitionMetadata
 
 from harness.cluster import Cluster
 from harness.replicas import differences
-from harness.report import expect
 
 # Longer than the sessions and transactions of the client programs.
 EXPIRY_SECONDS = 10
@@ -56,7 +55,7 @@ def stop_and_compare(cluster: Cluster, ignored_topics: Collection[str] = ()) -> 
     # All at once: a broker that outlived another could append what the other never fetches.
     for node in cluster.nodes:
         node.kill()
-    expect(list(differences(cluster, replicas)), [], "differences")
+    assert list(differences(cluster, replicas)) == [], "differences"
 
 
 def _partitions_where(cluster: Cluster, is_wrong: Callable[[PartitionMetadata], bool]) -> list[str]:

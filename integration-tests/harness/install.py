@@ -16,6 +16,7 @@ from pathlib import Path
 
 HOME = Path(__file__).resolve().parent.parent
 CLIENTS = HOME / "clients"
+LOGS = HOME.parent / ".build" / "integration-logs"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ottla-integration"
 
 # Debian packages whose programs run from any directory. They are unpacked into the cache, which needs no root and starts no service.
@@ -54,113 +55,21 @@ PROGRAMS = {
     "qemu-aarch64": ["qemu-user"],
 }
 
-# Java knows nothing of $TMPDIR, and leaves native libraries behind when it is killed. This goes with the suite.
+# Java knows nothing of $TMPDIR, and leaves native libraries behind when it is killed. This directory is removed at exit.
 JAVA_FILES = tempfile.TemporaryDirectory(prefix="java-")
 JAVA = ["java", "-XX:-UsePerfData", f"-Djava.io.tmpdir={JAVA_FILES.name}"]
-
-# The parts each suite needs; see `PARTS` at the end of the file.
-NEEDS = {
-    "kcat": ["venv", "kcat"],
-    "tools": ["tools"],
-    "command": ["venv", "tools"],
-    "command-lines": ["venv", "tools"],
-    "hard-lines": ["venv", "tools"],
-    "hard-lines-sample": ["venv", "tools"],
-    "command-more": ["tools"],
-    "secure-tools": ["venv", "kcat", "tools"],
-    "image": ["venv"],
-    "image-cluster": ["venv"],
-    "helm": ["venv", "kubernetes"],
-    "helm-replay": ["venv", "kubernetes", "minio"],
-    "testcontainers": ["testcontainers"],
-    "compose": ["venv", "compose"],
-    "compose-build": ["venv", "compose", "rust-image"],
-    "packages": [],
-    "release": ["venv", "qemu"],
-    "wheel": ["venv"],
-    "install": ["venv"],
-    "java": ["java"],
-    "confluent": ["venv"],
-    "aiokafka": ["venv"],
-    "kafka-python": ["venv"],
-    "go": ["go"],
-    "node": ["node"],
-    "quickstart": ["venv", "java", "go", "node"],
-    "examples": ["venv"],
-    "testing-examples": ["java", "go", "node"],
-    "readme": ["venv", "kcat"],
-    "manual": ["venv"],
-    "manual-recovery": [],
-    "first-use": ["venv", "java", "node"],
-    "reads": ["venv", "java"],
-    "cross": ["venv", "kcat", "java", "go", "node"],
-    "restart": ["venv", "kcat", "java", "go", "node"],
-    "supervisor": ["venv"],
-    "scale": ["venv"],
-    "limits": ["venv"],
-    "audit": ["venv"],
-    "quotas": ["venv", "tools"],
-    "readiness": ["venv"],
-    "silence": [],
-    "syncs": ["strace"],
-    "health": ["venv", "prometheus"],
-    "certificates": [],
-    "tls": ["venv", "kcat", "java", "go", "node", "tools", "kafka"],
-    "kerberos": ["venv", "kcat", "java", "go", "kafka", "kdc"],
-    "telemetry": ["venv", "tools"],
-    "console": ["venv", "tools", "browser"],
-    "console-messages": ["venv", "tools", "browser"],
-    "console-admin": ["venv", "browser"],
-    "registry": ["venv", "browser"],
-    "registry-clients": ["schema-clients"],
-    "registry-matching": ["schema-clients"],
-    "registry-records": [],
-    "schema-collections": ["schema-clients"],
-    "registry-faults": [],
-    "registry-operations": [],
-    "registry-security": [],
-    "registry-takeover": [],
-    "groups": ["venv", "java", "go", "node"],
-    "transactions": ["venv", "java", "go"],
-    "streams": ["venv", "streams", "kafka"],
-    "connect": ["venv", "connect", "kafka"],
-    "hostile": ["venv"],
-    "differential": ["venv", "kafka"],
-    "interchange": ["venv", "kafka", "tools"],
-    "settings": ["venv", "kafka", "tools"],
-    "tiered": ["venv", "java", "minio"],
-    "tiered-damage": ["venv"],
-    "tiered-log-start": ["venv"],
-    "tiered-stores": ["venv", "minio", "azurite"],
-    "remote-restore": ["venv", "java", "minio"],
-    "degraded-tools": ["venv"],
-    "remote-safety": ["venv", "minio"],
-    "restore-sequences": ["venv"],
-    "tiered-soak": ["venv", "java", "minio"],
-    "tiered-kafka": ["venv", "java", "aiven", "minio"],
-    "cluster": ["venv", "kafka", "tools", "java", "go"],
-    "failover": ["venv", "java", "go", "node"],
-    "recovery": ["venv"],
-    "idempotence": ["venv", "java", "streams"],
-    "soak-cluster": ["venv", "java", "tools"],
-    "soak-overload": ["venv"],
-    "upgrade-test": ["venv", "java", "streams", "tools"],
-    "lint": ["venv", "pytest"],
-    "lint-javascript": ["javascript"],
-}
 
 
 class InstallError(Exception):
     """Something could not be installed; the message says what and what to do."""
 
 
-def install(suites):
-    """Installs what `suites` need and returns the seconds spent per part."""
+def install(parts):
+    """Installs these `PARTS`."""
     CACHE.mkdir(parents=True, exist_ok=True)
-    parts = sorted({part for suite in suites for part in NEEDS[suite]})
     with open(CACHE / ".lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        for part in parts:
+        for part in sorted(parts):
             PARTS[part]()
 
 
@@ -405,6 +314,14 @@ def install_go():
     stamped(target, *inputs, build=build)
 
 
+def install_schema_libraries():
+    """Adds Python's Avro, Protobuf and JSON Schema libraries to the virtual environment."""
+    install_venv()
+    requirements = CLIENTS / "schemas" / "requirements.txt"
+    pip = [venv_python().with_name("pip"), "install", "--disable-pip-version-check"]
+    stamped(CACHE / "venv" / "schema-libraries", requirements, build=lambda: run(*pip, "-r", requirements))
+
+
 def install_schema_clients():
     need("java", "javac", "mvn", "node", "npm", "go")
     source, target = CLIENTS / "schemas", CACHE / "schemas"
@@ -417,8 +334,6 @@ def install_schema_clients():
         for name in ("package.json", "package-lock.json", "client.mjs"):
             shutil.copy(source / name, target)
         run("npm", "ci", "--no-fund", "--no-audit", "--ignore-scripts", cwd=target)
-        run(sys.executable, "-m", "venv", target / "venv")
-        run(target / "venv" / "bin" / "pip", "install", "--disable-pip-version-check", "-r", source / "requirements.txt")
 
     stamped(target, *sorted(source.iterdir()), build=build)
 
@@ -444,7 +359,7 @@ def install_testcontainers():
 
 def install_javascript():
     need("node", "npm")
-    source = HOME.parent / "scripts" / "javascript"
+    source = HOME.parent / "scripts/lint/javascript"
     target = CACHE / "javascript"
 
     def build():
@@ -486,6 +401,7 @@ def examples():
 
 
 PARTS = {
+    "ottla": ottla,
     "venv": install_venv,
     "pytest": install_pytest,
     "kcat": lambda: need("kcat"),
@@ -506,6 +422,7 @@ PARTS = {
     "kubernetes": install_kubernetes,
     "go": install_go,
     "node": install_node,
+    "schema-libraries": install_schema_libraries,
     "schema-clients": install_schema_clients,
     "browser": install_browser,
     "prometheus": install_prometheus,

@@ -16,7 +16,6 @@ from harness import systemctl
 from harness.install import HOME
 
 DOCS = HOME.parent / "docs"
-INSIDE = "inside-the-namespace"
 SHIMS = {
     "ottla": 'exec "$OTTLA_BIN" "$@"',
     "sudo": '[ "$1" = -u ] && shift 2\nexec "$@"',
@@ -25,21 +24,6 @@ SHIMS = {
     "systemctl": f'[ "$1 $2" = "disable --now" ] && set -- stop\nexec {sys.executable} -B {systemctl.__file__} "$@"',
     "apt": "exec systemctl restart ottla",
 }
-
-
-def run_in_namespace(suite, main):
-    """Calls `main` in a new network namespace, by running the file `suite` again."""
-    if sys.argv[1:] == [INSIDE]:
-        assert os.readlink("/proc/self/ns/net") != os.readlink(f"/proc/{os.getppid()}/ns/net"), "not in a namespace of its own"
-        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-        subprocess.run(["ip", "address", "add", "10.0.0.1/24", "dev", "lo"], check=True)
-        main()
-    elif os.geteuid() != 0:
-        print(f"SKIP {Path(suite).stem}: a network namespace needs root")
-    else:
-        inside = subprocess.Popen(["unshare", "--net", sys.executable, suite, INSIDE])
-        signal.signal(signal.SIGTERM, lambda *_: inside.terminate())
-        sys.exit(inside.wait())
 
 
 def blocks(page, kinds="sh|console|properties"):

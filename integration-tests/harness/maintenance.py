@@ -15,7 +15,7 @@ from harness.admin import create_replicated
 from harness.cluster import Cluster, Node
 from harness.dead_letters import DeadLetters
 from harness.replicas import log_dirs, replica_dirs
-from harness.report import expect, until
+from harness.waiting import until
 from harness.workloads import tool
 
 BALANCE_SECONDS = 20
@@ -121,7 +121,7 @@ class Maintenance:
         node = self.rng.choice(self.cluster.brokers)
         node.stop(self.deadline)
         # A JVM exits with the signal's number.
-        expect(node.process and node.process.returncode, 143 if node.kind == "kafka" else 0, f"exit status of node {node.id}")
+        assert (node.process and node.process.returncode) == (143 if node.kind == "kafka" else 0), f"exit status of node {node.id}"
         node.start()
         health.wait_for(lambda: health.out_of_sync(self.cluster), self.deadline)
 

@@ -6,7 +6,8 @@ from confluent_kafka import TopicPartition
 
 from harness import clients
 from harness.groups import committed
-from harness.report import fresh, until
+from harness.names import fresh
+from harness.waiting import until
 
 
 class Member(clients.Background):

@@ -1,7 +1,6 @@
 """A network whose nodes can be cut off: each has a network namespace of its own, and a bridge joins them."""
 
 import atexit
-import ctypes
 import fcntl
 import json
 import os
@@ -13,8 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-# Of <sched.h>.
-CLONE_NEWNET = 0x40000000
+from harness import namespaces
+
 # From <linux/if_tun.h>.
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
 
@@ -31,14 +30,11 @@ class Network:
     """Takes this program into a new network namespace, which has the bridge and nothing else."""
 
     def __init__(self):
-        libc = ctypes.CDLL(None, use_errno=True)
-        if libc.unshare(CLONE_NEWNET) != 0:
-            raise OSError(ctypes.get_errno(), "a network namespace needs root")
+        namespaces.enter_network()
         self.names = {}
         self.router: subprocess.Popen[str] | None = None
         self.dropped: list[Route] = []
         atexit.register(self.remove)
-        run("ip", "link", "set", "lo", "up")
         run("ip", "link", "add", "bridge", "type", "bridge")
         run("ip", "address", "add", f"{address(254)}/24", "dev", "bridge")
         run("ip", "link", "set", "bridge", "up")

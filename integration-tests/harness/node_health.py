@@ -8,7 +8,7 @@ import urllib.error
 import urllib.request
 
 from harness.broker import Broker
-from harness.report import until
+from harness.waiting import until
 
 
 def page(node: Broker, path: str) -> str:

@@ -14,12 +14,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
+from unittest import SkipTest
 from urllib.parse import quote
 from xml.etree import ElementTree
 
 from harness import install
 from harness.broker import free_ports
-from harness.report import Skip, until
+from harness.waiting import until
 
 BUCKET, PREFIX, REGION = "tiered", "logs", "us-east-1"
 ACCESS_KEY, SECRET_KEY = "test-access-key", "test-secret-5f1c0a77"
@@ -43,7 +44,7 @@ class Minio(Store):
     def __init__(self, has_tls: bool = False) -> None:
         binary = install.minio()
         if binary is None:
-            raise Skip("MinIO not found: put micromamba or minio on PATH")
+            raise SkipTest("MinIO not found: put micromamba or minio on PATH")
         self.binary = binary
         self.directory = Path(tempfile.mkdtemp(prefix="integration-minio-"))
         self.port = free_ports(1)[0]

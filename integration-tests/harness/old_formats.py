@@ -11,7 +11,7 @@ from kafka.record.legacy_records import LegacyRecordBatchBuilder
 from harness import clients, compacted, install
 from harness.admin import create_topic
 from harness.broker import Broker
-from harness.report import expect, until
+from harness.waiting import until
 from harness.workloads import tool
 
 CODECS = range(3)  # None, gzip and snappy.
@@ -42,10 +42,10 @@ def read(client, broker, topic):
 
 def check_cli_and_console(broker, topic, written):
     keys = install.run(install.ottla(), "topic", "consume", topic, "-b", broker.address, "--format", "%k\\n")
-    expect(keys.split(), [key for _, key in written], "keys in the CLI")
+    assert keys.split() == [key for _, key in written], "keys in the CLI"
     browser = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     with browser.open(f"http://127.0.0.1:{broker.admin_port}/api/v1/topics/{topic}/messages?from=start", timeout=60) as response:
-        expect(sorted(record["offset"] for record in json.load(response)["records"]), list(range(len(written))), "offsets in the console")
+        assert sorted(record["offset"] for record in json.load(response)["records"]) == list(range(len(written))), "offsets in the console"
 
 
 def check(readers):
@@ -57,7 +57,7 @@ def check(readers):
         written = write_log(broker.data / f"{topic}-0")
         broker.start()
         for client in readers:
-            expect(read(client, broker, topic), written, f"records as read by {client}")
+            assert read(client, broker, topic) == written, f"records as read by {client}"
         if broker.kind == "ottla":
             check_cli_and_console(broker, topic, written)
         tool(broker.address, f"kafka-configs --alter --topic {topic} --add-config cleanup.policy=compact")

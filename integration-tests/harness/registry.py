@@ -7,7 +7,6 @@ from contextlib import closing
 
 from harness import install
 from harness.broker import Broker, free_ports
-from harness.report import expect
 
 
 class Client:
@@ -25,7 +24,7 @@ class Client:
 
     def ok(self, method, path, body=None):
         status, response = self.call(method, path, body)
-        expect(status, 200, f"{method} {path}: {response}")
+        assert status == 200, f"{method} {path}: {response}"
         return response
 
     def register(self, subject, schema, kind="AVRO", **fields):
@@ -59,7 +58,7 @@ class RegistryBroker(Broker):
 def cli(*words, code=0, stdin="", env=None):
     """Returns the output, with the errors if the command is expected to fail."""
     done = subprocess.run([install.ottla(), *map(str, words)], input=stdin, env=env or {}, capture_output=True, text=True, timeout=150)
-    expect(done.returncode, code, f"{words}: {done.stdout[-500:]}{done.stderr}")
+    assert done.returncode == code, f"{words}: {done.stdout[-500:]}{done.stderr}"
     return done.stdout + (done.stderr if code else "")
 
 

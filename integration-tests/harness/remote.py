@@ -14,7 +14,6 @@ from confluent_kafka import KafkaError
 
 from harness import clients
 from harness.broker import Broker
-from harness.report import expect
 from harness.tiered_topic import EARLIEST_LOCAL, SECONDS, Topic, number_of
 
 # The numbers of records, by partition and offset.
@@ -36,7 +35,7 @@ def run(node: Broker, *words: object, code: int = 0, error: str = "") -> Any:
 def restore(node: Broker, *words: object, state: str, code: int = 0, error: str = "") -> Any:
     """Returns the report of the only topic."""
     [report] = run(node, "restore", *words, code=code, error=error)["topics"]
-    expect(report["state"], state, f"the state after {words}")
+    assert report["state"] == state, f"the state after {words}"
     return report
 
 
@@ -66,10 +65,10 @@ def read(topic: Topic, start: int = 0) -> Records:
 
 def verify(topic: Topic, want: Records) -> None:
     """Both clients read exactly these records, at these offsets."""
-    expect(read(topic), want, "librdkafka's records")
+    assert read(topic) == want, "librdkafka's records"
     with patch.dict(os.environ, CLIENT_ISOLATION="read_committed"):
         lines = clients.read("java", topic.address, [topic.name])
-    expect([(line["partition"], line["offset"], int(bytes.fromhex(line["key"]))) for line in lines], want, "Java's records")
+    assert [(line["partition"], line["offset"], int(bytes.fromhex(line["key"]))) for line in lines] == want, "Java's records"
 
 
 def tear_a_transaction(topic: Topic) -> tuple[Records, list[int]]:

@@ -13,8 +13,8 @@ from confluent_kafka import Consumer, TopicPartition
 from harness import remote, tiering
 from harness.broker import Broker
 from harness.object_store import Directory, Minio
-from harness.report import expect, until
 from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, SECONDS, Topic
+from harness.waiting import until
 
 OWN = "--take-ownership"
 # Longer than the interval of the catalog, and than several task intervals.
@@ -41,7 +41,7 @@ def source(name: str, settings: Mapping[str, object] | None = None) -> Iterator[
         for _ in range(45):
             topic.expect_records(topic.send(producer, 1))
         topic.wait_until_tiered()
-        expect(topic.offset(EARLIEST_LOCAL), 40, "the local start")
+        assert topic.offset(EARLIEST_LOCAL) == 40, "the local start"
         commit(topic, "billing", [7])
         await_catalog(store, topic, "billing")
         yield node, store, topic

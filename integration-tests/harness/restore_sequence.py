@@ -20,8 +20,8 @@ from confluent_kafka import KafkaError, Message
 
 from harness import remote, tiering
 from harness.cluster import Cluster, Node
-from harness.report import expect, until
 from harness.tiered_topic import EARLIEST_LOCAL, LATEST, SECONDS, Topic
+from harness.waiting import until
 
 # The keys of records, by partition and offset.
 Log = dict[tuple[int, int], bytes]
@@ -241,8 +241,8 @@ class Sequence:
         """Returns the topic's records. Those after the last acknowledgement of `history` must be newer than it."""
         found = read(remote.moved(self.topic, cluster.nodes))
         history = dict(history)
-        expect(sorted(at for at, key in found.items() if history.get(at, key) != key), [], "offsets with other records:")
-        expect(sorted(required.keys() - found.keys()), [], "offsets without their record:")
+        assert sorted(at for at, key in found.items() if history.get(at, key) != key) == [], "offsets with other records"
+        assert sorted(required.keys() - found.keys()) == [], "offsets without their record"
         for partition in self.topic.partitions:
             keys = [key for at, key in sorted(found.items()) if at[0] == partition]
             assert keys == sorted(keys), f"partition {partition} continues with records of an earlier history"

@@ -3,6 +3,8 @@
 import socket
 import struct
 
+from harness.wire import request_header
+
 STREAMS_GROUP_HEARTBEAT = 88
 NULL, NO_TAGS = b"\0", b"\0"
 
@@ -30,7 +32,7 @@ class StreamsMember:
         """Returns the error code."""
         joins = self.epoch == 0
         request = b"".join([
-            struct.pack(">hhih", STREAMS_GROUP_HEARTBEAT, 0, 1, 3), b"app", NO_TAGS,
+            request_header(STREAMS_GROUP_HEARTBEAT, 0, b"app"), NO_TAGS,
             string(self.group), string("member-1"), struct.pack(">ii", self.epoch, 0), NULL, NULL,
             struct.pack(">i", 30000 if joins else -1),
             self.topology + array() * 3 + string("process-1") if joins else b"\xff" + NULL * 4,

@@ -20,7 +20,7 @@ from harness.broker import Broker, request
 from harness.health import wait_for
 from harness.object_store import Store
 from harness.pipes import retried
-from harness.report import expect, until
+from harness.waiting import until
 
 RECORD_BYTES = 100_000
 SEGMENT_BYTES = 1 << 20
@@ -70,7 +70,7 @@ class Topic:
         for index, number in enumerate(numbers):
             producer.produce(self.name, value(number), str(number), number % len(self.partitions),
                              timestamp=timestamps[index] if timestamps else 0, on_delivery=lambda error, _: errors.append(error))
-        expect(producer.flush(2 * SECONDS), 0, "unacknowledged records")
+        assert producer.flush(2 * SECONDS) == 0, "unacknowledged records"
         for error in filter(None, errors):
             raise KafkaException(error)
         return numbers
@@ -118,7 +118,7 @@ class Topic:
 
     def verify_with_java(self, seconds: float = SECONDS) -> None:
         lines = clients.finish("java", clients.start("java", "keys", self.address, self.name, 0, stderr=subprocess.PIPE), None, seconds)
-        expect({line["size"] for line in lines}, {RECORD_BYTES}, "sizes")
+        assert {line["size"] for line in lines} == {RECORD_BYTES}, "sizes"
         self.compare("Java", [[int(line["key"]) for line in lines if line["partition"] == one] for one in self.partitions], 0)
 
     def compare(self, client: str, found: list[list[int]], start: int) -> None:
@@ -192,7 +192,7 @@ class Topic:
         """Runs one of Ottla's `kafka-*` tools."""
         command = [os.environ["OTTLA_BIN"], name, "--bootstrap-server", self.address, *map(str, words)]
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=2 * SECONDS)
-        expect(done.returncode == 0, succeeds, f"{name} {words}: {done.stdout}{done.stderr}: success")
+        assert (done.returncode == 0) == succeeds, f"{name} {words}: {done.stdout}{done.stderr}: success"
         return done.stdout + done.stderr
 
     def alter(self, changes: str, succeeds: bool = True) -> str:

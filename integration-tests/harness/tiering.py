@@ -12,8 +12,8 @@ from harness import health, install
 from harness.broker import free_ports
 from harness.cluster import Cluster
 from harness.object_store import Minio
-from harness.report import expect, until
 from harness.tiered_topic import RECORD_BYTES, SECONDS, SEGMENT_BYTES, Topic, Transactions
+from harness.waiting import until
 
 LOGS = install.HOME.parent / ".build" / "integration-logs"
 # Copies and deletions follow within a fraction of a second.
@@ -88,7 +88,7 @@ def kill_under_load(name: str, megabytes: int, local_megabytes: int, laps: int) 
             topic.delete()
             health.wait_for(lambda: [f"the bucket keeps {key}" for key in store.objects()][:5], seconds)
             until("no incomplete multipart upload remains", lambda: store.incomplete_uploads() == 0, seconds)
-        expect([node.id for node in cluster.brokers if not node.running()], [], "nodes that ended")
+        assert [node.id for node in cluster.brokers if not node.running()] == [], "nodes that ended"
 
 
 def write_with_kills(cluster: Cluster, store: Minio, topic: Topic, records: int, laps: int) -> None:

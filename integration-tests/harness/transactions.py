@@ -5,7 +5,8 @@ import struct
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 from harness.admin import create_topic
-from harness.report import expect, fresh, until
+from harness.names import fresh
+from harness.waiting import until
 
 STATE_TOPIC = "__transaction_state"
 TIMEOUT_MS = 900_000  # No transaction times out by itself here.
@@ -40,7 +41,7 @@ class Transactions:
         """A record and a group's offset in a transaction that stays open."""
         one.begin_transaction()
         one.produce(self.topics[state], value)
-        expect(one.flush(30), 0, "unacknowledged")
+        assert one.flush(30) == 0, "unacknowledged"
         member = consumer(broker, self.groups[state])
         one.send_offsets_to_transaction(
             [TopicPartition(self.topics[state], 0, offset)], member.consumer_group_metadata(), 30)
@@ -51,11 +52,11 @@ class Transactions:
 
         `prepared`: whether the transaction that was decided and not complete has to be completed, too.
         """
-        expect(self.seen(broker, "done"), ["committed"], "done: committed records")
-        expect(self.offset(broker, "done"), 1, "done: the group's offset")
+        assert self.seen(broker, "done") == ["committed"], "done: committed records"
+        assert self.offset(broker, "done") == 1, "done: the group's offset"
         if prepared:
             until("the prepared transaction is complete", lambda: self.is_complete(broker), 60)
-        expect(self.seen(broker, "open"), [], "open: committed records")
+        assert self.seen(broker, "open") == [], "open: committed records"
         self.open.commit_transaction(60)
         until("the open transaction is seen", lambda: self.seen(broker, "open") == ["continued"], 60)
         until("its group's offset", lambda: self.offset(broker, "open") == 1, 60)
@@ -121,13 +122,13 @@ def decide(broker, transactional_id):
     one.close()
     writer = Producer({"bootstrap.servers": broker, "client.id": "__admin_client"})
     writer.produce(STATE_TOPIC, prepared(latest.value()), latest.key(), latest.partition())
-    expect(writer.flush(30), 0, "the decision")
+    assert writer.flush(30) == 0, "the decision"
 
 
 def prepared(value):
     """The record of an open transaction as the one of its decision to commit (TransactionLogValue)."""
     version, producer_id, epoch, timeout, status = struct.unpack_from(">hqhib", value)
-    expect((version, status), (1, 1), "version and state of the record")
+    assert (version, status) == (1, 1), "version and state of the record"
     # transaction.version 2: its client says so in the last tagged field, and the decision bumps the epoch.
     bumps = value.endswith(b"\x02\x02\x00\x02")
     return struct.pack(">hqhib", version, producer_id, epoch + bumps, timeout, PREPARE_COMMIT) + value[17:]

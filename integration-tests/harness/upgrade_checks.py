@@ -10,7 +10,7 @@ from harness.admin import create_replicated
 from harness.broker import free_ports
 from harness.cluster import Node
 from harness.compacted import CompactedTopics
-from harness.report import expect, until
+from harness.waiting import until
 from harness.workloads import SECONDS, tool
 
 
@@ -77,11 +77,11 @@ class Consoles:
             expected = {f"&partition={partition}": self.written[partition] for partition in partitions}
         for selection, count in expected.items():
             records = call(f"topics/console/messages?from=start&limit=1000{selection}")["records"]
-            expect(len(records), count, f"records in the console of node {node.id}")
+            assert len(records) == count, f"records in the console of node {node.id}"
 
     def verify(self) -> None:
         self.advance()
-        expect(self.failures, [], "failures")
+        assert self.failures == [], "failures"
 
 
 class CompactedReplicas:

@@ -9,7 +9,7 @@ from pathlib import Path
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from harness import install
-from harness.report import expect, until
+from harness.waiting import until
 
 PARTITIONS = 3
 WORDS = [f"word{number}" for number in range(40)]
@@ -55,7 +55,7 @@ def write(address, lines, expected):
         expected.update(words)
         producer.produce("lines", " ".join(words), str(number))
         producer.poll(0)
-    expect(producer.flush(60), 0, "lines not acknowledged")
+    assert producer.flush(60) == 0, "lines not acknowledged"
 
 
 class Reader:

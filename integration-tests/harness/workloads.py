@@ -14,7 +14,7 @@ from harness.admin import create_replicated
 from harness.broker import free_ports
 from harness.cluster import Cluster
 from harness.members import Watched
-from harness.report import expect, until
+from harness.waiting import until
 
 PARTITIONS = 3
 SECONDS = 120
@@ -35,7 +35,7 @@ def tool(address: str, line: str) -> str:
 
 def check_group_types(address: str) -> None:
     types = {row.split()[1].lower() for row in tool(address, "kafka-groups --list").splitlines()[1:] if row}
-    expect(types, {"classic", "consumer", "share", "streams"}, "group types")
+    assert types == {"classic", "consumer", "share", "streams"}, "group types"
 
 
 def add_scram_listeners(cluster: Cluster) -> str:
@@ -88,16 +88,16 @@ class Users:
         return errors
 
     def advance(self) -> None:
-        expect(self.write(self.alice), [None] * PARTITIONS, "errors of alice")
+        assert self.write(self.alice) == [None] * PARTITIONS, "errors of alice"
         self.written += PARTITIONS
         bob = Producer(self.login("bob", self.secure_address))
-        expect(self.write(bob), [KafkaError.TOPIC_AUTHORIZATION_FAILED] * PARTITIONS, "errors of bob")
+        assert self.write(bob) == [KafkaError.TOPIC_AUTHORIZATION_FAILED] * PARTITIONS, "errors of bob"
 
     def verify(self) -> None:
-        expect(self.describe(), self.before, "users and ACLs")
-        expect(len(read(self.address, "guarded")), self.written, "records of alice")
+        assert self.describe() == self.before, "users and ACLs"
+        assert len(read(self.address, "guarded")) == self.written, "records of alice"
         for address in self.secure_address.split(","):
-            expect(list(AdminClient(self.login("alice", address)).list_topics(timeout=30).topics), ["guarded"], "topics that alice sees")
+            assert list(AdminClient(self.login("alice", address)).list_topics(timeout=30).topics) == ["guarded"], "topics that alice sees"
             errors: list[KafkaError] = []
             wrong = Producer({**self.login("alice", address), "sasl.password": "wrong", "error_cb": errors.append})
             until("a wrong password is rejected",
@@ -122,13 +122,13 @@ class OpenTransaction:
         for partition in range(PARTITIONS):
             self.values.append(b"%04d" % len(self.values))
             self.producer.produce("open", self.values[-1], partition=partition)
-        expect(self.producer.flush(SECONDS), 0, "unacknowledged records")
-        expect(read(self.address, "open"), [], "visible records of the open transaction")
+        assert self.producer.flush(SECONDS) == 0, "unacknowledged records"
+        assert read(self.address, "open") == [], "visible records of the open transaction"
 
     def verify(self) -> None:
         self.producer.commit_transaction(SECONDS)
         until("the committed records are visible", lambda: read(self.address, "open") == self.values)
-        expect(groups.committed(self.address, "open", [TopicPartition("open", 0)])[0].offset, 7, "committed offset")
+        assert groups.committed(self.address, "open", [TopicPartition("open", 0)])[0].offset == 7, "committed offset"
 
 
 class ConsumerGroups:
@@ -150,8 +150,8 @@ class ConsumerGroups:
     def verify(self) -> None:
         found = account(self.address, self.loads)
         for group in self.groups:
-            expect(group.finish([len(offsets) for offsets in found]), [], "problems")
-            expect(group.got, found, f"offsets delivered to {group.group}")
+            assert group.finish([len(offsets) for offsets in found]) == [], "problems"
+            assert group.got == found, f"offsets delivered to {group.group}"
             for member in group.members.values():
                 member.close()
 
@@ -170,7 +170,7 @@ class ExactlyOnce:
         assert application.process.poll() is None, f"the application exited: {application.last_error()}"
 
     def verify(self) -> None:
-        expect(self.pipes.finish(), [], "problems")
+        assert self.pipes.finish() == [], "problems"
 
 
 class ShareGroup:
@@ -225,8 +225,8 @@ class StreamsGroup:
         self.reader.wait_for(self.expected.total())
         self.instance.stop()
         self.reader.drain()
-        expect(dict(self.reader.counts), {word: list(range(1, count + 1)) for word, count in self.expected.items()}, "counts")
-        expect(word_count.changelog(self.address), self.expected, "the store's changelog")
+        assert dict(self.reader.counts) == {word: list(range(1, count + 1)) for word, count in self.expected.items()}, "counts"
+        assert word_count.changelog(self.address) == self.expected, "the store's changelog"
 
 
 def read(address: str, topic: str) -> list[bytes]:
@@ -239,5 +239,5 @@ def account(address: str, loads: list[Load]) -> list[set[int]]:
         load.stop.set()
         load.finish()
     found = read_all(address, loads[0].topic, PARTITIONS)
-    expect(check(loads, found), [], "problems")
+    assert check(loads, found) == [], "problems"
     return [{offset for offset, *_ in records} for records in found.values()]

@@ -5,7 +5,8 @@
 
 from dataclasses import dataclass, field
 
-from images.keys import CERTIFICATE, KEY, PASSWORD, STORE
+from images import keys
+from images.keys import PASSWORD
 
 PLAIN = "PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT,CONTROLLER:PLAINTEXT"
 TWO = "PLAINTEXT://kafka:29092,PLAINTEXT_HOST://localhost:HOST_PORT"
@@ -87,8 +88,8 @@ SERVICES = [
         "KAFKA_SSL_KEYSTORE_FILENAME": "kafka.keystore.jks", "KAFKA_SSL_KEYSTORE_CREDENTIALS": "credentials",
         "KAFKA_SSL_KEY_CREDENTIALS": "credentials",
     }, shell("kafka-topics --bootstrap-server kafka:29092 --list"), ["/etc/confluent/docker/run"],
-        files={"/etc/kafka/secrets/kafka.keystore.jks": STORE, "/etc/kafka/secrets/credentials": PASSWORD.encode() + b"\n"},
-        client={"security.protocol": "SSL", "ssl.ca.pem": CERTIFICATE}),
+        files={"/etc/kafka/secrets/kafka.keystore.jks": keys.store, "/etc/kafka/secrets/credentials": PASSWORD.encode() + b"\n"},
+        client={"security.protocol": "SSL", "ssl.ca.pem": keys.certificate_text}),
     Service("confluent-login-file", {
         **CONFLUENT, "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": f"{PLAIN},SASL_PLAINTEXT:SASL_PLAINTEXT",
         "KAFKA_LISTENERS": "PLAINTEXT://kafka:29092,CONTROLLER://kafka:29093,SASL_PLAINTEXT://0.0.0.0:9092",
@@ -108,7 +109,7 @@ SERVICES = [
         "KAFKA_CLIENT_USERS": "bob,alice", "KAFKA_CLIENT_PASSWORDS": f"other,{PASSWORD}",
         "KAFKA_TLS_TYPE": "PEM", "KAFKA_TLS_CLIENT_AUTH": "none",
     }, shell("nc -z localhost 9092"), ["/opt/bitnami/scripts/kafka/entrypoint.sh", "/opt/bitnami/scripts/kafka/run.sh"],
-        files={f"{IN_BITNAMI}/kafka.keystore.key": KEY, f"{IN_BITNAMI}/kafka.keystore.pem": CERTIFICATE.encode(),
-               f"{IN_BITNAMI}/kafka.truststore.pem": CERTIFICATE.encode()},
-        client={"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512", **ALICE, "ssl.ca.pem": CERTIFICATE}),
+        files={f"{IN_BITNAMI}/kafka.keystore.key": keys.key, f"{IN_BITNAMI}/kafka.keystore.pem": keys.certificate,
+               f"{IN_BITNAMI}/kafka.truststore.pem": keys.certificate},
+        client={"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512", **ALICE, "ssl.ca.pem": keys.certificate_text}),
 ]

@@ -1,24 +1,26 @@
 """Docker's engine in a network namespace of its own, whose 127.0.0.1 has the ports that containers publish."""
 
-import atexit
 import os
 import shutil
 import subprocess
 import tempfile
 import time
+from contextlib import contextmanager
 from pathlib import Path
 
 from images.container import build
 
 
-def start():
-    """An engine with the images of this checkout, which ends with this program."""
-    folders = Path(tempfile.mkdtemp(prefix="integration-image-folders-"))
-    atexit.register(shutil.rmtree, folders, ignore_errors=True)
-    build(folders)
-    engine = Engine(folders)
-    atexit.register(engine.remove)
-    return engine
+@contextmanager
+def running_engine():
+    """An engine with the images of this checkout."""
+    with tempfile.TemporaryDirectory(prefix="integration-image-folders-", ignore_cleanup_errors=True) as folders:
+        build(Path(folders))
+        engine = Engine(Path(folders))
+        try:
+            yield engine
+        finally:
+            engine.remove()
 
 
 class Engine:

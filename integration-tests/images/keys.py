@@ -2,11 +2,13 @@
 
 import subprocess
 import tempfile
+from functools import cache
 from pathlib import Path
 
 PASSWORD = "a1b2c3d4"
 
 
+@cache
 def make():
     """The key store, the key and the certificate."""
     with tempfile.TemporaryDirectory(prefix="image-keys-") as folder:
@@ -19,5 +21,22 @@ def make():
         return [(Path(folder) / name).read_bytes() for name in ("store", "key", "certificate")]
 
 
-STORE, KEY, _CERTIFICATE = make()
-CERTIFICATE = _CERTIFICATE.decode()
+def store() -> bytes:
+    return make()[0]
+
+
+def key() -> bytes:
+    return make()[1]
+
+
+def certificate() -> bytes:
+    return make()[2]
+
+
+def certificate_text() -> str:
+    return certificate().decode()
+
+
+def resolved(table: dict[str, object] | None) -> dict[str, object]:
+    """Calls the functions above where a table of files or settings has them as values."""
+    return {name: value() if callable(value) else value for name, value in (table or {}).items()}

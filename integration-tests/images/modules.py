@@ -6,8 +6,9 @@ In files, HOST is the advertised address of the client's listener, NAME the cont
 
 from dataclasses import dataclass, field, replace
 
+from images import keys
 from images.container import ADDRESS
-from images.keys import CERTIFICATE, PASSWORD, STORE
+from images.keys import PASSWORD
 
 RUNNING = r"Transitioning from RECOVERY to RUNNING"
 STARTED = r"Kafka Server started"
@@ -164,9 +165,9 @@ def node_with_sasl():
                   f"\"SCRAM-SHA-512=[name=user,password={PASSWORD}]\"' >> /etc/confluent/docker/configure",
                   "/etc/confluent/docker/run ")
     return replace(module, name="node-with-sasl", port=port, text=text,
-                   files={"/etc/kafka/secrets/server.keystore.pfx": STORE},
+                   files={"/etc/kafka/secrets/server.keystore.pfx": keys.store},
                    client={"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "user",
-                           "sasl.password": PASSWORD, "ssl.ca.pem": CERTIFICATE})
+                           "sasl.password": PASSWORD, "ssl.ca.pem": keys.certificate_text})
 
 
 def python(name, with_kraft):

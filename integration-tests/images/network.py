@@ -7,7 +7,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from harness.report import until
+from harness.waiting import until
 from images.container import Container
 
 HOME = Path(__file__).resolve().parent.parent

@@ -5,7 +5,8 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from harness.report import expect, shorten, until
+from harness.text import shorten
+from harness.waiting import until
 from images.network import Member, Network
 
 # For a start with two cores for three nodes and their clients.
@@ -46,7 +47,7 @@ class Project(Network):
         code = member.process.wait(SECONDS)
         text = member.text()
         member.remove()
-        expect(code, 0, f"{one.name}: {text}: exit status")
+        assert code == 0, f"{one.name}: {text}: exit status"
         self.completed.add(one.name)
 
     def volume(self, name, is_of_kubernetes):
@@ -71,7 +72,7 @@ class Project(Network):
         is_in_time = member.stop(self.declared[name].stop_seconds)
         text = member.text()
         member.remove()
-        expect((is_in_time, "stopped in " in text), (True, True), f"{name} stops in time, and in order: {text[-1500:]}")
+        assert (is_in_time, "stopped in " in text) == (True, True), f"{name} stops in time, and in order: {text[-1500:]}"
 
     def passes(self, name, check):
         """Whether a check of a container passes: a command in it, or a page of it."""

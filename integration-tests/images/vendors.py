@@ -8,8 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from harness.report import expect, expect_in
-from images.compose import CERTIFICATE, KEY
+from images import keys
 from images.container import ALONE, Container
 from images.modules import STARTED
 from images.project import USER
@@ -53,7 +52,7 @@ def running(folders: Path, mounts: dict[str, Path] | None = None, until: str = S
     container = Container(folders, setup="\n".join([ALONE, *setup]), **options)
     try:
         if until != STARTED:
-            expect(container.process.wait(60) != 0, True, "a failed start")
+            assert container.process.wait(60) != 0, "a failed start"
         container.wait(until, lambda: until in container.text())
         yield container
     finally:
@@ -69,21 +68,21 @@ def volume() -> Iterator[Path]:
 
 def shell(container: Container, line: str, code: int = 0) -> str:
     found, out = container.run("/bin/sh", "-c", line, user=USER, env=container.env, timeout=90)
-    expect(found, code, f"{line}: {out[-500:]}: exit status")
+    assert found == code, f"{line}: {out[-500:]}: exit status"
     return str(out)
 
 
 def scripts_and_health_checks(folders: Path) -> None:
     with running(folders) as container:
         for line, code, text in LINES:
-            expect_in(text, shell(container, line, code))
-        expect(re.findall(".*(?:ottla: loaded|ignored).*", container.text()), [], "notes about the image's own files")
+            assert text in shell(container, line, code)
+        assert re.findall(".*(?:ottla: loaded|ignored).*", container.text()) == [], "notes about the image's own files"
 
 
 def console_link_at_any_log_level(folders: Path) -> None:
     for level in ("INFO", "WARN", "OFF"):
         with running(folders, env={"KAFKA_LOG4J_ROOT_LOGLEVEL": level, "KAFKA_OTTLA_ADMIN_LISTENER": "0.0.0.0:9644"}) as container:
-            expect(re.findall(r"http://(\S+)/#token=\w+", container.text()), [ADMIN], f"links at {level}")
+            assert re.findall(r"http://(\S+)/#token=\w+", container.text()) == [ADMIN], f"links at {level}"
 
 
 def log_dir_applies_unless_data_exists(folders: Path) -> None:
@@ -93,10 +92,10 @@ def log_dir_applies_unless_data_exists(folders: Path) -> None:
         with running(folders, mounts) as container:
             shell(container, f"kafka-topics {SERVER} --create --topic kept")
         with running(folders, mounts, env=env) as container:
-            expect_in("kept", shell(container, f"kafka-topics {SERVER} --list"))
-            expect_in("KAFKA_LOG_DIR=/data: ignored", container.text())
+            assert "kept" in shell(container, f"kafka-topics {SERVER} --list")
+            assert "KAFKA_LOG_DIR=/data: ignored" in container.text()
         with running(folders, {"/data": new}, env=env):
-            expect((new / "meta.properties").exists(), True, "data on the volume")
+            assert (new / "meta.properties").exists(), "data on the volume"
 
 
 def bitnami_volume_and_init_scripts(folders: Path) -> None:
@@ -106,16 +105,16 @@ def bitnami_volume_and_init_scripts(folders: Path) -> None:
     with volume() as data:
         mounts = {"/bitnami/kafka": data}
         with running(folders, mounts, user="1001:0", **options) as container:
-            expect_in("num.partitions=7", shell(container, "cat /etc/kafka/kafka.properties"))
+            assert "num.partitions=7" in shell(container, "cat /etc/kafka/kafka.properties")
         with running(folders, mounts, 'set `user: "1001"`', **options):
             pass
         with running(folders, mounts, user="1001:0", command=["/entrypoint.sh", "/run.sh"], **options) as container:
-            expect((data / "runs").read_text(), "ran\nran\n", "runs of the script")
-            expect_in("num.partitions=7", shell(container, "cat /etc/kafka/kafka.properties"))
+            assert (data / "runs").read_text() == "ran\nran\n", "runs of the script"
+            assert "num.partitions=7" in shell(container, "cat /etc/kafka/kafka.properties")
     with running(folders, until=f"{path} failed with exit code 3", files={path: b"exit 3"}):
         pass
     with running(folders, env={"KAFKA_LISTENERS": "PLAINTEXT://:9092"}, files={path: b"exit 3"}) as container:
-        expect_in("set KAFKA_INITSCRIPTS_DIR", container.text())
+        assert "set KAFKA_INITSCRIPTS_DIR" in container.text()
 
 
 def bitnami_client_files(folders: Path) -> None:
@@ -129,29 +128,29 @@ def bitnami_client_files(folders: Path) -> None:
     with running(folders, env=env, files=files | script) as container:
         shell(container, f"{topics}/producer.properties && {topics}/consumer.properties")
         text = shell(container, f"cat {config}/producer.properties")
-        expect(re.findall("SCRAM-SHA-512|acks=1", text), ["SCRAM-SHA-512", "acks=1"], "the mechanism and the init script's line")
-        expect(shell(container, f"/usr/libexec/client-files && cat {config}/producer.properties"), text, "after another start")
+        assert re.findall("SCRAM-SHA-512|acks=1", text) == ["SCRAM-SHA-512", "acks=1"], "the mechanism and the init script's line"
+        assert shell(container, f"/usr/libexec/client-files && cat {config}/producer.properties") == text, "after another start"
     env |= {"KAFKA_CFG_LISTENERS": "APPS://localhost:9092", "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "APPS:SASL_SSL",
             "KAFKA_CLIENT_LISTENER_NAME": "APPS", "KAFKA_CLIENT_SASL_MECHANISM": "PLAIN", "KAFKA_TLS_TYPE": "PEM"}
-    stores = {"keystore.key": KEY, "keystore.pem": CERTIFICATE.encode(), "truststore.pem": CERTIFICATE.encode()}
+    stores = {"keystore.key": keys.key(), "keystore.pem": keys.certificate(), "truststore.pem": keys.certificate()}
     files |= {f"/bitnami/kafka/config/certs/kafka.{name}": content for name, content in stores.items()}
     script = {"/docker-entrypoint-initdb.d/a.sh": f"echo group.id=own >{config}/consumer.properties".encode()}
     with running(folders, env=env, files=files | script) as container:
         shell(container, f"{topics}/producer.properties && grep -x sasl.mechanism=PLAIN {config}/producer.properties")
-        expect(shell(container, f"cat {config}/consumer.properties"), "group.id=own\n", "the user's own file")
-        expect("client.listener.name" in container.text(), False, "a warning about an unknown setting")
+        assert shell(container, f"cat {config}/consumer.properties") == "group.id=own\n", "the user's own file"
+        assert "client.listener.name" not in container.text(), "a warning about an unknown setting"
 
 
 def debezium_volume_and_variables(folders: Path) -> None:
     options = {"env": {"BROKER_ID": "2", "CREATE_TOPICS": "first:1:1"}, "command": ["/docker-entrypoint.sh", "start"]}
     with volume() as data:
         with running(folders, {"/kafka/data": data}, **options) as container:
-            expect_in("node.id=2", (data / "2" / "meta.properties").read_text())
-            expect_in("first", shell(container, f"kafka-topics {SERVER} --list"))
+            assert "node.id=2" in (data / "2" / "meta.properties").read_text()
+            assert "first" in shell(container, f"kafka-topics {SERVER} --list")
         # Neither a missing id nor a role hides the data.
         env = {"NODE_ROLE": "controller", "KAFKA_CONTROLLER_QUORUM_VOTERS": "2@localhost:9093"}
         with running(folders, {"/kafka/data": data}, env=env) as container:
-            expect_in("first", shell(container, f"kafka-topics {SERVER} --list"))
+            assert "first" in shell(container, f"kafka-topics {SERVER} --list")
 
 
 def example_configuration_starts(folders: Path) -> None:
@@ -159,7 +158,7 @@ def example_configuration_starts(folders: Path) -> None:
         line = f"kafka-storage.sh format {flag} -t $CLUSTER_ID -c {file} && kafka-server-start.sh {file}"
         with running(folders, command=["sh", "-c", line]) as container:
             shell(container, "ottla health")
-            expect_in("To apply KAFKA_* variables", container.text())
+            assert "To apply KAFKA_* variables" in container.text()
 
 
 def cluster_id_need_not_be_a_uuid(folders: Path) -> None:
@@ -167,14 +166,14 @@ def cluster_id_need_not_be_a_uuid(folders: Path) -> None:
         with volume() as data:
             for given in (first, second):
                 with running(folders, {"/var/lib/kafka/data": data}, env={"CLUSTER_ID": given}) as container:
-                    expect_in(first, shell(container, f"kafka-cluster cluster-id {SERVER}"))
-                    expect(f"cluster id {given}: ignored" in container.text(), given != first, "a note about the id")
+                    assert first in shell(container, f"kafka-cluster cluster-id {SERVER}")
+                    assert (f"cluster id {given}: ignored" in container.text()) == (given != first), "a note about the id"
 
 
 def zookeeper_brokers_on_one_network(folders: Path) -> None:
     with running(folders, env={"KAFKA_ZOOKEEPER_CONNECT": "localhost:2181"}) as container:
         second = "ottla container run KAFKA_PORT=9192 KAFKA_LOG_DIRS=/tmp/second KAFKA_OTTLA_ADMIN_LISTENER="
-        expect_in("KAFKA_CONTROLLER_QUORUM_VOTERS", shell(container, second, 1).splitlines()[-1])
+        assert "KAFKA_CONTROLLER_QUORUM_VOTERS" in shell(container, second, 1).splitlines()[-1]
 
 
 def acl_authorizer_enforces_acls(folders: Path) -> None:
@@ -182,8 +181,8 @@ def acl_authorizer_enforces_acls(folders: Path) -> None:
     with volume() as data:
         for allow, code, text in [("false", 1, "uthoriz"), ("true", 0, "Created")]:
             with running(folders, {"/var/lib/kafka/data": data}, env={**env, "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND": allow}) as container:
-                expect_in(text, shell(container, f"kafka-topics {SERVER} --create --topic a", code))
-                expect_in("using StandardAuthorizer", container.text())
+                assert text in shell(container, f"kafka-topics {SERVER} --create --topic a", code)
+                assert "using StandardAuthorizer" in container.text()
 
 
 def zookeeper_volume_is_rejected(folders: Path) -> None:
@@ -191,7 +190,7 @@ def zookeeper_volume_is_rejected(folders: Path) -> None:
         (data / "meta.properties").write_text("version=0\nbroker.id=1\ncluster.id=MkU3OEVBNTcwNTJENDM2Qk\n")
         (data / "meta.properties").chmod(0o666)
         with running(folders, {"/var/lib/kafka/data": data}, "migrate that cluster to KRaft") as container:
-            expect("restore" in container.text(), False, "advice for a corrupt file")
+            assert "restore" not in container.text(), "advice for a corrupt file"
 
 
 CASES = [

@@ -6,7 +6,6 @@ import re
 import subprocess
 from collections.abc import Iterator
 
-from harness.report import expect
 from pod_replay.api import Object, selects
 from pod_replay.kubelet import get
 from pod_replay.names import endpoints
@@ -35,7 +34,7 @@ def isr_never_fell_below_the_minimum(release: Release, is_recovered: bool = Fals
     changes = [(offset, data) for offset, kind, data in metadata_records(leader, is_recovered) if kind == "PARTITION_CHANGE_RECORD"]
     assert is_recovered or any(len(data.get("isr") or []) == MIN_ISR for _, data in changes), "the metadata log records no ISR shrink"
     below = [(offset, data) for offset, data in changes if data.get("isr") is not None and len(data["isr"]) < MIN_ISR]
-    expect(below, [], "partition changes below the minimum ISR:")
+    assert below == [], "partition changes below the minimum ISR"
 
 
 def quorum_problem(release: Release, voters: set[int]) -> str:
@@ -58,7 +57,7 @@ def wait_until_whole(release: Release, voters: set[int]) -> None:
     """Waits for a whole quorum and full ISRs."""
     release.cluster.until_resolved("a healthy cluster", lambda: quorum_problem(release, voters) or health_problem(release))
     ids = {cluster_id for node in release.nodes().values() for cluster_id in node.values("cluster.id")}
-    expect(ids, {release.info()["cluster_id"]}, "cluster ids on the volumes:")
+    assert ids == {release.info()["cluster_id"]}, "cluster ids on the volumes"
 
 
 def network_policies_allow_the_traffic(release: Release) -> None:
@@ -88,7 +87,7 @@ def budgets_cover_each_pod_once(release: Release) -> None:
     budgets = release.cluster.api.read("poddisruptionbudgets", release.namespace)
     for pod in release.pods():
         limits = [budget["spec"].get("maxUnavailable") for budget in budgets if selects(budget["spec"]["selector"], pod.pod)]
-        expect(limits, [1], f"maxUnavailable of the budgets of {pod.name}:")
+        assert limits == [1], f"maxUnavailable of the budgets of {pod.name}"
 
 
 def service_monitor_scrapes_each_pod_once(release: Release) -> None:
@@ -97,7 +96,7 @@ def service_monitor_scrapes_each_pod_once(release: Release) -> None:
     [page] = monitor["spec"]["endpoints"]
     targets = [(one["addresses"][0], one["ports"][page["port"]]) for service in api.read("services", release.namespace)
                if selects(monitor["spec"]["selector"], service) for one in endpoints(api, service) if page["port"] in one["ports"]]
-    expect(sorted(address for address, _ in targets), sorted(pod.pod["status"]["podIP"] for pod in release.pods()), "scrape targets:")
+    assert sorted(address for address, _ in targets) == sorted(pod.pod["status"]["podIP"] for pod in release.pods()), "scrape targets"
     for address, port in targets:
         status, body = get(address, port, page.get("path", "/metrics"), 60)
-        expect((status, "\nottla_" in body), (200, True), f"status and metrics of {address}:{port}:")
+        assert (status, "\nottla_" in body) == (200, True), f"status and metrics of {address}:{port}"

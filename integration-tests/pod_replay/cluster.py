@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from harness.report import until
+from harness.waiting import until
 from pod_replay import network
 from pod_replay.api import Api, Object, Tasks, path
 from pod_replay.control_plane import ControlPlane

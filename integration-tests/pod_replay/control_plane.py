@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from harness import install
-from harness.report import until
+from harness.waiting import until
 from pod_replay import network
 from pod_replay.api import PORT, Api, ApiError
 

@@ -4,7 +4,6 @@ import re
 from collections.abc import Callable
 
 from harness.install import HOME
-from harness.report import expect
 from pod_replay import checks
 from pod_replay.release import CHART
 from pod_replay.replay import Replay
@@ -40,4 +39,4 @@ class ManifestReplay(Replay):
         before = self.release.pods()
         # As the procedure says, name the running image: a packaged chart has another default tag.
         self.release.deploy("install", {"minReadySeconds": 1, "image.tag": "dev"}, "--take-ownership", "--force-conflicts")
-        expect([pod.name for pod in self.release.pods() if pod not in before], [], "pods that the takeover restarted:")
+        assert [pod.name for pod in self.release.pods() if pod not in before] == [], "pods that the takeover restarted"

@@ -11,7 +11,6 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, PartitionMetadata
 
 from harness import accounted
-from harness.report import expect
 from pod_replay import checks
 from pod_replay.cluster import SECONDS
 from pod_replay.release import Release
@@ -63,11 +62,11 @@ class Replay:
     def install(self) -> None:
         self.deploy()
         self.voters = {member["node"] for member in self.release.info()["quorum"]["members"] if member["role"] != "observer"}
-        expect(len(self.voters), 3, "voters:")
+        assert len(self.voters) == 3, "voters"
         # The replication factor and the minimum ISR are the chart's defaults.
         config = [f"--config={key}={value}" for key, value in self.topic_config.items()]
         self.release.ottla("kafka-topics", "--create", "--topic", TOPIC, "--partitions", PARTITIONS, *config)
-        expect([len(partition.replicas) for partition in self.partitions()], [3] * PARTITIONS, "replicas per partition:")
+        assert [len(partition.replicas) for partition in self.partitions()] == [3] * PARTITIONS, "replicas per partition"
         described = self.release.ottla("kafka-topics", "--describe", "--topic", TOPIC)
         assert f"min.insync.replicas={checks.MIN_ISR}" in described, described
 
@@ -75,7 +74,7 @@ class Replay:
         """The manual's step after the first start, which must restart no pod."""
         before = self.release.pods()
         self.release.deploy("upgrade", {"controllers.bootstrap": "false"})
-        expect([pod.name for pod in self.release.pods() if pod not in before], [], "pods that controllers.bootstrap=false restarted:")
+        assert [pod.name for pod in self.release.pods() if pod not in before] == [], "pods that controllers.bootstrap=false restarted"
 
     @contextmanager
     def load(self) -> Iterator[None]:
@@ -100,7 +99,7 @@ class Replay:
         sent = [load.sent for load in self.loads]
         self.cluster.until("acknowledgements for every producer",
                            lambda: all(count in load.acknowledged or load.failed for load, count in zip(self.loads, sent)))
-        expect([load.failed[0] for load in self.loads if load.failed], [], "failed sends:")
+        assert [load.failed[0] for load in self.loads if load.failed] == [], "failed sends"
         gaps = [f"{load.take_gap()[0]:.1f} s" for load in self.loads]
         print(f"longest wait of each producer for an acknowledgement: {', '.join(gaps)}", file=sys.stderr)
         checks.network_policies_allow_the_traffic(self.release)
@@ -123,7 +122,7 @@ class Replay:
         before = self.release.nodes()
         self.release.deploy("upgrade", {"config." + CHANGED_SETTING.replace(".", r"\."): CHANGED_VALUE})
         after = self.release.nodes()
-        expect([node.pod.name for number, node in after.items() if node.pod is before[number].pod], [], "pods that did not restart:")
+        assert [node.pod.name for number, node in after.items() if node.pod is before[number].pod] == [], "pods that did not restart"
         for broker in self.brokers():
             settings = self.release.ottla("kafka-configs", "--describe", "--all", "--broker", broker)
             assert f" {CHANGED_SETTING}={CHANGED_VALUE} " in settings, f"broker {broker} lacks the new value of {CHANGED_SETTING}"
@@ -131,7 +130,7 @@ class Replay:
             names = {before[number].pod.name for number in group}
             for pod, ready in self.cluster.kubelet.terminations:
                 if pod.namespace == self.release.namespace and pod.name in names:
-                    expect(names - {other.name for other in ready}, {pod.name}, f"pods that were not ready when {pod.name} stopped:")
+                    assert names - {other.name for other in ready} == {pod.name}, f"pods that were not ready when {pod.name} stopped"
         checks.isr_never_fell_below_the_minimum(self.release)
 
     def run_in_pod(self, *arguments: str) -> None:
@@ -146,7 +145,7 @@ class Replay:
         values, brokers, pods = self.release.values(), self.brokers(), self.release.pods()
         count = len(brokers) + (len(values["racks"]["zones"]) or 1)
         self.release.deploy("upgrade", {"brokers.replicas": values["brokers"]["replicas"] + 1})
-        expect([pod.name for pod in pods if pod not in self.release.pods()], [], "pods that the scale-up restarted:")
+        assert [pod.name for pod in pods if pod not in self.release.pods()] == [], "pods that the scale-up restarted"
         self.cluster.until(f"{count} brokers", lambda: len(self.brokers()) == count)
         self.run_in_pod("cluster", "balance", "--execute")
         self.cluster.until("in-sync replicas on every broker",
@@ -177,7 +176,7 @@ class Replay:
             pod.name == node.pod.name and pod is not node.pod and pod.is_ready
             for pod in self.cluster.kubelet.running(self.release.namespace)))
         members = self.release.info()["quorum"]["members"]
-        expect({one["node"] for one in members if one["role"] != "observer"}, self.voters, "the voters when the new pod is ready:")
+        assert {one["node"] for one in members if one["role"] != "observer"} == self.voters, "the voters when the new pod is ready"
         self.cluster.wait_for_rollout(self.release.namespace)
         self.cluster.until(f"node {number} in the ISRs", lambda: all(len(one.isrs) == len(one.replicas) for one in self.partitions()))
 
@@ -191,7 +190,7 @@ class Replay:
             if turn:
                 self.rotate_leaders()
             found = accounted.read_all(access.servers, TOPIC, PARTITIONS, access.security)
-            expect(accounted.check(self.loads, found), [], "problems with the records:")
+            assert accounted.check(self.loads, found) == [], "problems with the records"
         print(f"{sum(len(load.acknowledged) for load in self.loads)} acknowledged records are on every replica", file=sys.stderr)
 
     def rotate_leaders(self) -> None:

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 
 from harness import object_store
-from harness.report import expect
 from harness.tiered_topic import EARLIEST_LOCAL
 from pod_replay import checks, network, quorum_loss
 from pod_replay.api import Object
@@ -47,11 +46,11 @@ class DedicatedRacks(Replay):
     def check_value_set(self) -> None:
         zones = {number: self.cluster.zones[node.pod.pod["spec"]["nodeName"]] for number, node in self.release.nodes().items()}
         racks = {broker["broker"]: broker["rack"] for broker in self.release.info()["brokers"]}
-        expect(racks, {number: zone for number, zone in zones.items() if number not in self.voters}, "the brokers' racks:")
-        expect(sorted(racks.values()), sorted(ZONES * 2), "the brokers' zones:")
-        expect(sorted(zones[voter] for voter in self.voters), ZONES, "the controllers' zones:")
+        assert racks == {number: zone for number, zone in zones.items() if number not in self.voters}, "the brokers' racks"
+        assert sorted(racks.values()) == sorted(ZONES * 2), "the brokers' zones"
+        assert sorted(zones[voter] for voter in self.voters) == ZONES, "the controllers' zones"
         for partition in self.partitions():
-            expect(sorted(racks[broker] for broker in partition.replicas), ZONES, f"the racks of partition {partition.id}:")
+            assert sorted(racks[broker] for broker in partition.replicas) == ZONES, f"the racks of partition {partition.id}"
 
 
 class SecureExternal(Replay):
@@ -88,7 +87,7 @@ class SecureExternal(Replay):
     def check_value_set(self) -> None:
         internal, external = self.release.accesses
         advertised = {(broker["host"], broker["port"]) for broker in self.release.info(external)["brokers"]}
-        expect(advertised, {(f"{pod.name}.{EXTERNAL_DOMAIN}", EXTERNAL_PORT) for pod in self.release.pods()}, "external addresses:")
+        assert advertised == {(f"{pod.name}.{EXTERNAL_DOMAIN}", EXTERNAL_PORT) for pod in self.release.pods()}, "external addresses"
         tls_only = {"security.protocol": "SSL", "ssl.ca.location": internal.security["ssl.ca.location"]}
         for servers in (internal.servers, external.servers):
             self.expect_rejection(Access(servers), "requires TLS")

@@ -2,6 +2,7 @@
 """Runs in the sandbox, with ducktape's Python: `SOURCE` lists the tests, and `SOURCE LOGS` is the worker for one test."""
 
 import contextlib
+import importlib
 import json
 import logging
 import os
@@ -14,8 +15,8 @@ from pathlib import Path
 from ducktape.command_line.main import main as ducktape
 from ducktape.tests.loader import TestLoader
 from ducktape.tests.session import SessionContext
-from kafka_suites.model import CRASH, Outcome
 
+from kafka_suites.model import CRASH, Outcome
 from system_tests import key_stores, nodes
 from system_tests.installation import Installation
 from system_tests.sampling import SUITES, Case
@@ -73,7 +74,7 @@ def main(source: str, logs: str | None = None) -> None:
     tempfile.tempdir = os.getcwd()
     nodes.deploy(installation, os.environ["OTTLA_BIN"] if logs and os.environ["INTEGRATION_KIND"] == "ottla" else None)
     os.chdir(nodes.KAFKA_HOME)
-    sys.path.append(str(nodes.KAFKA_HOME / "tests"))
+    importlib.invalidate_caches()  # Kafka's tests are on PYTHONPATH, but were not there when Python started.
     import kafkatest
     # A fork adds a suffix, which the jars do not have. The next import reads the version.
     kafkatest.__version__ = installation.release

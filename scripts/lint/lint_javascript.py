@@ -13,7 +13,7 @@ PAGE = ROOT / "crates" / "console" / "src" / "page"
 
 
 def main():
-    install.install(["lint-javascript"])
+    install.install(["javascript"])
     tools = install.CACHE / "javascript"
     settings = ROOT / "scripts/lint/javascript"
     typed = subprocess.run([tools / "node_modules" / ".bin" / "tsc", "-p", settings])

@@ -25,7 +25,7 @@ def is_python(path):
 
 
 def main():
-    install.install(["lint"])
+    install.install(["venv", "pytest"])
     listed = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
     files = [ROOT / name for name in listed.decode().split("\0") if name]
     files = [path for path in files if path.is_file() and is_python(path)]
@@ -40,7 +40,9 @@ def main():
                 [*mypy, "--follow-imports=silent", "--allow-untyped-calls", "--implicit-reexport", *with_harness,
                  "integration-tests/pod_replay", "integration-tests/kafka_suites", "integration-tests/harness/ports.py",
                  "integration-tests/harness/maintenance.py", "integration-tests/harness/steady_load.py",
-                 "integration-tests/harness/dead_letters.py", "integration-tests/system_tests"]]
+                 "integration-tests/harness/dead_letters.py", "integration-tests/system_tests", "integration-tests/plugins",
+                 "integration-tests/programs/__main__.py", "integration-tests/programs/_checks.py", "integration-tests/run",
+                 *(f"integration-tests/harness/{name}.py" for name in ("client_scenarios", "names", "namespaces", "text", "wire"))]]
     env = {**os.environ, "MYPYPATH": os.pathsep.join([str(ROOT / "integration-tests"), str(ROOT / "crates" / "cli" / "python")])}
     return int(any(subprocess.run(command, cwd=ROOT, env=env).returncode for command in commands))
 

@@ -5,7 +5,7 @@ release:        ## archives, Debian packages, wheels, images and the chart, with
 	scripts/release/build
 
 test-release:   ## produce, a group and a transaction on each artifact in .build/release, arm64 under emulation; needs root
-	integration-tests/test-release
+	integration-tests/programs/test-release
 
 test-install:   ## installs the binary, the Rust crate and the wheel from packages and git URLs; PROFILE=optimized builds faster
 	integration-tests/run --only install

@@ -15,7 +15,6 @@ unit-slow:      ## the tests that `unit` reports as ignored, among them the shor
 	NEXTEST_PROFILE=slow scripts/test/unit --workspace -- --ignored
 
 system:         ## the integration suites that `conformance` leaves out
-	cd integration-tests && python3 -m unittest --quiet harness.test_ports
 	integration-tests/run --tier system
 
 integration:    ## the suites of `conformance` and `system`, on one node
@@ -85,14 +84,14 @@ connect:        ## Kafka Connect and MirrorMaker 2, killed and resumed
 
 hard-lines:     ## the kafka-* tools beside Kafka's, on degraded clusters and as restricted users
 	integration-tests/run --only hard-lines
-	@tail -n 1 .build/integration-logs/hard-lines.log
+	@grep -o '[0-9]* of [0-9]* pairs match' .build/integration-logs/cli-parity-degraded.log
 
 tiered-kafka:   ## tiered topics move between Ottla and Apache Kafka with Aiven's plug-in, also in a mixed cluster
 	integration-tests/run --only tiered-kafka
 
 schema-collections: ## registers the schemas in DIRS='a b', and round-trips generated records through the CLI and other libraries
 	SCHEMA_DIRS="$$(echo $(abspath $(DIRS)) | tr ' ' :)" integration-tests/run --only schema-collections
-	@grep -v '^PASS' .build/integration-logs/schema-collections.log
+	@cat .build/integration-logs/schema-collections.log
 
 ##@ Upgrades, faults and soak tests
 .PHONY: test-long upgrade-test manual test-helm kill-loop kill-cluster txn-chaos soak-cluster soak-overload soak-compaction \
@@ -105,10 +104,10 @@ test-long:      ## upgrades from each release, Streams, Connect, transaction cha
 	$(PARTS) --keep-going $(RELEASES:%=upgrade-from-%) streams connect txn-chaos manual
 
 upgrade-from-%:
-	integration-tests/upgrade-test $*
+	integration-tests/programs/run upgrade-test $*
 
 upgrade-test:   ## a rolling upgrade under load from FROM=<commit>, or from the binary OTTLA_OLD_BIN
-	integration-tests/upgrade-test $(FROM)
+	integration-tests/programs/run upgrade-test $(FROM)
 
 manual:         ## tests the manual's commands under load, also with a node dead, and its recovery procedures; needs root
 	integration-tests/run --only manual,manual-recovery
@@ -117,29 +116,29 @@ test-helm:      ## the Helm chart's four value sets through a rolling update, a 
 	integration-tests/run --only helm-replay,readiness
 
 kill-loop:      ## repeats SIGKILL under load, and verifies every record and transaction
-	integration-tests/kill-loop --rounds 100
-	integration-tests/kill-loop-transactions --rounds 50
+	integration-tests/programs/run kill-loop --rounds 100
+	integration-tests/programs/run kill-loop-transactions --rounds 50
 
 kill-cluster:   ## kills the nodes of a mixed Ottla and Kafka cluster in turn
-	integration-tests/kill-cluster --controller kafka --controllers 3
-	integration-tests/kill-cluster --controller ottla --controllers 3
-	integration-tests/kill-cluster --controller ottla,kafka,ottla
+	integration-tests/programs/run kill-cluster --controller kafka --controllers 3
+	integration-tests/programs/run kill-cluster --controller ottla --controllers 3
+	integration-tests/programs/run kill-cluster --controller ottla,kafka,ottla
 
 txn-chaos:      ## ten minutes of SIGKILL under consume-transform-produce, each input exactly once
-	integration-tests/txn-chaos --seconds 600
+	integration-tests/programs/run txn-chaos --seconds 600
 
 soak-cluster:   ## 30 minutes of mixed faults and maintenance on eight busy nodes; ARGS='--kind kafka' for Kafka; needs root
-	integration-tests/soak-cluster --minutes 30 $(ARGS)
+	integration-tests/programs/run soak-cluster --minutes 30 $(ARGS)
 
 soak-overload:  ## 30 minutes of saturated CPU, slow disks and 80 ms between nodes: no broker is fenced, memory is flat; needs root
-	integration-tests/soak-overload --minutes 30 $(ARGS)
+	integration-tests/programs/run soak-overload --minutes 30 $(ARGS)
 
 soak-compaction: ## 10 GB of updates over a million keys while others produce and consume
-	integration-tests/soak-compaction --megabytes 10000 --keys 1000000 --rate 60
+	integration-tests/programs/run soak-compaction --megabytes 10000 --keys 1000000 --rate 60
 
 tiered-soak:    ## 5 GB (TIERED_MEGABYTES) through 200 MB of local retention while nodes and the S3 server are killed
 	integration-tests/run --only tiered-soak
-	@grep -v '^PASS' .build/integration-logs/tiered-soak.log
+	@cat .build/integration-logs/tiered-soak.log
 
 restore-sequences: ## drawn sequences of backups, restores, takeovers and store moves under load
 	SEEDS=1..41 integration-tests/run --only restore-sequences

@@ -246,6 +246,6 @@ func main() {
 	case "pipe":
 		pipe(rest[0], rest[1], rest[2], rest[3], rest[4])
 	default:
-		os.Exit(suite(rest[0]))
+		suite(rest[0])
 	}
 }

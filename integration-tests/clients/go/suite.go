@@ -1,10 +1,12 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sort"
 	"strings"
 	"time"
@@ -95,24 +97,26 @@ func expect(got, want any) error {
 	return nil
 }
 
-func suite(broker string) int {
+// suite runs the scenarios that standard input names; see harness/client_scenarios.py.
+func suite(broker string) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(broker))
 	must(err)
 	defer client.Close()
 	t := &target{broker: broker, run: os.Getenv("INTEGRATION_RUN"), client: client, admin: kadm.NewClient(client)}
-	failed := 0
+	var names []string
 	for _, s := range scenarios {
+		names = append(names, s.name)
+	}
+	fmt.Println("result:", strings.Join(names, " "))
+	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-		started := time.Now()
-		if err := s.run(ctx, t); err != nil {
-			failed = 1
-			fmt.Printf("FAIL %s: %s\n", s.name, strings.ReplaceAll(err.Error(), "\n", " "))
+		if err := scenarios[slices.Index(names, input.Text())].run(ctx, t); err != nil {
+			fmt.Println("result:", strings.ReplaceAll(err.Error(), "\n", " "))
 		} else {
-			fmt.Printf("PASS %s (%.1f s)\n", s.name, time.Since(started).Seconds())
+			fmt.Println("result: ok")
 		}
 		cancel()
 	}
-	return failed
 }
 
 var scenarios = []scenario{

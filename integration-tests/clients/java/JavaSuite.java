@@ -6,6 +6,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
+import java.util.Scanner;
 import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
@@ -34,13 +35,12 @@ import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Scenarios of the Java producer, consumer and Admin client; prints one verdict each. */
+/** Scenarios of the Java producer, consumer and Admin client. See harness/client_scenarios.py. */
 public final class JavaSuite {
     private static final long PAST = 1_000_000_000_000L;
 
     private final String broker;
     private final Admin admin;
-    private int failed;
 
     interface Scenario {
         void run() throws Exception;
@@ -55,7 +55,7 @@ public final class JavaSuite {
         JavaSuite suite = new JavaSuite(args[0]);
         suite.run();
         suite.admin.close();
-        System.exit(suite.failed == 0 ? 0 : 1);
+        System.exit(0);
     }
 
     void run() {
@@ -85,20 +85,20 @@ public final class JavaSuite {
         all.put("groups-are-listed-described-deleted", this::groups);
         all.put("group-offsets-are-altered-and-deleted", this::groupOffsets);
         all.put("a-transaction-commits-and-aborts", this::transactions);
-        all.forEach(this::judge);
+        System.out.println("result: " + String.join(" ", all.keySet()));
+        for (Scanner names = new Scanner(System.in); names.hasNextLine();) {
+            System.out.println("result: " + resultOf(all.get(names.nextLine())));
+        }
     }
 
-    void judge(String name, Scenario scenario) {
-        long started = System.nanoTime();
+    String resultOf(Scenario scenario) {
         try {
             scenario.run();
-            System.out.printf("PASS %s (%.1f s)%n", name, (System.nanoTime() - started) / 1e9);
+            return "ok";
         } catch (Exception | AssertionError error) {
-            failed++;
             error.printStackTrace();
-            System.out.printf("FAIL %s: %s%n", name, error.toString().replace('\n', ' '));
+            return error.toString().replace('\n', ' ');
         }
-        System.out.flush();
     }
 
     // Producer and consumer.

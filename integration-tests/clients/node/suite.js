@@ -1,4 +1,5 @@
-// Scenarios of kafkajs: producer, consumer, admin client. Prints one verdict each.
+// Scenarios of kafkajs: producer, consumer, admin client. See harness/client_scenarios.py.
+const readline = require('readline');
 const { kafka, until } = require('./kafka');
 
 const broker = process.argv[2];
@@ -132,21 +133,19 @@ const scenarios = {
 };
 
 async function main() {
-  let failed = 0;
   await admin.connect();
-  for (const [name, run] of Object.entries(scenarios)) {
-    const started = Date.now();
+  console.log(`result: ${Object.keys(scenarios).join(' ')}`);
+  for await (const name of readline.createInterface({ input: process.stdin })) {
     try {
-      await run();
-      console.log(`PASS ${name} (${((Date.now() - started) / 1000).toFixed(1)} s)`);
+      await scenarios[name]();
+      console.log('result: ok');
     } catch (error) {
-      failed += 1;
       console.error(error);
-      console.log(`FAIL ${name}: ${String(error).replace(/\n/g, ' ')}`);
+      console.log(`result: ${String(error).replace(/\n/g, ' ')}`);
     }
   }
   await admin.disconnect();
-  process.exit(failed ? 1 : 0);
+  process.exit(0);
 }
 
 main();

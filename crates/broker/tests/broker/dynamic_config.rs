@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_broker::Partition;
+use ottla_broker::log::topic_config;
 use ottla_config::{Kind, Support, TopicConfig, UpdateMode};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages as m;
@@ -14,10 +15,10 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
 use ottla_storage::{LogConfig, ProduceRules};
 use ottla_test_node::node::{DIR, Node, formatted, formatted_with};
 
-const TOPIC: i8 = 2;
+pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
 
-/// What a partition runs by.
+/// A partition's settings, converted to the released types.
 struct Running {
     topic: Arc<TopicConfig>,
     log: LogConfig,
@@ -28,8 +29,7 @@ struct Running {
 /// partition then runs by.
 struct OfTopic(&'static str, &'static str, &'static str, fn(&Running) -> String, &'static str);
 
-/// Compaction, retention and elections read the topic's configuration each time; the log and Produce
-/// have copies of what they need.
+/// The topic settings of Kafka 4.4. A new setting needs no row here.
 const OF_TOPICS: &[OfTopic] = &[
     OfTopic(
         "cleanup.policy",
@@ -270,7 +270,7 @@ const OF_DEAD_LETTERS: &[&str] = &[
     "errors.deadletterqueue.topic.name.prefix",
 ];
 
-/// Keys and certificates, which `integration-tests/suites/tls.py` replaces while clients work.
+/// Keys and certificates, which `integration-tests/suites/test_tls.py` replaces while clients work.
 const OF_KEYS: &[&str] = &[
     "ssl.cipher.suites",
     "ssl.client.auth",
@@ -326,7 +326,8 @@ const OF_TIERED_TOPICS: &[&str] = &[
     "remote.storage.enable",
 ];
 
-fn node() -> Node {
+/// Starts a node with the topic `t`.
+pub(crate) fn node() -> Node {
     let node = Node::start(&formatted()).unwrap();
     create(&node, "t");
     node
@@ -376,7 +377,7 @@ pub(crate) fn set(node: &Node, resource: (i8, &str), setting: (&str, Option<&str
     assert_eq!(error, ErrorCode::None, "{setting:?}: {message}");
 }
 
-fn partition(node: &Node) -> Arc<Partition> {
+pub(crate) fn partition(node: &Node) -> Arc<Partition> {
     let id = node.broker.image().topic("t").unwrap().id;
     node.broker.partitions.get(id, 0).unwrap()
 }
@@ -394,10 +395,33 @@ fn names(of: &[OfTopic]) -> impl Iterator<Item = &'static str> {
     of.iter().map(|row| row.1)
 }
 
+/// Whether this is a topic setting that Kafka 4.4 lacks, or its default. `topic_settings.rs` tests those.
+fn is_later_topic_setting(name: &str) -> bool {
+    let kafka = include_str!("../../../config/testdata/topic-configs.json");
+    Kind::Topic
+        .keys()
+        .filter(|row| row.name == name || row.synonyms.contains(&name))
+        .any(|row| !kafka.contains(&format!("\"{}\":", row.name)))
+}
+
+#[test]
+fn the_released_functions_return_what_a_partition_uses() {
+    let node = node();
+    set(&node, (TOPIC, "t"), ("segment.ms", Some("50")));
+    let broker = node.broker.config();
+    let mut topic = topic_config::config(&node.broker.image(), &broker, "t");
+    assert_eq!(topic, *running(&node).topic);
+    assert_eq!(topic_config::log_config(&topic, &broker, 57), running(&node).log);
+    topic.segment_jitter_ms = 100;
+    assert_eq!(topic_config::log_config(&topic, &broker, 57).segment_jitter_ms, 7);
+}
+
 #[test]
 fn the_tables_have_every_setting_that_may_change_and_has_a_reader() {
     let changes = |row: &&ottla_config::KeyDef| row.update != UpdateMode::ReadOnly;
-    let is_read = |row: &&ottla_config::KeyDef| row.support == Support::Read;
+    let is_read = |row: &&ottla_config::KeyDef| {
+        row.support == Support::Read && !is_later_topic_setting(row.name)
+    };
     let want: BTreeSet<&str> =
         Kind::Broker.keys().filter(changes).filter(is_read).map(|row| row.name).collect();
     let rows = names(OF_TOPICS)

@@ -1,0 +1,1 @@
+"""Long-running kill, soak and upgrade tests with options of their own. Start one with `programs/run NAME`."""

@@ -1,0 +1,7 @@
+"""Runs the ducktape system tests of Apache Kafka, and compares the results with known-failures.toml."""
+
+import sys
+
+from system_tests.runner import main
+
+sys.exit(main(__doc__))
