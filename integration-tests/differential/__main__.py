@@ -19,7 +19,7 @@ AREAS = ["logs", "transactions", "classic", "consumer", "conversions", "share", 
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser("run", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     # The third run then has three nodes. Twenty minutes may end before the fifth.
     parser.add_argument("--seed", type=int, default=random.randrange(2, 10**9, 5), help="the seed of the first run (default: random)")
     parser.add_argument("--minutes", type=float, default=20, help="start no round after this time (default 20)")

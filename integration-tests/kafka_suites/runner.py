@@ -23,7 +23,7 @@ SUITES = java_suites.SUITES | client_suites.SUITES
 
 
 def parse_options(description: str) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=description)
+    parser = argparse.ArgumentParser("run", description=description)
     selection = parser.add_mutually_exclusive_group()
     selection.add_argument("--only", nargs="+", default=list(SUITES), metavar="SUITE[/PATTERN]",
                            help=f"such as 'cluster/ShareConsumerTest.*'; the suites are {', '.join(SUITES)}")

@@ -14,7 +14,7 @@ from images.network import Network, wait_for_namespace
 CLONE_NEWNS = 0x20000
 # Every address is in this range, and pods have a route to nothing else.
 CLUSTER = "10.0.0.0/8"
-# `run_in_namespace` puts 10.0.0.0/24 on the loopback interface: this address, nodes from .10 and load balancers from .100.
+# The fixture in test_helm.py puts 10.0.0.0/24 on the loopback interface: this address, nodes from .10 and load balancers from .100.
 HOST = "10.0.0.1"
 SERVICES = "10.96.0.0/16"
 NAME_SERVER = "10.96.0.10"

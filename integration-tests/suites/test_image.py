@@ -64,7 +64,7 @@ def module_starts(folders, module):
     try:
         assert use(container, module.port, module.client) == f"localhost:{HOST_PORT}", "the address told"
         assert len(re.findall(module.ready, container.text())) == 1, f"times {module.ready!r} is in the log"
-        assert container.stop() is True, "a stop within 10 s"
+        assert container.stop(), "a stop within 10 s"
         assert "stopped in " in container.text()
     finally:
         container.remove()
@@ -88,7 +88,7 @@ def service_works(folders, service):
             code, out = container.run("kafka-topics", "--bootstrap-server", "kafka:9092", "--describe")
             assert "PartitionCount: 3" in out
             assert "cleanup.policy=compact" in out
-        assert container.stop() is True, "a stop within 10 s"
+        assert container.stop(), "a stop within 10 s"
     finally:
         container.remove()
 

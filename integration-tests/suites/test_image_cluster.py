@@ -35,8 +35,8 @@ def start(project, ready, *alive):
     project.up(first)
     until("a node that waits", lambda: WAITING in project.running[first].text())
     for check in alive:
-        assert project.passes(first, check) is True, f"{check} of a node that waits"
-    assert project.passes(first, ready) is False, f"{ready} of a node that waits"
+        assert project.passes(first, check), f"{check} of a node that waits"
+    assert not project.passes(first, ready), f"{ready} of a node that waits"
     project.up(*others)
     project.wait(ready)
 

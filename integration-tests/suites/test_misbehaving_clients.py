@@ -135,7 +135,7 @@ def unharmed(node):
 
 
 @pytest.mark.usefixtures("unharmed")
-def test_garbage_on_the_socket():
+def test_garbage_on_the_socket(node):
     for count in range(200):
         send_and_forget(node, RNG.randbytes(RNG.randrange(1, 2000)))
     send_and_forget(node, b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
@@ -143,13 +143,13 @@ def test_garbage_on_the_socket():
 
 
 @pytest.mark.usefixtures("unharmed")
-def test_frames_of_every_small_length():
+def test_frames_of_every_small_length(node):
     for length in range(0, 300):
         send_and_forget(node, struct.pack(">i", length) + RNG.randbytes(length))
 
 
 @pytest.mark.usefixtures("unharmed")
-def test_frames_of_large_lengths():
+def test_frames_of_large_lengths(node):
     """Around every power of two, where buffers grow: whole ones, and ones that end in their middle."""
     for power in range(9, 24):
         for length in ((1 << power) - 1, 1 << power, (1 << power) + 1, (1 << power) + 509):
@@ -160,7 +160,7 @@ def test_frames_of_large_lengths():
 
 
 @pytest.mark.usefixtures("unharmed")
-def test_valid_headers_with_random_bodies():
+def test_valid_headers_with_random_bodies(node):
     for key in range(0, 93):
         for version in (0, 3, 9, 12):
             body = RNG.randbytes(RNG.randrange(0, 200))
@@ -169,23 +169,23 @@ def test_valid_headers_with_random_bodies():
 
 
 @pytest.mark.usefixtures("unharmed")
-def test_claimed_array_lengths_of_two_billion():
+def test_claimed_array_lengths_of_two_billion(node):
     for key in range(0, 93):
         frame = request_header(key, 1) + b"\x7f\xff\xff\xff" * 4
         send_and_forget(node, struct.pack(">i", len(frame)) + frame)
 
 
 @pytest.mark.usefixtures("unharmed")
-def test_huge_and_negative_frame_sizes_close_the_connection():
+def test_huge_and_negative_frame_sizes_close_the_connection(node):
     for size in (-1, -2147483648, 2147483647, 104857601):
         with connect(node) as connection:
             connection.sendall(struct.pack(">i", size) + b"x" * 100)
-            assert closed(connection) is True, f"closed after a frame size of {size}"
+            assert closed(connection), f"closed after a frame size of {size}"
 
 
 @pytest.mark.usefixtures("unharmed")
 @pytest.mark.ottla_only("Apache Kafka reserves what is claimed and runs out of its heap")
-def test_large_claims_that_never_arrive_take_no_memory():
+def test_large_claims_that_never_arrive_take_no_memory(node):
     held = [connect(node) for _ in range(100)]
     for connection in held:
         connection.sendall(struct.pack(">i", 100 * MIB) + b"\0\0\0\0")
@@ -197,7 +197,7 @@ def test_large_claims_that_never_arrive_take_no_memory():
 
 
 @pytest.mark.usefixtures("unharmed")
-def test_half_frames_and_half_open_connections():
+def test_half_frames_and_half_open_connections(node):
     held = []
     whole = request_frame(18, 0)
     for cut in range(1, len(whole)):
@@ -219,7 +219,7 @@ def test_half_frames_and_half_open_connections():
 
 
 @pytest.mark.usefixtures("unharmed")
-def test_thousands_of_connections():
+def test_thousands_of_connections(node):
     held = []
     try:
         for _ in range(CONNECTIONS):
@@ -235,7 +235,7 @@ def test_thousands_of_connections():
 
 
 @pytest.mark.usefixtures("unharmed")
-def test_pipelining_without_ever_reading():
+def test_pipelining_without_ever_reading(node):
     held = [connect(node) for _ in range(10)]
     frame = request_header(3, 1) + struct.pack(">i", -1)
     data = (struct.pack(">i", len(frame)) + frame) * 1000
@@ -253,7 +253,7 @@ def test_pipelining_without_ever_reading():
 
 
 @pytest.mark.usefixtures("unharmed")
-def test_consumers_that_never_read():
+def test_consumers_that_never_read(node):
     """Each asks for all there is, again and again, and takes nothing of it."""
     topic = create_topic(node.address, f"unread-{RNG.random()}", partitions=20)
     producer = Producer({"bootstrap.servers": node.address, "linger.ms": 50})
@@ -282,7 +282,7 @@ def test_consumers_that_never_read():
 
 
 @pytest.mark.usefixtures("unharmed")
-def test_connections_opened_and_reset():
+def test_connections_opened_and_reset(node):
     linger = struct.pack("ii", 1, 0)
     for _ in range(2000):
         connection = connect(node)

@@ -201,7 +201,7 @@ def test_a_directory_whose_parent_cannot_be_listed_is_formatted_and_used():
     done = subprocess.run(command, preexec_fn=as_everybody, capture_output=True, text=True)
     assert done.returncode == 0, f"exit code ({done.stderr.strip()})"
     node.start()
-    assert answers_metadata(node.port) is True, "answers"
+    assert answers_metadata(node.port), "answers"
     assert node.end(signal.SIGTERM) == 0, "exit code"
     parent.chmod(0o755)
     shutil.rmtree(parent)

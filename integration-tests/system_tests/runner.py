@@ -24,7 +24,7 @@ DRIVER = ("env", f"PYTHONPATH={HERE.parent}:{KAFKA_HOME}/tests", str(PYTHON), "-
 
 
 def parse_options(description: str) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=description)
+    parser = argparse.ArgumentParser("run", description=description)
     parser.add_argument("source", type=Path, help="a Kafka source tree; only bin, config and tests are read")
     parser.add_argument("--only", nargs="+", default=["*/*"], metavar="SUITE[/PATTERN]",
                         help=f"such as 'core/transactions_test.*'; the suites are {', '.join(SUITES)}")
