@@ -87,7 +87,8 @@ impl Sampler {
             },
             brokers: u32::try_from(brokers.len()).unwrap_or(u32::MAX),
             is_counted: brokers.contains(&&broker.node_id()),
-            is_loading: broker.groups.look(|_| ()).len() < broker.groups.indexes().len(),
+            is_loading: broker.group_coordinator().inspect(|_| ()).len()
+                < broker.group_coordinator().indexes().len(),
             lag: self.lag,
         };
         self.previous = now;

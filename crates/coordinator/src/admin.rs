@@ -17,7 +17,7 @@ use crate::machine::LogRecord;
 use crate::membership::Membership;
 use crate::offsets::{Committed, GroupOffsets};
 use crate::records;
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 use crate::share::ShareGroup;
 use crate::streams::{self, StreamsGroup};
 use crate::timers::Timer;
@@ -33,7 +33,7 @@ const STREAMS: &str = "streams";
 /// one call within one record batch.
 const SWEEP_RECORDS_MAX: usize = 500;
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     pub(crate) fn describe(&self, id: &ByteString) -> DescribedGroup {
         self.groups
             .get(id)

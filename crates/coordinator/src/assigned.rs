@@ -11,12 +11,11 @@ use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::ConsumerProtocolAssignment;
 
 use crate::classic::CONSUMER;
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     /// Returns each existing partition that is assigned to a member of a group, but in which the group has no
     /// committed offset. Omits share groups, which never commit.
-    #[doc(hidden)]
     #[must_use]
     pub fn assigned_without_offset(
         &self,

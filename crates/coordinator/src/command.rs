@@ -24,12 +24,12 @@ use crate::classic::{Member, join_error};
 use crate::consumer::TopicFilter;
 use crate::machine::coordinator_error;
 use crate::offsets::OffsetKey;
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 use crate::share::{ShareGroupState, ShareKey};
 
 /// A request to a group coordinator shard. The broker has already authorized the request.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Command {
+pub enum GroupOperation {
     /// Joins a classic group. The response waits until the rebalance's join phase completes.
     JoinGroup(JoinGroupRequest),
     /// Fetches a classic member's assignment. The response waits for the group leader's SyncGroup.
@@ -55,31 +55,24 @@ pub enum Command {
     /// is authorized for the topics of the topology.
     StreamsGroupHeartbeat(Box<StreamsGroupHeartbeatRequest>),
     /// Describes the streams groups with these ids.
-    DescribeStreamsGroups(Vec<ByteString>),
+    StreamsGroupDescribe(Vec<ByteString>),
     /// Reports that the share coordinator has initialized the state of a share partition.
-    ShareBegun(ShareKey),
+    ShareGroupStateInitialized(ShareKey),
     /// Describes the share groups with these ids.
-    DescribeShareGroups(Vec<ByteString>),
+    ShareGroupDescribe(Vec<ByteString>),
     /// Returns a share group's epoch, whether it is empty, and its share partitions.
-    LookAtShareGroup(ByteString),
+    DescribeSharePartitions(ByteString),
     /// Marks the partitions of an empty share group as uninitialized. The broker sends this command
     /// before it deletes the partitions' state in the share coordinator. If that deletion fails
     /// halfway, the group initializes the partitions again and keeps working.
-    ///
-    /// The response is the same as for [`Command::LookAtShareGroup`].
-    UninitializeShareGroup(ByteString),
+    UninitializeShareGroupState(ByteString),
     /// Records that an empty share group's offsets were altered or deleted. Creates the group if
     /// necessary.
-    ///
-    /// Before the broker deletes a partition's state, it sends the partition in both lists. That
-    /// marks it as uninitialized, so the group keeps working if the deletion is interrupted.
-    ChangeShareGroup {
+    UpdateSharePartitions {
         /// The share group's id.
         group: ByteString,
-        /// The share partitions whose state was initialized.
-        begun: Vec<ShareKey>,
-        /// The share partitions whose state was deleted.
-        ended: Vec<ShareKey>,
+        /// The share partitions that have changed.
+        update: SharePartitionsUpdate,
     },
     /// Commits offsets. The caller has removed unknown partitions and resolved topic ids to names.
     OffsetCommit(OffsetCommitRequest),
@@ -99,7 +92,7 @@ pub enum Command {
     /// Describes the classic groups with these ids.
     DescribeGroups(Vec<ByteString>),
     /// Describes the consumer groups with these ids.
-    DescribeConsumerGroups(Vec<ByteString>),
+    ConsumerGroupDescribe(Vec<ByteString>),
     /// Lists this shard's groups. An empty filter matches every group.
     ListGroups {
         /// The group states to list, case-insensitive (KIP-518).
@@ -111,39 +104,53 @@ pub enum Command {
     DeleteGroups(Vec<ByteString>),
 }
 
-/// The response to the [`Command`] variant of the same name.
+/// How AlterShareGroupOffsets or DeleteShareGroupOffsets changes the state of a share group's partitions.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SharePartitionsUpdate {
+    /// The partitions whose state was initialized.
+    pub initialized: Vec<ShareKey>,
+    /// The partitions whose state the broker is about to delete. They become uninitialized, so the group keeps
+    /// working if the deletion is interrupted.
+    pub deleting: Vec<ShareKey>,
+    /// The partitions whose state was deleted. The group forgets them.
+    pub deleted: Vec<ShareKey>,
+}
+
+/// The response to the [`GroupOperation`] variant of the same name.
 ///
-/// [`Response::for_version`] adapts it to an older API version.
+/// [`GroupResponse::for_version`] adapts it to an older API version.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs, reason = "named after the corresponding commands")]
-pub enum Response {
+pub enum GroupResponse {
     JoinGroup(JoinGroupResponse),
     SyncGroup(SyncGroupResponse),
     Heartbeat(HeartbeatResponse),
     LeaveGroup(LeaveGroupResponse),
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse),
     ShareGroupHeartbeat(ShareGroupHeartbeatResponse),
-    ShareBegun(ErrorCode),
+    ShareGroupStateInitialized(ErrorCode),
+    UpdateSharePartitions(ErrorCode),
     /// The heartbeat response, and the internal topics that the broker must create.
     StreamsGroupHeartbeat(StreamsGroupHeartbeatResponse, Vec<CreatableTopic>),
-    DescribeStreamsGroups(Vec<DescribedStreamsGroup>),
-    DescribeShareGroups(Vec<DescribedShareGroup>),
-    ShareGroup(Result<ShareGroupState, ErrorCode>),
+    StreamsGroupDescribe(Vec<DescribedStreamsGroup>),
+    ShareGroupDescribe(Vec<DescribedShareGroup>),
+    /// The response to `DescribeSharePartitions` and `UninitializeShareGroupState`.
+    SharePartitions(Result<ShareGroupState, ErrorCode>),
     OffsetCommit(OffsetCommitResponse),
     TxnOffsetCommit(TxnOffsetCommitResponse),
     OffsetFetch(OffsetFetchResponseGroup),
     OffsetDelete(OffsetDeleteResponse),
     DescribeGroups(Vec<DescribedGroup>),
-    DescribeConsumerGroups(Vec<DescribedConsumerGroup>),
+    ConsumerGroupDescribe(Vec<DescribedConsumerGroup>),
     ListGroups(ListGroupsResponse),
     DeleteGroups(Vec<DeletableGroupResult>),
 }
 
 /// A request that the broker sends to the share coordinator on behalf of a group shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum GroupAction {
-    /// Initializes a share partition's state. Success is reported with [`Command::ShareBegun`].
-    BeginShare {
+pub enum GroupCoordinatorAction {
+    /// Initializes a share partition's state. Success is reported with [`GroupOperation::ShareGroupStateInitialized`].
+    InitializeShareGroupState {
         /// The share partition to initialize.
         key: ShareKey,
         /// The group epoch, which becomes the share partition's state epoch.
@@ -152,12 +159,12 @@ pub enum GroupAction {
         start_offset: i64,
     },
     /// Deletes a share partition's state.
-    EndShare(ShareKey),
+    DeleteShareGroupState(ShareKey),
 }
 
 /// The result of a command or timer in a group coordinator shard: records to append, responses to
 /// send, and actions for the broker to execute.
-pub(crate) type Output = crate::machine::Output<GroupShard>;
+pub(crate) type Output = crate::machine::Output<GroupCoordinatorShard>;
 
 /// Describes how to roll back an in-memory change to the group coordinator if the records of that
 /// change fail to append.
@@ -189,7 +196,7 @@ pub(crate) enum Undo {
     Expiration(ByteString),
 }
 
-impl Command {
+impl GroupOperation {
     /// Builds the error response for a command that no coordinator shard can handle, for example
     /// because the shard is loading. Every error field gets `error`, mapped by
     /// [`coordinator_error`].
@@ -198,82 +205,91 @@ impl Command {
     /// load validates the member.
     #[must_use]
     #[allow(clippy::too_many_lines, reason = "one arm for each command")]
-    pub fn refuse(&self, error: ErrorCode) -> Response {
+    pub fn refuse(&self, error: ErrorCode) -> GroupResponse {
         let code = coordinator_error(error).code();
         match self {
             Self::JoinGroup(request) => {
-                Response::JoinGroup(join_error(coordinator_error(error), &request.member_id))
+                GroupResponse::JoinGroup(join_error(coordinator_error(error), &request.member_id))
             }
-            Self::SyncGroup(_) => {
-                Response::SyncGroup(SyncGroupResponse { error_code: code, ..Default::default() })
-            }
+            Self::SyncGroup(_) => GroupResponse::SyncGroup(SyncGroupResponse {
+                error_code: code,
+                ..Default::default()
+            }),
             Self::Heartbeat(_) => {
                 let loading = error == ErrorCode::CoordinatorLoadInProgress;
                 let error_code = if loading { 0 } else { code };
-                Response::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
+                GroupResponse::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
             }
-            Self::LeaveGroup(_) => {
-                Response::LeaveGroup(LeaveGroupResponse { error_code: code, ..Default::default() })
-            }
+            Self::LeaveGroup(_) => GroupResponse::LeaveGroup(LeaveGroupResponse {
+                error_code: code,
+                ..Default::default()
+            }),
             Self::ConsumerGroupHeartbeat { .. } => {
-                Response::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse {
+                GroupResponse::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse {
                     error_code: code,
                     ..Default::default()
                 })
             }
             Self::ShareGroupHeartbeat(_) => {
-                Response::ShareGroupHeartbeat(ShareGroupHeartbeatResponse {
+                GroupResponse::ShareGroupHeartbeat(ShareGroupHeartbeatResponse {
                     error_code: code,
                     ..Default::default()
                 })
             }
-            Self::ShareBegun(_) | Self::ChangeShareGroup { .. } => {
-                Response::ShareBegun(coordinator_error(error))
+            Self::UpdateSharePartitions { .. } => {
+                GroupResponse::UpdateSharePartitions(coordinator_error(error))
             }
-            Self::StreamsGroupHeartbeat(_) => {
-                Response::StreamsGroupHeartbeat(crate::streams::heartbeat_error(code), Vec::new())
+            Self::ShareGroupStateInitialized(_) => {
+                GroupResponse::ShareGroupStateInitialized(coordinator_error(error))
             }
-            Self::DescribeStreamsGroups(groups) => Response::DescribeStreamsGroups(
+            Self::StreamsGroupHeartbeat(_) => GroupResponse::StreamsGroupHeartbeat(
+                crate::streams::heartbeat_error(code),
+                Vec::new(),
+            ),
+            Self::StreamsGroupDescribe(groups) => GroupResponse::StreamsGroupDescribe(
                 groups.iter().map(|id| crate::streams::describe_error(id, code)).collect(),
             ),
-            Self::LookAtShareGroup(_) | Self::UninitializeShareGroup(_) => {
-                Response::ShareGroup(Err(coordinator_error(error)))
+            Self::DescribeSharePartitions(_) | Self::UninitializeShareGroupState(_) => {
+                GroupResponse::SharePartitions(Err(coordinator_error(error)))
             }
-            Self::DescribeShareGroups(groups) => Response::DescribeShareGroups(
+            Self::ShareGroupDescribe(groups) => GroupResponse::ShareGroupDescribe(
                 groups.iter().map(|id| crate::share::describe_error(id, code)).collect(),
             ),
             Self::OffsetCommit(request) => {
-                Response::OffsetCommit(crate::offsets::commit_response(request, code))
+                GroupResponse::OffsetCommit(crate::offsets::commit_response(request, code))
             }
             Self::TxnOffsetCommit(request) => {
-                Response::TxnOffsetCommit(crate::offsets::txn_commit_response(request, code))
+                GroupResponse::TxnOffsetCommit(crate::offsets::txn_commit_response(request, code))
             }
-            Self::OffsetFetch { group, .. } => Response::OffsetFetch(OffsetFetchResponseGroup {
-                group_id: group.group_id.clone(),
-                error_code: offset_fetch_error(error).code(),
-                ..Default::default()
-            }),
-            Self::OffsetDelete(_) => Response::OffsetDelete(OffsetDeleteResponse {
+            Self::OffsetFetch { group, .. } => {
+                GroupResponse::OffsetFetch(OffsetFetchResponseGroup {
+                    group_id: group.group_id.clone(),
+                    error_code: offset_fetch_error(error).code(),
+                    ..Default::default()
+                })
+            }
+            Self::OffsetDelete(_) => GroupResponse::OffsetDelete(OffsetDeleteResponse {
                 error_code: code,
                 ..Default::default()
             }),
-            Self::DescribeGroups(groups) => Response::DescribeGroups(
+            Self::DescribeGroups(groups) => GroupResponse::DescribeGroups(
                 groups.iter().map(|id| crate::admin::describe_error(id, code)).collect(),
             ),
-            Self::DescribeConsumerGroups(groups) => Response::DescribeConsumerGroups(
+            Self::ConsumerGroupDescribe(groups) => GroupResponse::ConsumerGroupDescribe(
                 groups.iter().map(|id| crate::consumer::describe_error(id, code)).collect(),
             ),
-            Self::ListGroups { .. } => {
-                Response::ListGroups(ListGroupsResponse { error_code: code, ..Default::default() })
-            }
-            Self::DeleteGroups(groups) => Response::DeleteGroups(
+            Self::ListGroups { .. } => GroupResponse::ListGroups(ListGroupsResponse {
+                error_code: code,
+                ..Default::default()
+            }),
+            Self::DeleteGroups(groups) => GroupResponse::DeleteGroups(
                 groups.iter().map(|id| crate::admin::deletion_result(id, code)).collect(),
             ),
         }
     }
 }
 
-impl Response {
+impl GroupResponse {
     /// Replaces each success code in the response with `error`, mapped by [`coordinator_error`].
     /// Existing errors are kept.
     #[allow(clippy::too_many_lines, reason = "one arm for each response")]
@@ -306,14 +322,18 @@ impl Response {
                 *r = crate::streams::heartbeat_error(code);
                 to_create.clear();
             }
-            Self::DescribeStreamsGroups(groups) => {
+            Self::StreamsGroupDescribe(groups) => {
                 for group in groups.iter_mut().filter(|group| group.error_code == 0) {
                     *group = crate::streams::describe_error(&group.group_id, code);
                 }
             }
-            Self::ShareBegun(r) if *r == ErrorCode::None => *r = coordinator_error(error),
-            Self::ShareGroup(r) if r.is_ok() => *r = Err(coordinator_error(error)),
-            Self::DescribeShareGroups(groups) => {
+            Self::ShareGroupStateInitialized(r) | Self::UpdateSharePartitions(r)
+                if *r == ErrorCode::None =>
+            {
+                *r = coordinator_error(error)
+            }
+            Self::SharePartitions(r) if r.is_ok() => *r = Err(coordinator_error(error)),
+            Self::ShareGroupDescribe(groups) => {
                 for group in groups.iter_mut().filter(|group| group.error_code == 0) {
                     *group = crate::share::describe_error(&group.group_id, code);
                 }
@@ -343,7 +363,7 @@ impl Response {
                     *group = crate::admin::describe_error(&group.group_id, code);
                 }
             }
-            Self::DescribeConsumerGroups(groups) => {
+            Self::ConsumerGroupDescribe(groups) => {
                 for group in groups.iter_mut().filter(|group| group.error_code == 0) {
                     *group = crate::consumer::describe_error(&group.group_id, code);
                 }
@@ -359,13 +379,14 @@ impl Response {
             | Self::ConsumerGroupHeartbeat(_)
             | Self::ShareGroupHeartbeat(_)
             | Self::StreamsGroupHeartbeat(..)
-            | Self::ShareBegun(_)
-            | Self::ShareGroup(_) => {}
+            | Self::ShareGroupStateInitialized(_)
+            | Self::UpdateSharePartitions(_)
+            | Self::SharePartitions(_) => {}
         }
     }
 
     /// Clears the error codes of responses that can tell a client that it is no longer a group
-    /// member. [`Response::fail`] replaces only success codes, so this lets it replace those errors
+    /// member. [`GroupResponse::fail`] replaces only success codes, so this lets it replace those errors
     /// too.
     pub(crate) fn clear_membership_errors(&mut self) {
         match self {
@@ -436,27 +457,28 @@ mod tests {
 
     use super::*;
 
-    fn code_in(response: &Response) -> Option<i16> {
+    fn code_in(response: &GroupResponse) -> Option<i16> {
         match response {
-            Response::JoinGroup(r) => Some(r.error_code),
-            Response::SyncGroup(r) => Some(r.error_code),
-            Response::Heartbeat(r) => Some(r.error_code),
-            Response::LeaveGroup(r) => Some(r.error_code),
-            Response::ConsumerGroupHeartbeat(r) => Some(r.error_code),
-            Response::ShareGroupHeartbeat(r) => Some(r.error_code),
-            Response::ShareBegun(r) => Some(r.code()),
-            Response::StreamsGroupHeartbeat(r, _) => Some(r.error_code),
-            Response::DescribeStreamsGroups(groups) => Some(groups[0].error_code),
-            Response::ShareGroup(r) => Some(r.as_ref().err().map_or(0, |e| e.code())),
-            Response::DescribeShareGroups(groups) => Some(groups[0].error_code),
-            Response::OffsetCommit(r) => Some(r.topics[0].partitions[0].error_code),
-            Response::TxnOffsetCommit(_) => None,
-            Response::OffsetFetch(r) => Some(r.error_code),
-            Response::OffsetDelete(r) => Some(r.error_code),
-            Response::DescribeGroups(groups) => Some(groups[0].error_code),
-            Response::DescribeConsumerGroups(groups) => Some(groups[0].error_code),
-            Response::ListGroups(r) => Some(r.error_code),
-            Response::DeleteGroups(results) => Some(results[0].error_code),
+            GroupResponse::JoinGroup(r) => Some(r.error_code),
+            GroupResponse::SyncGroup(r) => Some(r.error_code),
+            GroupResponse::Heartbeat(r) => Some(r.error_code),
+            GroupResponse::LeaveGroup(r) => Some(r.error_code),
+            GroupResponse::ConsumerGroupHeartbeat(r) => Some(r.error_code),
+            GroupResponse::ShareGroupHeartbeat(r) => Some(r.error_code),
+            GroupResponse::ShareGroupStateInitialized(r)
+            | GroupResponse::UpdateSharePartitions(r) => Some(r.code()),
+            GroupResponse::StreamsGroupHeartbeat(r, _) => Some(r.error_code),
+            GroupResponse::StreamsGroupDescribe(groups) => Some(groups[0].error_code),
+            GroupResponse::SharePartitions(r) => Some(r.as_ref().err().map_or(0, |e| e.code())),
+            GroupResponse::ShareGroupDescribe(groups) => Some(groups[0].error_code),
+            GroupResponse::OffsetCommit(r) => Some(r.topics[0].partitions[0].error_code),
+            GroupResponse::TxnOffsetCommit(_) => None,
+            GroupResponse::OffsetFetch(r) => Some(r.error_code),
+            GroupResponse::OffsetDelete(r) => Some(r.error_code),
+            GroupResponse::DescribeGroups(groups) => Some(groups[0].error_code),
+            GroupResponse::ConsumerGroupDescribe(groups) => Some(groups[0].error_code),
+            GroupResponse::ListGroups(r) => Some(r.error_code),
+            GroupResponse::DeleteGroups(results) => Some(results[0].error_code),
         }
     }
 
@@ -468,31 +490,32 @@ mod tests {
         };
         let commit = OffsetCommitRequest { topics: vec![topic], ..Default::default() };
         for command in [
-            Command::JoinGroup(JoinGroupRequest::default()),
-            Command::SyncGroup(SyncGroupRequest::default()),
-            Command::Heartbeat(HeartbeatRequest::default()),
-            Command::LeaveGroup(LeaveGroupRequest::default()),
-            Command::ConsumerGroupHeartbeat {
+            GroupOperation::JoinGroup(JoinGroupRequest::default()),
+            GroupOperation::SyncGroup(SyncGroupRequest::default()),
+            GroupOperation::Heartbeat(HeartbeatRequest::default()),
+            GroupOperation::LeaveGroup(LeaveGroupRequest::default()),
+            GroupOperation::ConsumerGroupHeartbeat {
                 request: Box::default(),
                 filter: TopicFilter::default(),
             },
-            Command::ShareGroupHeartbeat(Box::default()),
-            Command::StreamsGroupHeartbeat(Box::default()),
-            Command::DescribeStreamsGroups(vec!["g".into()]),
-            Command::DescribeShareGroups(vec!["g".into()]),
-            Command::OffsetCommit(commit),
-            Command::OffsetFetch { group: Default::default(), require_stable: false },
-            Command::OffsetDelete(OffsetDeleteRequest::default()),
-            Command::DescribeGroups(vec!["g".into()]),
-            Command::DescribeConsumerGroups(vec!["g".into()]),
-            Command::ListGroups { states: Vec::new(), types: Vec::new() },
-            Command::DeleteGroups(vec!["g".into()]),
+            GroupOperation::ShareGroupHeartbeat(Box::default()),
+            GroupOperation::StreamsGroupHeartbeat(Box::default()),
+            GroupOperation::StreamsGroupDescribe(vec!["g".into()]),
+            GroupOperation::ShareGroupDescribe(vec!["g".into()]),
+            GroupOperation::OffsetCommit(commit),
+            GroupOperation::OffsetFetch { group: Default::default(), require_stable: false },
+            GroupOperation::OffsetDelete(OffsetDeleteRequest::default()),
+            GroupOperation::DescribeGroups(vec!["g".into()]),
+            GroupOperation::ConsumerGroupDescribe(vec!["g".into()]),
+            GroupOperation::ListGroups { states: Vec::new(), types: Vec::new() },
+            GroupOperation::DeleteGroups(vec!["g".into()]),
         ] {
             let rejected = command.refuse(ErrorCode::NotLeaderOrFollower);
             assert_eq!(code_in(&rejected), Some(16), "{command:?}");
             let mut failed = command.refuse(ErrorCode::None);
             assert_eq!(code_in(&failed), Some(0), "{command:?}");
-            let want = Some(if matches!(command, Command::OffsetFetch { .. }) { 16 } else { 15 });
+            let want =
+                Some(if matches!(command, GroupOperation::OffsetFetch { .. }) { 16 } else { 15 });
             assert_eq!(code_in(&command.refuse(ErrorCode::RequestTimedOut)), want, "{command:?}");
             failed.fail(ErrorCode::NotEnoughReplicas);
             assert_eq!(code_in(&failed), want, "{command:?}");
@@ -503,9 +526,9 @@ mod tests {
     #[test]
     fn a_loading_shard_accepts_heartbeats_and_rejects_other_requests() {
         let loading = ErrorCode::CoordinatorLoadInProgress;
-        let heartbeat = Command::Heartbeat(HeartbeatRequest::default()).refuse(loading);
+        let heartbeat = GroupOperation::Heartbeat(HeartbeatRequest::default()).refuse(loading);
         assert_eq!(code_in(&heartbeat), Some(0));
-        let sync = Command::SyncGroup(SyncGroupRequest::default()).refuse(loading);
+        let sync = GroupOperation::SyncGroup(SyncGroupRequest::default()).refuse(loading);
         assert_eq!(code_in(&sync), Some(loading.code()));
     }
 }

@@ -23,7 +23,7 @@ use crate::machine::{CommandContext, LogRecord};
 use crate::membership::Membership;
 use crate::offsets::{CommitMetadata, Committed, OffsetKey, commit_response, txn_commit_response};
 use crate::records;
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 
 /// The first OffsetCommit version that returns GROUP_ID_NOT_FOUND for an unknown group (KIP-848).
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
@@ -88,7 +88,7 @@ struct PartitionCommit<'a> {
     topic_id: Uuid,
 }
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     pub(crate) fn offset_commit(
         &mut self,
         request: &OffsetCommitRequest,

@@ -19,7 +19,7 @@ pub struct GroupTime {
 
 /// The broker settings for share groups (KIP-932).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ShareGroupConfig {
+pub struct ShareGroupSettings {
     /// `group.share.max.size`: the maximum number of members in a share group.
     pub size_max: usize,
     /// The default and bounds of `share.session.timeout.ms`.
@@ -30,7 +30,7 @@ pub struct ShareGroupConfig {
     pub assignment_interval: GroupTime,
 }
 
-impl ShareGroupConfig {
+impl ShareGroupSettings {
     /// The effective settings of a share group, including its overrides.
     pub(crate) fn of(&self, image: &Image, group: &str) -> GroupTimings {
         let own = Overrides::of(image, group);
@@ -42,7 +42,7 @@ impl ShareGroupConfig {
     }
 }
 
-impl Default for ShareGroupConfig {
+impl Default for ShareGroupSettings {
     fn default() -> Self {
         let time = |default, min, max| GroupTime { default, min, max };
         Self {
@@ -56,7 +56,7 @@ impl Default for ShareGroupConfig {
 
 /// The broker settings for streams groups (KIP-1071).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StreamsConfig {
+pub struct StreamsGroupSettings {
     /// `group.streams.max.size`: the maximum number of members in a streams group.
     pub size_max: usize,
     /// The default and bounds of `streams.session.timeout.ms`.
@@ -73,17 +73,17 @@ pub struct StreamsConfig {
 
 /// The effective settings of one streams group.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct StreamsSettings {
+pub(crate) struct EffectiveStreamsSettings {
     pub(crate) times: GroupTimings,
     pub(crate) initial_delay_ms: i32,
     pub(crate) standbys: usize,
 }
 
-impl StreamsConfig {
+impl StreamsGroupSettings {
     /// Resolves a streams group's settings from the broker defaults and the group's overrides.
-    pub(crate) fn of(&self, image: &Image, group: &str) -> StreamsSettings {
+    pub(crate) fn of(&self, image: &Image, group: &str) -> EffectiveStreamsSettings {
         let own = Overrides::of(image, group);
-        StreamsSettings {
+        EffectiveStreamsSettings {
             times: GroupTimings {
                 session_ms: own.time("streams.session.timeout.ms", self.session_timeout),
                 heartbeat_ms: own.time("streams.heartbeat.interval.ms", self.heartbeat_interval),
@@ -96,7 +96,7 @@ impl StreamsConfig {
     }
 }
 
-impl Default for StreamsConfig {
+impl Default for StreamsGroupSettings {
     fn default() -> Self {
         let time = |default, min, max| GroupTime { default, min, max };
         Self {
@@ -127,7 +127,7 @@ impl<'a> Overrides<'a> {
 
 /// The broker settings for consumer groups (KIP-848).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConsumerConfig {
+pub struct ConsumerGroupSettings {
     /// `group.consumer.max.size`: the maximum number of members in a consumer group.
     pub size_max: usize,
     /// Whether `group.consumer.migration.policy` lets a non-empty classic group become a consumer
@@ -138,6 +138,8 @@ pub struct ConsumerConfig {
     pub may_downgrade: bool,
     /// `group.consumer.assignors`: the enabled assignors. The first is the default.
     pub assignors: Vec<Assignor>,
+    /// `group.consumer.regex.refresh.interval.ms`: how often regexes are matched against all topics again.
+    pub regex_refresh_ms: i32,
     /// The default and bounds of `consumer.session.timeout.ms`.
     pub session_timeout: GroupTime,
     /// The default and bounds of `consumer.heartbeat.interval.ms`.
@@ -154,7 +156,7 @@ pub(crate) struct GroupTimings {
     pub(crate) assignment_ms: i32,
 }
 
-impl ConsumerConfig {
+impl ConsumerGroupSettings {
     /// Returns the assignor named `preferred`, or the default assignor if that name is absent or
     /// unknown.
     pub(crate) fn assignor(&self, preferred: Option<&ByteString>) -> Assignor {
@@ -173,7 +175,7 @@ impl ConsumerConfig {
     }
 }
 
-impl Default for ConsumerConfig {
+impl Default for ConsumerGroupSettings {
     fn default() -> Self {
         let time = |default, min, max| GroupTime { default, min, max };
         Self {
@@ -181,6 +183,7 @@ impl Default for ConsumerConfig {
             may_upgrade: true,
             may_downgrade: true,
             assignors: vec![Assignor::Uniform, Assignor::Range],
+            regex_refresh_ms: 600_000,
             session_timeout: time(45_000, 45_000, 60_000),
             heartbeat_interval: time(5_000, 5_000, 15_000),
             assignment_interval: time(1_000, 0, 15_000),
@@ -188,9 +191,9 @@ impl Default for ConsumerConfig {
     }
 }
 
-/// The broker settings that a [`crate::GroupShard`] uses. `Default` gives Kafka's defaults.
+/// The broker settings that a [`crate::GroupCoordinatorShard`] uses. `Default` gives Kafka's defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupConfig {
+pub struct GroupCoordinatorConfig {
     /// `group.max.size`: the maximum number of members in a classic group.
     pub group_size_max: usize,
     /// `group.min.session.timeout.ms`: the shortest session timeout that a JoinGroup may request.
@@ -209,11 +212,11 @@ pub struct GroupConfig {
     /// `max.message.bytes` of `__consumer_offsets`, which limits a batch of offset tombstones.
     pub message_bytes_max: usize,
     /// The settings for consumer groups.
-    pub consumer: ConsumerConfig,
+    pub consumer: ConsumerGroupSettings,
     /// The settings for share groups.
-    pub share: ShareGroupConfig,
+    pub share: ShareGroupSettings,
     /// The settings for streams groups.
-    pub streams: StreamsConfig,
+    pub streams: StreamsGroupSettings,
     /// The maximum number of groups in a shard. A request that would create another one gets
     /// COORDINATOR_NOT_AVAILABLE.
     pub groups_max: usize,
@@ -222,14 +225,14 @@ pub struct GroupConfig {
     pub waiting_max: usize,
 }
 
-impl GroupConfig {
+impl GroupCoordinatorConfig {
     /// The name of the default assignor, for consumer groups whose members request none.
     pub(crate) fn assignor(&self) -> &'static str {
         self.consumer.assignor(None).name()
     }
 }
 
-impl Default for GroupConfig {
+impl Default for GroupCoordinatorConfig {
     fn default() -> Self {
         Self {
             group_size_max: i32::MAX as usize,
@@ -240,9 +243,9 @@ impl Default for GroupConfig {
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1000,
             retention_check_interval_ms: 600_000,
             message_bytes_max: 1_048_588,
-            consumer: ConsumerConfig::default(),
-            share: ShareGroupConfig::default(),
-            streams: StreamsConfig::default(),
+            consumer: ConsumerGroupSettings::default(),
+            share: ShareGroupSettings::default(),
+            streams: StreamsGroupSettings::default(),
             groups_max: 100_000,
             waiting_max: 100_000,
         }

@@ -13,7 +13,7 @@ use ottla_protocol::ids::Now;
 use crate::command::{GroupUndo, Output, Undo};
 use crate::offsets::OffsetKey;
 use crate::records;
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 use crate::timers::Timer;
 
 /// The maximum size of a batch of offset tombstones. It applies even if `max.message.bytes` is
@@ -31,7 +31,7 @@ const PAUSE_MS: i64 = 1;
 /// The delay before retrying tombstones whose append failed, for example on a full disk.
 const RETRY_MS: i64 = 5_000;
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     /// Whether `key` has a pending transactional offset for a topic that still exists.
     pub(crate) fn is_unstable(&self, key: &OffsetKey) -> bool {
         self.offsets.pending_of(key).any(|committed| !self.topics.is_deleted(committed.topic_id))

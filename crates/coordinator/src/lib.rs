@@ -1,22 +1,25 @@
 //! The group, transaction and share coordinators, as pure state machines.
 //!
-//! A [`Machine`] owns one partition of an internal topic: a [`GroupShard`] of `__consumer_offsets`,
-//! a [`TransactionShard`] of `__transaction_state`. Handling a command returns records to append,
+//! A [`Machine`] owns one partition of an internal topic. Handling a command returns records to append,
 //! with the responses and actions that depend on them. Persistent state changes only in
 //! [`Machine::replay`], so serving and loading share one code path. The crate has no clock, I/O,
 //! threads or randomness: time and random bits are inputs, and deadlines are data.
 //!
 //! - [`CoordinatorKind`], [`partition_for`]: map a group or transactional id to its partition.
 //! - [`Machine`], [`CommandContext`], [`Output`]: the interface to the coordinator runtime.
-//! - [`Command`], [`Response`]: the group coordinator's requests and responses.
-//! - [`TxnCommand`], [`TxnResponse`], [`TxnAction`]: the transaction coordinator's requests,
-//!   responses and side effects.
+//! - `GroupCoordinatorShard`: the machine of `__consumer_offsets`; handles a `GroupOperation`.
+//! - `TransactionCoordinatorShard`: the machine of `__transaction_state`; handles a `TransactionOperation`.
+//! - `ShareCoordinatorShard`: the machine of `__share_group_state`; handles a `ShareStateOperation`.
+//!
+//! These three grow with Kafka, so only the workspace may use them. Other programs use their stable wrappers:
+//! [`GroupShard`], [`TransactionShard`] and [`ShareStateShard`].
 
 mod admin;
 mod assigned;
 mod classic;
 mod command;
 mod commit;
+mod compat;
 mod config;
 mod consumer;
 mod cost;
@@ -40,8 +43,9 @@ mod transaction;
 mod type_conflicts;
 mod uncommitted;
 
-pub use command::{Command, GroupAction, GroupUndo, Response};
-pub use config::{ConsumerConfig, GroupConfig, GroupTime, ShareGroupConfig, StreamsConfig};
+pub use command::GroupUndo;
+pub use compat::*;
+pub use config::GroupTime;
 pub use consumer::{Assignor, TopicFilter};
 pub use find::CoordinatorKind;
 pub use machine::{
@@ -50,15 +54,29 @@ pub use machine::{
 pub use offset_fetch::{offset_fetch_groups, offset_fetch_response};
 pub use partitioner::{java_string_hash, partition_for};
 pub use records::ReplayError;
-pub use shard::GroupShard;
 pub use share::{
     Acknowledge, Acquire, AcquireMode, Acquired, DeadLetters, DeliveryState, ShareChange,
-    ShareGroupState, ShareKey, ShareLimits, SharePartition, ShareState, ShareStateAction,
-    ShareStateAsk, ShareStateCommand, ShareStateConfig, ShareStateShard, StateBatch,
+    ShareGroupState, ShareKey, ShareLimits, SharePartition, ShareState, StateBatch,
 };
 pub use summary::{CommittedAt, GroupSummary, ReplicatedOffset};
 pub use transaction::{
     AddPartitions, MarkerOutcome, MarkerResults, Markers, MarkersId, TimedOut, TopicPartition,
-    TransactionConfig, TransactionFilter, TransactionShard, TransactionState, TxnAction,
-    TxnCommand, TxnResponse,
+    TransactionFilter, TransactionState,
+};
+
+#[doc(hidden)]
+pub use crate::{
+    command::{GroupCoordinatorAction, GroupOperation, GroupResponse, SharePartitionsUpdate},
+    config::{
+        ConsumerGroupSettings, GroupCoordinatorConfig, ShareGroupSettings, StreamsGroupSettings,
+    },
+    shard::GroupCoordinatorShard,
+    share::{
+        ShareCoordinatorAction, ShareCoordinatorConfig, ShareCoordinatorShard, ShareStateOperation,
+        ShareStateRequest,
+    },
+    transaction::{
+        TransactionCoordinatorAction, TransactionCoordinatorConfig, TransactionCoordinatorShard,
+        TransactionOperation, TransactionResponse,
+    },
 };

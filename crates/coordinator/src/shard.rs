@@ -19,8 +19,10 @@ use ottla_protocol::messages::{
 };
 
 use crate::classic::{ClassicGroup, Join, Protocols, Step, join_error, leave_result};
-use crate::command::{Command, GroupAction, GroupUndo, Output, Response, Undo};
-use crate::config::GroupConfig;
+use crate::command::{
+    GroupCoordinatorAction, GroupOperation, GroupResponse, GroupUndo, Output, Undo,
+};
+use crate::config::GroupCoordinatorConfig;
 use crate::consumer::{self, Change, ConsumerGroup};
 use crate::machine::{
     CommandContext, LogPosition, LogRecord, Machine, Ticket, coordinator_error, detach,
@@ -44,8 +46,8 @@ const LEAVE_BATCH_FROM: i16 = 3;
 ///
 /// See [`Machine`] for its life cycle.
 #[derive(Debug)]
-pub struct GroupShard {
-    pub(crate) config: GroupConfig,
+pub struct GroupCoordinatorShard {
+    pub(crate) config: GroupCoordinatorConfig,
     pub(crate) groups: BTreeMap<ByteString, ClassicGroup>,
     /// Consumer groups by id. An id is in only one of `groups`, `consumers`, `shares` and
     /// `streams`.
@@ -67,8 +69,6 @@ pub struct GroupShard {
     /// The key of the next committed offset to check for a deleted topic. With `None`, the check
     /// starts at the first offset.
     pub(crate) deleted_topics_from: Option<OffsetKey>,
-    /// `group.consumer.regex.refresh.interval.ms`, which the released [`GroupConfig`] cannot hold.
-    pub(crate) regex_refresh_ms: i32,
     /// The group for which the current command has computed a target assignment.
     pub(crate) assigned: Option<ByteString>,
     pub(crate) timers: Timers<Timer>,
@@ -84,14 +84,14 @@ pub struct GroupShard {
     now: Now,
 }
 
-impl Machine for GroupShard {
-    type Config = GroupConfig;
-    type Command = Command;
-    type Response = Response;
-    type Action = GroupAction;
+impl Machine for GroupCoordinatorShard {
+    type Config = GroupCoordinatorConfig;
+    type Command = GroupOperation;
+    type Response = GroupResponse;
+    type Action = GroupCoordinatorAction;
     type Undo = GroupUndo;
 
-    fn new(config: GroupConfig) -> Self {
+    fn new(config: GroupCoordinatorConfig) -> Self {
         Self {
             config,
             groups: BTreeMap::new(),
@@ -104,7 +104,6 @@ impl Machine for GroupShard {
             downgraded_protocols: BTreeMap::new(),
             topics: Topics::default(),
             deleted_topics_from: None,
-            regex_refresh_ms: consumer::REGEX_REFRESH_MS,
             assigned: None,
             timers: Timers::default(),
             sweep_from: None,
@@ -115,7 +114,7 @@ impl Machine for GroupShard {
         }
     }
 
-    fn set_config(&mut self, config: GroupConfig) {
+    fn set_config(&mut self, config: GroupCoordinatorConfig) {
         self.config = config;
     }
 
@@ -132,36 +131,40 @@ impl Machine for GroupShard {
         self.changed.advance(position);
     }
 
-    fn can_respond_early(&self, command: &Command) -> bool {
+    fn can_respond_early(&self, command: &GroupOperation) -> bool {
         let is_committed = |group| !self.changed.contains(group);
         match command {
-            Command::OffsetFetch { group, require_stable } => {
+            GroupOperation::OffsetFetch { group, require_stable } => {
                 let checks_member = group.member_id.is_some() || group.member_epoch >= 0;
                 (!checks_member || is_committed(&group.group_id))
                     && (!require_stable || self.offsets.is_replicated(&group.group_id))
             }
-            Command::Heartbeat(request) => is_committed(&request.group_id),
-            Command::ConsumerGroupHeartbeat { request, .. } => is_committed(&request.group_id),
-            Command::ShareGroupHeartbeat(request) => is_committed(&request.group_id),
-            Command::StreamsGroupHeartbeat(request) => is_committed(&request.group_id),
-            Command::LookAtShareGroup(group) => is_committed(group),
-            Command::DescribeGroups(groups)
-            | Command::DescribeConsumerGroups(groups)
-            | Command::DescribeShareGroups(groups)
-            | Command::DescribeStreamsGroups(groups) => groups.iter().all(is_committed),
+            GroupOperation::Heartbeat(request) => is_committed(&request.group_id),
+            GroupOperation::ConsumerGroupHeartbeat { request, .. } => {
+                is_committed(&request.group_id)
+            }
+            GroupOperation::ShareGroupHeartbeat(request) => is_committed(&request.group_id),
+            GroupOperation::StreamsGroupHeartbeat(request) => is_committed(&request.group_id),
+            GroupOperation::DescribeSharePartitions(group) => is_committed(group),
+            GroupOperation::DescribeGroups(groups)
+            | GroupOperation::ConsumerGroupDescribe(groups)
+            | GroupOperation::ShareGroupDescribe(groups)
+            | GroupOperation::StreamsGroupDescribe(groups) => groups.iter().all(is_committed),
             // ListGroups never waits for replication, because one group's unreplicated records
             // would otherwise make the whole listing time out.
-            Command::ListGroups { .. } => true,
+            GroupOperation::ListGroups { .. } => true,
             _ => false,
         }
     }
 
-    fn is_expensive(&self, command: &Command, ctx: &CommandContext) -> bool {
+    fn is_expensive(&self, command: &GroupOperation, ctx: &CommandContext) -> bool {
         self.may_take_long(command, ctx)
     }
 
-    fn prepare(&self, command: &mut Command, now: Now, has_time: &dyn Fn() -> bool) -> bool {
-        let Command::ConsumerGroupHeartbeat { request, filter } = command else { return true };
+    fn prepare(&self, command: &mut GroupOperation, now: Now, has_time: &dyn Fn() -> bool) -> bool {
+        let GroupOperation::ConsumerGroupHeartbeat { request, filter } = command else {
+            return true;
+        };
         self.prepare_consumer_heartbeat(request, filter, now, has_time)
     }
 
@@ -169,74 +172,77 @@ impl Machine for GroupShard {
         self.restart_assignment_interval(now);
     }
 
-    fn handle(&mut self, ticket: Ticket, command: Command, ctx: &CommandContext) -> Output {
+    #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
+    fn handle(&mut self, ticket: Ticket, command: GroupOperation, ctx: &CommandContext) -> Output {
         (self.now, self.assigned) = (ctx.now, None);
         self.downgraded_protocols.clear();
         let mut out = Output::default();
         let response = match command {
             // JoinGroup and SyncGroup may wait for other members, and get their response later.
-            Command::JoinGroup(request) => return self.join(ticket, &request, ctx),
-            Command::SyncGroup(request) => return self.sync(ticket, &request, ctx),
-            Command::Heartbeat(request) => {
+            GroupOperation::JoinGroup(request) => return self.join(ticket, &request, ctx),
+            GroupOperation::SyncGroup(request) => return self.sync(ticket, &request, ctx),
+            GroupOperation::Heartbeat(request) => {
                 let error_code = self.heartbeat(&request, ctx.now, &mut out).code();
-                Response::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
+                GroupResponse::Heartbeat(HeartbeatResponse { error_code, ..Default::default() })
             }
-            Command::LeaveGroup(request) => {
-                Response::LeaveGroup(self.leave(&request, ctx, &mut out))
+            GroupOperation::LeaveGroup(request) => {
+                GroupResponse::LeaveGroup(self.leave(&request, ctx, &mut out))
             }
-            Command::ConsumerGroupHeartbeat { request, filter } => {
+            GroupOperation::ConsumerGroupHeartbeat { request, filter } => {
                 let response = self.consumer_heartbeat(&request, &filter, ctx, &mut out);
-                Response::ConsumerGroupHeartbeat(response)
+                GroupResponse::ConsumerGroupHeartbeat(response)
             }
-            Command::ShareGroupHeartbeat(request) => {
-                Response::ShareGroupHeartbeat(self.share_heartbeat(&request, ctx, &mut out))
+            GroupOperation::ShareGroupHeartbeat(request) => {
+                GroupResponse::ShareGroupHeartbeat(self.share_heartbeat(&request, ctx, &mut out))
             }
-            Command::StreamsGroupHeartbeat(request) => {
+            GroupOperation::StreamsGroupHeartbeat(request) => {
                 let (response, to_create) = self.streams_heartbeat(&request, ctx, &mut out);
-                Response::StreamsGroupHeartbeat(response, to_create)
+                GroupResponse::StreamsGroupHeartbeat(response, to_create)
             }
-            Command::DescribeStreamsGroups(ids) => Response::DescribeStreamsGroups(
+            GroupOperation::StreamsGroupDescribe(ids) => GroupResponse::StreamsGroupDescribe(
                 ids.iter().map(|id| self.describe_streams_group(id)).collect(),
             ),
-            Command::ShareBegun(key) => {
+            GroupOperation::ShareGroupStateInitialized(key) => {
                 self.on_share_partition_initialized(&key, &mut out);
-                Response::ShareBegun(ErrorCode::None)
+                GroupResponse::ShareGroupStateInitialized(ErrorCode::None)
             }
-            Command::DescribeShareGroups(ids) => Response::DescribeShareGroups(
+            GroupOperation::ShareGroupDescribe(ids) => GroupResponse::ShareGroupDescribe(
                 ids.iter().map(|id| self.describe_share_group(id)).collect(),
             ),
-            Command::LookAtShareGroup(id) => Response::ShareGroup(self.share_group_state(&id)),
-            Command::UninitializeShareGroup(id) => {
-                Response::ShareGroup(self.uninitialize_share_group(&id, ctx.now, &mut out))
+            GroupOperation::DescribeSharePartitions(id) => {
+                GroupResponse::SharePartitions(self.share_group_state(&id))
             }
-            Command::ChangeShareGroup { group, begun, ended } => {
-                let changed = self.change_share_group(&group, &begun, &ended, ctx.now, &mut out);
-                Response::ShareBegun(changed.err().unwrap_or_default())
+            GroupOperation::UninitializeShareGroupState(id) => GroupResponse::SharePartitions(
+                self.uninitialize_share_group(&id, ctx.now, &mut out),
+            ),
+            GroupOperation::UpdateSharePartitions { group, update } => {
+                let result = self.update_share_partitions(&group, &update, ctx.now, &mut out);
+                GroupResponse::UpdateSharePartitions(result.err().unwrap_or_default())
             }
-            Command::OffsetCommit(request) => {
-                Response::OffsetCommit(self.offset_commit(&request, ctx, &mut out))
+            GroupOperation::OffsetCommit(request) => {
+                GroupResponse::OffsetCommit(self.offset_commit(&request, ctx, &mut out))
             }
-            Command::TxnOffsetCommit(request) => {
-                Response::TxnOffsetCommit(self.txn_offset_commit(&request, ctx, &mut out))
+            GroupOperation::TxnOffsetCommit(request) => {
+                GroupResponse::TxnOffsetCommit(self.txn_offset_commit(&request, ctx, &mut out))
             }
-            Command::OffsetFetch { group, require_stable } => {
-                Response::OffsetFetch(self.offset_fetch(&group, require_stable))
+            GroupOperation::OffsetFetch { group, require_stable } => {
+                GroupResponse::OffsetFetch(self.offset_fetch(&group, require_stable))
             }
-            Command::OffsetDelete(request) => {
-                Response::OffsetDelete(self.offset_delete(&request, &mut out))
+            GroupOperation::OffsetDelete(request) => {
+                GroupResponse::OffsetDelete(self.offset_delete(&request, &mut out))
             }
-            Command::DescribeGroups(ids) => {
-                Response::DescribeGroups(ids.iter().map(|id| self.describe(id)).collect())
+            GroupOperation::DescribeGroups(ids) => {
+                GroupResponse::DescribeGroups(ids.iter().map(|id| self.describe(id)).collect())
             }
-            Command::DescribeConsumerGroups(ids) => Response::DescribeConsumerGroups(
+            GroupOperation::ConsumerGroupDescribe(ids) => GroupResponse::ConsumerGroupDescribe(
                 ids.iter().map(|id| self.describe_consumer_group(id)).collect(),
             ),
-            Command::ListGroups { states, types } => {
+            GroupOperation::ListGroups { states, types } => {
                 let groups = self.list(&states, &types);
-                Response::ListGroups(ListGroupsResponse { groups, ..Default::default() })
+                GroupResponse::ListGroups(ListGroupsResponse { groups, ..Default::default() })
             }
-            Command::DeleteGroups(ids) => {
-                Response::DeleteGroups(self.delete_groups(&ids, &mut out))
+            GroupOperation::DeleteGroups(ids) => {
+                GroupResponse::DeleteGroups(self.delete_groups(&ids, &mut out))
             }
         };
         out.complete(ticket, response);
@@ -404,7 +410,7 @@ impl Machine for GroupShard {
             Some(Undo::StaticMember { group, old_id, new_id, old }) => {
                 // The new member id no longer exists, so a retry with it would be fenced.
                 for (_, response) in &mut out.completions {
-                    if let Response::JoinGroup(response) = response
+                    if let GroupResponse::JoinGroup(response) = response
                         && response.member_id == new_id
                     {
                         response.member_id = ByteString::new();
@@ -431,15 +437,15 @@ impl Machine for GroupShard {
         out
     }
 
-    fn refuse(command: &Command, error: ErrorCode) -> Response {
+    fn refuse(command: &GroupOperation, error: ErrorCode) -> GroupResponse {
         command.refuse(error)
     }
 
-    fn fail(response: &mut Response, error: ErrorCode) {
+    fn fail(response: &mut GroupResponse, error: ErrorCode) {
         response.fail(error);
     }
 
-    fn fail_uncommitted(response: &mut Response, error: ErrorCode) {
+    fn fail_uncommitted(response: &mut GroupResponse, error: ErrorCode) {
         response.clear_membership_errors();
         response.fail(error);
     }
@@ -455,13 +461,7 @@ fn assigned_group(entry: &Entry) -> Option<&ByteString> {
     }
 }
 
-impl GroupShard {
-    /// Sets `group.consumer.regex.refresh.interval.ms`.
-    #[doc(hidden)]
-    pub fn set_regex_refresh_interval(&mut self, millis: i32) {
-        self.regex_refresh_ms = millis;
-    }
-
+impl GroupCoordinatorShard {
     /// Counts the assignment interval from the end of the assignment that was just computed. If it counted
     /// from the start, then after an assignment that took longer than the interval, each join would
     /// compute another.
@@ -553,7 +553,7 @@ impl GroupShard {
             Err(error) => {
                 let is_other_type = error == ErrorCode::InconsistentGroupProtocol;
                 let member_id = if is_other_type { &ByteString::new() } else { &request.member_id };
-                out.complete(ticket, Response::JoinGroup(join_error(error, member_id)));
+                out.complete(ticket, GroupResponse::JoinGroup(join_error(error, member_id)));
                 return out;
             }
         };
@@ -611,7 +611,7 @@ impl GroupShard {
         } else if self.is_live_consumer_group(&request.group_id) {
             out.complete(
                 ticket,
-                Response::SyncGroup(self.classic_sync_to_consumer_group(request, ctx.now)),
+                GroupResponse::SyncGroup(self.classic_sync_to_consumer_group(request, ctx.now)),
             );
             return out;
         } else {
@@ -624,7 +624,7 @@ impl GroupShard {
             ErrorCode::UnknownMemberId
         };
         let response = SyncGroupResponse { error_code: error.code(), ..Default::default() };
-        out.complete(ticket, Response::SyncGroup(response));
+        out.complete(ticket, GroupResponse::SyncGroup(response));
         out
     }
 
@@ -702,7 +702,7 @@ mod tests {
 
     #[test]
     fn loading_keeps_the_last_offset_of_a_partition_and_none_of_the_records_bytes() {
-        let mut shard = GroupShard::new(GroupConfig::default());
+        let mut shard = GroupCoordinatorShard::new(GroupCoordinatorConfig::default());
         let (group, topic) = (ByteString::from("billing"), ByteString::from("orders"));
         for (at, producer) in [(0, ProducerId::NONE), (1, ProducerId::NONE), (2, ProducerId(7))] {
             let value = ottla_protocol::messages::OffsetCommitValue::default();
@@ -712,7 +712,7 @@ mod tests {
                 ..Committed::from_value(&value, Offset(at))
             };
             let record = records::offset_commit((&group, &topic, 0), &committed);
-            assert!(!GroupShard::retains_record(&record.key));
+            assert!(!GroupCoordinatorShard::retains_record(&record.key));
             shard.replay(&record, Offset(at), producer).unwrap();
             assert!(record.key.is_unique() && record.value.unwrap().is_unique(), "record {at}");
         }
@@ -720,6 +720,6 @@ mod tests {
         let committed = offsets.get(&topic, 0).unwrap();
         assert_eq!((committed.offset, &*committed.metadata.text()), (1, "commit 1"));
         assert!(offsets.is_pending(&topic, 0));
-        assert!(GroupShard::retains_record(&records::group_tombstone(&group).key));
+        assert!(GroupCoordinatorShard::retains_record(&records::group_tombstone(&group).key));
     }
 }

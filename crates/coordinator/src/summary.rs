@@ -7,7 +7,7 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::Timestamp;
 
 use crate::membership::Membership;
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 
 /// A group's type, state, size and epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,10 +49,9 @@ pub struct ReplicatedOffset {
     pub offset: i64,
 }
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     /// Returns the groups that follow `after`, each with its offsets ordered by topic id. Stops after the group
     /// with which it reaches `limit` offsets.
-    #[doc(hidden)]
     #[must_use]
     pub fn replicated_offsets(
         &self,

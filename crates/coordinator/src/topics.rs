@@ -18,7 +18,7 @@ pub(crate) struct Topics {
     /// Until an image is set, no topic is considered deleted.
     image: Option<Arc<Image>>,
     version: u64,
-    /// The lock is never contended. Unlike a `RefCell`, it keeps `GroupShard` `Sync`.
+    /// The lock is never contended. Unlike a `RefCell`, it keeps `GroupCoordinatorShard` `Sync`.
     hashes: Mutex<BTreeMap<Uuid, i64>>,
 }
 

@@ -8,7 +8,7 @@ use bytestring::ByteString;
 use crate::machine::{LogRecord, detach};
 use crate::membership::Membership;
 use crate::records;
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 
 /// The type of a group, or of one of its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(crate) enum GroupType {
     Share,
 }
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     /// During loading, records a conflict if group `id` already exists with a type other than
     /// `kind`.
     pub(crate) fn detect_type_conflict(&mut self, id: &ByteString, kind: GroupType) {

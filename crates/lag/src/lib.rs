@@ -129,7 +129,7 @@ impl<'a> Measurement<'a> {
     fn begin(broker: &'a Broker) -> Self {
         let (mut summaries, mut committed, mut shares) = (Vec::new(), Vec::new(), Vec::new());
         let (image, mut assigned) = (broker.image(), Vec::new());
-        broker.groups.look(|shard| {
+        broker.group_coordinator().inspect(|shard| {
             assigned.extend(shard.assigned_without_offset(&image));
             summaries.extend(shard.summaries());
             let offsets = shard.committed();

@@ -11,6 +11,7 @@
 
 #[doc(hidden)]
 pub mod catalog;
+mod compat;
 mod evidence;
 #[cfg(test)]
 mod fixtures;

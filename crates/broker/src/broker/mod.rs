@@ -5,6 +5,7 @@ mod dynamic_config;
 pub(crate) mod env;
 mod facade;
 pub mod jobs;
+mod periodic;
 mod publish;
 mod replica_publisher;
 pub(crate) mod startup;
@@ -22,7 +23,7 @@ use ottla_tiered::RemoteLogManager;
 
 use crate::broker::adapter::EnvAdapter;
 use crate::broker::env::Env;
-use crate::broker::jobs::Due;
+use crate::broker::periodic::Timer;
 use crate::broker::replica_publisher::ReplicaPublisher;
 use crate::broker::tiered::TieredStorage;
 use crate::clients::admission::{Admission, RecompressionQueues};
@@ -32,7 +33,7 @@ use crate::clients::librdkafka::{DisconnectedProducers, FencedBrokers};
 use crate::clients::quotas::Quotas;
 use crate::clients::telemetry::Telemetry;
 use crate::clients::{ClientState, Clients};
-use crate::coordinator::group::Groups;
+use crate::coordinator::group::{GroupCoordinator, Groups};
 use crate::coordinator::transaction::Transactions;
 use crate::coordinator::{Coordinators, internal_topics};
 use crate::lifecycle::NodeLifecycle;
@@ -52,7 +53,7 @@ pub struct Broker {
     cache: Arc<MetadataCache>,
     observability: Observability,
     liveness: Arc<BrokerLiveness>,
-    logs: Arc<LogManager>,
+    pub(crate) logs: Arc<LogManager>,
     replicas: Arc<ReplicaManager>,
     tiered: TieredStorage,
     coordinators: Arc<Coordinators>,
@@ -112,6 +113,13 @@ pub struct Components<'a> {
 }
 
 impl Broker {
+    /// Returns the group coordinator, for metrics and the console.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn group_coordinator(&self) -> &GroupCoordinator {
+        self.coordinators.groups()
+    }
+
     #[inline]
     pub(crate) fn components(&self) -> Components<'_> {
         Components {
@@ -171,8 +179,8 @@ impl Broker {
     /// Ticks the data plane: periodic jobs, coordinators and replication.
     pub fn tick_data(&self) -> Monotonic {
         let now = self.env().now();
-        for due in self.runtime.timers.due(now.monotonic) {
-            self.run_due(due, now);
+        for timer in self.runtime.timers.due(now.monotonic) {
+            self.on_timer(timer, now);
         }
         (self.coordinators.tick(now))
             .min(self.shares.tick(now))
@@ -203,12 +211,12 @@ impl Broker {
         self.tiered.close();
         self.coordinators.unload_all(now);
         self.lifecycle.shut_down_locally(&|| self.commit_and_publish());
-        for due in self.runtime.timers.drain() {
+        for timer in self.runtime.timers.drain() {
             // Run delayed deletions now instead of dropping them.
-            if let Due::Job(job) = due
+            if let Timer::Job(job) = timer
                 && job.is_deletion()
             {
-                self.run(job);
+                self.run_job(job);
             }
         }
         self.logs.close_logs(now);

@@ -23,7 +23,6 @@ use ottla_storage::{Disk, OpenFiles};
 
 use crate::broker::adapter::EnvAdapter;
 use crate::broker::env::Env;
-use crate::broker::jobs::{Due, Job};
 use crate::broker::replica_publisher::ReplicaPublisher;
 use crate::broker::tiered::{TieredDeps, TieredStorage};
 use crate::clients::admission::{Admission, RecompressionQueues};
@@ -33,8 +32,10 @@ use crate::clients::quotas::Quotas;
 use crate::clients::telemetry::Telemetry;
 use crate::clients::{ClientState, Clients};
 use crate::coordinator::Coordinators;
+use crate::coordinator::group::Groups;
+use crate::coordinator::transaction::Transactions;
 use crate::lifecycle::{NodeLifecycle, rejection_advice};
-use crate::log::{FLUSH_CHECK_MS, LogManager, LogManagerDeps, OpenTask};
+use crate::log::{LogManager, LogManagerDeps, OpenTask};
 use crate::observability::Observability;
 use crate::observability::health::HealthIssues;
 use crate::observability::loggers::Loggers;
@@ -167,7 +168,7 @@ impl Broker {
             disk,
         })
         .map_err(StartError::TieredStorage)?;
-        let replicas = ReplicaManager::new(
+        let replicas = ReplicaManager::with_scheduler(
             runtime.clone(),
             cache.clone(),
             runtime.peers(&cache, &liveness),
@@ -222,8 +223,8 @@ impl Broker {
         };
 
         Ok(Self {
-            groups: coordinators.groups().clone(),
-            transactions: coordinators.transactions().clone(),
+            groups: Arc::new(Groups::new(&coordinators)),
+            transactions: Arc::new(Transactions::new(&coordinators)),
             quotas: Quotas::new(&config),
             sessions: fetch_sessions(&config, runtime.memory()),
             clients: Clients::default(),
@@ -289,22 +290,7 @@ impl Broker {
         let commit = || self.commit_and_publish();
         self.lifecycle.unfence_locally(&commit).map_err(StartError::Refused)?;
         self.lifecycle.join();
-        let now = self.env().now();
-        let config = self.config();
-        let initial = config.get(keys::LOG_INITIAL_TASK_DELAY_MS);
-        let expiration_check = config.get(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS);
-        for (due, after_ms) in [
-            (Due::Retention, initial),
-            (Due::ExpireProducers, i64::from(expiration_check)),
-            (Due::HighWatermarks, initial),
-            (Due::RecoveryPoints, initial),
-            (Due::FlushAged, FLUSH_CHECK_MS),
-            (Due::Watch, 0),
-            (Due::Job(Job::Clean), config.get(keys::LOG_CLEANER_BACKOFF_MS)),
-            (Due::Laggards, self.replicas.isr_check_interval_ms()),
-        ] {
-            self.runtime.timers.add(now.monotonic.plus_millis(after_ms), due);
-        }
+        self.start_timers();
         self.logs.checkpoint_recovered();
         self.tiered.start();
         self.env().schedule(self.runtime.timers.next());

@@ -15,9 +15,9 @@ use ottla_tiered::metadata::{MetadataDeps, RemoteLogMetadata};
 use ottla_tiered::{LocalCleanup, ProblemKind, Problems, RemoteDeps, RemoteLogManager};
 
 use crate::broker::adapter::EnvAdapter;
-use crate::coordinator::group::Groups;
+use crate::coordinator::group::GroupCoordinator;
 use crate::log::{LogManager, Retention};
-use crate::observability::health::{Cause, HealthIssues, Kind};
+use crate::observability::health::{HealthIssues, NodeCause};
 use crate::quorum::MetadataQuorum;
 
 /// The components of tiered storage.
@@ -36,7 +36,7 @@ pub(super) struct TieredDeps {
     pub(super) quorum: Arc<MetadataQuorum>,
     pub(super) partitions: Arc<Partitions>,
     pub(super) logs: Arc<LogManager>,
-    pub(super) groups: Arc<Groups>,
+    pub(super) groups: Arc<GroupCoordinator>,
     pub(super) disk: Arc<dyn Disk>,
 }
 
@@ -121,13 +121,13 @@ impl TieredStorage {
     pub(super) fn report_problems(&self, health: &HealthIssues, now: Now) {
         let Some(manager) = &self.manager else { return };
         for (kind, cause) in [
-            (ProblemKind::Store, Cause::RemoteStorage),
-            (ProblemKind::Metadata, Cause::RemoteMetadata),
-            (ProblemKind::Object, Cause::RemoteObject),
+            (ProblemKind::Store, NodeCause::RemoteStorage),
+            (ProblemKind::Metadata, NodeCause::RemoteMetadata),
+            (ProblemKind::Object, NodeCause::RemoteObject),
         ] {
             health.replace_all(cause, manager.problems().of(kind), now);
         }
-        health.replace_all(Kind::RemoteStray, manager.strays(), now);
+        health.replace_all(NodeCause::RemoteStray, manager.strays(), now);
     }
 }
 

@@ -1,8 +1,13 @@
 //! Released paths, names and signatures of items that have since moved or changed.
 
 pub(crate) mod apis;
+pub(crate) mod health;
+pub(crate) mod jobs;
 mod methods;
 mod quorum;
+pub(crate) mod shards;
+mod standalone_quorum;
+pub(crate) mod topic_config;
 
 #[doc(hidden)]
 pub use crate::{

@@ -6,12 +6,12 @@ use ottla_protocol::Uuid;
 use ottla_tiered::catalog::CommittedOffsets;
 use ottla_tiered::layout::cluster::Coordinator;
 
-use crate::coordinator::group::Groups;
+use crate::coordinator::group::GroupCoordinator;
 
 /// The number of offsets after which a shard's lock is released.
 const PAGE_OFFSETS: usize = 5000;
 
-impl CommittedOffsets for Groups {
+impl CommittedOffsets for GroupCoordinator {
     fn committed(&self, topics: &BTreeMap<Uuid, String>) -> BTreeMap<i32, Coordinator> {
         let indexes = self.indexes().into_iter();
         indexes.filter_map(|index| Some((index, describe(self, index, topics)?))).collect()
@@ -19,7 +19,11 @@ impl CommittedOffsets for Groups {
 }
 
 /// Returns `None` unless the shard stays loaded in one leader epoch.
-fn describe(groups: &Groups, index: i32, topics: &BTreeMap<Uuid, String>) -> Option<Coordinator> {
+fn describe(
+    groups: &GroupCoordinator,
+    index: i32,
+    topics: &BTreeMap<Uuid, String>,
+) -> Option<Coordinator> {
     let (leader_epoch, ()) = groups.read_committed(index, |_| ())?;
     let mut described = Coordinator { leader_epoch: leader_epoch.0, ..Coordinator::default() };
     let mut after = None;

@@ -2,16 +2,17 @@
 //!
 //! Kafka's counterpart is `GroupCoordinatorService`.
 
-use ottla_config::{BrokerConfig, Key, TopicConfig, keys};
+use ottla_config::{BrokerConfig, Key, TopicSettings, keys};
 use ottla_coordinator::{
-    Assignor, Command, ConsumerConfig, GroupAction, GroupConfig, GroupShard, GroupTime,
-    ShareGroupConfig, StreamsConfig,
+    Assignor, ConsumerGroupSettings, GroupCoordinatorAction, GroupCoordinatorConfig,
+    GroupCoordinatorShard, GroupOperation, GroupTime, ShareGroupSettings, StreamsGroupSettings,
 };
 use ottla_metadata::Image;
 use ottla_protocol::records::Compression;
 
+pub use crate::compat::shards::Groups;
 use crate::coordinator::Coordinators;
-use crate::coordinator::runtime::{Coordinator, Shards};
+use crate::coordinator::runtime::{Coordinator, CoordinatorRuntime};
 use crate::coordinator::shard_log::LogSettings;
 use crate::log::topic_config;
 
@@ -19,16 +20,16 @@ use crate::log::topic_config;
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The group coordinator's shards on this broker.
-pub type Groups = Shards<GroupShard>;
+pub(crate) type GroupCoordinator = CoordinatorRuntime<GroupCoordinatorShard>;
 
-impl Coordinator for GroupShard {
+impl Coordinator for GroupCoordinatorShard {
     const TOPIC: &'static str = OFFSETS_TOPIC;
 
-    fn config(config: &BrokerConfig, image: &Image) -> GroupConfig {
+    fn config(config: &BrokerConfig, image: &Image) -> GroupCoordinatorConfig {
         let count = |value: i32| usize::try_from(value).unwrap_or(0);
         let (topic, _) =
-            TopicConfig::defaults(config).with(&topic_config::overrides(image, OFFSETS_TOPIC));
-        GroupConfig {
+            TopicSettings::defaults(config).with(&topic_config::overrides(image, OFFSETS_TOPIC));
+        GroupCoordinatorConfig {
             group_size_max: count(config.get(keys::GROUP_MAX_SIZE)),
             session_timeout_ms_min: config.get(keys::GROUP_MIN_SESSION_TIMEOUT_MS),
             session_timeout_ms_max: config.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS),
@@ -36,16 +37,12 @@ impl Coordinator for GroupShard {
             offset_metadata_max: count(config.get(keys::OFFSET_METADATA_MAX_BYTES)),
             offsets_retention_ms: i64::from(config.get(keys::OFFSETS_RETENTION_MINUTES)) * 60_000,
             retention_check_interval_ms: config.get(keys::OFFSETS_RETENTION_CHECK_INTERVAL_MS),
-            message_bytes_max: count(topic.max_message_bytes),
+            message_bytes_max: topic.max_message_bytes as usize,
             consumer: consumer_config(config),
             share: share_config(config),
             streams: streams_config(config),
-            ..GroupConfig::default()
+            ..GroupCoordinatorConfig::default()
         }
-    }
-
-    fn configure(&mut self, config: &BrokerConfig) {
-        self.set_regex_refresh_interval(config.get(keys::GROUP_CONSUMER_REGEX_REFRESH_INTERVAL_MS));
     }
 
     fn log_settings(config: &BrokerConfig) -> LogSettings {
@@ -59,12 +56,12 @@ impl Coordinator for GroupShard {
     }
 
     fn copy_to_overtake<'a>(
-        command: &Command,
-        mut slow: impl Iterator<Item = &'a Command>,
-    ) -> Option<Command> {
-        let Command::ConsumerGroupHeartbeat { request, .. } = command else { return None };
-        let has_same_group = |other: &Command| match other {
-            Command::ConsumerGroupHeartbeat { request: other, .. } => {
+        command: &GroupOperation,
+        mut slow: impl Iterator<Item = &'a GroupOperation>,
+    ) -> Option<GroupOperation> {
+        let GroupOperation::ConsumerGroupHeartbeat { request, .. } = command else { return None };
+        let has_same_group = |other: &GroupOperation| match other {
+            GroupOperation::ConsumerGroupHeartbeat { request: other, .. } => {
                 other.group_id == request.group_id
             }
             _ => false,
@@ -72,19 +69,19 @@ impl Coordinator for GroupShard {
         (!slow.any(has_same_group)).then(|| command.clone())
     }
 
-    fn is_large_read(command: &Command) -> bool {
+    fn is_large_read(command: &GroupOperation) -> bool {
         match command {
-            Command::OffsetFetch { group, .. } => group.topics.is_none(),
-            Command::ListGroups { .. }
-            | Command::DescribeGroups(_)
-            | Command::DescribeConsumerGroups(_)
-            | Command::DescribeShareGroups(_)
-            | Command::DescribeStreamsGroups(_) => true,
+            GroupOperation::OffsetFetch { group, .. } => group.topics.is_none(),
+            GroupOperation::ListGroups { .. }
+            | GroupOperation::DescribeGroups(_)
+            | GroupOperation::ConsumerGroupDescribe(_)
+            | GroupOperation::ShareGroupDescribe(_)
+            | GroupOperation::StreamsGroupDescribe(_) => true,
             _ => false,
         }
     }
 
-    fn run_action(coordinators: &Coordinators, _index: i32, action: GroupAction) {
+    fn run_action(coordinators: &Coordinators, _index: i32, action: GroupCoordinatorAction) {
         coordinators.run_group_action(action);
     }
 }
@@ -95,15 +92,16 @@ fn time(config: &BrokerConfig, keys: [Key<i32>; 3]) -> GroupTime {
     GroupTime { default, min, max }
 }
 
-fn consumer_config(config: &BrokerConfig) -> ConsumerConfig {
+fn consumer_config(config: &BrokerConfig) -> ConsumerGroupSettings {
     let time = |default, min, max| time(config, [default, min, max]);
     let assignors = config.get(keys::GROUP_CONSUMER_ASSIGNORS);
     let migration = config.get(keys::GROUP_CONSUMER_MIGRATION_POLICY).to_ascii_lowercase();
-    ConsumerConfig {
+    ConsumerGroupSettings {
         may_upgrade: ["upgrade", "bidirectional"].contains(&&*migration),
         may_downgrade: ["downgrade", "bidirectional"].contains(&&*migration),
         size_max: usize::try_from(config.get(keys::GROUP_CONSUMER_MAX_SIZE)).unwrap_or(0),
         assignors: assignors.iter().filter_map(|name| Assignor::from_name(name)).collect(),
+        regex_refresh_ms: config.get(keys::GROUP_CONSUMER_REGEX_REFRESH_INTERVAL_MS),
         session_timeout: time(
             keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS,
             keys::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS,
@@ -122,10 +120,10 @@ fn consumer_config(config: &BrokerConfig) -> ConsumerConfig {
     }
 }
 
-fn streams_config(config: &BrokerConfig) -> StreamsConfig {
+fn streams_config(config: &BrokerConfig) -> StreamsGroupSettings {
     let time = |default, min, max| time(config, [default, min, max]);
     let unbounded = |default| GroupTime { default: config.get(default), min: 0, max: i32::MAX };
-    StreamsConfig {
+    StreamsGroupSettings {
         size_max: usize::try_from(config.get(keys::GROUP_STREAMS_MAX_SIZE)).unwrap_or(0),
         session_timeout: time(
             keys::GROUP_STREAMS_SESSION_TIMEOUT_MS,
@@ -150,9 +148,9 @@ fn streams_config(config: &BrokerConfig) -> StreamsConfig {
     }
 }
 
-fn share_config(config: &BrokerConfig) -> ShareGroupConfig {
+fn share_config(config: &BrokerConfig) -> ShareGroupSettings {
     let time = |default, min, max| time(config, [default, min, max]);
-    ShareGroupConfig {
+    ShareGroupSettings {
         size_max: usize::try_from(config.get(keys::GROUP_SHARE_MAX_SIZE)).unwrap_or(0),
         session_timeout: time(
             keys::GROUP_SHARE_SESSION_TIMEOUT_MS,

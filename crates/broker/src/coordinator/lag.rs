@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use ottla_coordinator::{ShareKey, ShareState, ShareStateAsk, ShareStateCommand};
+use ottla_coordinator::{ShareKey, ShareState, ShareStateOperation, ShareStateRequest};
 use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
@@ -20,7 +20,7 @@ use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_protocol::private_tags::RECORD_TIMES;
 pub use ottla_replication::partition::PartitionId;
-use ottla_rpc::{CallError, Channel, Route, Sender, TrafficClass, broker_address};
+use ottla_rpc::{CallError, RequestPurpose, Sender, broker_address};
 use ottla_runtime::wait::Promise;
 
 use crate::coordinator::share::SHARE_STATE_TOPIC;
@@ -32,9 +32,6 @@ use crate::log::{LogManager, RecordTimes};
 const VERSION: i16 = 6;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
-
-/// The lookups have their own connection, so that they do not wait behind a console's requests.
-const ROUTE: Route = Route { class: TrafficClass::Console, channel: Channel(16) };
 
 /// The timeout of one request to a leader.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -99,7 +96,7 @@ impl LagLookups<'_> {
         let Some(target) = find_coordinator(coordinators, &key) else {
             return Promise::completed(ShareState::none(ErrorCode::CoordinatorNotAvailable));
         };
-        let command = ShareStateCommand { key, ask: ShareStateAsk::Summarize };
+        let command = ShareStateRequest { key, operation: ShareStateOperation::ReadSummary };
         if target.leader == coordinators.cache.node_id() {
             let index = target.partition.partition;
             return coordinators.share_states.submit_internal(coordinators, index, command);
@@ -230,7 +227,14 @@ impl Lookup {
         let request = self.request();
         let then =
             move |coordinators: &Coordinators, response| self.receive(coordinators, response);
-        coordinators.call_address(ROUTE, address, VERSION, &request, TIMEOUT, then);
+        coordinators.call_address(
+            RequestPurpose::ShareLag,
+            address,
+            VERSION,
+            &request,
+            TIMEOUT,
+            then,
+        );
     }
 
     fn request(&self) -> ListOffsetsRequest {

@@ -33,17 +33,17 @@ use ottla_replication::partition::{Directory, Partition};
 use ottla_rpc::{PeerClient, Sender};
 use ottla_runtime::{MetadataCache, Scheduler};
 
-use self::group::Groups;
+use self::group::GroupCoordinator;
 use self::lag::LookupQueues;
 use self::outbox::Outboxes;
 use self::producer_ids::ProducerIds;
-use self::runtime::{AnyShards, Coordinator, Shards};
-use self::share::ShareStates;
+use self::runtime::{AnyCoordinator, Coordinator, CoordinatorRuntime};
+use self::share::ShareCoordinator;
 use self::share_persister::Persister;
-use self::transaction::Transactions;
+use self::transaction::TransactionCoordinator;
 use self::transaction_markers::UncommittedMarkers;
 use crate::log::FlushListener;
-use crate::observability::health::{Cause, HealthIssues};
+use crate::observability::health::{HealthIssues, NodeCause};
 
 /// The background jobs of the coordinators, which may block.
 pub(crate) enum CoordinatorJob {
@@ -77,9 +77,9 @@ pub struct Coordinators {
     peers: PeerClient<Self>,
     partitions: Arc<Partitions>,
     health: Arc<HealthIssues>,
-    groups: Arc<Groups>,
-    transactions: Arc<Transactions>,
-    share_states: ShareStates,
+    groups: Arc<GroupCoordinator>,
+    transactions: TransactionCoordinator,
+    share_states: ShareCoordinator,
     markers: UncommittedMarkers,
     outboxes: Outboxes,
     lookups: LookupQueues,
@@ -104,9 +104,9 @@ impl Coordinators {
             peers,
             partitions,
             health,
-            groups: Arc::new(Shards::new(&image)),
-            transactions: Arc::new(Shards::new(&image)),
-            share_states: Shards::new(&image),
+            groups: Arc::new(CoordinatorRuntime::new(&image)),
+            transactions: CoordinatorRuntime::new(&image),
+            share_states: CoordinatorRuntime::new(&image),
             markers,
             outboxes,
             lookups: LookupQueues::default(),
@@ -115,15 +115,15 @@ impl Coordinators {
         }
     }
 
-    pub(crate) fn groups(&self) -> &Arc<Groups> {
+    pub(crate) fn groups(&self) -> &Arc<GroupCoordinator> {
         &self.groups
     }
 
-    pub(crate) fn transactions(&self) -> &Arc<Transactions> {
+    pub(crate) fn transactions(&self) -> &TransactionCoordinator {
         &self.transactions
     }
 
-    pub(crate) fn share_states(&self) -> &ShareStates {
+    pub(crate) fn share_states(&self) -> &ShareCoordinator {
         &self.share_states
     }
 
@@ -150,7 +150,7 @@ impl Coordinators {
     pub(crate) fn check_health(&self, now: Now) {
         let failed = self.all().map(|(_, shards)| shards.failed_loads()).concat();
         self.health.resolve(now, |issue| {
-            issue.cause == Cause::CoordinatorLoad && !failed.contains(&issue.subject)
+            issue.cause == NodeCause::CoordinatorLoad && !failed.contains(&issue.subject)
         });
     }
 
@@ -255,14 +255,16 @@ impl Coordinators {
     }
 
     /// Returns each coordinator with the topic that stores its state.
-    fn all(&self) -> [(&'static str, &dyn AnyShards); 3] {
-        fn with_topic<M: Coordinator>(shards: &Shards<M>) -> (&'static str, &dyn AnyShards) {
+    fn all(&self) -> [(&'static str, &dyn AnyCoordinator); 3] {
+        fn with_topic<M: Coordinator>(
+            shards: &CoordinatorRuntime<M>,
+        ) -> (&'static str, &dyn AnyCoordinator) {
             (M::TOPIC, shards)
         }
         [with_topic(&self.groups), with_topic(&self.transactions), with_topic(&self.share_states)]
     }
 
-    fn coordinator_of(&self, topic: &str) -> Option<&dyn AnyShards> {
+    fn coordinator_of(&self, topic: &str) -> Option<&dyn AnyCoordinator> {
         self.all().into_iter().find(|(name, _)| *name == topic).map(|(_, shards)| shards)
     }
 }

@@ -54,9 +54,6 @@ pub trait Coordinator: Machine + 'static {
     /// Builds the state machine's configuration.
     fn config(config: &BrokerConfig, image: &Image) -> Self::Config;
 
-    /// Applies the static settings that [`Self::config`] cannot hold, before the log is replayed.
-    fn configure(&mut self, _config: &BrokerConfig) {}
-
     /// Returns the settings for writing and loading the coordinator's log.
     fn log_settings(config: &BrokerConfig) -> LogSettings;
 
@@ -83,7 +80,7 @@ pub trait Coordinator: Machine + 'static {
 }
 
 /// All shards of one coordinator on this broker, by partition index.
-pub struct Shards<M: Machine> {
+pub struct CoordinatorRuntime<M: Machine> {
     shards: RwLock<BTreeMap<i32, Arc<Shard<M>>>>,
     count: ShardCount,
     loads: Mutex<Loads>,
@@ -154,8 +151,8 @@ impl<M: Machine> Default for Effects<M> {
     }
 }
 
-/// [`Shards`] with the coordinator's type erased.
-pub(super) trait AnyShards {
+/// [`CoordinatorRuntime`] with the coordinator's type erased.
+pub(super) trait AnyCoordinator {
     fn count(&self) -> &ShardCount;
     /// Adds a partition's shard in the loading state. Commands fail with COORDINATOR_LOAD_IN_PROGRESS until
     /// [`Self::load`] has run, which the caller must arrange.
@@ -181,7 +178,7 @@ pub(super) trait AnyShards {
     fn publish(&self, update: &MetadataUpdate, coordinators: &Coordinators);
 }
 
-impl<M: Coordinator> AnyShards for Shards<M> {
+impl<M: Coordinator> AnyCoordinator for CoordinatorRuntime<M> {
     fn count(&self) -> &ShardCount {
         &self.count
     }
@@ -274,7 +271,7 @@ impl<M: Coordinator> AnyShards for Shards<M> {
     }
 }
 
-impl<M: Coordinator> Shards<M> {
+impl<M: Coordinator> CoordinatorRuntime<M> {
     pub(super) fn new(image: &Arc<Image>) -> Self {
         Self {
             shards: RwLock::default(),
@@ -301,7 +298,6 @@ impl<M: Coordinator> Shards<M> {
         let config = coordinators.cache.config();
         let settings = M::log_settings(&config);
         let mut machine = M::new(M::config(&config, &coordinators.cache.image()));
-        machine.configure(&config);
         machine.set_image(&self.image.read());
         let replayed = shard_log::replay(partition, settings.load_bytes, &mut machine);
         let mut state = shard.state.lock();
@@ -374,7 +370,7 @@ impl<M: Coordinator> Shards<M> {
     }
 
     /// Calls `inspect` on each loaded state machine in turn and collects the results, for metrics.
-    pub fn look<T>(&self, mut inspect: impl FnMut(&M) -> T) -> Vec<T> {
+    pub fn inspect<T>(&self, mut inspect: impl FnMut(&M) -> T) -> Vec<T> {
         let shards: Vec<_> = self.shards.read().values().cloned().collect();
         let results = shards.iter().filter_map(|shard| match &*shard.state.lock() {
             State::Active(active) => Some(inspect(&active.machine)),

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use ottla_config::{BrokerConfig, keys};
 use ottla_coordinator::{
-    Command, GroupAction, ShareKey, ShareStateAction, ShareStateAsk, ShareStateCommand,
-    ShareStateConfig, ShareStateShard,
+    GroupCoordinatorAction, GroupOperation, ShareCoordinatorAction, ShareCoordinatorConfig,
+    ShareCoordinatorShard, ShareKey, ShareStateOperation, ShareStateRequest,
 };
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
@@ -16,7 +16,7 @@ use ottla_protocol::ids::Offset;
 use ottla_protocol::records::Compression;
 
 use crate::coordinator::group::OFFSETS_TOPIC;
-use crate::coordinator::runtime::{Coordinator, Shards};
+use crate::coordinator::runtime::{Coordinator, CoordinatorRuntime};
 use crate::coordinator::shard_log::LogSettings;
 use crate::coordinator::{CoordinatorJob, Coordinators};
 
@@ -24,14 +24,14 @@ use crate::coordinator::{CoordinatorJob, Coordinators};
 pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
 /// The share coordinator's shards on this broker.
-pub(crate) type ShareStates = Shards<ShareStateShard>;
+pub(crate) type ShareCoordinator = CoordinatorRuntime<ShareCoordinatorShard>;
 
-impl Coordinator for ShareStateShard {
+impl Coordinator for ShareCoordinatorShard {
     const TOPIC: &'static str = SHARE_STATE_TOPIC;
 
-    fn config(config: &BrokerConfig, _image: &Image) -> ShareStateConfig {
+    fn config(config: &BrokerConfig, _image: &Image) -> ShareCoordinatorConfig {
         let updates = config.get(keys::SHARE_COORDINATOR_SNAPSHOT_UPDATE_RECORDS_PER_SNAPSHOT);
-        ShareStateConfig { updates_per_snapshot: usize::try_from(updates).unwrap_or(0) }
+        ShareCoordinatorConfig { updates_per_snapshot: usize::try_from(updates).unwrap_or(0) }
     }
 
     fn log_settings(config: &BrokerConfig) -> LogSettings {
@@ -44,31 +44,39 @@ impl Coordinator for ShareStateShard {
         }
     }
 
-    fn run_action(coordinators: &Coordinators, index: i32, action: ShareStateAction) {
-        let ShareStateAction::Trim(offset) = action;
+    fn run_action(coordinators: &Coordinators, index: i32, action: ShareCoordinatorAction) {
+        let ShareCoordinatorAction::PruneRecords(offset) = action;
         coordinators.trim_share_states(index, offset);
     }
 }
 
 impl Coordinators {
     /// Initializes or deletes a share partition's state on behalf of the group coordinator.
-    pub(super) fn run_group_action(&self, action: GroupAction) {
+    pub(super) fn run_group_action(&self, action: GroupCoordinatorAction) {
         let persister = &self.persister;
         match action {
-            GroupAction::BeginShare { key, state_epoch, start_offset } => {
-                let ask = ShareStateAsk::Initialize { state_epoch, start_offset };
-                let command = ShareStateCommand { key: key.clone(), ask };
+            GroupCoordinatorAction::InitializeShareGroupState {
+                key,
+                state_epoch,
+                start_offset,
+            } => {
+                let operation = ShareStateOperation::Initialize { state_epoch, start_offset };
+                let command = ShareStateRequest { key: key.clone(), operation };
                 let runtime = Arc::clone(&self.runtime);
                 persister.try_once(self, command, move |state| match state.error {
-                    ErrorCode::None => runtime.submit(CoordinatorJob::ShareBegun(key)),
+                    ErrorCode::None => runtime.submit(CoordinatorJob::ShareStateInitialized(key)),
                     ErrorCode::FencedStateEpoch => {
-                        runtime.submit(CoordinatorJob::ShareForgotten(key))
+                        runtime.submit(CoordinatorJob::ShareStateFenced(key))
                     }
                     error => tracing::debug!("failed to initialize {key}; retrying: {error}"),
                 });
             }
-            GroupAction::EndShare(key) => {
-                persister.submit(self, ShareStateCommand { key, ask: ShareStateAsk::Delete }, drop);
+            GroupCoordinatorAction::DeleteShareGroupState(key) => {
+                persister.submit(
+                    self,
+                    ShareStateRequest { key, operation: ShareStateOperation::Delete },
+                    drop,
+                );
             }
         }
     }
@@ -76,7 +84,11 @@ impl Coordinators {
     /// Reports to the group coordinator that a share partition's state is initialized.
     pub(crate) fn share_state_initialized(&self, key: ShareKey) {
         let Some(index) = self.group_shard_of(&key) else { return };
-        drop(self.groups.submit_internal(self, index, Command::ShareBegun(key)));
+        drop(self.groups.submit_internal(
+            self,
+            index,
+            GroupOperation::ShareGroupStateInitialized(key),
+        ));
     }
 
     /// Tells the group coordinator that an initialization was fenced: the stored state epoch is newer.

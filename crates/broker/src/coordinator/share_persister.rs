@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytestring::ByteString;
-use ottla_coordinator::{ShareKey, ShareState, ShareStateAsk, ShareStateCommand, TopicPartition};
+use ottla_coordinator::{
+    ShareKey, ShareState, ShareStateOperation, ShareStateRequest, TopicPartition,
+};
 use ottla_locks::Mutex;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::backoff::ExponentialBackoff;
@@ -49,7 +51,7 @@ struct Queue {
 
 struct Operation {
     sequence: u64,
-    command: ShareStateCommand,
+    command: ShareStateRequest,
     /// When retries stop; `None` if the persister does not retry the operation.
     deadline: Option<Monotonic>,
     retries: u32,
@@ -62,23 +64,23 @@ impl Persister {
     pub(crate) fn submit(
         self: &Arc<Self>,
         coordinators: &Coordinators,
-        command: ShareStateCommand,
+        command: ShareStateRequest,
         on_response: impl FnOnce(ShareState) + Send + 'static,
     ) {
         if coordinators.cache.image().topic(SHARE_STATE_TOPIC).is_none() {
             // No topic means no state, so respond at once. Only Initialize waits for the topic.
-            match command.ask {
-                ShareStateAsk::Initialize { .. } => {}
-                ShareStateAsk::Summarize | ShareStateAsk::Delete => {
+            match command.operation {
+                ShareStateOperation::Initialize { .. } => {}
+                ShareStateOperation::ReadSummary | ShareStateOperation::Delete => {
                     return on_response(ShareState::none(ErrorCode::None));
                 }
-                ShareStateAsk::Read { .. } | ShareStateAsk::Write { .. } => {
+                ShareStateOperation::Read { .. } | ShareStateOperation::Write { .. } => {
                     return on_response(unavailable());
                 }
             }
         }
         // Never retry a deletion: no epoch fences it, so it could remove the state of a recreated group.
-        let is_retried = !matches!(command.ask, ShareStateAsk::Delete);
+        let is_retried = !matches!(command.operation, ShareStateOperation::Delete);
         let deadline =
             is_retried.then(|| coordinators.runtime.monotonic().plus_millis(RETRY_FOR_MS));
         self.enqueue(coordinators, command, deadline, Box::new(on_response));
@@ -89,7 +91,7 @@ impl Persister {
     pub(super) fn try_once(
         self: &Arc<Self>,
         coordinators: &Coordinators,
-        command: ShareStateCommand,
+        command: ShareStateRequest,
         on_response: impl FnOnce(ShareState) + Send + 'static,
     ) {
         if self.queues.lock().contains_key(&command.key) {
@@ -110,7 +112,7 @@ impl Persister {
     fn enqueue(
         self: &Arc<Self>,
         coordinators: &Coordinators,
-        command: ShareStateCommand,
+        command: ShareStateRequest,
         deadline: Option<Monotonic>,
         on_response: OnResponse,
     ) {
@@ -123,31 +125,31 @@ impl Persister {
         }
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         let callbacks = vec![on_response];
-        let operation = Operation { sequence, command, deadline, retries: 0, callbacks };
-        waiting.insert(sequence, operation);
+        let queued = Operation { sequence, command, deadline, retries: 0, callbacks };
+        waiting.insert(sequence, queued);
         drop(queues);
         self.send_waiting(coordinators, &key);
     }
 
     fn send_waiting(self: &Arc<Self>, coordinators: &Coordinators, key: &ShareKey) {
-        while let Some(operation) = self.begin_sending(key, &*coordinators.runtime) {
-            let (this, command) = (Arc::clone(self), operation.command.clone());
+        while let Some(queued) = self.begin_sending(key, &*coordinators.runtime) {
+            let (this, command) = (Arc::clone(self), queued.command.clone());
             let is_expired =
-                operation.deadline.is_some_and(|at| at <= coordinators.runtime.monotonic());
+                queued.deadline.is_some_and(|at| at <= coordinators.runtime.monotonic());
             match find_coordinator(coordinators, key).filter(|_| !is_expired) {
-                None => self.finish(&*coordinators.runtime, operation, &unavailable()),
+                None => self.finish(&*coordinators.runtime, queued, &unavailable()),
                 // Do not wait for the response: a local shard handles commands in submission order.
                 Some(target) if target.leader == coordinators.cache.node_id() => {
                     let index = target.partition.partition;
                     let runtime = Arc::clone(&coordinators.runtime);
                     let promise =
                         coordinators.share_states.submit_internal(coordinators, index, command);
-                    promise.on_complete(move |state| this.finish(&*runtime, operation, state));
+                    promise.on_complete(move |state| this.finish(&*runtime, queued, state));
                 }
                 Some(target) => {
                     let key = key.clone();
                     let on_response = move |coordinators: &Coordinators, state| {
-                        this.finish(&*coordinators.runtime, operation, &state);
+                        this.finish(&*coordinators.runtime, queued, &state);
                         this.end_sending(&key);
                         this.send_waiting(coordinators, &key);
                     };
@@ -165,18 +167,18 @@ impl Persister {
             runtime.schedule(queue.retry_at);
             return None;
         }
-        let Some((_, mut operation)) = queue.waiting.pop_first() else {
+        let Some((_, mut queued)) = queue.waiting.pop_first() else {
             queues.remove(key);
             return None;
         };
         while let Some(next) = queue.waiting.first_entry()
-            && operation.callbacks.len() < QUEUED_MAX
-            && merge_writes(&mut operation.command.ask, &next.get().command.ask)
+            && queued.callbacks.len() < QUEUED_MAX
+            && merge_writes(&mut queued.command.operation, &next.get().command.operation)
         {
-            operation.callbacks.extend(next.remove().callbacks);
+            queued.callbacks.extend(next.remove().callbacks);
         }
         queue.is_sending = true;
-        Some(operation)
+        Some(queued)
     }
 
     fn end_sending(&self, key: &ShareKey) {
@@ -189,23 +191,23 @@ impl Persister {
     fn renew_deadlines(&self, key: &ShareKey, runtime: &dyn Runtime) {
         let renewed = runtime.monotonic().plus_millis(RETRY_FOR_MS);
         if let Some(queue) = self.queues.lock().get_mut(key) {
-            for operation in queue.waiting.values_mut() {
-                operation.deadline = operation.deadline.and(Some(renewed));
+            for queued in queue.waiting.values_mut() {
+                queued.deadline = queued.deadline.and(Some(renewed));
             }
         }
     }
 
     /// Completes an operation, or queues its retry.
-    fn finish(&self, runtime: &dyn Runtime, mut operation: Operation, state: &ShareState) {
-        let ShareStateCommand { key, ask } = &operation.command;
-        if let Some(deadline) = operation.deadline.filter(|_| is_retriable(ask, state.error)) {
+    fn finish(&self, runtime: &dyn Runtime, mut queued: Operation, state: &ShareState) {
+        let ShareStateRequest { key, operation } = &queued.command;
+        if let Some(deadline) = queued.deadline.filter(|_| is_retriable(operation, state.error)) {
             let now = runtime.monotonic();
             if now < deadline {
                 let mut queues = self.queues.lock();
                 let queue = queues.entry(key.clone()).or_default();
-                queue.retry_at = now.plus(BACKOFF.delay(operation.retries));
-                operation.retries = operation.retries.saturating_add(1);
-                queue.waiting.insert(operation.sequence, operation);
+                queue.retry_at = now.plus(BACKOFF.delay(queued.retries));
+                queued.retries = queued.retries.saturating_add(1);
+                queue.waiting.insert(queued.sequence, queued);
                 return runtime.schedule(queue.retry_at);
             }
             if self.failures.allows("share state requests", now) {
@@ -219,7 +221,7 @@ impl Persister {
         if state.error == ErrorCode::None {
             self.renew_deadlines(key, runtime);
         }
-        operation.callbacks.into_iter().for_each(|callback| callback(state.clone()));
+        queued.callbacks.into_iter().for_each(|callback| callback(state.clone()));
     }
 }
 
@@ -236,7 +238,7 @@ const fn unavailable() -> ShareState {
     ShareState::none(ErrorCode::CoordinatorNotAvailable)
 }
 
-const fn is_retriable(ask: &ShareStateAsk, error: ErrorCode) -> bool {
+const fn is_retriable(operation: &ShareStateOperation, error: ErrorCode) -> bool {
     match error {
         ErrorCode::CoordinatorNotAvailable
         | ErrorCode::CoordinatorLoadInProgress
@@ -244,14 +246,16 @@ const fn is_retriable(ask: &ShareStateAsk, error: ErrorCode) -> bool {
         | ErrorCode::NetworkException
         | ErrorCode::RequestTimedOut => true,
         // Retry an initialization: the coordinator's metadata may not have the new topic yet.
-        ErrorCode::UnknownTopicOrPartition => matches!(ask, ShareStateAsk::Initialize { .. }),
+        ErrorCode::UnknownTopicOrPartition => {
+            matches!(operation, ShareStateOperation::Initialize { .. })
+        }
         _ => false,
     }
 }
 
 /// Merges `next` into `first` if both are writes with the same epochs. Returns whether they were merged.
-fn merge_writes(first: &mut ShareStateAsk, next: &ShareStateAsk) -> bool {
-    use ShareStateAsk::Write;
+fn merge_writes(first: &mut ShareStateOperation, next: &ShareStateOperation) -> bool {
+    use ShareStateOperation::Write;
     match (first, next) {
         (
             Write { state_epoch, leader_epoch, start_offset, complete_count, batches },
@@ -279,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_merged_write_keeps_the_count_of_its_start_offset() {
-        let write = |start_offset, complete_count| ShareStateAsk::Write {
+        let write = |start_offset, complete_count| ShareStateOperation::Write {
             state_epoch: 0,
             leader_epoch: 0,
             start_offset,

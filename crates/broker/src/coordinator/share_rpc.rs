@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, btree_map};
 use std::mem::discriminant;
 
-use ottla_coordinator::{DeliveryState, ShareState, ShareStateAsk, ShareStateCommand, StateBatch};
+use ottla_coordinator::{
+    DeliveryState, ShareState, ShareStateOperation, ShareStateRequest, StateBatch,
+};
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages::{
     delete_share_group_state_request as delete, initialize_share_group_state_request as initialize,
@@ -24,7 +26,7 @@ type ByPartition<T> = BTreeMap<(Uuid, i32), T>;
 pub(super) fn send(
     coordinators: &Coordinators,
     target: Target,
-    command: ShareStateCommand,
+    command: ShareStateRequest,
     on_response: OnResponse,
 ) {
     let item = ShareItem { command, on_response };
@@ -32,7 +34,7 @@ pub(super) fn send(
 }
 
 pub(super) struct ShareItem {
-    command: ShareStateCommand,
+    command: ShareStateRequest,
     on_response: OnResponse,
 }
 
@@ -67,10 +69,10 @@ impl Batch for ShareBatch {
     }
 
     fn accepts(&self, item: &ShareItem) -> bool {
-        let ShareStateCommand { key, ask } = &item.command;
+        let ShareStateRequest { key, operation } = &item.command;
         self.first().is_none_or(|first| {
             first.key.group == key.group
-                && discriminant(&first.ask) == discriminant(ask)
+                && discriminant(&first.operation) == discriminant(operation)
                 && !self.0.contains_key(&(key.topic_id, key.partition))
         })
     }
@@ -95,23 +97,23 @@ impl Batch for ShareBatch {
                 self.send_request(coordinators, slot, $version, &request, $decode);
             }};
         }
-        match first.ask {
-            ShareStateAsk::Initialize { .. } => send! {
+        match first.operation {
+            ShareStateOperation::Initialize { .. } => send! {
                 InitializeShareGroupStateRequest, 0, initialize::InitializeStateData,
                 encode_initialize, decoder!()
             },
-            ShareStateAsk::Read { .. } => send! {
+            ShareStateOperation::Read { .. } => send! {
                 ReadShareGroupStateRequest, 0, read::ReadStateData,
                 encode_read, decoder!(|found| state(&found))
             },
-            ShareStateAsk::Write { .. } => send! {
+            ShareStateOperation::Write { .. } => send! {
                 WriteShareGroupStateRequest, 1, write::WriteStateData, encode_write, decoder!()
             },
-            ShareStateAsk::Summarize => send! {
+            ShareStateOperation::ReadSummary => send! {
                 ReadShareGroupStateSummaryRequest, 1, summarize::ReadStateSummaryData,
                 encode_summarize, decoder!(|found| summary(&found))
             },
-            ShareStateAsk::Delete => send! {
+            ShareStateOperation::Delete => send! {
                 DeleteShareGroupStateRequest, 0, delete::DeleteStateData, encode_delete, decoder!()
             },
         }
@@ -123,17 +125,17 @@ impl Batch for ShareBatch {
 }
 
 impl ShareBatch {
-    fn first(&self) -> Option<&ShareStateCommand> {
+    fn first(&self) -> Option<&ShareStateRequest> {
         self.0.values().next().map(|item| &item.command)
     }
 
     fn by_topic<P>(
         &self,
-        encode: fn(i32, &ShareStateAsk) -> Option<P>,
+        encode: fn(i32, &ShareStateOperation) -> Option<P>,
     ) -> btree_map::IntoIter<Uuid, Vec<P>> {
         let mut topics: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (&(topic_id, partition), item) in &self.0 {
-            topics.entry(topic_id).or_default().extend(encode(partition, &item.command.ask));
+            topics.entry(topic_id).or_default().extend(encode(partition, &item.command.operation));
         }
         topics.into_iter()
     }
@@ -162,18 +164,23 @@ impl ShareBatch {
     }
 }
 
-fn encode_initialize(partition: i32, command: &ShareStateAsk) -> Option<initialize::PartitionData> {
-    let ShareStateAsk::Initialize { state_epoch, start_offset } = *command else { return None };
+fn encode_initialize(
+    partition: i32,
+    command: &ShareStateOperation,
+) -> Option<initialize::PartitionData> {
+    let ShareStateOperation::Initialize { state_epoch, start_offset } = *command else {
+        return None;
+    };
     Some(initialize::PartitionData { partition, state_epoch, start_offset, ..Default::default() })
 }
 
-fn encode_read(partition: i32, command: &ShareStateAsk) -> Option<read::PartitionData> {
-    let ShareStateAsk::Read { leader_epoch } = *command else { return None };
+fn encode_read(partition: i32, command: &ShareStateOperation) -> Option<read::PartitionData> {
+    let ShareStateOperation::Read { leader_epoch } = *command else { return None };
     Some(read::PartitionData { partition, leader_epoch, ..Default::default() })
 }
 
-fn encode_write(partition: i32, command: &ShareStateAsk) -> Option<write::PartitionData> {
-    let ShareStateAsk::Write {
+fn encode_write(partition: i32, command: &ShareStateOperation) -> Option<write::PartitionData> {
+    let ShareStateOperation::Write {
         state_epoch,
         leader_epoch,
         start_offset,
@@ -201,11 +208,11 @@ fn encode_write(partition: i32, command: &ShareStateAsk) -> Option<write::Partit
     })
 }
 
-fn encode_summarize(partition: i32, _: &ShareStateAsk) -> Option<summarize::PartitionData> {
+fn encode_summarize(partition: i32, _: &ShareStateOperation) -> Option<summarize::PartitionData> {
     Some(summarize::PartitionData { partition, leader_epoch: -1, ..Default::default() })
 }
 
-fn encode_delete(partition: i32, _: &ShareStateAsk) -> Option<delete::PartitionData> {
+fn encode_delete(partition: i32, _: &ShareStateOperation) -> Option<delete::PartitionData> {
     Some(delete::PartitionData { partition, ..Default::default() })
 }
 

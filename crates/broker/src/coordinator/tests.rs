@@ -3,7 +3,7 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use ottla_coordinator::{Command, CommandContext, Response, TopicFilter};
+use ottla_coordinator::{CommandContext, GroupOperation, GroupResponse, TopicFilter};
 use ottla_fixtures::fake::{Deps, LOCAL, image, only, topic};
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::offset_commit_request::{
@@ -17,7 +17,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use ottla_replication::partition::Partition;
 use ottla_runtime::wait::Promise;
 
-use super::group::OFFSETS_TOPIC;
+use super::group::{Groups, OFFSETS_TOPIC};
 use super::runtime::{Submission, internal_context};
 use super::{CoordinatorJob, Coordinators};
 
@@ -81,14 +81,14 @@ impl Fixture {
         self.run_jobs();
     }
 
-    fn submit(&self, command: Command) -> Arc<Promise<Response>> {
+    fn submit(&self, command: GroupOperation) -> Arc<Promise<GroupResponse>> {
         let context = CommandContext { api_version: 9, ..internal_context(&*self.deps.runtime) };
         let submission = Submission { command, context, guard: None };
         self.coordinators.groups().submit(&self.coordinators, 0, submission)
     }
 
     /// Commits an offset of `orders-0` as a client that is not a member of the group.
-    fn commit(&self, committed_offset: i64) -> Arc<Promise<Response>> {
+    fn commit(&self, committed_offset: i64) -> Arc<Promise<GroupResponse>> {
         let partitions =
             vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
         let topic = OffsetCommitRequestTopic {
@@ -97,7 +97,7 @@ impl Fixture {
             partitions,
             ..Default::default()
         };
-        self.submit(Command::OffsetCommit(OffsetCommitRequest {
+        self.submit(GroupOperation::OffsetCommit(OffsetCommitRequest {
             group_id: GROUP.into(),
             topics: vec![topic],
             ..Default::default()
@@ -113,18 +113,18 @@ impl Fixture {
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         };
-        self.submit(Command::ConsumerGroupHeartbeat {
+        self.submit(GroupOperation::ConsumerGroupHeartbeat {
             request: request.into(),
             filter: <_>::default(),
         });
     }
 
     /// Joins a group with a regex that takes a second for each of the two topics.
-    fn join_with_slow_regex(&self, group: &str) -> Arc<Promise<Response>> {
+    fn join_with_slow_regex(&self, group: &str) -> Arc<Promise<GroupResponse>> {
         self.join_with_regex(group, 1000)
     }
 
-    fn join_with_regex(&self, group: &str, millis_per_topic: i64) -> Arc<Promise<Response>> {
+    fn join_with_regex(&self, group: &str, millis_per_topic: i64) -> Arc<Promise<GroupResponse>> {
         let request = ConsumerGroupHeartbeatRequest {
             group_id: group.into(),
             member_id: "member".into(),
@@ -138,22 +138,22 @@ impl Fixture {
             runtime.advance(millis_per_topic);
             true
         });
-        self.submit(Command::ConsumerGroupHeartbeat { request: request.into(), filter })
+        self.submit(GroupOperation::ConsumerGroupHeartbeat { request: request.into(), filter })
     }
 
     fn fetch_offset(&self) -> i64 {
         let group =
             OffsetFetchRequestGroup { group_id: GROUP.into(), topics: None, ..Default::default() };
         let response =
-            self.submit(Command::OffsetFetch { group, require_stable: false }).try_take();
-        let Some(Response::OffsetFetch(group)) = response else { panic!("got {response:?}") };
+            self.submit(GroupOperation::OffsetFetch { group, require_stable: false }).try_take();
+        let Some(GroupResponse::OffsetFetch(group)) = response else { panic!("got {response:?}") };
         only(only(group.topics).partitions).committed_offset
     }
 }
 
 /// Returns the error code of a commit, or `None` while it waits.
-fn outcome(commit: &Promise<Response>) -> Option<ErrorCode> {
-    let Response::OffsetCommit(response) = commit.try_take()? else {
+fn outcome(commit: &Promise<GroupResponse>) -> Option<ErrorCode> {
+    let GroupResponse::OffsetCommit(response) = commit.try_take()? else {
         panic!("expected OffsetCommit")
     };
     Some(ErrorCode::from_code(only(only(response.topics).partitions).error_code).unwrap())
@@ -240,12 +240,12 @@ fn neither_a_command_nor_a_followers_fetch_waits_for_a_busy_shard() {
     let fixture = Fixture::loaded();
     let first = fixture.commit(42);
     // `look` holds the shard's lock.
-    fixture.coordinators.groups().look(|_| fixture.replicate_to(Offset(1)));
+    fixture.coordinators.groups().inspect(|_| fixture.replicate_to(Offset(1)));
     assert_eq!(outcome(&first), None);
     fixture.run_jobs();
     assert_eq!(outcome(&first), Some(ErrorCode::None));
 
-    let second = only(fixture.coordinators.groups().look(|_| fixture.commit(43)));
+    let second = only(fixture.coordinators.groups().inspect(|_| fixture.commit(43)));
     fixture.run_jobs();
     fixture.replicate_to(Offset(2));
     assert_eq!(outcome(&second), Some(ErrorCode::None));
@@ -281,9 +281,9 @@ fn a_session_does_not_expire_while_its_heartbeat_is_in_the_backlog() {
 }
 
 /// Returns the error code of a heartbeat, and the number of assigned topics.
-fn assigned(heartbeat: &Promise<Response>) -> (i16, usize) {
+fn assigned(heartbeat: &Promise<GroupResponse>) -> (i16, usize) {
     let response = heartbeat.try_take();
-    let Some(Response::ConsumerGroupHeartbeat(response)) = response else {
+    let Some(GroupResponse::ConsumerGroupHeartbeat(response)) = response else {
         panic!("got {response:?}")
     };
     (response.error_code, response.assignment.map_or(0, |it| it.topic_partitions.len()))
@@ -363,7 +363,7 @@ fn the_metadata_publisher_does_not_wait_for_a_busy_shard() {
     let (finish, finished) = mpsc::channel();
     std::thread::scope(|scope| {
         // `look` holds the shard's lock.
-        coordinators.groups().look(|_| {
+        coordinators.groups().inspect(|_| {
             scope.spawn(|| {
                 changes.iter().for_each(|changed| coordinators.publish(&without_orders, changed));
                 coordinators.on_leader_change(partition, Some(partition.leader_epoch()));
@@ -374,4 +374,13 @@ fn the_metadata_publisher_does_not_wait_for_a_busy_shard() {
     });
     coordinators.tick(internal_context(&*deps.runtime).now);
     assert_eq!(partition.log_end_offset(), Offset(2), "the deleted topic's offset has a tombstone");
+}
+
+#[test]
+fn the_released_type_shows_the_running_shards() {
+    let fixture = Fixture::loaded();
+    fixture.commit(42);
+    let groups = Groups::new(&Arc::new(fixture.coordinators));
+    assert_eq!((groups.indexes(), groups.loaded_indexes()), (vec![0], vec![0]));
+    assert_eq!(groups.look(|shard| only(shard.committed_by(GROUP)).offset), [42]);
 }

@@ -1,12 +1,15 @@
 //! The transaction coordinator: one shard per partition of `__transaction_state` that this broker leads.
 
 use ottla_config::{BrokerConfig, keys};
-use ottla_coordinator::{TransactionConfig, TransactionShard, TxnAction};
+use ottla_coordinator::{
+    TransactionCoordinatorAction, TransactionCoordinatorConfig, TransactionCoordinatorShard,
+};
 use ottla_metadata::Image;
 use ottla_protocol::records::Compression;
 
+pub use crate::compat::shards::Transactions;
 use crate::coordinator::Coordinators;
-use crate::coordinator::runtime::{Coordinator, Shards};
+use crate::coordinator::runtime::{Coordinator, CoordinatorRuntime};
 use crate::coordinator::shard_log::LogSettings;
 use crate::observability::health::quoted;
 
@@ -17,14 +20,14 @@ pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 const FEATURE: &str = "transaction.version";
 
 /// The transaction coordinator's shards on this broker.
-pub type Transactions = Shards<TransactionShard>;
+pub(crate) type TransactionCoordinator = CoordinatorRuntime<TransactionCoordinatorShard>;
 
-impl Coordinator for TransactionShard {
+impl Coordinator for TransactionCoordinatorShard {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
 
-    fn config(config: &BrokerConfig, image: &Image) -> TransactionConfig {
+    fn config(config: &BrokerConfig, image: &Image) -> TransactionCoordinatorConfig {
         let millis = |key| i64::from(config.get(key));
-        TransactionConfig {
+        TransactionCoordinatorConfig {
             timeout_ms_max: config.get(keys::TRANSACTION_MAX_TIMEOUT_MS),
             expiration_ms: millis(keys::TRANSACTIONAL_ID_EXPIRATION_MS),
             abort_interval_ms: millis(
@@ -35,7 +38,7 @@ impl Coordinator for TransactionShard {
             ),
             two_phase_commit: config.get(keys::TRANSACTION_TWO_PHASE_COMMIT_ENABLE),
             transaction_version: image.feature(FEATURE),
-            ..TransactionConfig::default()
+            ..TransactionCoordinatorConfig::default()
         }
     }
 
@@ -64,9 +67,11 @@ impl Coordinator for TransactionShard {
         }
     }
 
-    fn run_action(coordinators: &Coordinators, index: i32, action: TxnAction) {
+    fn run_action(coordinators: &Coordinators, index: i32, action: TransactionCoordinatorAction) {
         match action {
-            TxnAction::WriteMarkers(markers) => coordinators.write_markers(index, markers),
+            TransactionCoordinatorAction::WriteMarkers(markers) => {
+                coordinators.write_markers(index, markers)
+            }
         }
     }
 }

@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_coordinator::{
-    MarkerOutcome, MarkerResults, Markers, MarkersId, TopicPartition, TransactionShard, TxnCommand,
+    MarkerOutcome, MarkerResults, Markers, MarkersId, TopicPartition, TransactionCoordinatorShard,
+    TransactionOperation,
 };
 use ottla_locks::Mutex;
 use ottla_metadata::Image;
@@ -100,7 +101,7 @@ impl Coordinators {
     #[must_use]
     pub(crate) fn transactional_ids(&self) -> BTreeMap<&'static str, usize> {
         let mut all = BTreeMap::new();
-        let shards = self.transactions.look(TransactionShard::ids_by_state);
+        let shards = self.transactions.inspect(TransactionCoordinatorShard::ids_by_state);
         for (state, count) in shards.into_iter().flatten() {
             *all.entry(state).or_default() += count;
         }
@@ -256,7 +257,11 @@ impl Coordinators {
             }
         }
         // The response is not needed: if the shard has moved, the new coordinator rewrites the markers.
-        drop(self.transactions.submit_internal(self, shard, TxnCommand::MarkerResults(results)));
+        drop(self.transactions.submit_internal(
+            self,
+            shard,
+            TransactionOperation::MarkerResults(results),
+        ));
     }
 
     fn marker_waiter(&self) -> Arc<Waiter> {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use ottla_config::keys;
 use ottla_coordinator::{
-    AddPartitions, MarkerOutcome, MarkerResults, Markers, TopicPartition, TxnCommand, TxnResponse,
+    AddPartitions, MarkerOutcome, MarkerResults, Markers, TopicPartition, TransactionOperation,
+    TransactionResponse,
 };
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{
@@ -42,11 +43,11 @@ pub(super) fn send_markers(
 pub(crate) fn verify(
     coordinators: &Coordinators,
     target: Target,
-    command: TxnCommand,
-) -> Arc<Promise<TxnResponse>> {
+    command: TransactionOperation,
+) -> Arc<Promise<TransactionResponse>> {
     let (add, verify_only) = match command {
-        TxnCommand::VerifyPartitions(add) => (add, true),
-        TxnCommand::AddPartitions { add, .. } => (add, false),
+        TransactionOperation::VerifyPartitions(add) => (add, true),
+        TransactionOperation::AddPartitions { add, .. } => (add, false),
         other => return Promise::completed(other.refuse(ErrorCode::NotCoordinator)),
     };
     // Copy the id: it points into the request's buffer, which would stay allocated while the item is queued.
@@ -145,7 +146,7 @@ impl Batch for MarkerBatch {
 pub(super) struct VerificationItem {
     add: AddPartitions,
     verify_only: bool,
-    promise: Arc<Promise<TxnResponse>>,
+    promise: Arc<Promise<TransactionResponse>>,
 }
 
 impl VerificationItem {
@@ -175,7 +176,7 @@ impl VerificationItem {
             let error = decode_error(top_level.or(found.map(|result| result.partition_error_code)));
             (requested, error)
         });
-        self.promise.complete(TxnResponse::VerifyPartitions(results.collect()));
+        self.promise.complete(TransactionResponse::VerifyPartitions(results.collect()));
     }
 }
 

@@ -13,7 +13,7 @@ use ottla_runtime::Runtime;
 use ottla_runtime::wait::Promise;
 
 use crate::clients::listener::ListenerKind;
-use crate::coordinator::runtime::{Coordinator, Shards, Submission};
+use crate::coordinator::runtime::{Coordinator, CoordinatorRuntime, Submission};
 use crate::observability::audit::{AuditActor, AuditContext, Forwarder, RequestedChanges};
 use crate::request::context::Context;
 
@@ -57,7 +57,7 @@ impl Context<'_> {
     /// Submits the client's command to the shard of `coordinator` with this partition index.
     pub(crate) fn submit_to<M: Coordinator>(
         &self,
-        coordinator: &Shards<M>,
+        coordinator: &CoordinatorRuntime<M>,
         index: i32,
         command: M::Command,
     ) -> Arc<Promise<M::Response>> {

@@ -20,7 +20,9 @@ use bytestring::ByteString;
 pub use dead_letters::DeadLetterWork;
 use dead_letters::DeadLetterWriter;
 use ottla_config::GroupConfig;
-use ottla_coordinator::{ShareChange, ShareKey, ShareLimits, ShareStateAsk, ShareStateCommand};
+use ottla_coordinator::{
+    ShareChange, ShareKey, ShareLimits, ShareStateOperation, ShareStateRequest,
+};
 use ottla_locks::Mutex;
 use ottla_metadata::ConfigResource;
 use ottla_metadata::features::SHARE_VERSION;
@@ -163,10 +165,10 @@ impl SharePartitionManager {
             partitions.insert(key.clone(), Arc::clone(&shared));
             shared
         };
-        let ask = ShareStateAsk::Read { leader_epoch: epoch.0 };
+        let operation = ShareStateOperation::Read { leader_epoch: epoch.0 };
         let (loading, limits) =
             (Arc::clone(&shared), limits(&settings(&self.deps.cache, &key.group)));
-        let command = ShareStateCommand { key: key.clone(), ask };
+        let command = ShareStateRequest { key: key.clone(), operation };
         let runtime = Arc::clone(&self.deps.runtime);
         let coordinators = &self.deps.coordinators;
         coordinators.persister().submit(coordinators, command, move |response| {
@@ -179,8 +181,8 @@ impl SharePartitionManager {
     /// Discards a share partition if an administrator has altered or deleted its offsets. Reloading it in any
     /// case would duplicate the dead letters in flight.
     fn check_state_epoch(&self, shared: Arc<SharedPartition>) {
-        let ask = ShareStateAsk::Read { leader_epoch: shared.epoch.0 };
-        let command = ShareStateCommand { key: shared.key.clone(), ask };
+        let operation = ShareStateOperation::Read { leader_epoch: shared.epoch.0 };
+        let command = ShareStateRequest { key: shared.key.clone(), operation };
         let coordinators = &self.deps.coordinators;
         coordinators.persister().submit(coordinators, command, move |stored| {
             let has_offsets = stored.error == ErrorCode::None && stored.start_offset >= 0;
@@ -197,7 +199,7 @@ impl SharePartitionManager {
         change: ShareChange,
     ) -> Arc<Promise<ErrorCode>> {
         let promise = Promise::new();
-        let ask = ShareStateAsk::Write {
+        let operation = ShareStateOperation::Write {
             state_epoch: shared.state_epoch(),
             leader_epoch: shared.epoch.0,
             start_offset: change.start_offset,
@@ -207,7 +209,7 @@ impl SharePartitionManager {
         let letters = change.dead_letters;
         let (result, shared, runtime) =
             (Arc::clone(&promise), Arc::clone(shared), Arc::clone(&self.deps.runtime));
-        let command = ShareStateCommand { key: shared.key.clone(), ask };
+        let command = ShareStateRequest { key: shared.key.clone(), operation };
         let coordinators = &self.deps.coordinators;
         coordinators.persister().submit(coordinators, command, move |response| {
             let error = to_client_error(response.error);

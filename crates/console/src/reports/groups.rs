@@ -97,7 +97,8 @@ pub(crate) struct Commit {
 
 /// The commit times of a group; empty unless this node coordinates it.
 pub(crate) fn commits(broker: &Broker, group: &str) -> Vec<Commit> {
-    let found = broker.groups.look(|shard| shard.committed_by(group)).into_iter().flatten();
+    let found =
+        broker.group_coordinator().inspect(|shard| shard.committed_by(group)).into_iter().flatten();
     let commits = found.map(|commit| Commit {
         topic: commit.topic.to_string(),
         partition: commit.partition,

@@ -99,7 +99,7 @@ pub fn handle_query(broker: &Broker, host: &dyn Host, query: &[u8]) -> Option<By
         Query::Node => serde_json::to_vec(&node::collect(broker, host)),
         Query::Topics => serde_json::to_vec(&topics::collect(broker)),
         Query::Groups => serde_json::to_vec(&groups::collect(broker, host)),
-        Query::GroupShards => serde_json::to_vec(&broker.groups.loaded_indexes()),
+        Query::GroupShards => serde_json::to_vec(&broker.group_coordinator().loaded_indexes()),
         Query::Commits(group) => serde_json::to_vec(&groups::commits(broker, &group)),
         Query::Clients => serde_json::to_vec(&clients::collect(broker)),
         Query::History => {

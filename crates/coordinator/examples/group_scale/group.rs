@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ottla_coordinator::{
-    Command, CommandContext, GroupAction, GroupConfig, GroupShard, Machine, Output, Response,
-    Ticket,
+    CommandContext, GroupCoordinatorAction, GroupCoordinatorConfig, GroupCoordinatorShard,
+    GroupOperation, GroupResponse, Machine, Output, Ticket,
 };
 use ottla_metadata::Image;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerId, Timestamp};
@@ -31,11 +31,11 @@ pub(crate) enum Kind {
 pub(crate) struct Group {
     pub(crate) id: ByteString,
     kind: Kind,
-    shard: GroupShard,
+    shard: GroupCoordinatorShard,
     now: Now,
     members: Vec<Member>,
     /// The responses that no member has read yet. A ticket is the member's index.
-    responses: Vec<(Ticket, Response)>,
+    responses: Vec<(Ticket, GroupResponse)>,
     records: i64,
     commands: u128,
 }
@@ -51,7 +51,7 @@ struct Member {
 
 impl Group {
     pub(crate) fn new(kind: Kind, partitions: usize) -> Self {
-        let mut config = GroupConfig::default();
+        let mut config = GroupCoordinatorConfig::default();
         (config.share.size_max, config.streams.standbys.default) = (usize::MAX, 1);
         let mut image = Image::default();
         for number in 0..2 * TOPICS {
@@ -66,7 +66,7 @@ impl Group {
             }
         }
         let now = Now { monotonic: Monotonic(0), wall: Timestamp(1_700_000_000_000) };
-        let mut shard = GroupShard::new(config);
+        let mut shard = GroupCoordinatorShard::new(config);
         shard.set_image(&Arc::new(image));
         drop(shard.loaded(LeaderEpoch(0), now));
         let (members, responses) = <_>::default();
@@ -108,12 +108,12 @@ impl Group {
         }
     }
 
-    pub(crate) fn call(&mut self, command: Command) -> Response {
+    pub(crate) fn call(&mut self, command: GroupOperation) -> GroupResponse {
         self.send(0, command);
         self.responses.pop().unwrap().1
     }
 
-    fn send(&mut self, member: usize, command: Command) {
+    fn send(&mut self, member: usize, command: GroupOperation) {
         self.commands += 1;
         let (client_id, client_host, principal) = <_>::default();
         let ctx = CommandContext {
@@ -128,15 +128,15 @@ impl Group {
         self.apply(output);
     }
 
-    fn apply(&mut self, output: Output<GroupShard>) {
+    fn apply(&mut self, output: Output<GroupCoordinatorShard>) {
         for record in &output.records {
             self.shard.replay(record, Offset(self.records), ProducerId::NONE).unwrap();
             self.records += 1;
         }
         self.responses.extend(output.completions);
         for action in output.actions {
-            if let GroupAction::BeginShare { key, .. } = action {
-                self.call(Command::ShareBegun(key));
+            if let GroupCoordinatorAction::InitializeShareGroupState { key, .. } = action {
+                self.call(GroupOperation::ShareGroupStateInitialized(key));
             }
         }
     }
@@ -156,13 +156,13 @@ impl Group {
                 }],
                 ..<_>::default()
             };
-            self.send(index, Command::JoinGroup(request));
+            self.send(index, GroupOperation::JoinGroup(request));
         }
         while self.responses.len() < self.members.len() {
             self.advance(3_000);
         }
         for (Ticket(index), response) in std::mem::take(&mut self.responses) {
-            let Response::JoinGroup(joined) = response else { panic!("{response:?}") };
+            let GroupResponse::JoinGroup(joined) = response else { panic!("{response:?}") };
             self.members[index as usize].id = joined.member_id.clone();
             let assignments = joined.members.into_iter().map(|member| {
                 m::sync_group_request::SyncGroupRequestAssignment {
@@ -178,9 +178,12 @@ impl Group {
                 assignments: assignments.collect(),
                 ..<_>::default()
             };
-            self.send(index as usize, Command::SyncGroup(request));
+            self.send(index as usize, GroupOperation::SyncGroup(request));
         }
-        let is_synced = |(_, response): &_| matches!(response, Response::SyncGroup(synced) if synced.error_code == 0);
+        let is_synced = |(_, response): &(Ticket, GroupResponse)| match response {
+            GroupResponse::SyncGroup(synced) => synced.error_code == 0,
+            _ => false,
+        };
         assert_eq!(self.responses.drain(..).filter(is_synced).count(), self.members.len());
     }
 
@@ -192,9 +195,11 @@ impl Group {
         let member = &mut self.members[index];
         let error;
         (error, member.epoch) = match response {
-            Response::LeaveGroup(response) => (response.error_code, -1),
-            Response::ShareGroupHeartbeat(response) => (response.error_code, response.member_epoch),
-            Response::ConsumerGroupHeartbeat(response) => {
+            GroupResponse::LeaveGroup(response) => (response.error_code, -1),
+            GroupResponse::ShareGroupHeartbeat(response) => {
+                (response.error_code, response.member_epoch)
+            }
+            GroupResponse::ConsumerGroupHeartbeat(response) => {
                 if let Some(assignment) = response.assignment {
                     let topics =
                         assignment.topic_partitions.into_iter().map(|topic| TopicPartitions {
@@ -206,7 +211,7 @@ impl Group {
                 }
                 (response.error_code, response.member_epoch)
             }
-            Response::StreamsGroupHeartbeat(response, _) => {
+            GroupResponse::StreamsGroupHeartbeat(response, _) => {
                 for (owned, assigned) in [
                     (&mut member.active, response.active_tasks),
                     (&mut member.standby, response.standby_tasks),
@@ -226,7 +231,7 @@ impl Group {
         assert_eq!(error, 0);
     }
 
-    fn request(&self, index: usize) -> Command {
+    fn request(&self, index: usize) -> GroupOperation {
         let member = &self.members[index];
         let (group_id, member_id, member_epoch) =
             (self.id.clone(), member.id.clone(), member.epoch);
@@ -238,9 +243,11 @@ impl Group {
         let subscribed_topic_names =
             joins.then(|| (0..TOPICS).filter(subscribes).map(topic).collect());
         match self.kind {
-            Kind::Classic => {
-                Command::LeaveGroup(m::LeaveGroupRequest { group_id, member_id, ..<_>::default() })
-            }
+            Kind::Classic => GroupOperation::LeaveGroup(m::LeaveGroupRequest {
+                group_id,
+                member_id,
+                ..<_>::default()
+            }),
             Kind::Consumer | Kind::MixedConsumer => {
                 let request = m::ConsumerGroupHeartbeatRequest {
                     group_id,
@@ -251,17 +258,22 @@ impl Group {
                     topic_partitions: Some(member.partitions.clone()),
                     ..<_>::default()
                 };
-                Command::ConsumerGroupHeartbeat { request: request.into(), filter: <_>::default() }
+                GroupOperation::ConsumerGroupHeartbeat {
+                    request: request.into(),
+                    filter: <_>::default(),
+                }
             }
-            Kind::Share => Command::ShareGroupHeartbeat(Box::new(m::ShareGroupHeartbeatRequest {
-                group_id,
-                member_id,
-                member_epoch,
-                subscribed_topic_names,
-                ..<_>::default()
-            })),
+            Kind::Share => {
+                GroupOperation::ShareGroupHeartbeat(Box::new(m::ShareGroupHeartbeatRequest {
+                    group_id,
+                    member_id,
+                    member_epoch,
+                    subscribed_topic_names,
+                    ..<_>::default()
+                }))
+            }
             Kind::Streams => {
-                Command::StreamsGroupHeartbeat(Box::new(m::StreamsGroupHeartbeatRequest {
+                GroupOperation::StreamsGroupHeartbeat(Box::new(m::StreamsGroupHeartbeatRequest {
                     group_id,
                     member_id,
                     member_epoch,

@@ -315,7 +315,7 @@ impl ClassicGroup {
     }
 
     /// Counts the group's waiting JoinGroup and SyncGroup requests and its pending members
-    /// (KIP-394). `GroupConfig::waiting_max` limits the sum over all groups of a coordinator shard.
+    /// (KIP-394). `GroupCoordinatorConfig::waiting_max` limits the sum over all groups of a coordinator shard.
     pub(crate) fn waiting(&self) -> usize {
         self.awaiting_joins + self.awaiting_syncs + self.pending_joins.len()
     }

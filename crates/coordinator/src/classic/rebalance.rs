@@ -7,8 +7,8 @@ use ottla_protocol::ids::Now;
 use ottla_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
 
 use super::group::{ClassicGroup, GroupState};
-use crate::command::{Output, Response};
-use crate::config::GroupConfig;
+use crate::command::{GroupResponse, Output};
+use crate::config::GroupCoordinatorConfig;
 use crate::machine::Ticket;
 use crate::records;
 use crate::timers::{Timer, Timers};
@@ -24,7 +24,7 @@ const JOIN_RETRY_MS_MIN: i32 = 100;
 /// The parts of the coordinator shard that one operation on a classic group borrows: the
 /// configuration, the timers, and the buffer for records and responses.
 pub(crate) struct Step<'a> {
-    pub(crate) config: &'a GroupConfig,
+    pub(crate) config: &'a GroupCoordinatorConfig,
     pub(crate) now: Now,
     pub(crate) timers: &'a mut Timers<Timer>,
     pub(crate) out: &'a mut Output,
@@ -46,7 +46,7 @@ impl Step<'_> {
     }
 
     pub(crate) fn respond_to_join(&mut self, ticket: Ticket, response: JoinGroupResponse) {
-        self.out.complete(ticket, Response::JoinGroup(response));
+        self.out.complete(ticket, GroupResponse::JoinGroup(response));
     }
 
     pub(crate) fn reject_join(&mut self, ticket: Ticket, error: ErrorCode, member_id: &ByteString) {
@@ -55,7 +55,7 @@ impl Step<'_> {
 
     pub(crate) fn reject_sync(&mut self, ticket: Ticket, error: ErrorCode) {
         let response = SyncGroupResponse { error_code: error.code(), ..Default::default() };
-        self.out.complete(ticket, Response::SyncGroup(response));
+        self.out.complete(ticket, GroupResponse::SyncGroup(response));
     }
 }
 

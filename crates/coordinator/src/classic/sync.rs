@@ -12,7 +12,7 @@ use ottla_protocol::messages::{HeartbeatRequest, SyncGroupRequest, SyncGroupResp
 
 use super::group::{ClassicGroup, GroupState};
 use super::rebalance::Step;
-use crate::command::{GroupUndo, Response, Undo};
+use crate::command::{GroupResponse, GroupUndo, Undo};
 use crate::machine::{Ticket, detach_bytes};
 use crate::records;
 use crate::timers::Timer;
@@ -45,7 +45,7 @@ impl ClassicGroup {
                 self.mark_synced(step, id);
                 let assignment = self.members.get(id).map(|m| m.assignment.clone());
                 let response = self.sync_response(assignment.unwrap_or_default());
-                step.out.complete(ticket, Response::SyncGroup(response));
+                step.out.complete(ticket, GroupResponse::SyncGroup(response));
                 self.renew_session(step, id);
             }
         }
@@ -94,7 +94,7 @@ impl ClassicGroup {
             let assignment = given.get(&id).map(|bytes| detach_bytes(bytes)).unwrap_or_default();
             if let Some(ticket) = self.unpark_sync(&id) {
                 let response = self.sync_response(assignment.clone());
-                step.out.complete(ticket, Response::SyncGroup(response));
+                step.out.complete(ticket, GroupResponse::SyncGroup(response));
                 self.renew_session(step, &id);
             }
             if let Some(member) = self.members.get_mut(&id) {

@@ -8,13 +8,13 @@ use ottla_protocol::messages::consumer_group_describe_response::{
 };
 
 use super::{ConsumerGroup, Partitions};
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 
 /// The values of `MemberType` in the response.
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     pub(crate) fn describe_consumer_group(&self, id: &ByteString) -> DescribedGroup {
         if id.is_empty() {
             return describe_error(id, ErrorCode::InvalidGroupId.code());

@@ -16,11 +16,11 @@ use crate::classic::{ClassicGroup, GroupState, Member, SKIP_ASSIGNMENT_FROM};
 use crate::machine::{CommandContext, LogRecord};
 use crate::membership::Membership;
 use crate::records::{group_metadata, subscription_of};
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 use crate::timers::{RETRY_MS, Timer};
 use crate::topics::Topics;
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     /// Removes members from a consumer group. If all remaining members use the classic protocol,
     /// also downgrades the group to a classic group.
     pub(crate) fn remove_consumer_members(

@@ -23,12 +23,12 @@ use super::subscription::{self, TopicLists};
 use super::{Assigned, ConsumerGroup, MemberAssignment, Partitions, ResolvedRegexes, records};
 use crate::classic::GroupState;
 use crate::command::Output;
-use crate::config::{ConsumerConfig, GroupTimings};
+use crate::config::{ConsumerGroupSettings, GroupTimings};
 use crate::counts::Preview;
 use crate::machine::{CommandContext, LogRecord};
 use crate::membership::{JOIN_EPOCH, Membership, Rejection, STATIC_LEAVE_EPOCH, Sender};
 use crate::pattern::{Alphabet, COMPILED_BYTES_MAX, PATTERN_BYTES_MAX, whole_match};
-use crate::shard::{GroupShard, fail_parked_requests};
+use crate::shard::{GroupCoordinatorShard, fail_parked_requests};
 use crate::timers::Timer;
 use crate::topics::Topics;
 
@@ -90,7 +90,7 @@ pub(super) struct Outcome {
     resolution: Option<Resolution>,
 }
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     pub(crate) fn consumer_heartbeat(
         &mut self,
         request: &Request,
@@ -151,7 +151,7 @@ impl GroupShard {
         now: Now,
     ) -> bool {
         let Some(group) = self.consumers.get(&request.group_id) else { return false };
-        let refresh_ms = self.regex_refresh_ms;
+        let refresh_ms = self.config.consumer.regex_refresh_ms;
         request.subscribed_topic_names.is_some()
             || request.subscribed_topic_regex.is_some()
             || request.server_assignor.is_some()
@@ -183,7 +183,7 @@ impl GroupShard {
             request.subscribed_topic_regex.as_ref().or(before).filter(|text| !text.is_empty());
         let used = group.subscriptions.regexes.preview(before, own);
         let mut progress = std::mem::take(&mut filter.preparation);
-        let (image, refresh_ms) = (self.topics.image(), self.regex_refresh_ms);
+        let (image, refresh_ms) = (self.topics.image(), self.config.consumer.regex_refresh_ms);
         let resolver = Resolver { group, image: &image, filter, refresh_ms, now };
         let is_complete = !resolver.resolves(&used, own.is_some())
             || resolver.prepare(&used, &mut progress, has_time);
@@ -252,7 +252,7 @@ impl GroupShard {
                 group,
                 image: &image,
                 filter,
-                refresh_ms: self.regex_refresh_ms,
+                refresh_ms: self.config.consumer.regex_refresh_ms,
                 now: ctx.now,
             }),
             is_new: is_new && group.is_empty(),
@@ -505,7 +505,7 @@ impl Plan<'_> {
     fn execute(
         &self,
         heartbeat: &Heartbeat<'_>,
-        config: &ConsumerConfig,
+        config: &ConsumerGroupSettings,
         records: &mut Vec<LogRecord>,
     ) -> Outcome {
         let request = heartbeat.request;
@@ -543,7 +543,7 @@ impl Plan<'_> {
     /// and computes a new target assignment if one is due.
     fn update_group(
         &self,
-        config: &ConsumerConfig,
+        config: &ConsumerGroupSettings,
         times: GroupTimings,
         records: &mut Vec<LogRecord>,
     ) -> GroupUpdate<'_> {

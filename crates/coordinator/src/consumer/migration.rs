@@ -30,17 +30,17 @@ use crate::classic::{
     ClassicGroup, GroupState, MEMBER_ID_REQUIRED_FROM, Member, copy_protocols, join_error,
     leave_result,
 };
-use crate::command::{Output, Response};
+use crate::command::{GroupResponse, Output};
 use crate::machine::{CommandContext, LogRecord, Ticket, detach};
 use crate::membership::{GroupEpochs, Membership};
 use crate::records::{PROTOCOL_VERSION_MAX, subscription_of};
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 use crate::timers::Timer;
 
 /// The protocol type of consumers.
 pub(super) const CONSUMER: ByteString = ByteString::from_static("consumer");
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     /// Whether `id` is a non-empty consumer group. Such a group also handles the classic-protocol
     /// requests for that group id.
     pub(crate) fn is_live_consumer_group(&self, id: &str) -> bool {
@@ -67,7 +67,7 @@ impl GroupShard {
                 join_error(error, member_id)
             }
         };
-        out.complete(ticket, Response::JoinGroup(response));
+        out.complete(ticket, GroupResponse::JoinGroup(response));
         out
     }
 

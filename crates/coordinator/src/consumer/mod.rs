@@ -25,7 +25,6 @@ pub use assignor::Assignor;
 pub(crate) use assignor::MemberSpec;
 pub(crate) use describe::describe_error;
 pub(crate) use records::{Change, change, group_tombstones};
-pub(crate) use regexes::REGEX_REFRESH_MS;
 pub use regexes::TopicFilter;
 
 use self::regexes::Resolution;

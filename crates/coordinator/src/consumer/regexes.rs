@@ -19,8 +19,6 @@ use crate::counts::Preview;
 use crate::machine::LogRecord;
 use crate::pattern::{Alphabet, stored_subscription, whole_match};
 
-/// The default of `group.consumer.regex.refresh.interval.ms`.
-pub(crate) const REGEX_REFRESH_MS: i32 = 600_000;
 /// The minimum interval at which metadata changes make a group resolve its regexes.
 const RESOLVE_INTERVAL_MS: i64 = 1_000;
 

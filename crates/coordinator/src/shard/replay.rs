@@ -4,7 +4,7 @@ use bytestring::ByteString;
 use ottla_protocol::ids::{ProducerId, Timestamp};
 use ottla_protocol::messages::GroupMetadataValue;
 
-use super::GroupShard;
+use super::GroupCoordinatorShard;
 use crate::classic::{ClassicGroup, GroupState, Member};
 use crate::command::Output;
 use crate::consumer::Change;
@@ -15,7 +15,7 @@ use crate::share::ShareGroupChange;
 use crate::streams;
 use crate::timers::Timer;
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     /// Ensures that group `id` exists, by creating a classic group that only stores offsets if
     /// necessary. Returns the stored copy of the id, which does not share the caller's buffer.
     pub(super) fn ensure_group(&mut self, id: &ByteString) -> ByteString {

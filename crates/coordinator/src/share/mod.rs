@@ -1,9 +1,9 @@
 //! Share groups (KIP-932): several members consume one partition and acknowledge individual
 //! records.
 //!
-//! - A [`GroupShard`](crate::GroupShard) manages the members and their assignments.
+//! - A [`GroupCoordinatorShard`](crate::GroupCoordinatorShard) manages the members and their assignments.
 //! - [`SharePartition`] tracks the in-flight records on the partition leader.
-//! - [`ShareStateShard`] is the share coordinator, which persists their delivery state.
+//! - [`ShareCoordinatorShard`] is the share coordinator, which persists their delivery state.
 
 pub(crate) mod assignor;
 mod batch;
@@ -19,6 +19,6 @@ pub use partition::{
     SharePartition,
 };
 pub use state::{
-    ShareKey, ShareState, ShareStateAction, ShareStateAsk, ShareStateCommand, ShareStateConfig,
-    ShareStateShard,
+    ShareCoordinatorAction, ShareCoordinatorConfig, ShareCoordinatorShard, ShareKey, ShareState,
+    ShareStateOperation, ShareStateRequest,
 };

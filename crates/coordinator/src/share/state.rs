@@ -57,24 +57,30 @@ impl fmt::Display for ShareKey {
 
 /// The broker settings of the share coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ShareStateConfig {
+pub struct ShareCoordinatorConfig {
     /// `share.coordinator.snapshot.update.records.per.snapshot`: the number of ShareUpdate records
     /// after which a share partition gets a new ShareSnapshot record.
     pub updates_per_snapshot: usize,
 }
 
+impl Default for ShareCoordinatorConfig {
+    fn default() -> Self {
+        Self { updates_per_snapshot: 500 }
+    }
+}
+
 /// A request to the share coordinator for one share partition.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ShareStateCommand {
+pub struct ShareStateRequest {
     /// The share partition that the request applies to.
     pub key: ShareKey,
     /// The operation to perform on the share partition's state.
-    pub ask: ShareStateAsk,
+    pub operation: ShareStateOperation,
 }
 
 /// An operation on a share partition's persisted state; one variant per share coordinator API.
 #[derive(Debug, Clone, PartialEq)]
-pub enum ShareStateAsk {
+pub enum ShareStateOperation {
     /// InitializeShareGroupState: creates the state, or resets it to a new start offset.
     Initialize {
         /// The new state epoch, taken from the group epoch. It fences writes to the previous state.
@@ -101,7 +107,7 @@ pub enum ShareStateAsk {
         batches: Vec<StateBatch>,
     },
     /// ReadShareGroupStateSummary: returns the state without its batches.
-    Summarize,
+    ReadSummary,
     /// DeleteShareGroupState: removes the state.
     Delete,
 }
@@ -141,15 +147,15 @@ impl ShareState {
 
 /// A side effect that the share coordinator requests from the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ShareStateAction {
+pub enum ShareCoordinatorAction {
     /// Advances the log start offset to this offset, because all earlier records are redundant.
-    Trim(Offset),
+    PruneRecords(Offset),
 }
 
 /// The share coordinator's state machine for one partition of `__share_group_state`.
 #[derive(Debug)]
-pub struct ShareStateShard {
-    config: ShareStateConfig,
+pub struct ShareCoordinatorShard {
+    config: ShareCoordinatorConfig,
     states: BTreeMap<ShareKey, StoredState>,
     /// The share partitions whose latest records in `__share_group_state` are not yet committed.
     changed: Uncommitted<ShareKey>,
@@ -247,17 +253,17 @@ fn snapshot_key(key: &ShareKey) -> bytes::Bytes {
     written(encode_key(&ShareSnapshotKey { group_id: group, topic_id, partition }))
 }
 
-impl ShareStateShard {
+impl ShareCoordinatorShard {
     fn execute(
         &self,
         key: &ShareKey,
-        ask: ShareStateAsk,
+        operation: ShareStateOperation,
         now: Now,
         records: &mut Vec<LogRecord>,
     ) -> Result<ShareState, ErrorCode> {
         let stored = self.states.get(key);
-        match ask {
-            ShareStateAsk::Initialize { state_epoch, start_offset } => {
+        match operation {
+            ShareStateOperation::Initialize { state_epoch, start_offset } => {
                 if stored.is_some_and(|stored| state_epoch < stored.state_epoch) {
                     return Err(ErrorCode::FencedStateEpoch);
                 }
@@ -272,7 +278,7 @@ impl ShareStateShard {
                 records.push(new.snapshot(key, now));
                 Ok(new.summary())
             }
-            ShareStateAsk::Read { leader_epoch } => {
+            ShareStateOperation::Read { leader_epoch } => {
                 let stored = stored.ok_or(ErrorCode::InvalidRequest)?;
                 if leader_epoch < stored.leader_epoch {
                     return Err(ErrorCode::FencedLeaderEpoch);
@@ -288,7 +294,7 @@ impl ShareStateShard {
                     ..stored.summary()
                 })
             }
-            ShareStateAsk::Write {
+            ShareStateOperation::Write {
                 state_epoch,
                 leader_epoch,
                 start_offset,
@@ -309,10 +315,10 @@ impl ShareStateShard {
                 records.push(self.update_record(key, stored, update, &batches, now));
                 Ok(ShareState::none(ErrorCode::None))
             }
-            ShareStateAsk::Summarize => {
+            ShareStateOperation::ReadSummary => {
                 Ok(stored.map_or(ShareState::none(ErrorCode::None), StoredState::summary))
             }
-            ShareStateAsk::Delete => {
+            ShareStateOperation::Delete => {
                 if stored.is_some() {
                     records.push(LogRecord { key: snapshot_key(key), value: None });
                 }
@@ -425,14 +431,14 @@ impl ShareStateShard {
     }
 }
 
-impl Machine for ShareStateShard {
-    type Config = ShareStateConfig;
-    type Command = ShareStateCommand;
+impl Machine for ShareCoordinatorShard {
+    type Config = ShareCoordinatorConfig;
+    type Command = ShareStateRequest;
     type Response = ShareState;
-    type Action = ShareStateAction;
+    type Action = ShareCoordinatorAction;
     type Undo = std::convert::Infallible;
 
-    fn new(config: ShareStateConfig) -> Self {
+    fn new(config: ShareCoordinatorConfig) -> Self {
         Self {
             config,
             states: BTreeMap::new(),
@@ -443,7 +449,7 @@ impl Machine for ShareStateShard {
         }
     }
 
-    fn set_config(&mut self, config: ShareStateConfig) {
+    fn set_config(&mut self, config: ShareCoordinatorConfig) {
         self.config = config;
     }
 
@@ -459,19 +465,21 @@ impl Machine for ShareStateShard {
         self.changed.advance(position);
     }
 
-    fn can_respond_early(&self, command: &ShareStateCommand) -> bool {
-        matches!(command.ask, ShareStateAsk::Read { .. } | ShareStateAsk::Summarize)
-            && !self.changed.contains(&command.key)
+    fn can_respond_early(&self, command: &ShareStateRequest) -> bool {
+        matches!(
+            command.operation,
+            ShareStateOperation::Read { .. } | ShareStateOperation::ReadSummary
+        ) && !self.changed.contains(&command.key)
     }
 
     fn handle(
         &mut self,
         ticket: Ticket,
-        command: ShareStateCommand,
+        command: ShareStateRequest,
         ctx: &CommandContext,
     ) -> Output<Self> {
         let mut out = Output::default();
-        let result = self.execute(&command.key, command.ask, ctx.now, &mut out.records);
+        let result = self.execute(&command.key, command.operation, ctx.now, &mut out.records);
         out.complete(ticket, result.unwrap_or_else(ShareState::none));
         out
     }
@@ -496,7 +504,7 @@ impl Machine for ShareStateShard {
             // Every share partition has a snapshot at or above `renew_before`, so the records below
             // that offset are redundant.
             if self.renew_before > Offset(0) {
-                out.actions.push(ShareStateAction::Trim(self.renew_before));
+                out.actions.push(ShareCoordinatorAction::PruneRecords(self.renew_before));
             }
             self.renew_before = self.states.values().map(|s| s.at).max().unwrap_or(Offset(0));
             self.prune_at = Some(now.monotonic.plus_millis(PRUNE_MS));
@@ -539,7 +547,7 @@ impl Machine for ShareStateShard {
         Output::default()
     }
 
-    fn refuse(_command: &ShareStateCommand, error: ErrorCode) -> ShareState {
+    fn refuse(_command: &ShareStateRequest, error: ErrorCode) -> ShareState {
         ShareState::none(coordinator_error(error))
     }
 

@@ -7,12 +7,12 @@ use ottla_protocol::messages::streams_group_describe_response as r;
 use ottla_protocol::messages::streams_group_topology_value as stored;
 
 use super::{Assignment, StreamsGroup, Tasks, topology};
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 
 /// The name of the only task assignor for streams groups.
 const ASSIGNOR: ByteString = ByteString::from_static("sticky");
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     pub(crate) fn describe_streams_group(&self, id: &ByteString) -> r::DescribedGroup {
         match self.streams.get(id) {
             _ if id.is_empty() => describe_error(id, ErrorCode::InvalidGroupId.code()),

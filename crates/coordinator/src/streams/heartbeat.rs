@@ -27,12 +27,12 @@ use super::validation::{check, check_inputs, check_tasks, sender};
 use super::{Assignment, Change, MemberAssignment, StreamsGroup, TaskOffsets, Tasks, records};
 use crate::classic::GroupState;
 use crate::command::Output;
-use crate::config::StreamsSettings;
+use crate::config::EffectiveStreamsSettings;
 use crate::machine::{CommandContext, LogRecord, detach};
 use crate::membership::{
     JOIN_EPOCH, MemberState, Membership, Progress, Rejection, STATIC_LEAVE_EPOCH,
 };
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 use crate::timers::Timer;
 use crate::topics::Topics;
 
@@ -65,7 +65,7 @@ struct Outcome {
     endpoints_changed: bool,
 }
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     /// Handles a StreamsGroupHeartbeat. Returns the response, and the internal topics to create.
     pub(crate) fn streams_heartbeat(
         &mut self,
@@ -453,7 +453,7 @@ struct Heartbeat<'a> {
     stored_id: Option<&'a ByteString>,
     topology: &'a StreamsGroupTopologyValue,
     topics: &'a Topics,
-    settings: StreamsSettings,
+    settings: EffectiveStreamsSettings,
     /// Whether the group is in its initial rebalance delay.
     is_delayed: bool,
     now: Now,

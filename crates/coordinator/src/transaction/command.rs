@@ -17,13 +17,13 @@ use crate::machine::{CommandContext, coordinator_error};
 /// [`CommandContext::api_version`] is the request's version. It selects the error codes, and
 /// whether EndTxn bumps the producer epoch (from version 5, KIP-890).
 #[derive(Debug, Clone)]
-pub enum TxnCommand {
+pub enum TransactionOperation {
     /// An InitProducerId request with a transactional id. The broker handles requests without a
     /// transactional id itself.
     InitProducerId {
         /// The client's request, unmodified.
         request: InitProducerIdRequest,
-        /// An unused producer id, supplied when retrying after [`TxnResponse::NeedProducerId`].
+        /// An unused producer id, supplied when retrying after [`TransactionResponse::NeedProducerId`].
         spare: Option<ProducerId>,
     },
     /// Adds partitions to the transaction, and starts the transaction if necessary. The partitions
@@ -42,14 +42,14 @@ pub enum TxnCommand {
     EndTxn {
         /// The client's request, unmodified.
         request: EndTxnRequest,
-        /// An unused producer id, supplied when retrying after [`TxnResponse::NeedProducerId`].
+        /// An unused producer id, supplied when retrying after [`TransactionResponse::NeedProducerId`].
         spare: Option<ProducerId>,
     },
     /// Describes the transactional ids of a DescribeTransactions request that this shard owns.
     DescribeTransactions(Vec<ByteString>),
     /// Lists this shard's transactional ids that match the filter.
     ListTransactions(TransactionFilter),
-    /// Delivers the results of a [`TxnAction::WriteMarkers`] for some or all of its partitions. The
+    /// Delivers the results of a [`TransactionCoordinatorAction::WriteMarkers`] for some or all of its partitions. The
     /// broker must eventually deliver a result for every partition.
     MarkerResults(MarkerResults),
 }
@@ -76,10 +76,10 @@ pub struct TopicPartition {
     pub partition: i32,
 }
 
-/// The response to the [`TxnCommand`] variant of the same name.
+/// The response to the [`TransactionOperation`] variant of the same name.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs, reason = "named after the corresponding commands")]
-pub enum TxnResponse {
+pub enum TransactionResponse {
     InitProducerId(InitProducerIdResponse),
     /// One error code that applies to every partition of the command.
     AddPartitions(ErrorCode),
@@ -95,7 +95,7 @@ pub enum TxnResponse {
 
 /// A side effect that a transaction shard requests from the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TxnAction {
+pub enum TransactionCoordinatorAction {
     /// Writes commit or abort markers to the leaders of a transaction's partitions.
     WriteMarkers(Markers),
 }
@@ -118,7 +118,7 @@ pub struct Markers {
     /// transaction bumped the producer epoch, and 0 otherwise.
     pub transaction_version: i16,
     /// The partitions that need a marker. The broker tries each partition once. The coordinator
-    /// retries failed partitions with another [`TxnAction::WriteMarkers`].
+    /// retries failed partitions with another [`TransactionCoordinatorAction::WriteMarkers`].
     pub partitions: Vec<TopicPartition>,
 }
 
@@ -160,30 +160,30 @@ pub enum MarkerOutcome {
     Failed(ErrorCode),
 }
 
-impl TxnCommand {
+impl TransactionOperation {
     /// Builds the error response for a command that no coordinator shard can handle, for example
     /// because the shard is loading. Every error field gets `error`, mapped by
     /// [`coordinator_error`].
     #[must_use]
-    pub fn refuse(&self, error: ErrorCode) -> TxnResponse {
+    pub fn refuse(&self, error: ErrorCode) -> TransactionResponse {
         let error = coordinator_error(error);
         match self {
-            Self::InitProducerId { .. } => TxnResponse::InitProducerId(init_error(error)),
-            Self::AddPartitions { .. } => TxnResponse::AddPartitions(error),
-            Self::VerifyPartitions(verify) => TxnResponse::VerifyPartitions(
+            Self::InitProducerId { .. } => TransactionResponse::InitProducerId(init_error(error)),
+            Self::AddPartitions { .. } => TransactionResponse::AddPartitions(error),
+            Self::VerifyPartitions(verify) => TransactionResponse::VerifyPartitions(
                 verify.partitions.iter().map(|partition| (partition.clone(), error)).collect(),
             ),
-            Self::EndTxn { .. } => TxnResponse::EndTxn(end_error(error)),
-            Self::DescribeTransactions(ids) => TxnResponse::DescribeTransactions(
+            Self::EndTxn { .. } => TransactionResponse::EndTxn(end_error(error)),
+            Self::DescribeTransactions(ids) => TransactionResponse::DescribeTransactions(
                 ids.iter().map(|id| super::list::describe_error(id, error)).collect(),
             ),
-            Self::ListTransactions(_) => TxnResponse::ListTransactions(Err(error)),
-            Self::MarkerResults(_) => TxnResponse::MarkerResults,
+            Self::ListTransactions(_) => TransactionResponse::ListTransactions(Err(error)),
+            Self::MarkerResults(_) => TransactionResponse::MarkerResults,
         }
     }
 }
 
-impl TxnResponse {
+impl TransactionResponse {
     /// Clears the error codes of a response that was derived from records which may never be
     /// committed. [`Self::fail`] replaces only success codes, so this lets it replace those errors
     /// too.

@@ -5,10 +5,10 @@ const EPOCH_PER_TRANSACTION_FROM: i16 = 2;
 /// The first `transaction.version` whose log records have the tagged fields that KIP-890 needs.
 const FLEXIBLE_RECORDS_FROM: i16 = 1;
 
-/// The broker settings and feature levels that a [`crate::TransactionShard`] uses. `Default` gives
+/// The broker settings and feature levels that a [`crate::TransactionCoordinatorShard`] uses. `Default` gives
 /// Kafka's defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TransactionConfig {
+pub struct TransactionCoordinatorConfig {
     /// `transaction.max.timeout.ms`: the longest transaction timeout that a producer may request.
     pub timeout_ms_max: i32,
     /// `transactional.id.expiration.ms`: how long an idle transactional id is kept.
@@ -28,7 +28,7 @@ pub struct TransactionConfig {
     pub transactional_ids_max: usize,
 }
 
-impl Default for TransactionConfig {
+impl Default for TransactionCoordinatorConfig {
     fn default() -> Self {
         Self {
             timeout_ms_max: 900_000,
@@ -42,7 +42,7 @@ impl Default for TransactionConfig {
     }
 }
 
-impl TransactionConfig {
+impl TransactionCoordinatorConfig {
     /// Whether aborts that the coordinator initiates follow KIP-890. Such an abort remembers the
     /// producer's previous epoch, so that the producer can recover with it. The abort may also
     /// switch to a new producer id if the epoch is exhausted.

@@ -12,7 +12,7 @@ use ottla_protocol::messages::describe_transactions_response::{
 use ottla_protocol::messages::list_transactions_response::TransactionState as Listed;
 use regex::Regex;
 
-use super::shard::{TransactionEntry, TransactionShard};
+use super::shard::{TransactionCoordinatorShard, TransactionEntry};
 use super::state::TransactionState;
 use crate::pattern::{Alphabet, whole_match};
 
@@ -68,7 +68,7 @@ impl TransactionFilter {
     }
 }
 
-impl TransactionShard {
+impl TransactionCoordinatorShard {
     pub(super) fn list(&self, filter: &TransactionFilter, now: Timestamp) -> Vec<Listed> {
         self.ids
             .iter()

@@ -10,8 +10,10 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::Now;
 
-use super::command::{MarkerOutcome, MarkerResults, Markers, MarkersId, TopicPartition, TxnAction};
-use super::shard::{Out, TransactionShard};
+use super::command::{
+    MarkerOutcome, MarkerResults, Markers, MarkersId, TopicPartition, TransactionCoordinatorAction,
+};
+use super::shard::{Out, TransactionCoordinatorShard};
 use super::sweep::Timer;
 use super::transition::Transaction;
 use crate::machine::detach;
@@ -61,7 +63,7 @@ impl PendingMarkers {
     }
 }
 
-impl TransactionShard {
+impl TransactionCoordinatorShard {
     /// Records the results of marker writes, then completes the transaction or schedules a retry.
     pub(super) fn marker_results(&mut self, results: &MarkerResults, now: Now, out: &mut Out) {
         let Some(entry) = self.ids.get_mut(&results.transactional_id) else { return };
@@ -120,7 +122,7 @@ impl TransactionShard {
         let Some(entry) = self.ids.get(id) else { return };
         let Some(progress) = &entry.markers else { return };
         let markers = markers(progress.id, id, &entry.txn, partitions);
-        out.actions.push(TxnAction::WriteMarkers(markers));
+        out.actions.push(TransactionCoordinatorAction::WriteMarkers(markers));
     }
 
     fn complete(&mut self, id: &ByteString, now: Now, out: &mut Out) {

@@ -1,10 +1,10 @@
-//! The transaction coordinator (KIP-98, KIP-360, KIP-447, KIP-890): one [`TransactionShard`] per
+//! The transaction coordinator (KIP-98, KIP-360, KIP-447, KIP-890): one [`TransactionCoordinatorShard`] per
 //! partition of `__transaction_state`.
 //!
 //! A transactional id has a producer id and epoch, and at most one transaction: `Empty` → `Ongoing`
 //! → `PrepareCommit` or `PrepareAbort` → `CompleteCommit` or `CompleteAbort`. The Prepare record
 //! decides the outcome. Once it is replicated, markers are sent to every partition of the
-//! transaction ([`TxnAction::WriteMarkers`]); the Complete record follows when all are written. A
+//! transaction ([`TransactionCoordinatorAction::WriteMarkers`]); the Complete record follows when all are written. A
 //! new coordinator resends the markers of every prepared transaction.
 //!
 //! Kafka's `TransactionCoordinator` keeps a transition pending until it is replicated, and returns
@@ -23,11 +23,11 @@ mod sweep;
 mod transition;
 
 pub use command::{
-    AddPartitions, MarkerOutcome, MarkerResults, Markers, MarkersId, TopicPartition, TxnAction,
-    TxnCommand, TxnResponse,
+    AddPartitions, MarkerOutcome, MarkerResults, Markers, MarkersId, TopicPartition,
+    TransactionCoordinatorAction, TransactionOperation, TransactionResponse,
 };
-pub use config::TransactionConfig;
+pub use config::TransactionCoordinatorConfig;
 pub use list::TransactionFilter;
-pub use shard::TransactionShard;
+pub use shard::TransactionCoordinatorShard;
 pub use state::TransactionState;
 pub use sweep::TimedOut;

@@ -9,9 +9,9 @@ use ottla_protocol::messages::{
 };
 
 use super::command::{
-    AddPartitions, TopicPartition, TxnResponse, end_error, fenced_for_version, init_error,
+    AddPartitions, TopicPartition, TransactionResponse, end_error, fenced_for_version, init_error,
 };
-use super::shard::{Out, TransactionShard};
+use super::shard::{Out, TransactionCoordinatorShard};
 use super::transition::{
     Add, End, EndOutcome, Init, InitOutcome, KIP_890, NO_TIMEOUT_MS, Rejection, Transaction,
 };
@@ -24,24 +24,24 @@ const END_FENCED_FROM: i16 = 2;
 /// The first EndTxn version that bumps the producer epoch (KIP-890).
 const END_BUMPS_FROM: i16 = 5;
 
-impl TransactionShard {
+impl TransactionCoordinatorShard {
     pub(super) fn init_producer_id(
         &mut self,
         ctx: &CommandContext,
         request: &InitProducerIdRequest,
         spare: Option<ProducerId>,
         out: &mut Out,
-    ) -> TxnResponse {
+    ) -> TransactionResponse {
         match self.initialize(request, spare, ctx, out) {
-            Ok(txn) => TxnResponse::InitProducerId(InitProducerIdResponse {
+            Ok(txn) => TransactionResponse::InitProducerId(InitProducerIdResponse {
                 producer_id: txn.producer_id.0,
                 producer_epoch: txn.epoch.0,
                 ..Default::default()
             }),
-            Err(Rejection::NeedProducerId) => TxnResponse::NeedProducerId,
+            Err(Rejection::NeedProducerId) => TransactionResponse::NeedProducerId,
             Err(Rejection::Error(error)) => {
                 let error = fenced_for_version(error, ctx, INIT_FENCED_FROM);
-                TxnResponse::InitProducerId(init_error(error))
+                TransactionResponse::InitProducerId(init_error(error))
             }
         }
     }
@@ -155,22 +155,22 @@ impl TransactionShard {
         request: &EndTxnRequest,
         spare: Option<ProducerId>,
         out: &mut Out,
-    ) -> TxnResponse {
+    ) -> TransactionResponse {
         match self.end(request, spare, ctx, out) {
             // A client resets its sequence numbers if it receives a producer id. Without an epoch bump,
             // its next batch would be dropped as a duplicate.
             Ok(_) if ctx.api_version >= END_BUMPS_FROM && !self.config.has_flexible_records() => {
-                TxnResponse::EndTxn(EndTxnResponse::default())
+                TransactionResponse::EndTxn(EndTxnResponse::default())
             }
-            Ok((producer_id, epoch)) => TxnResponse::EndTxn(EndTxnResponse {
+            Ok((producer_id, epoch)) => TransactionResponse::EndTxn(EndTxnResponse {
                 producer_id: producer_id.0,
                 producer_epoch: epoch.0,
                 ..Default::default()
             }),
-            Err(Rejection::NeedProducerId) => TxnResponse::NeedProducerId,
-            Err(Rejection::Error(error)) => {
-                TxnResponse::EndTxn(end_error(fenced_for_version(error, ctx, END_FENCED_FROM)))
-            }
+            Err(Rejection::NeedProducerId) => TransactionResponse::NeedProducerId,
+            Err(Rejection::Error(error)) => TransactionResponse::EndTxn(end_error(
+                fenced_for_version(error, ctx, END_FENCED_FROM),
+            )),
         }
     }
 

@@ -9,8 +9,10 @@ use ottla_metadata::{Image, PastRecovery};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerEpoch, ProducerId};
 
-use super::command::{MarkersId, TxnAction, TxnCommand, TxnResponse};
-use super::config::TransactionConfig;
+use super::command::{
+    MarkersId, TransactionCoordinatorAction, TransactionOperation, TransactionResponse,
+};
+use super::config::TransactionCoordinatorConfig;
 use super::markers::{PendingMarkers, markers};
 use super::records;
 use super::state::TransactionState;
@@ -23,15 +25,15 @@ use crate::uncommitted::Uncommitted;
 
 /// The result of a command or timer in a transaction coordinator shard: records to append,
 /// responses to send, and actions for the broker to execute.
-pub(crate) type Out = Output<TransactionShard>;
+pub(crate) type Out = Output<TransactionCoordinatorShard>;
 
 /// The transaction coordinator's [`Machine`] for one partition of `__transaction_state`.
 ///
 /// Transaction state changes only when a record is replayed, so a failed append needs no rollback.
 /// The shard retries the writes that it initiates itself, such as aborts after a timeout.
 #[derive(Debug)]
-pub struct TransactionShard {
-    pub(super) config: TransactionConfig,
+pub struct TransactionCoordinatorShard {
+    pub(super) config: TransactionCoordinatorConfig,
     pub(super) ids: BTreeMap<ByteString, TransactionEntry>,
     pub(super) timers: Timers<Timer>,
     /// Lower producer ids predate an offline recovery. If the logs were restored from different moments,
@@ -66,15 +68,15 @@ pub(crate) struct TransactionEntry {
     pub(super) add_was_rejected: bool,
 }
 
-impl Machine for TransactionShard {
-    type Config = TransactionConfig;
-    type Command = TxnCommand;
-    type Response = TxnResponse;
-    type Action = TxnAction;
+impl Machine for TransactionCoordinatorShard {
+    type Config = TransactionCoordinatorConfig;
+    type Command = TransactionOperation;
+    type Response = TransactionResponse;
+    type Action = TransactionCoordinatorAction;
     /// A failed append needs no undo, because state changes only in replay.
     type Undo = std::convert::Infallible;
 
-    fn new(config: TransactionConfig) -> Self {
+    fn new(config: TransactionCoordinatorConfig) -> Self {
         Self {
             config,
             ids: BTreeMap::new(),
@@ -89,7 +91,7 @@ impl Machine for TransactionShard {
         }
     }
 
-    fn set_config(&mut self, config: TransactionConfig) {
+    fn set_config(&mut self, config: TransactionCoordinatorConfig) {
         self.config = config;
     }
 
@@ -102,41 +104,52 @@ impl Machine for TransactionShard {
         self.changed.advance(position);
     }
 
-    fn can_respond_early(&self, command: &TxnCommand) -> bool {
+    fn can_respond_early(&self, command: &TransactionOperation) -> bool {
         let is_committed = |id| !self.changed.contains(id);
         match command {
-            TxnCommand::VerifyPartitions(verify) => is_committed(&verify.transactional_id),
-            TxnCommand::DescribeTransactions(ids) => ids.iter().all(is_committed),
+            TransactionOperation::VerifyPartitions(verify) => {
+                is_committed(&verify.transactional_id)
+            }
+            TransactionOperation::DescribeTransactions(ids) => ids.iter().all(is_committed),
             // ListTransactions never waits for replication, because one unreplicated record would
             // otherwise make the whole listing time out.
-            TxnCommand::ListTransactions(_) => true,
+            TransactionOperation::ListTransactions(_) => true,
             _ => false,
         }
     }
 
-    fn handle(&mut self, ticket: Ticket, command: TxnCommand, ctx: &CommandContext) -> Out {
+    fn handle(
+        &mut self,
+        ticket: Ticket,
+        command: TransactionOperation,
+        ctx: &CommandContext,
+    ) -> Out {
         let mut out = self.step(ctx.now);
         let response = match command {
-            TxnCommand::InitProducerId { request, spare } => {
+            TransactionOperation::InitProducerId { request, spare } => {
                 self.init_producer_id(ctx, &request, spare, &mut out)
             }
-            TxnCommand::EndTxn { request, spare } => self.end_txn(ctx, &request, spare, &mut out),
-            TxnCommand::AddPartitions { add, batched } => {
-                TxnResponse::AddPartitions(self.add_partitions(&add, batched, ctx, &mut out))
+            TransactionOperation::EndTxn { request, spare } => {
+                self.end_txn(ctx, &request, spare, &mut out)
             }
-            TxnCommand::VerifyPartitions(verify) => {
-                TxnResponse::VerifyPartitions(self.verify_partitions(verify))
+            TransactionOperation::AddPartitions { add, batched } => {
+                TransactionResponse::AddPartitions(
+                    self.add_partitions(&add, batched, ctx, &mut out),
+                )
             }
-            TxnCommand::DescribeTransactions(ids) => {
+            TransactionOperation::VerifyPartitions(verify) => {
+                TransactionResponse::VerifyPartitions(self.verify_partitions(verify))
+            }
+            TransactionOperation::DescribeTransactions(ids) => {
                 let described = ids.iter().map(|id| self.describe(id)).collect();
-                TxnResponse::DescribeTransactions(described)
+                TransactionResponse::DescribeTransactions(described)
             }
-            TxnCommand::ListTransactions(filter) => {
-                TxnResponse::ListTransactions(Ok(self.list(&filter, ctx.now.wall)))
+            TransactionOperation::ListTransactions(filter) => {
+                TransactionResponse::ListTransactions(Ok(self.list(&filter, ctx.now.wall)))
             }
-            TxnCommand::MarkerResults(results) => {
+            TransactionOperation::MarkerResults(results) => {
                 self.marker_results(&results, ctx.now, &mut out);
-                TxnResponse::MarkerResults
+                TransactionResponse::MarkerResults
             }
         };
         out.complete(ticket, response);
@@ -220,21 +233,21 @@ impl Machine for TransactionShard {
         Out::default()
     }
 
-    fn refuse(command: &TxnCommand, error: ErrorCode) -> TxnResponse {
+    fn refuse(command: &TransactionOperation, error: ErrorCode) -> TransactionResponse {
         command.refuse(error)
     }
 
-    fn fail(response: &mut TxnResponse, error: ErrorCode) {
+    fn fail(response: &mut TransactionResponse, error: ErrorCode) {
         response.fail(error);
     }
 
-    fn fail_uncommitted(response: &mut TxnResponse, error: ErrorCode) {
+    fn fail_uncommitted(response: &mut TransactionResponse, error: ErrorCode) {
         response.clear_errors();
         response.fail(error);
     }
 }
 
-impl TransactionShard {
+impl TransactionCoordinatorShard {
     /// Counts the transactional ids by state name, for metrics.
     #[must_use]
     pub fn ids_by_state(&self) -> BTreeMap<&'static str, usize> {
@@ -263,7 +276,7 @@ impl TransactionShard {
             return self.write(id, &txn.complete(now.wall), out);
         }
         let markers = markers(self.next_markers_id(), id, txn, partitions);
-        out.actions.push(TxnAction::WriteMarkers(markers));
+        out.actions.push(TransactionCoordinatorAction::WriteMarkers(markers));
     }
 
     const fn next_markers_id(&self) -> MarkersId {
@@ -328,7 +341,10 @@ impl TransactionShard {
     }
 
     /// Whether the markers belong to a transaction whose Prepare record is in the log.
-    fn is_prepared(&self, TxnAction::WriteMarkers(markers): &TxnAction) -> bool {
+    fn is_prepared(
+        &self,
+        TransactionCoordinatorAction::WriteMarkers(markers): &TransactionCoordinatorAction,
+    ) -> bool {
         let entry = self.ids.get(&markers.transactional_id);
         let progress = entry.and_then(|entry| entry.markers.as_ref());
         progress.is_some_and(|progress| progress.id == markers.id)

@@ -5,7 +5,7 @@ use bytestring::ByteString;
 use ottla_protocol::ids::{Monotonic, Now, ProducerId, Timestamp};
 
 use super::records;
-use super::shard::{Out, TransactionShard};
+use super::shard::{Out, TransactionCoordinatorShard};
 use super::state::TransactionState;
 use super::transition::KIP_890;
 
@@ -40,7 +40,7 @@ pub struct TimedOut {
     pub timeout_ms: i32,
 }
 
-impl TransactionShard {
+impl TransactionCoordinatorShard {
     /// Returns the transaction that the latest call of `tick` aborted because it timed out. Returns
     /// `None` if there was no such transaction, or if its PrepareAbort record failed to append.
     #[must_use]

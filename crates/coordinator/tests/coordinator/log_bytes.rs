@@ -1,6 +1,9 @@
 //! Tests the encoding of `__consumer_offsets` records, and that a reload restores their state.
 
-use ottla_coordinator::{Command, GroupConfig, GroupShard, LogRecord, Machine, Response};
+use ottla_coordinator::{
+    GroupCoordinatorConfig, GroupCoordinatorShard, GroupOperation, GroupResponse, LogRecord,
+    Machine,
+};
 use ottla_protocol::ids::{Offset, ProducerId};
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use ottla_protocol::messages::offset_commit_request::{
@@ -19,7 +22,7 @@ fn record(node: &Node, index: usize) -> &LogRecord {
     }
 }
 
-fn commit(topic_id: Uuid, retention_time_ms: i64) -> Command {
+fn commit(topic_id: Uuid, retention_time_ms: i64) -> GroupOperation {
     let partition = OffsetCommitRequestPartition {
         partition_index: 3,
         committed_offset: 258,
@@ -33,7 +36,7 @@ fn commit(topic_id: Uuid, retention_time_ms: i64) -> Command {
         partitions: vec![partition],
         ..Default::default()
     };
-    Command::OffsetCommit(OffsetCommitRequest {
+    GroupOperation::OffsetCommit(OffsetCommitRequest {
         group_id: "g".into(),
         generation_id_or_member_epoch: -1,
         retention_time_ms,
@@ -54,7 +57,7 @@ fn a_commit_is_a_type_1_key_and_a_version_4_value() {
         (id, -1, [&[0, 4][..], &start, &[2], b"m", &time, &[1, 0, 16], &id.0].concat()),
         (id, 1000, [&[0, 1][..], &start[..8], &[0, 1], b"m", &time, &expiry].concat()),
     ] {
-        let mut node = Node::new(GroupConfig::default());
+        let mut node = Node::new(GroupCoordinatorConfig::default());
         node.handle(commit(topic_id, retention), 9);
         assert_eq!(record(&node, 0).key, key);
         assert_eq!(record(&node, 0).value.as_deref(), Some(&*value), "{topic_id} {retention}");
@@ -63,7 +66,7 @@ fn a_commit_is_a_type_1_key_and_a_version_4_value() {
 
 #[test]
 fn a_group_is_a_type_2_key_and_a_version_3_value() {
-    let mut node = Node::new(GroupConfig::default());
+    let mut node = Node::new(GroupCoordinatorConfig::default());
     let join = JoinGroupRequest {
         group_id: "g".into(),
         session_timeout_ms: 10_000,
@@ -77,9 +80,9 @@ fn a_group_is_a_type_2_key_and_a_version_3_value() {
         }],
         ..Default::default()
     };
-    node.handle(Command::JoinGroup(join), 9);
+    node.handle(GroupOperation::JoinGroup(join), 9);
     let done = node.advance(3000);
-    let [(_, Response::JoinGroup(joined))] = &*done else { panic!("{done:?}") };
+    let [(_, GroupResponse::JoinGroup(joined))] = &*done else { panic!("{done:?}") };
     let id = joined.member_id.clone();
     assert_eq!(&*id, "i-00000000-0000-4000-8000-000000000001");
     let sync = SyncGroupRequest {
@@ -95,7 +98,7 @@ fn a_group_is_a_type_2_key_and_a_version_3_value() {
         }],
         ..Default::default()
     };
-    node.handle(Command::SyncGroup(sync), 5);
+    node.handle(GroupOperation::SyncGroup(sync), 5);
 
     let text =
         |t: &ByteString| [&(t.len() as u16).to_be_bytes()[..], t.as_bytes().as_ref()].concat();
@@ -127,9 +130,9 @@ fn a_group_is_a_type_2_key_and_a_version_3_value() {
     assert_eq!(record(&node, 1).key[..], key);
     assert_eq!(record(&node, 1).value.as_deref(), Some(&*stored));
 
-    let before = node.handle(Command::DescribeGroups(vec!["g".into()]), 6).1;
+    let before = node.handle(GroupOperation::DescribeGroups(vec!["g".into()]), 6).1;
     node.reload(false);
-    let after = node.handle(Command::DescribeGroups(vec!["g".into()]), 6).1;
+    let after = node.handle(GroupOperation::DescribeGroups(vec!["g".into()]), 6).1;
     assert_eq!(before[0].1, after[0].1);
 }
 
@@ -137,7 +140,7 @@ fn a_group_is_a_type_2_key_and_a_version_3_value() {
 fn unknown_record_types_are_skipped_and_corrupt_records_are_reported() {
     let replay = |key: &[u8], value: &[u8]| {
         let record = LogRecord { key: key.to_vec().into(), value: Some(value.to_vec().into()) };
-        let mut shard = GroupShard::new(GroupConfig::default());
+        let mut shard = GroupCoordinatorShard::new(GroupCoordinatorConfig::default());
         shard.replay(&record, Offset(5), ProducerId::NONE).map_err(|error| error.to_string())
     };
     for (what, key, value, fails) in [
@@ -161,7 +164,7 @@ fn unknown_record_types_are_skipped_and_corrupt_records_are_reported() {
 
 #[test]
 fn older_values_are_read() {
-    let mut node = Node::new(GroupConfig::default());
+    let mut node = Node::new(GroupCoordinatorConfig::default());
     let key = [&[0, 0][..], &[0, 1], b"g", &[0, 1], b"t", &[0, 0, 0, 0]].concat();
     let value = [&[0, 0][..], &[0, 0, 0, 0, 0, 0, 0, 4], &[0, 0], &[0; 8]].concat();
     let record = LogRecord { key: key.into(), value: Some(value.into()) };
@@ -172,7 +175,7 @@ fn older_values_are_read() {
         topics: None,
         ..Default::default()
     };
-    let (_, done) = node.handle(Command::OffsetFetch { group, require_stable: true }, 9);
-    let Response::OffsetFetch(response) = &done[0].1 else { panic!("{done:?}") };
+    let (_, done) = node.handle(GroupOperation::OffsetFetch { group, require_stable: true }, 9);
+    let GroupResponse::OffsetFetch(response) = &done[0].1 else { panic!("{done:?}") };
     assert_eq!(response.topics[0].partitions[0].committed_offset, 4);
 }

@@ -6,7 +6,7 @@ mod group;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::OffsetCommitRequest;
 use ottla_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -65,12 +65,13 @@ fn an_empty_group_keeps_nothing_of_its_members_and_a_deleted_one_nothing() {
                 topics: vec![topic],
                 ..<_>::default()
             };
-            group.call(Command::OffsetCommit(request));
+            group.call(GroupOperation::OffsetCommit(request));
         }
         let each = (HELD.get() - before) / GROUPS;
         println!("{kind:?}: {each} bytes");
         assert!(each < bytes_max, "an empty {kind:?} group takes {each} bytes");
-        let Response::DeleteGroups(results) = group.call(Command::DeleteGroups(ids().collect()))
+        let GroupResponse::DeleteGroups(results) =
+            group.call(GroupOperation::DeleteGroups(ids().collect()))
         else {
             panic!()
         };

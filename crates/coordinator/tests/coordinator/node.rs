@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_coordinator::{CommandContext, GroupShard, LogRecord, Machine, Output, Ticket};
+use ottla_coordinator::{
+    CommandContext, GroupCoordinatorShard, LogRecord, Machine, Output, Ticket,
+};
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerId, Timestamp};
 
 /// A test runtime for the group coordinator.
-pub(crate) type GroupNode = Node<GroupShard>;
+pub(crate) type GroupNode = Node<GroupCoordinatorShard>;
 
 /// A shard and its log. Appends commit immediately unless `lags` is set.
 pub(crate) struct Node<M: Machine> {

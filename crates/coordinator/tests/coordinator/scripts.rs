@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_coordinator::{Command, GroupConfig, Machine, Response, Ticket};
+use ottla_coordinator::{GroupCoordinatorConfig, GroupOperation, GroupResponse, Machine, Ticket};
 use ottla_metadata::Image;
 use ottla_protocol::ids::ProducerId;
 use ottla_protocol::log_record::{GroupRecordKey, GroupRecordValue, key_type};
@@ -110,7 +110,7 @@ impl<'a> Line<'a> {
 
 impl Script {
     fn new() -> Self {
-        let node = Node::new(GroupConfig::default());
+        let node = Node::new(GroupCoordinatorConfig::default());
         Self { node, known: BTreeMap::new(), in_flight: BTreeMap::new(), shown: 0, out: Vec::new() }
     }
 
@@ -151,7 +151,7 @@ impl Script {
                     group_instance_id: member.instance.map(Into::into),
                     ..Default::default()
                 };
-                self.send(alias, "heartbeat", 4, Command::Heartbeat(request));
+                self.send(alias, "heartbeat", 4, GroupOperation::Heartbeat(request));
             }
             "leave" => self.leave(alias, line),
             "commit" => self.commit(alias, line),
@@ -161,7 +161,7 @@ impl Script {
             "describe" => {
                 let groups = vec![line.text("group", "g")];
                 let version = line.number("v", 6);
-                self.send("-", "describe", version, Command::DescribeGroups(groups));
+                self.send("-", "describe", version, GroupOperation::DescribeGroups(groups));
             }
             "list" => {
                 let filter = |key| -> Vec<ByteString> {
@@ -169,12 +169,12 @@ impl Script {
                     text.into_iter().flat_map(|t| t.split(',')).map(Into::into).collect()
                 };
                 let command =
-                    Command::ListGroups { states: filter("states"), types: filter("types") };
+                    GroupOperation::ListGroups { states: filter("states"), types: filter("types") };
                 self.send("-", "list", 5, command);
             }
             "delete" => {
                 let groups = vec![line.text("group", "g")];
-                self.send("-", "delete", 3, Command::DeleteGroups(groups));
+                self.send("-", "delete", 3, GroupOperation::DeleteGroups(groups));
             }
             verb => panic!("no such command: {verb}"),
         }
@@ -187,7 +187,7 @@ impl Script {
         });
         let request =
             OffsetDeleteRequest { group_id: line.text("group", "g"), topics: topics.collect() };
-        self.send("-", "offset-delete", 0, Command::OffsetDelete(request));
+        self.send("-", "offset-delete", 0, GroupOperation::OffsetDelete(request));
     }
 
     fn configure(&mut self, line: &Line<'_>) {
@@ -248,7 +248,7 @@ impl Script {
             ..Default::default()
         };
         self.known.entry(alias.to_owned()).or_default().instance = member.instance;
-        self.send(alias, "join", line.number("v", 9), Command::JoinGroup(request));
+        self.send(alias, "join", line.number("v", 9), GroupOperation::JoinGroup(request));
     }
 
     fn sync(&mut self, alias: &str, line: &Line<'_>) {
@@ -273,7 +273,7 @@ impl Script {
                 .collect(),
             ..Default::default()
         };
-        self.send(alias, "sync", version, Command::SyncGroup(request));
+        self.send(alias, "sync", version, GroupOperation::SyncGroup(request));
     }
 
     fn leave(&mut self, alias: &str, line: &Line<'_>) {
@@ -294,7 +294,7 @@ impl Script {
                 .collect(),
             ..Default::default()
         };
-        self.send(alias, "leave", version, Command::LeaveGroup(request));
+        self.send(alias, "leave", version, GroupOperation::LeaveGroup(request));
     }
 
     fn commit(&mut self, alias: &str, line: &Line<'_>) {
@@ -323,7 +323,7 @@ impl Script {
             topics: topics.collect(),
             ..Default::default()
         };
-        self.send(alias, "commit", line.number("v", 9), Command::OffsetCommit(request));
+        self.send(alias, "commit", line.number("v", 9), GroupOperation::OffsetCommit(request));
     }
 
     fn txn_commit(&mut self, alias: &str, line: &Line<'_>) {
@@ -349,7 +349,7 @@ impl Script {
             topics: topics.collect(),
             ..Default::default()
         };
-        self.send(alias, "txn-commit", 4, Command::TxnOffsetCommit(request));
+        self.send(alias, "txn-commit", 4, GroupOperation::TxnOffsetCommit(request));
     }
 
     /// The topic id that the request handler would resolve. `of=` selects an earlier topic of that
@@ -370,11 +370,11 @@ impl Script {
             ..Default::default()
         };
         let require_stable = line.number("stable", false);
-        let command = Command::OffsetFetch { group, require_stable };
+        let command = GroupOperation::OffsetFetch { group, require_stable };
         self.send("-", "fetch", 9, command);
     }
 
-    fn send(&mut self, alias: &str, verb: &'static str, version: i16, command: Command) {
+    fn send(&mut self, alias: &str, verb: &'static str, version: i16, command: GroupOperation) {
         let (ticket, done) = self.node.handle(command, version);
         self.in_flight.insert(ticket, (alias.to_owned(), verb, version));
         self.show(done);
@@ -383,12 +383,12 @@ impl Script {
         }
     }
 
-    fn show(&mut self, done: Vec<(Ticket, Response)>) {
+    fn show(&mut self, done: Vec<(Ticket, GroupResponse)>) {
         let mut responses = Vec::new();
         for (ticket, response) in done {
             let (alias, verb, version) = self.in_flight.remove(&ticket).unwrap();
             let response = response.for_version(version);
-            if let Response::JoinGroup(r) = &response
+            if let GroupResponse::JoinGroup(r) = &response
                 && (r.error_code == 0 || r.error_code == ErrorCode::MemberIdRequired.code())
             {
                 let known = self.known.entry(alias.clone()).or_default();
@@ -408,9 +408,9 @@ impl Script {
         }
     }
 
-    fn render(&self, response: &Response) -> String {
+    fn render(&self, response: &GroupResponse) -> String {
         match response {
-            Response::JoinGroup(r) if r.error_code == 0 => {
+            GroupResponse::JoinGroup(r) if r.error_code == 0 => {
                 let members: Vec<String> =
                     r.members.iter().map(|m| self.alias(&m.member_id)).collect();
                 let skip = if r.skip_assignment { " skip-assignment" } else { "" };
@@ -422,42 +422,42 @@ impl Script {
                     members.join(",")
                 )
             }
-            Response::JoinGroup(r) => error_text(r.error_code),
-            Response::SyncGroup(r) if r.error_code == 0 => {
+            GroupResponse::JoinGroup(r) => error_text(r.error_code),
+            GroupResponse::SyncGroup(r) if r.error_code == 0 => {
                 format!("assignment={:?}", String::from_utf8_lossy(&r.assignment))
             }
-            Response::SyncGroup(r) => error_text(r.error_code),
-            Response::Heartbeat(r) => error_text(r.error_code),
-            Response::LeaveGroup(r) => {
+            GroupResponse::SyncGroup(r) => error_text(r.error_code),
+            GroupResponse::Heartbeat(r) => error_text(r.error_code),
+            GroupResponse::LeaveGroup(r) => {
                 let members: Vec<String> =
                     r.members.iter().map(|m| error_text(m.error_code)).collect();
                 format!("{} members=[{}]", error_text(r.error_code), members.join(","))
             }
-            Response::OffsetCommit(r) => {
+            GroupResponse::OffsetCommit(r) => {
                 let all = r.topics.iter().flat_map(|t| &t.partitions);
                 all.map(|p| error_text(p.error_code)).collect::<Vec<_>>().join(" ")
             }
-            Response::TxnOffsetCommit(r) => {
+            GroupResponse::TxnOffsetCommit(r) => {
                 let all = r.topics.iter().flat_map(|t| &t.partitions);
                 all.map(|p| error_text(p.error_code)).collect::<Vec<_>>().join(" ")
             }
-            Response::OffsetFetch(r) if r.error_code == 0 => fetched(r),
-            Response::OffsetFetch(r) => error_text(r.error_code),
-            Response::OffsetDelete(r) => {
+            GroupResponse::OffsetFetch(r) if r.error_code == 0 => fetched(r),
+            GroupResponse::OffsetFetch(r) => error_text(r.error_code),
+            GroupResponse::OffsetDelete(r) => {
                 let all = r.topics.iter().flat_map(|t| &t.partitions);
                 let parts: Vec<_> = all.map(|p| error_text(p.error_code)).collect();
                 format!("{} partitions=[{}]", error_text(r.error_code), parts.join(","))
             }
-            Response::DescribeGroups(groups) => self.described(&groups[0]),
-            Response::ListGroups(r) => {
+            GroupResponse::DescribeGroups(groups) => self.described(&groups[0]),
+            GroupResponse::ListGroups(r) => {
                 let shown = r.groups.iter().map(|g| {
                     format!("{}/{}/{}/{}", g.group_id, g.group_type, g.group_state, g.protocol_type)
                 });
                 format!("[{}]", shown.collect::<Vec<_>>().join(" "))
             }
-            Response::DeleteGroups(results) => error_text(results[0].error_code),
-            Response::ConsumerGroupHeartbeat(r) => error_text(r.error_code),
-            Response::DescribeConsumerGroups(groups) => error_text(groups[0].error_code),
+            GroupResponse::DeleteGroups(results) => error_text(results[0].error_code),
+            GroupResponse::ConsumerGroupHeartbeat(r) => error_text(r.error_code),
+            GroupResponse::ConsumerGroupDescribe(groups) => error_text(groups[0].error_code),
             other => panic!("{other:?}"),
         }
     }
@@ -582,8 +582,8 @@ pub(crate) fn error_named(name: &str) -> ErrorCode {
 
 #[test]
 fn a_failed_static_replacement_returns_no_member_id() {
-    let mut node = Node::new(GroupConfig::default());
-    let join = Command::JoinGroup(JoinGroupRequest {
+    let mut node = Node::new(GroupCoordinatorConfig::default());
+    let join = GroupOperation::JoinGroup(JoinGroupRequest {
         group_id: "g".into(),
         group_instance_id: Some("i".into()),
         session_timeout_ms: 45_000,
@@ -593,16 +593,16 @@ fn a_failed_static_replacement_returns_no_member_id() {
         ..Default::default()
     });
     node.handle(join.clone(), 9);
-    let Response::JoinGroup(first) = node.advance(3_000).remove(0).1 else { panic!() };
+    let GroupResponse::JoinGroup(first) = node.advance(3_000).remove(0).1 else { panic!() };
     let sync = SyncGroupRequest {
         group_id: "g".into(),
         member_id: first.member_id,
         generation_id: first.generation_id,
         ..Default::default()
     };
-    node.handle(Command::SyncGroup(sync), 3);
+    node.handle(GroupOperation::SyncGroup(sync), 3);
     node.fail_next_append();
-    let Response::JoinGroup(failed) = node.handle(join, 9).1.remove(0).1 else { panic!() };
+    let GroupResponse::JoinGroup(failed) = node.handle(join, 9).1.remove(0).1 else { panic!() };
     assert_ne!(failed.error_code, 0);
     assert_eq!(failed.member_id, "");
 }

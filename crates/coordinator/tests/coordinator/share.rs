@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use ottla_coordinator::{
-    Acknowledge, Acquire, AcquireMode, Command, DeadLetters, DeliveryState, GroupAction,
-    GroupConfig, Response, ShareChange, ShareKey, ShareLimits, SharePartition, ShareState,
-    ShareStateAction, ShareStateAsk, ShareStateCommand, ShareStateConfig, ShareStateShard,
-    StateBatch,
+    Acknowledge, Acquire, AcquireMode, DeadLetters, DeliveryState, GroupCoordinatorAction,
+    GroupCoordinatorConfig, GroupOperation, GroupResponse, ShareChange, ShareCoordinatorAction,
+    ShareCoordinatorConfig, ShareCoordinatorShard, ShareKey, ShareLimits, SharePartition,
+    SharePartitionsUpdate, ShareState, ShareStateOperation, ShareStateRequest, StateBatch,
 };
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::share_group_heartbeat_response::Assignment;
@@ -319,8 +319,8 @@ fn send(node: &mut GroupNode, member: &'static str, epoch: i32) -> ShareGroupHea
         subscribed_topic_names: (epoch == 0).then(|| vec!["t1".into()]),
         ..Default::default()
     };
-    let (_, mut done) = node.handle(Command::ShareGroupHeartbeat(Box::new(request)), 1);
-    let Response::ShareGroupHeartbeat(response) = done.remove(0).1 else { panic!() };
+    let (_, mut done) = node.handle(GroupOperation::ShareGroupHeartbeat(Box::new(request)), 1);
+    let GroupResponse::ShareGroupHeartbeat(response) = done.remove(0).1 else { panic!() };
     response
 }
 
@@ -334,7 +334,9 @@ fn heartbeat_as(node: &mut GroupNode, member: &'static str, epoch: i32) -> (i32,
 /// Drains the requested state initializations, as pairs of partition and start offset.
 fn initializations(node: &mut GroupNode) -> Vec<(i32, i64)> {
     let begin = |action| match action {
-        GroupAction::BeginShare { key, start_offset, .. } => (key.partition, start_offset),
+        GroupCoordinatorAction::InitializeShareGroupState { key, start_offset, .. } => {
+            (key.partition, start_offset)
+        }
         other => panic!("{other:?}"),
     };
     node.actions.drain(..).map(begin).collect()
@@ -342,12 +344,16 @@ fn initializations(node: &mut GroupNode) -> Vec<(i32, i64)> {
 
 #[test]
 fn initial_partitions_are_assigned_together_and_added_ones_start_at_zero() {
-    let mut config = GroupConfig::default();
+    let mut config = GroupCoordinatorConfig::default();
     config.share.assignment_interval.default = 0;
     let mut node = GroupNode::new(config);
     let begun = |partition| {
         let topic_id = Uuid::from_u128(1);
-        Command::ShareBegun(ShareKey { group: "g".into(), topic_id, partition })
+        GroupOperation::ShareGroupStateInitialized(ShareKey {
+            group: "g".into(),
+            topic_id,
+            partition,
+        })
     };
     node.delete_topics(image(&[(1, 2)]));
     assert_eq!(heartbeat(&mut node, 0), (2, Some(0)));
@@ -372,14 +378,14 @@ fn initial_partitions_are_assigned_together_and_added_ones_start_at_zero() {
 
 #[test]
 fn an_added_partition_is_initialized_although_a_leave_stored_its_metadata_hash() {
-    let mut node = GroupNode::new(GroupConfig::default());
+    let mut node = GroupNode::new(GroupCoordinatorConfig::default());
     node.delete_topics(image(&[(1, 1)]));
     heartbeat_as(&mut node, "a", 0);
     heartbeat_as(&mut node, "b", 0);
     node.advance(0);
     assert_eq!(initializations(&mut node), [(0, -1)]);
     let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(1), partition: 0 };
-    node.handle(Command::ShareBegun(key), 0);
+    node.handle(GroupOperation::ShareGroupStateInitialized(key), 0);
     node.advance(1000);
     let (epoch, _) = heartbeat_as(&mut node, "a", 2);
     node.delete_topics(image(&[(1, 2)]));
@@ -391,7 +397,7 @@ fn an_added_partition_is_initialized_although_a_leave_stored_its_metadata_hash()
 
 #[test]
 fn many_topics_are_initialized_with_one_record_and_do_not_wait_for_a_slow_one() {
-    let mut node = GroupNode::new(GroupConfig::default());
+    let mut node = GroupNode::new(GroupCoordinatorConfig::default());
     node.delete_topics(image(&(1..=100).map(|id| (id, 2)).collect::<Vec<_>>()));
     let request = ShareGroupHeartbeatRequest {
         group_id: "g".into(),
@@ -399,12 +405,14 @@ fn many_topics_are_initialized_with_one_record_and_do_not_wait_for_a_slow_one() 
         subscribed_topic_names: Some((1..=100).map(|id| format!("t{id}").into()).collect()),
         ..Default::default()
     };
-    node.handle(Command::ShareGroupHeartbeat(request.into()), 1);
+    node.handle(GroupOperation::ShareGroupHeartbeat(request.into()), 1);
     node.advance(0);
     let before = node.log.len();
     for action in node.actions.split_off(1) {
-        let GroupAction::BeginShare { key, .. } = action else { panic!("{action:?}") };
-        node.handle(Command::ShareBegun(key), 0);
+        let GroupCoordinatorAction::InitializeShareGroupState { key, .. } = action else {
+            panic!("{action:?}")
+        };
+        node.handle(GroupOperation::ShareGroupStateInitialized(key), 0);
     }
     node.fail_next_append();
     node.advance(2000);
@@ -414,12 +422,12 @@ fn many_topics_are_initialized_with_one_record_and_do_not_wait_for_a_slow_one() 
 
 #[test]
 fn a_deleted_topic_is_revoked_before_the_next_assignment_is_due() {
-    let mut node = GroupNode::new(GroupConfig::default());
+    let mut node = GroupNode::new(GroupCoordinatorConfig::default());
     node.delete_topics(image(&[(1, 1)]));
     heartbeat(&mut node, 0);
     node.advance(0);
     let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(1), partition: 0 };
-    node.handle(Command::ShareBegun(key), 0);
+    node.handle(GroupOperation::ShareGroupStateInitialized(key), 0);
     node.advance(1000);
     assert_eq!(heartbeat(&mut node, 2), (3, Some(1)));
     node.delete_topics(image(&[]));
@@ -429,7 +437,7 @@ fn a_deleted_topic_is_revoked_before_the_next_assignment_is_due() {
 
 #[test]
 fn a_member_receives_the_assignment_computed_in_another_members_heartbeat() {
-    let mut config = GroupConfig::default();
+    let mut config = GroupCoordinatorConfig::default();
     config.share.assignment_interval.default = 1000;
     let mut node = GroupNode::new(config);
     node.delete_topics(image(&[(1, 2)]));
@@ -438,7 +446,7 @@ fn a_member_receives_the_assignment_computed_in_another_members_heartbeat() {
     node.advance(0);
     for partition in [0, 1] {
         let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(1), partition };
-        node.handle(Command::ShareBegun(key), 0);
+        node.handle(GroupOperation::ShareGroupStateInitialized(key), 0);
     }
     node.advance(1000);
     let (epoch, assigned) = heartbeat_as(&mut node, "a", 2);
@@ -447,25 +455,31 @@ fn a_member_receives_the_assignment_computed_in_another_members_heartbeat() {
     assert_eq!(heartbeat_as(&mut node, "b", epoch), (epoch, None));
 }
 
-fn submit(node: &mut Node<ShareStateShard>, group: &str, ask: ShareStateAsk) -> ShareState {
+fn submit(
+    node: &mut Node<ShareCoordinatorShard>,
+    group: &str,
+    operation: ShareStateOperation,
+) -> ShareState {
     let key = ShareKey { group: group.into(), topic_id: Uuid::from_u128(7), partition: 3 };
-    node.handle(ShareStateCommand { key, ask }, 0).1.remove(0).1
+    node.handle(ShareStateRequest { key, operation }, 0).1.remove(0).1
 }
 
 #[test]
 fn share_state_is_persisted_fenced_and_deleted() {
-    let mut node = Node::<ShareStateShard>::new(ShareStateConfig { updates_per_snapshot: 3 });
-    let read = |leader_epoch| ShareStateAsk::Read { leader_epoch };
-    let write = |state_epoch, leader_epoch, start_offset, first, state| ShareStateAsk::Write {
-        state_epoch,
-        leader_epoch,
-        start_offset,
-        complete_count: 1,
-        batches: vec![StateBatch { first, last: first + 1, state, count: 1 }],
-    };
-    let begin = |state_epoch| ShareStateAsk::Initialize { state_epoch, start_offset: -1 };
+    let mut node =
+        Node::<ShareCoordinatorShard>::new(ShareCoordinatorConfig { updates_per_snapshot: 3 });
+    let read = |leader_epoch| ShareStateOperation::Read { leader_epoch };
+    let write =
+        |state_epoch, leader_epoch, start_offset, first, state| ShareStateOperation::Write {
+            state_epoch,
+            leader_epoch,
+            start_offset,
+            complete_count: 1,
+            batches: vec![StateBatch { first, last: first + 1, state, count: 1 }],
+        };
+    let begin = |state_epoch| ShareStateOperation::Initialize { state_epoch, start_offset: -1 };
     assert_eq!(submit(&mut node, "g", read(1)).error, ErrorCode::InvalidRequest);
-    assert_eq!(submit(&mut node, "g", ShareStateAsk::Summarize).start_offset, -1);
+    assert_eq!(submit(&mut node, "g", ShareStateOperation::ReadSummary).start_offset, -1);
     assert_eq!(submit(&mut node, "g", begin(5)).error, ErrorCode::None);
     assert_eq!(submit(&mut node, "g", begin(4)).error, ErrorCode::FencedStateEpoch);
     assert_eq!(submit(&mut node, "g", read(2)).start_offset, -1);
@@ -488,12 +502,12 @@ fn share_state_is_persisted_fenced_and_deleted() {
     submit(&mut node, "other", begin(1));
     // Pruning rewrites old snapshots, so the state must survive the loss of the log's prefix.
     node.advance(3 * 300_000);
-    let ShareStateAction::Trim(offset) = *node.actions.last().unwrap();
+    let ShareCoordinatorAction::PruneRecords(offset) = *node.actions.last().unwrap();
     let state = submit(&mut node, "g", read(2));
     node.log.iter_mut().take(offset.0 as usize).for_each(crate::node::Entry::forget);
     node.reload(true);
     assert_eq!(submit(&mut node, "g", read(2)), state);
-    assert_eq!(submit(&mut node, "g", ShareStateAsk::Delete).error, ErrorCode::None);
+    assert_eq!(submit(&mut node, "g", ShareStateOperation::Delete).error, ErrorCode::None);
     node.reload(true);
     assert_eq!(submit(&mut node, "g", read(2)).error, ErrorCode::InvalidRequest);
     assert_eq!(submit(&mut node, "other", read(0)).error, ErrorCode::None);
@@ -501,11 +515,11 @@ fn share_state_is_persisted_fenced_and_deleted() {
 
 #[test]
 fn a_deleted_topic_is_dropped_from_the_group_after_a_failed_append() {
-    let mut node = GroupNode::new(GroupConfig::default());
+    let mut node = GroupNode::new(GroupCoordinatorConfig::default());
     node.delete_topics(image(&[(1, 1), (2, 1)]));
     let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(2), partition: 0 };
-    let (group, begun) = (key.group.clone(), vec![key.clone()]);
-    node.handle(Command::ChangeShareGroup { group, begun, ended: Vec::new() }, 0);
+    let update = SharePartitionsUpdate { initialized: vec![key.clone()], ..Default::default() };
+    node.handle(GroupOperation::UpdateSharePartitions { group: "g".into(), update }, 0);
     let (epoch, _) = heartbeat(&mut node, 0);
     node.delete_topics(image(&[(1, 1)]));
     node.fail_next_append();
@@ -517,21 +531,25 @@ fn a_deleted_topic_is_dropped_from_the_group_after_a_failed_append() {
             member_epoch: epoch,
             ..Default::default()
         };
-        node.handle(Command::ShareGroupHeartbeat(Box::new(request)), 1);
-        let response = node.query(Command::LookAtShareGroup(key.group.clone()));
-        let Response::ShareGroup(Ok(state)) = response else { panic!() };
+        node.handle(GroupOperation::ShareGroupHeartbeat(Box::new(request)), 1);
+        let response = node.query(GroupOperation::DescribeSharePartitions(key.group.clone()));
+        let GroupResponse::SharePartitions(Ok(state)) = response else { panic!() };
         assert_eq!(state.partitions.contains(&key), is_listed);
     }
 }
 
 #[test]
 fn a_late_write_changes_neither_the_start_offset_nor_its_complete_count() {
-    let mut node = Node::<ShareStateShard>::new(ShareStateConfig { updates_per_snapshot: 2 });
-    let initial =
-        submit(&mut node, "g", ShareStateAsk::Initialize { state_epoch: 0, start_offset: -1 });
+    let mut node =
+        Node::<ShareCoordinatorShard>::new(ShareCoordinatorConfig { updates_per_snapshot: 2 });
+    let initial = submit(
+        &mut node,
+        "g",
+        ShareStateOperation::Initialize { state_epoch: 0, start_offset: -1 },
+    );
     let stored =
         [(10, 3), (10, 1), (4, 7), (12, 1), (-1, 6)].map(|(start_offset, complete_count)| {
-            let write = ShareStateAsk::Write {
+            let write = ShareStateOperation::Write {
                 state_epoch: 0,
                 leader_epoch: 0,
                 start_offset,
@@ -540,7 +558,7 @@ fn a_late_write_changes_neither_the_start_offset_nor_its_complete_count() {
             };
             submit(&mut node, "g", write);
             node.reload(true);
-            let state = submit(&mut node, "g", ShareStateAsk::Summarize);
+            let state = submit(&mut node, "g", ShareStateOperation::ReadSummary);
             (state.start_offset, state.complete_count)
         });
     assert_eq!(stored, [(10, 3), (10, 3), (10, 3), (12, 1), (12, 1)]);
@@ -560,7 +578,7 @@ fn the_group_id_in_a_share_key_may_contain_colons() {
 
 #[test]
 fn a_member_leaves_with_epoch_minus_one_and_lower_epochs_are_invalid() {
-    let mut node = GroupNode::new(GroupConfig::default());
+    let mut node = GroupNode::new(GroupCoordinatorConfig::default());
     node.delete_topics(image(&[(1, 1)]));
     let (epoch, _) = heartbeat(&mut node, 0);
     let errors = [-3, -2, epoch, -1, epoch].map(|epoch| send(&mut node, "m", epoch).error_code);
@@ -577,10 +595,10 @@ fn aborted_batches_are_archived_and_never_delivered() {
 }
 
 /// A share coordinator after one write for group `g`, in state epoch 1.
-fn with_state(start_offset: i64, batches: Vec<StateBatch>) -> Node<ShareStateShard> {
-    let mut node = Node::new(ShareStateConfig { updates_per_snapshot: 3 });
-    submit(&mut node, "g", ShareStateAsk::Initialize { state_epoch: 1, start_offset: -1 });
-    let write = ShareStateAsk::Write {
+fn with_state(start_offset: i64, batches: Vec<StateBatch>) -> Node<ShareCoordinatorShard> {
+    let mut node = Node::new(ShareCoordinatorConfig { updates_per_snapshot: 3 });
+    submit(&mut node, "g", ShareStateOperation::Initialize { state_epoch: 1, start_offset: -1 });
+    let write = ShareStateOperation::Write {
         state_epoch: 1,
         leader_epoch: 0,
         start_offset,
@@ -601,7 +619,7 @@ fn overlapping_state_batches_merge_by_delivery_count_and_then_by_state() {
         let new = StateBatch { first: 3, last: 5, state, count };
         let split = vec![StateBatch { last: 2, ..old }, new, StateBatch { first: 6, ..old }];
         let mut node = with_state(0, vec![old, new]);
-        let read = submit(&mut node, "g", ShareStateAsk::Read { leader_epoch: 0 });
+        let read = submit(&mut node, "g", ShareStateOperation::Read { leader_epoch: 0 });
         assert_eq!(read.batches, if wins { split } else { vec![old] }, "{new:?}");
     }
 }
@@ -609,8 +627,8 @@ fn overlapping_state_batches_merge_by_delivery_count_and_then_by_state() {
 #[test]
 fn initializing_with_a_higher_state_epoch_resets_the_start_offset() {
     let mut node = with_state(10, Vec::new());
-    submit(&mut node, "g", ShareStateAsk::Initialize { state_epoch: 2, start_offset: -1 });
-    let state = submit(&mut node, "g", ShareStateAsk::Summarize);
+    submit(&mut node, "g", ShareStateOperation::Initialize { state_epoch: 2, start_offset: -1 });
+    let state = submit(&mut node, "g", ShareStateOperation::ReadSummary);
     assert_eq!((state.state_epoch, state.start_offset), (2, -1));
 }
 
@@ -618,41 +636,41 @@ fn initializing_with_a_higher_state_epoch_resets_the_start_offset() {
 fn deleted_state_is_initialized_again_for_a_member_that_joined_meanwhile() {
     // With two partitions, the first is confirmed while its topic is still initializing.
     for partitions in [1, 2] {
-        let mut node = GroupNode::new(GroupConfig::default());
+        let mut node = GroupNode::new(GroupCoordinatorConfig::default());
         node.delete_topics(image(&[(1, partitions)]));
         let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(1), partition: 0 };
         heartbeat(&mut node, 0);
-        node.handle(Command::ShareBegun(key.clone()), 0);
-        node.handle(
-            Command::ChangeShareGroup {
-                group: "g".into(),
-                begun: vec![],
-                ended: vec![key.clone()],
-            },
-            0,
-        );
+        node.handle(GroupOperation::ShareGroupStateInitialized(key.clone()), 0);
+        let update = SharePartitionsUpdate { deleted: vec![key.clone()], ..Default::default() };
+        node.handle(GroupOperation::UpdateSharePartitions { group: "g".into(), update }, 0);
         node.actions.clear();
         heartbeat(&mut node, 0);
         node.advance(1000);
-        let initializes = |action: &_| matches!(action, GroupAction::BeginShare { key: begun, .. } if *begun == key);
+        let initializes = |action: &GroupCoordinatorAction| match action {
+            GroupCoordinatorAction::InitializeShareGroupState { key: other, .. } => *other == key,
+            _ => false,
+        };
         assert!(node.actions.iter().any(initializes), "{partitions} partitions");
     }
 }
 
 #[test]
 fn a_group_recovers_from_an_interrupted_deletion_of_its_offsets() {
-    let mut node = GroupNode::new(GroupConfig::default());
+    let mut node = GroupNode::new(GroupCoordinatorConfig::default());
     node.delete_topics(image(&[(1, 1)]));
     let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(1), partition: 0 };
-    for ended in [vec![], vec![key.clone()]] {
-        node.handle(
-            Command::ChangeShareGroup { group: "g".into(), begun: vec![key.clone()], ended },
-            0,
-        );
-    }
+    let update = SharePartitionsUpdate { initialized: vec![key.clone()], ..Default::default() };
+    node.handle(GroupOperation::UpdateSharePartitions { group: "g".into(), update }, 0);
+    let update = SharePartitionsUpdate { deleting: vec![key], ..Default::default() };
+    node.handle(GroupOperation::UpdateSharePartitions { group: "g".into(), update }, 0);
     node.actions.clear();
     node.reload(false);
     heartbeat(&mut node, 0);
     node.advance(1000);
-    assert!(node.actions.iter().any(|action| matches!(action, GroupAction::BeginShare { .. })));
+    assert!(
+        node.actions.iter().any(|action| matches!(
+            action,
+            GroupCoordinatorAction::InitializeShareGroupState { .. }
+        ))
+    );
 }

@@ -5,7 +5,7 @@ use ottla_broker::coordinator::group::OFFSETS_TOPIC;
 use ottla_lag::{GroupLag, Lags, PartitionLag};
 use ottla_protocol::ids::Timestamp;
 
-use crate::metrics::{Labels, OTHER, Page, SERIES_MAX, reports_for_cluster};
+use crate::metrics::{Labels, OTHER, Page, SERIES_MAX, declared, reports_for_cluster};
 
 /// The sums over some positions of groups.
 #[derive(Clone, Copy, Default)]
@@ -27,6 +27,11 @@ impl Sums {
         let mut sums = Self::default();
         sums.add(positions, now);
         sums
+    }
+
+    /// The sum of the lags, if all are known.
+    fn complete_lag(&self) -> Option<i64> {
+        self.lag.filter(|_| self.unknown_lags == 0)
     }
 
     fn add(&mut self, positions: &[PartitionLag], now: Timestamp) {
@@ -52,8 +57,8 @@ impl Sums {
 /// The labels and values of the series, within the limit. Every position counts in one row of each list.
 #[derive(Default)]
 struct Rows {
-    by_partition: Vec<(Labels, Sums)>,
-    by_topic: Vec<(Labels, Sums)>,
+    by_partition: Vec<(Labels<3>, Sums)>,
+    by_topic: Vec<(Labels<2>, Sums)>,
     /// The positions that have no row of their own in `by_partition`.
     not_shown: usize,
 }
@@ -67,9 +72,9 @@ impl Rows {
                 rest.add(positions, now);
                 continue;
             }
-            let (group, topic) = (("consumergroup", &*group.summary.id), ("topic", &**topic));
-            let labels = |partition: &str| Labels::new(&[group, topic, ("partition", partition)]);
-            rows.by_topic.push((Labels::new(&[group, topic]), Sums::of(positions, now)));
+            let (group, topic) = (&*group.summary.id, &**topic);
+            let labels = |partition: &str| Labels::new([group, topic, partition]);
+            rows.by_topic.push((Labels::new([group, topic]), Sums::of(positions, now)));
             let (shown, other) = positions.split_at(positions.len().min(left));
             left -= shown.len();
             for position in shown {
@@ -83,70 +88,35 @@ impl Rows {
         }
         if rest.positions > 0 {
             rows.not_shown += rest.positions;
-            rows.by_topic.push((Labels::new(&[]), rest));
-            rows.by_partition.push((Labels::new(&[("partition", OTHER)]), rest));
+            rows.by_topic.push((Labels::partial([None, None]), rest));
+            rows.by_partition.push((Labels::partial([None, None, Some(OTHER)]), rest));
         }
         rows
     }
 
     fn render(&self, page: &mut Page) {
-        let mut family =
-            |name: &str, help, rows: &[(Labels, Sums)], value: fn(&Sums) -> Option<String>| {
-                // Prometheus reserves this suffix of kafka-exporter's names for summaries and histograms.
-                page.head(name, if name.ends_with("_sum") { "untyped" } else { "gauge" }, help);
-                for (labels, sums) in rows {
-                    if let Some(value) = value(sums) {
-                        page.labeled(name, labels, value);
-                    }
-                }
-            };
         let (partitions, topics) = (&self.by_partition[..], &self.by_topic[..]);
-        let help = "Consumer lag of a group on a partition, in records.";
-        family("kafka_consumergroup_lag", help, partitions, |sums| Some(sums.lag?.to_string()));
-        let help = "Age of the oldest record that a group has not committed, in seconds.";
-        family("kafka_consumergroup_lag_seconds", help, partitions, |sums| {
-            Some((sums.lag_ms? as f64 / 1000.0).to_string())
+        page.rows(declared::GROUP_LAG, partitions, |sums| sums.lag);
+        page.rows(declared::GROUP_LAG_SECONDS, partitions, |sums| {
+            Some(sums.lag_ms? as f64 / 1000.0)
         });
-        let help = "Committed offset of a group on a partition, or start offset of a share group.";
-        family("kafka_consumergroup_current_offset", help, partitions, |sums| {
-            Some(sums.offset?.to_string())
-        });
-        let help = "Partitions of a topic in which a group's lag is unknown.";
-        family("ottla_consumergroup_lag_unknown_partitions", help, topics, |sums| {
-            Some(sums.unknown_lags.to_string())
-        });
-        let help =
-            "Consumer lag of a group on a topic, in records; absent while a part is unknown.";
-        family("kafka_consumergroup_lag_sum", help, topics, |sums| {
-            Some(sums.lag.filter(|_| sums.unknown_lags == 0)?.to_string())
-        });
-        let help = "Sum of a group's offsets on a topic; absent while one is unknown.";
-        family("kafka_consumergroup_current_offset_sum", help, topics, |sums| {
-            Some(sums.offset.filter(|_| sums.unknown_offsets == 0)?.to_string())
+        page.rows(declared::GROUP_OFFSET, partitions, |sums| sums.offset);
+        page.rows(declared::GROUP_LAG_UNKNOWN, topics, |sums| Some(sums.unknown_lags));
+        page.rows(declared::GROUP_LAG_SUM, topics, Sums::complete_lag);
+        page.rows(declared::GROUP_OFFSET_SUM, topics, |sums| {
+            sums.offset.filter(|_| sums.unknown_offsets == 0)
         });
         let unknown: usize = topics.iter().map(|(_, sums)| sums.unknown_times).sum();
-        let help = "Offsets of groups for which the time lag is unknown.";
-        page.gauge("ottla_consumergroup_time_lag_unknown_offsets", help, unknown);
-        let help = "Offsets of groups that the series limit merges into partition=other.";
-        page.gauge("ottla_consumergroup_offsets_not_shown", help, self.not_shown);
+        page.single(declared::GROUP_TIME_LAG_UNKNOWN, unknown);
+        page.single(declared::GROUP_OFFSETS_NOT_SHOWN, self.not_shown);
     }
 
     /// Renders the rows of assigned partitions without a committed offset, which kafka-exporter's series omit.
     fn render_uncommitted(&self, page: &mut Page) {
-        let name = "ottla_consumergroup_uncommitted_partitions";
-        page.head(name, "gauge", "Assigned partitions in which a group has no committed offset.");
-        for (labels, sums) in &self.by_topic {
-            page.labeled(name, labels, sums.positions);
-        }
-        let name = "ottla_consumergroup_uncommitted_lag";
-        let help = "Records in the assigned partitions in which a group has no committed offset; \
-                    absent while a part is unknown.";
-        page.head(name, "gauge", help);
-        for (labels, sums) in &self.by_topic {
-            if let Some(lag) = sums.lag.filter(|_| sums.unknown_lags == 0) {
-                page.labeled(name, labels, lag);
-            }
-        }
+        page.rows(declared::GROUP_UNCOMMITTED_PARTITIONS, &self.by_topic, |sums| {
+            Some(sums.positions)
+        });
+        page.rows(declared::GROUP_UNCOMMITTED_LAG, &self.by_topic, Sums::complete_lag);
     }
 }
 
@@ -154,22 +124,19 @@ pub(super) fn render(page: &mut Page, broker: &Broker, lags: &Lags) {
     let (groups, now) = (&lags.groups, broker.env().now().wall);
     Rows::new(groups, now, SERIES_MAX).render(page);
     Rows::new(&lags.uncommitted, now, SERIES_MAX).render_uncommitted(page);
-    let (name, help) = ("kafka_consumergroup_members", "Members of a group.");
     let (shown, other) = groups.split_at(groups.len().min(SERIES_MAX));
-    let members = shown.iter().map(|group| (&group.summary.id, group.summary.members));
-    page.gauge_by(name, help, "consumergroup", members.map(|(id, count)| (&**id, count)));
+    let mut members = page.family(declared::GROUP_MEMBERS);
+    members.samples(shown.iter().map(|group| (&*group.summary.id, group.summary.members)));
     if !other.is_empty() {
-        page.sample(name, &[], other.iter().map(|group| group.summary.members).sum::<usize>());
+        members.unlabeled(other.iter().map(|group| group.summary.members).sum::<usize>());
     }
-    let help = "Partitions of __consumer_offsets whose groups have no lag series, because their \
-                coordinator is offline or loading.";
-    page.gauge("ottla_group_coordinators_unavailable", help, unavailable_coordinators(broker));
+    page.single(declared::GROUP_COORDINATORS_UNAVAILABLE, unavailable_coordinators(broker));
 }
 
 /// Counts the partitions of `__consumer_offsets` that this node leads but has not loaded and, on one node of
 /// the cluster, those without a leader.
 fn unavailable_coordinators(broker: &Broker) -> usize {
-    let (image, loaded) = (broker.image(), broker.groups.loaded_indexes());
+    let (image, loaded) = (broker.image(), broker.group_coordinator().loaded_indexes());
     let counts_offline = reports_for_cluster(broker, &image);
     let partitions = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.partitions());
     let unavailable = partitions.filter(|(index, partition)| match partition.leader {
@@ -202,7 +169,8 @@ mod tests {
     fn samples(groups: &[GroupLag], series_max: usize, family: &str) -> Vec<String> {
         let mut page = Page::default();
         Rows::new(groups, Timestamp(0), series_max).render(&mut page);
-        let lines = page.0.lines().filter_map(|line| line.strip_prefix(family));
+        let text = page.into_text();
+        let lines = text.lines().filter_map(|line| line.strip_prefix(family));
         lines
             .filter(|rest| rest.starts_with(['{', ' ']))
             .map(|rest| rest.replace('"', ""))

@@ -13,7 +13,7 @@ use ottla_runtime::Runtime;
 use ottla_runtime::wait::Promise;
 use ottla_storage::VerificationGuard;
 
-use super::{Coordinator, Shard, Shards, State};
+use super::{Coordinator, CoordinatorRuntime, Shard, State};
 use crate::coordinator::Coordinators;
 
 pub(crate) struct Submission<M: Machine> {
@@ -24,7 +24,7 @@ pub(crate) struct Submission<M: Machine> {
     pub guard: Option<VerificationGuard>,
 }
 
-impl<M: Coordinator> Shards<M> {
+impl<M: Coordinator> CoordinatorRuntime<M> {
     /// Submits a command to the shard with this partition index. Returns the promise of its response.
     pub(crate) fn submit(
         &self,

@@ -1,6 +1,6 @@
 //! AddOffsetsToTxn (KIP-98): adds a group's `__consumer_offsets` partition to a transaction.
 
-use ottla_coordinator::{AddPartitions, TopicPartition, TxnCommand, TxnResponse};
+use ottla_coordinator::{AddPartitions, TopicPartition, TransactionOperation, TransactionResponse};
 use ottla_protocol::ids::{ProducerEpoch, ProducerId};
 use ottla_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_security::Resource;
@@ -45,9 +45,9 @@ fn add_offsets(
         producer_epoch: ProducerEpoch(request.producer_epoch),
         partitions: vec![TopicPartition { topic: OFFSETS_TOPIC.into(), partition }],
     };
-    let command = TxnCommand::AddPartitions { add, batched: false };
+    let command = TransactionOperation::AddPartitions { add, batched: false };
     transaction::call(ctx, &request.transactional_id, command, |response| match response {
-        TxnResponse::AddPartitions(error) => Some(error_response(error)),
+        TransactionResponse::AddPartitions(error) => Some(error_response(error)),
         _ => None,
     })
 }

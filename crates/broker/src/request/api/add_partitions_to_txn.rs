@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator::{AddPartitions, TopicPartition, TxnCommand, TxnResponse};
+use ottla_coordinator::{AddPartitions, TopicPartition, TransactionOperation, TransactionResponse};
 use ottla_metadata::names::is_internal_topic;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{PartitionIndex, ProducerEpoch, ProducerId};
@@ -73,16 +73,16 @@ impl ApiHandler for AddPartitionsToTxn {
 fn submit(
     ctx: &Context<'_>,
     transaction: &AddPartitionsToTxnTransaction,
-) -> Arc<Promise<TxnResponse>> {
+) -> Arc<Promise<TransactionResponse>> {
     let id = transaction.transactional_id.clone();
     if ctx.version() < BATCHED_FROM
         && let Err(error) = ctx.check(Operation::Write, Resource::TransactionalId(&id))
     {
-        return Promise::completed(TxnResponse::AddPartitions(error));
+        return Promise::completed(TransactionResponse::AddPartitions(error));
     }
     let partitions = partitions(&transaction.topics);
     if let Some(errors) = validate_partitions(ctx, &partitions) {
-        return Promise::completed(TxnResponse::VerifyPartitions(errors));
+        return Promise::completed(TransactionResponse::VerifyPartitions(errors));
     }
     let add = AddPartitions {
         transactional_id: id.clone(),
@@ -91,9 +91,9 @@ fn submit(
         partitions,
     };
     let command = if transaction.verify_only {
-        TxnCommand::VerifyPartitions(add)
+        TransactionOperation::VerifyPartitions(add)
     } else {
-        TxnCommand::AddPartitions { add, batched: ctx.version() >= BATCHED_FROM }
+        TransactionOperation::AddPartitions { add, batched: ctx.version() >= BATCHED_FROM }
     };
     transaction::submit(ctx, &id, command)
 }
@@ -132,12 +132,14 @@ fn validate_partitions(
 
 fn results(
     topics: &[AddPartitionsToTxnTopic],
-    response: &TxnResponse,
+    response: &TransactionResponse,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let (default_error, entries) = match response {
-        TxnResponse::AddPartitions(error) => (*error, &[][..]),
+        TransactionResponse::AddPartitions(error) => (*error, &[][..]),
         // The results are in the order of the request's partitions.
-        TxnResponse::VerifyPartitions(results) => (ErrorCode::UnknownServerError, &**results),
+        TransactionResponse::VerifyPartitions(results) => {
+            (ErrorCode::UnknownServerError, &**results)
+        }
         _ => (ErrorCode::UnknownServerError, &[][..]),
     };
     let mut entries = entries.iter();

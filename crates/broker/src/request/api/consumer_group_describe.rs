@@ -1,6 +1,6 @@
 //! ConsumerGroupDescribe (KIP-848): describes consumer groups and their members.
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::consumer_group_describe_response::{DescribedGroup, Member};
 use ottla_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
@@ -27,11 +27,11 @@ impl ApiHandler for ConsumerGroupDescribe {
             ctx,
             request.group_ids,
             super::consumer_group_heartbeat::disabled_reason(ctx).is_some(),
-            Command::DescribeConsumerGroups,
+            GroupOperation::ConsumerGroupDescribe,
         );
         group::gather_with(ctx, promises, move |ctx, responses| {
             let groups = responses.into_iter().flat_map(|response| match response {
-                Response::DescribeConsumerGroups(groups) => groups,
+                GroupResponse::ConsumerGroupDescribe(groups) => groups,
                 _ => Vec::new(),
             });
             let groups = groups.map(|group| {

@@ -1,7 +1,7 @@
 //! ConsumerGroupHeartbeat (KIP-848): a member joins, stays in or leaves a consumer group.
 
 use ottla_config::keys;
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_metadata::features::GROUP_VERSION;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
@@ -38,9 +38,9 @@ impl ApiHandler for ConsumerGroupHeartbeat {
             }
         }
         let (group_id, filter) = (request.group_id.clone(), ctx.topic_filter());
-        let command = Command::ConsumerGroupHeartbeat { request: Box::new(request), filter };
+        let command = GroupOperation::ConsumerGroupHeartbeat { request: Box::new(request), filter };
         group::call(ctx, &group_id, command, |response| match response {
-            Response::ConsumerGroupHeartbeat(response) => Some(response),
+            GroupResponse::ConsumerGroupHeartbeat(response) => Some(response),
             _ => None,
         })
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
-use ottla_coordinator::{Command, Response, ShareKey};
+use ottla_coordinator::{GroupOperation, GroupResponse, ShareKey};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::delete_groups_response::DeletableGroupResult;
 use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
@@ -38,19 +38,22 @@ impl ApiHandler for DeleteGroups {
         }
         let mut allowed = groups.clone();
         allowed.retain(|id| ctx.authorize_quietly(Operation::Delete, Resource::Group(id)));
-        let uninitialize =
-            |id: &ByteString| group::submit(ctx, id, Command::UninitializeShareGroup(id.clone()));
+        let uninitialize = |id: &ByteString| {
+            group::submit(ctx, id, GroupOperation::UninitializeShareGroupState(id.clone()))
+        };
         gather_then(ctx, allowed.iter().map(uninitialize).collect(), move |ctx, responses| {
             let (mut keys, mut failures) = (Vec::new(), Failures::new());
             for (id, response) in allowed.into_iter().zip(responses) {
                 match response {
-                    Response::ShareGroup(Ok(group)) if group.is_empty => {
+                    GroupResponse::SharePartitions(Ok(group)) if group.is_empty => {
                         keys.extend(group.partitions)
                     }
-                    Response::ShareGroup(Ok(_)) => {
+                    GroupResponse::SharePartitions(Ok(_)) => {
                         failures.insert(id, ErrorCode::NonEmptyGroup);
                     }
-                    Response::ShareGroup(Err(error)) if error != ErrorCode::GroupIdNotFound => {
+                    GroupResponse::SharePartitions(Err(error))
+                        if error != ErrorCode::GroupIdNotFound =>
+                    {
                         failures.insert(id, error);
                     }
                     _ => {}
@@ -82,12 +85,16 @@ fn delete(
     failures: Failures,
 ) -> Reply<DeleteGroupsResponse> {
     groups.retain(|id| !failures.contains_key(id));
-    let promises =
-        describe_groups::submit_allowed(ctx, groups, Operation::Delete, Command::DeleteGroups);
+    let promises = describe_groups::submit_allowed(
+        ctx,
+        groups,
+        Operation::Delete,
+        GroupOperation::DeleteGroups,
+    );
     let audit_context = ctx.audit_context();
     group::gather(ctx, promises, move |responses| {
         let results = responses.into_iter().flat_map(|response| match response {
-            Response::DeleteGroups(results) => results,
+            GroupResponse::DeleteGroups(results) => results,
             _ => Vec::new(),
         });
         let failed = failures.into_iter().map(|(group_id, error)| DeletableGroupResult {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 use ottla_runtime::wait::Promise;
@@ -23,11 +23,15 @@ impl ApiHandler for DescribeGroups {
 
     fn handle(ctx: &Context<'_>, request: DescribeGroupsRequest) -> Reply<DescribeGroupsResponse> {
         let operations = request.include_authorized_operations;
-        let promises =
-            submit_allowed(ctx, request.groups, Operation::Describe, Command::DescribeGroups);
+        let promises = submit_allowed(
+            ctx,
+            request.groups,
+            Operation::Describe,
+            GroupOperation::DescribeGroups,
+        );
         group::gather_with(ctx, promises, move |ctx, responses| {
             let groups = responses.into_iter().flat_map(|response| match response {
-                Response::DescribeGroups(groups) => groups,
+                GroupResponse::DescribeGroups(groups) => groups,
                 _ => Vec::new(),
             });
             let mut groups: Vec<_> = groups.collect();
@@ -47,8 +51,8 @@ pub(super) fn submit_describe(
     ctx: &Context<'_>,
     mut groups: Vec<ByteString>,
     is_disabled: bool,
-    command: fn(Vec<ByteString>) -> Command,
-) -> Vec<Arc<Promise<Response>>> {
+    command: fn(Vec<ByteString>) -> GroupOperation,
+) -> Vec<Arc<Promise<GroupResponse>>> {
     if is_disabled {
         super::dedup_by_key(&mut groups, ByteString::clone);
         return vec![Promise::completed(command(groups).refuse(ErrorCode::UnsupportedVersion))];
@@ -63,8 +67,8 @@ pub(super) fn submit_allowed(
     ctx: &Context<'_>,
     mut groups: Vec<ByteString>,
     operation: Operation,
-    command: fn(Vec<ByteString>) -> Command,
-) -> Vec<Arc<Promise<Response>>> {
+    command: fn(Vec<ByteString>) -> GroupOperation,
+) -> Vec<Arc<Promise<GroupResponse>>> {
     super::dedup_by_key(&mut groups, ByteString::clone);
     let is_authorized = |group: &ByteString| ctx.authorize(operation, Resource::Group(group));
     let (allowed, denied): (Vec<_>, Vec<_>) = groups.into_iter().partition(is_authorized);

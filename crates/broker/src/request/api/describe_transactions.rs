@@ -1,7 +1,7 @@
 //! DescribeTransactions (KIP-664): describes the state of transactional ids.
 
 use bytestring::ByteString;
-use ottla_coordinator::{TxnCommand, TxnResponse};
+use ottla_coordinator::{TransactionOperation, TransactionResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 use ottla_runtime::wait::Promise;
@@ -27,15 +27,16 @@ impl ApiHandler for DescribeTransactions {
             |id: &ByteString| ctx.authorize(Operation::Describe, Resource::TransactionalId(id));
         let (ids, denied): (Vec<_>, Vec<_>) =
             request.transactional_ids.into_iter().partition(is_authorized);
-        let mut promises = transaction::submit_each(ctx, ids, TxnCommand::DescribeTransactions);
+        let mut promises =
+            transaction::submit_each(ctx, ids, TransactionOperation::DescribeTransactions);
         if !denied.is_empty() {
-            let command = TxnCommand::DescribeTransactions(denied);
+            let command = TransactionOperation::DescribeTransactions(denied);
             let error = ErrorCode::TransactionalIdAuthorizationFailed;
             promises.push(Promise::completed(command.refuse(error)));
         }
         gather::gather_with(ctx, promises, |ctx, responses| {
             let states = responses.into_iter().flat_map(|response| match response {
-                TxnResponse::DescribeTransactions(states) => states,
+                TransactionResponse::DescribeTransactions(states) => states,
                 _ => Vec::new(),
             });
             let mut states: Vec<_> = states.collect();

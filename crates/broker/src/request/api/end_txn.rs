@@ -1,6 +1,6 @@
 //! EndTxn (KIP-98, 890): commits or aborts a transaction.
 
-use ottla_coordinator::{TxnCommand, TxnResponse};
+use ottla_coordinator::{TransactionOperation, TransactionResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{EndTxnRequest, EndTxnResponse};
 
@@ -16,9 +16,9 @@ impl ApiHandler for EndTxn {
 
     fn handle(ctx: &Context<'_>, request: EndTxnRequest) -> Reply<EndTxnResponse> {
         let id = request.transactional_id.clone();
-        let command = move |spare| TxnCommand::EndTxn { request: request.clone(), spare };
+        let command = move |spare| TransactionOperation::EndTxn { request: request.clone(), spare };
         transaction::call_with_producer_id(ctx, id, command, |response| match response {
-            TxnResponse::EndTxn(response) => response,
+            TransactionResponse::EndTxn(response) => response,
             _ => error_response(ErrorCode::UnknownServerError),
         })
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
@@ -26,8 +26,8 @@ pub(super) fn shard_of(ctx: &Context<'_>, group_id: &str) -> Result<i32, ErrorCo
 pub(super) fn submit(
     ctx: &Context<'_>,
     group_id: &str,
-    command: Command,
-) -> Arc<Promise<Response>> {
+    command: GroupOperation,
+) -> Arc<Promise<GroupResponse>> {
     submit_guarded(ctx, group_id, command, None)
 }
 
@@ -35,9 +35,9 @@ pub(super) fn submit(
 pub(super) fn submit_guarded(
     ctx: &Context<'_>,
     group_id: &str,
-    command: Command,
+    command: GroupOperation,
     guard: Option<VerificationGuard>,
-) -> Arc<Promise<Response>> {
+) -> Arc<Promise<GroupResponse>> {
     match shard_of(ctx, group_id) {
         Ok(index) => {
             let submission = Submission { command, context: ctx.command_context(), guard };
@@ -52,8 +52,8 @@ pub(super) fn submit_guarded(
 pub(super) fn call<R: Default + Send + 'static>(
     ctx: &Context<'_>,
     group_id: &str,
-    command: Command,
-    extract: fn(Response) -> Option<R>,
+    command: GroupOperation,
+    extract: fn(GroupResponse) -> Option<R>,
 ) -> Reply<R> {
     let promise = match ctx.check(Operation::Read, Resource::Group(group_id)) {
         Ok(()) => submit(ctx, group_id, command),
@@ -68,8 +68,8 @@ pub(super) fn call<R: Default + Send + 'static>(
 /// order.
 pub(super) fn gather<R: Send + 'static>(
     ctx: &Context<'_>,
-    promises: Vec<Arc<Promise<Response>>>,
-    finish: impl FnOnce(Vec<Response>) -> R + Send + 'static,
+    promises: Vec<Arc<Promise<GroupResponse>>>,
+    finish: impl FnOnce(Vec<GroupResponse>) -> R + Send + 'static,
 ) -> Reply<R> {
     gather_with(ctx, promises, |_, responses| finish(responses))
 }
@@ -77,8 +77,8 @@ pub(super) fn gather<R: Send + 'static>(
 /// Like [`gather`], but `finish` also gets the context, for example to check ACLs.
 pub(super) fn gather_with<R: Send + 'static>(
     ctx: &Context<'_>,
-    promises: Vec<Arc<Promise<Response>>>,
-    finish: impl FnOnce(&Context<'_>, Vec<Response>) -> R + Send + 'static,
+    promises: Vec<Arc<Promise<GroupResponse>>>,
+    finish: impl FnOnce(&Context<'_>, Vec<GroupResponse>) -> R + Send + 'static,
 ) -> Reply<R> {
     let version = ctx.version();
     super::gather::gather_with(ctx, promises, move |ctx, responses| {

@@ -1,6 +1,6 @@
 //! Heartbeat: keeps a group member's session alive and notifies it of rebalances.
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use super::{ApiHandler, Operation, Reply, Rule, group};
@@ -15,8 +15,8 @@ impl ApiHandler for Heartbeat {
 
     fn handle(ctx: &Context<'_>, request: HeartbeatRequest) -> Reply<HeartbeatResponse> {
         let group_id = request.group_id.clone();
-        group::call(ctx, &group_id, Command::Heartbeat(request), |response| match response {
-            Response::Heartbeat(response) => Some(response),
+        group::call(ctx, &group_id, GroupOperation::Heartbeat(request), |response| match response {
+            GroupResponse::Heartbeat(response) => Some(response),
             _ => None,
         })
     }

@@ -1,7 +1,7 @@
 //! InitProducerId (KIP-98, 360): allocates an id for an idempotent producer, or bumps the epoch of a
 //! transactional one, which fences earlier producers with the same transactional id.
 
-use ottla_coordinator::{TxnCommand, TxnResponse};
+use ottla_coordinator::{TransactionOperation, TransactionResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use ottla_security::{Resource, ResourceType};
@@ -25,10 +25,12 @@ impl ApiHandler for InitProducerId {
             None => idempotent(ctx),
             Some(id) if id.is_empty() => Reply::Now(error_response(ErrorCode::InvalidRequest)),
             Some(id) => {
-                let command =
-                    move |spare| TxnCommand::InitProducerId { request: request.clone(), spare };
+                let command = move |spare| TransactionOperation::InitProducerId {
+                    request: request.clone(),
+                    spare,
+                };
                 transaction::call_with_producer_id(ctx, id, command, |response| match response {
-                    TxnResponse::InitProducerId(response) => response,
+                    TransactionResponse::InitProducerId(response) => response,
                     _ => error_response(ErrorCode::UnknownServerError),
                 })
             }

@@ -1,7 +1,7 @@
 //! JoinGroup (KIP-62, 345, 394, 800): joins a rebalance, and responds when the join phase
 //! completes.
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 
 use super::{ApiHandler, Operation, Reply, Rule, group};
@@ -16,8 +16,8 @@ impl ApiHandler for JoinGroup {
 
     fn handle(ctx: &Context<'_>, request: JoinGroupRequest) -> Reply<JoinGroupResponse> {
         let group_id = request.group_id.clone();
-        group::call(ctx, &group_id, Command::JoinGroup(request), |response| match response {
-            Response::JoinGroup(response) => Some(response),
+        group::call(ctx, &group_id, GroupOperation::JoinGroup(request), |response| match response {
+            GroupResponse::JoinGroup(response) => Some(response),
             _ => None,
         })
     }

@@ -1,7 +1,7 @@
 //! LeaveGroup (KIP-345, 800): removes members from a group without waiting for their session
 //! timeout.
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
 use super::{ApiHandler, Operation, Reply, Rule, group};
@@ -16,9 +16,14 @@ impl ApiHandler for LeaveGroup {
 
     fn handle(ctx: &Context<'_>, request: LeaveGroupRequest) -> Reply<LeaveGroupResponse> {
         let group_id = request.group_id.clone();
-        group::call(ctx, &group_id, Command::LeaveGroup(request), |response| match response {
-            Response::LeaveGroup(response) => Some(response),
-            _ => None,
-        })
+        group::call(
+            ctx,
+            &group_id,
+            GroupOperation::LeaveGroup(request),
+            |response| match response {
+                GroupResponse::LeaveGroup(response) => Some(response),
+                _ => None,
+            },
+        )
     }
 }

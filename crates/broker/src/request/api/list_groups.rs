@@ -1,6 +1,6 @@
 //! ListGroups (KIP-518, 848): lists the groups that this broker coordinates.
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use ottla_security::Resource;
@@ -20,7 +20,11 @@ impl ApiHandler for ListGroups {
         let shards = ctx.coordinators.groups().indexes();
         let promises = shards.into_iter().map(|index| {
             let (states, types) = (request.states_filter.clone(), request.types_filter.clone());
-            ctx.submit_to(ctx.coordinators.groups(), index, Command::ListGroups { states, types })
+            ctx.submit_to(
+                ctx.coordinators.groups(),
+                index,
+                GroupOperation::ListGroups { states, types },
+            )
         });
         let lists_all = ctx.authorize_quietly(Operation::Describe, Resource::Cluster);
         group::gather_with(ctx, promises.collect(), move |ctx, responses| {
@@ -29,7 +33,7 @@ impl ApiHandler for ListGroups {
             };
             let mut all = ListGroupsResponse::default();
             for response in responses {
-                let Response::ListGroups(part) = response else { continue };
+                let GroupResponse::ListGroups(part) = response else { continue };
                 match ErrorCode::from_code(part.error_code) {
                     Some(ErrorCode::None) => all.groups.extend(part.groups),
                     // The shard was unloaded meanwhile; its new coordinator lists its groups.

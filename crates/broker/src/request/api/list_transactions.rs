@@ -1,6 +1,6 @@
 //! ListTransactions (KIP-664, 994, 1152): lists the transactional ids that this broker coordinates.
 
-use ottla_coordinator::{TransactionFilter, TxnCommand, TxnResponse};
+use ottla_coordinator::{TransactionFilter, TransactionOperation, TransactionResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use ottla_security::Resource;
@@ -27,7 +27,7 @@ impl ApiHandler for ListTransactions {
         };
         let matches = filter.take_pattern();
         let promises = ctx.coordinators.transactions().indexes().into_iter().map(|index| {
-            let command = TxnCommand::ListTransactions(filter.clone());
+            let command = TransactionOperation::ListTransactions(filter.clone());
             ctx.submit_to(ctx.coordinators.transactions(), index, command)
         });
         gather::gather_with(ctx, promises.collect(), move |ctx, responses| {
@@ -39,11 +39,13 @@ impl ApiHandler for ListTransactions {
                 ListTransactionsResponse { unknown_state_filters: unknown, ..Default::default() };
             for response in responses {
                 match response {
-                    TxnResponse::ListTransactions(Ok(states)) => {
+                    TransactionResponse::ListTransactions(Ok(states)) => {
                         merged.transaction_states.extend(states);
                     }
                     // Fail rather than return an incomplete list.
-                    TxnResponse::ListTransactions(Err(error)) => return error_response(error),
+                    TransactionResponse::ListTransactions(Err(error)) => {
+                        return error_response(error);
+                    }
                     _ => return error_response(ErrorCode::UnknownServerError),
                 }
             }

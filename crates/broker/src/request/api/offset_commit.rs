@@ -1,7 +1,7 @@
 //! OffsetCommit (KIP-98, 345, 848, 1241): commits a group's offsets.
 
 use bytestring::ByteString;
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_metadata::TopicImage;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -27,9 +27,9 @@ impl ApiHandler for OffsetCommit {
 
     fn handle(ctx: &Context<'_>, mut request: OffsetCommitRequest) -> Reply<OffsetCommitResponse> {
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
-            let response = Command::OffsetCommit(request).refuse(error);
+            let response = GroupOperation::OffsetCommit(request).refuse(error);
             return Reply::Now(match response.for_version(ctx.version()) {
-                Response::OffsetCommit(response) => response,
+                GroupResponse::OffsetCommit(response) => response,
                 _ => OffsetCommitResponse::default(),
             });
         }
@@ -44,10 +44,10 @@ impl ApiHandler for OffsetCommit {
         let group_id = request.group_id.clone();
         let is_member = request.generation_id_or_member_epoch >= 0 || !request.member_id.is_empty();
         let audit_context = (!is_member).then(|| ctx.audit_context());
-        let promise = group::submit(ctx, &group_id, Command::OffsetCommit(request));
+        let promise = group::submit(ctx, &group_id, GroupOperation::OffsetCommit(request));
         group::gather(ctx, vec![promise], move |responses| {
             let mut response = match responses.into_iter().next() {
-                Some(Response::OffsetCommit(response)) => response,
+                Some(GroupResponse::OffsetCommit(response)) => response,
                 _ => OffsetCommitResponse::default(),
             };
             let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);

@@ -1,6 +1,6 @@
 //! OffsetDelete (KIP-496): deletes a group's committed offsets for topics that it does not subscribe to.
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::offset_delete_response::{
@@ -51,10 +51,10 @@ impl ApiHandler for OffsetDelete {
         request.topics.retain(|topic| !topic.partitions.is_empty());
         let group_id = request.group_id.clone();
         let audit_context = ctx.audit_context();
-        let promise = group::submit(ctx, &group_id, Command::OffsetDelete(request));
+        let promise = group::submit(ctx, &group_id, GroupOperation::OffsetDelete(request));
         group::gather(ctx, vec![promise], move |responses| {
             let mut response = match responses.into_iter().next() {
-                Some(Response::OffsetDelete(response)) => response,
+                Some(GroupResponse::OffsetDelete(response)) => response,
                 _ => OffsetDeleteResponse::default(),
             };
             if response.error_code == 0 {

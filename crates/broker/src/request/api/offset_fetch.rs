@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
-use ottla_coordinator::{Command, Response, offset_fetch_groups, offset_fetch_response};
+use ottla_coordinator::{
+    GroupOperation, GroupResponse, offset_fetch_groups, offset_fetch_response,
+};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
@@ -55,7 +57,8 @@ impl ApiHandler for OffsetFetch {
                 Err(_) => Vec::new(),
             });
             let group_id = group.group_id.clone();
-            let command = Command::OffsetFetch { group, require_stable: request.require_stable };
+            let command =
+                GroupOperation::OffsetFetch { group, require_stable: request.require_stable };
             promises.push(match checked {
                 Ok(()) => group::submit(ctx, &group_id, command),
                 Err(error) => Promise::completed(command.refuse(error)),
@@ -64,7 +67,7 @@ impl ApiHandler for OffsetFetch {
         let image = ctx.image.clone();
         group::gather_with(ctx, promises, move |ctx, responses| {
             let groups = responses.into_iter().zip(unknown).filter_map(|(response, unknown)| {
-                let Response::OffsetFetch(mut group) = response else { return None };
+                let GroupResponse::OffsetFetch(mut group) = response else { return None };
                 // In a request for all topics, hide the denied ones. Named topics were checked earlier.
                 let visible = |topic: &str| {
                     ctx.authorize_quietly(Operation::Describe, Resource::Topic(topic))

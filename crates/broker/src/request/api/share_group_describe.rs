@@ -1,6 +1,6 @@
 //! ShareGroupDescribe (KIP-932): describes share groups and their members.
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::share_group_describe_response::DescribedGroup;
 use ottla_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
@@ -27,11 +27,11 @@ impl ApiHandler for ShareGroupDescribe {
             ctx,
             request.group_ids,
             super::share::is_disabled(ctx),
-            Command::DescribeShareGroups,
+            GroupOperation::ShareGroupDescribe,
         );
         group::gather_with(ctx, promises, move |ctx, responses| {
             let groups = responses.into_iter().flat_map(|response| match response {
-                Response::DescribeShareGroups(groups) => groups,
+                GroupResponse::ShareGroupDescribe(groups) => groups,
                 _ => Vec::new(),
             });
             let groups = groups.map(|group| {

@@ -1,6 +1,6 @@
 //! ShareGroupHeartbeat (KIP-932): members join, stay in and leave a share group.
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use ottla_security::Resource;
@@ -44,14 +44,15 @@ fn heartbeat(
     request: ShareGroupHeartbeatRequest,
 ) -> Reply<ShareGroupHeartbeatResponse> {
     let group_id = request.group_id.clone();
-    let promise = group::submit(ctx, &group_id, Command::ShareGroupHeartbeat(Box::new(request)));
+    let promise =
+        group::submit(ctx, &group_id, GroupOperation::ShareGroupHeartbeat(Box::new(request)));
     group::gather_with(ctx, vec![promise], move |ctx, mut responses| {
-        let Some(Response::ShareGroupHeartbeat(mut response)) = responses.pop() else {
+        let Some(GroupResponse::ShareGroupHeartbeat(mut response)) = responses.pop() else {
             return ShareGroupHeartbeatResponse::default();
         };
         let groups = ctx.coordinators.groups();
         if ctx.is_fixture()
-            && groups.look(|shard| shard.is_share_assignment_pending(&group_id)).contains(&true)
+            && groups.inspect(|shard| shard.is_share_assignment_pending(&group_id)).contains(&true)
         {
             response.heartbeat_interval_ms =
                 response.heartbeat_interval_ms.min(PENDING_INTERVAL_MS);

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_coordinator::{
-    Command, Response, ShareGroupState, ShareKey, ShareState, ShareStateAsk, ShareStateCommand,
+    GroupOperation, GroupResponse, ShareGroupState, ShareKey, SharePartitionsUpdate, ShareState,
+    ShareStateOperation, ShareStateRequest,
 };
 use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::Message;
@@ -31,21 +32,25 @@ use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
 
-fn get_group(ctx: &Context<'_>, group_id: &ByteString) -> Arc<Promise<Response>> {
-    group::submit(ctx, group_id, Command::LookAtShareGroup(group_id.clone()))
+fn get_group(ctx: &Context<'_>, group_id: &ByteString) -> Arc<Promise<GroupResponse>> {
+    group::submit(ctx, group_id, GroupOperation::DescribeSharePartitions(group_id.clone()))
 }
 
-fn group_state(response: Option<Response>) -> Result<ShareGroupState, ErrorCode> {
+fn group_state(response: Option<GroupResponse>) -> Result<ShareGroupState, ErrorCode> {
     match response {
-        Some(Response::ShareGroup(state)) => state,
+        Some(GroupResponse::SharePartitions(state)) => state,
         _ => Err(ErrorCode::UnknownServerError),
     }
 }
 
-fn submit(ctx: &Context<'_>, key: ShareKey, operation: ShareStateAsk) -> Arc<Promise<ShareState>> {
+fn submit(
+    ctx: &Context<'_>,
+    key: ShareKey,
+    operation: ShareStateOperation,
+) -> Arc<Promise<ShareState>> {
     let promise = Promise::new();
     let completion = Arc::clone(&promise);
-    let command = ShareStateCommand { key, ask: operation };
+    let command = ShareStateRequest { key, operation };
     ctx.coordinators
         .persister()
         .submit(ctx.coordinators, command, move |state| completion.complete(state));
@@ -58,7 +63,7 @@ pub(super) fn delete_state(ctx: &Context<'_>, key: ShareKey) -> Arc<Promise<Shar
     if ctx.image.topic_by_id(key.topic_id).is_none() {
         return Promise::completed(ShareState::none(ErrorCode::None));
     }
-    submit(ctx, key, ShareStateAsk::Delete)
+    submit(ctx, key, ShareStateOperation::Delete)
 }
 
 /// Maps the error of a failed state deletion. Transient errors become the retriable
@@ -121,7 +126,7 @@ impl ApiHandler for DescribeShareGroupOffsets {
         let lookups = request.groups.iter().map(|group| {
             match ctx.check(Operation::Describe, Resource::Group(&group.group_id)) {
                 Ok(()) => get_group(ctx, &group.group_id),
-                Err(error) => Promise::completed(Response::ShareGroup(Err(error))),
+                Err(error) => Promise::completed(GroupResponse::SharePartitions(Err(error))),
             }
         });
         gather_then(ctx, lookups.collect(), move |ctx, responses| {
@@ -166,7 +171,7 @@ fn rows_of(
 fn describe(
     ctx: &Context<'_>,
     groups: Vec<DescribeShareGroupOffsetsRequestGroup>,
-    responses: Vec<Response>,
+    responses: Vec<GroupResponse>,
 ) -> Reply<DescribeShareGroupOffsetsResponse> {
     use describe_share_group_offsets_response as r;
     let mut response = DescribeShareGroupOffsetsResponse::default();
@@ -192,7 +197,7 @@ fn describe(
         match (topic, group) {
             (Some(topic), Some(group)) => {
                 let key = ShareKey { group, topic_id: topic.id, partition: row.partition };
-                submit(ctx, key, ShareStateAsk::Summarize)
+                submit(ctx, key, ShareStateOperation::ReadSummary)
             }
             _ => Promise::completed(ShareState::none(ErrorCode::None)),
         }
@@ -322,7 +327,7 @@ fn alter(
                     let (group, topic_id) = (group.clone(), topic.id);
                     let key = ShareKey { group, topic_id, partition: index.0 };
                     let start_offset = partition.start_offset;
-                    submit(ctx, key, ShareStateAsk::Initialize { state_epoch, start_offset })
+                    submit(ctx, key, ShareStateOperation::Initialize { state_epoch, start_offset })
                 }
             });
             let topic_id = known.map(|topic| topic.id).unwrap_or_default();
@@ -335,10 +340,10 @@ fn alter(
             return Reply::Now(error_response(unready.error));
         }
         let mut response = AlterShareGroupOffsetsResponse::default();
-        let (mut begun, mut positions) = (Vec::new(), BTreeMap::new());
+        let (mut initialized, mut positions) = (Vec::new(), BTreeMap::new());
         for ((name, topic_id, partition), state) in partitions.into_iter().zip(states) {
             if state.error == ErrorCode::None {
-                begun.push(ShareKey { group: group.clone(), topic_id, partition });
+                initialized.push(ShareKey { group: group.clone(), topic_id, partition });
             }
             let data = r::AlterShareGroupOffsetsResponsePartition {
                 partition_index: partition,
@@ -357,12 +362,13 @@ fn alter(
                 }),
             }
         }
-        audit(ctx, &group, begun.len(), "altered");
-        let command = Command::ChangeShareGroup { group: group.clone(), begun, ended: Vec::new() };
+        audit(ctx, &group, initialized.len(), "altered");
+        let update = SharePartitionsUpdate { initialized, ..Default::default() };
+        let command = GroupOperation::UpdateSharePartitions { group: group.clone(), update };
         let changed = vec![group::submit(ctx, &group, command)];
         gather(ctx, changed, move |responses| match responses.into_iter().next() {
-            Some(Response::ShareBegun(ErrorCode::None)) => response,
-            Some(Response::ShareBegun(error)) => error_response(error),
+            Some(GroupResponse::UpdateSharePartitions(ErrorCode::None)) => response,
+            Some(GroupResponse::UpdateSharePartitions(error)) => error_response(error),
             _ => error_response(ErrorCode::UnknownServerError),
         })
     })
@@ -409,11 +415,12 @@ fn uninitialize_and_delete(
     let keys: Vec<_> =
         known.partitions.iter().filter(|key| ids.contains(&key.topic_id)).cloned().collect();
     let group = request.group_id.clone();
-    let command = Command::ChangeShareGroup { group, begun: keys.clone(), ended: keys };
+    let update = SharePartitionsUpdate { deleting: keys, ..Default::default() };
+    let command = GroupOperation::UpdateSharePartitions { group, update };
     let marked = vec![group::submit(ctx, &request.group_id, command)];
     gather_then(ctx, marked, move |ctx, responses| match responses.into_iter().next() {
-        Some(Response::ShareBegun(ErrorCode::None)) => delete(ctx, request, &known),
-        Some(Response::ShareBegun(error)) => Reply::Now(error_response(error)),
+        Some(GroupResponse::UpdateSharePartitions(ErrorCode::None)) => delete(ctx, request, &known),
+        Some(GroupResponse::UpdateSharePartitions(error)) => Reply::Now(error_response(error)),
         _ => Reply::Now(error_response(ErrorCode::UnknownServerError)),
     })
 }
@@ -448,21 +455,22 @@ fn delete(
     }
     gather_then(ctx, promises, move |ctx, states| {
         let mut failed: BTreeMap<ottla_protocol::Uuid, ErrorCode> = BTreeMap::new();
-        let mut ended = Vec::new();
+        let mut deleted = Vec::new();
         for (key, state) in keys.into_iter().zip(states) {
             match deletion_error(state.error) {
-                ErrorCode::None => ended.push(key),
+                ErrorCode::None => deleted.push(key),
                 error => drop(failed.insert(key.topic_id, error)),
             }
         }
-        audit(ctx, &group, ended.len(), "deleted");
+        audit(ctx, &group, deleted.len(), "deleted");
         // A topic leaves the group only as a whole. Its missing partitions would count as new, and start at offset 0.
-        ended.retain(|key| !failed.contains_key(&key.topic_id));
-        let command = Command::ChangeShareGroup { group: group.clone(), begun: Vec::new(), ended };
+        deleted.retain(|key| !failed.contains_key(&key.topic_id));
+        let update = SharePartitionsUpdate { deleted, ..Default::default() };
+        let command = GroupOperation::UpdateSharePartitions { group: group.clone(), update };
         let changed = vec![group::submit(ctx, &group, command)];
         gather(ctx, changed, move |responses| {
             let error = match responses.into_iter().next() {
-                Some(Response::ShareBegun(error)) => error,
+                Some(GroupResponse::UpdateSharePartitions(error)) => error,
                 _ => ErrorCode::UnknownServerError,
             };
             if failed.values().any(|error| is_coordinator_unready(*error)) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_coordinator::{
-    DeliveryState, ShareKey, ShareState, ShareStateAsk, ShareStateCommand, StateBatch,
+    DeliveryState, ShareKey, ShareState, ShareStateOperation, ShareStateRequest, StateBatch,
 };
 use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::*;
@@ -18,7 +18,7 @@ use super::{ApiHandler, Operation, Reply, Rule};
 use crate::request::context::Context;
 
 /// The operation requested for each partition, grouped by topic.
-type Operations = Vec<(Uuid, Vec<(i32, ShareStateAsk)>)>;
+type Operations = Vec<(Uuid, Vec<(i32, ShareStateOperation)>)>;
 /// The resulting state of each partition, grouped by topic.
 type States = Vec<(Uuid, Vec<(i32, ShareState)>)>;
 
@@ -38,7 +38,7 @@ fn submit_all<R: Send + 'static>(
             let shard = allowed
                 .and_then(|()| check(ctx, &key, &operation))
                 .and_then(|()| ctx.coordinators.share_shard_of(&ctx.image, &key));
-            let command = ShareStateCommand { key, ask: operation };
+            let command = ShareStateRequest { key, operation };
             promises.push(match shard {
                 Ok(index) => ctx.submit_to(ctx.coordinators.share_states(), index, command),
                 Err(error) => Promise::completed(ShareState::none(error)),
@@ -57,11 +57,15 @@ fn submit_all<R: Send + 'static>(
 }
 
 /// Checks that the partition exists. Reads and writes skip the check: they fail without initialized state.
-fn check(ctx: &Context<'_>, key: &ShareKey, operation: &ShareStateAsk) -> Result<(), ErrorCode> {
+fn check(
+    ctx: &Context<'_>,
+    key: &ShareKey,
+    operation: &ShareStateOperation,
+) -> Result<(), ErrorCode> {
     let topic = ctx.image.topic_by_id(key.topic_id);
     let exists = topic.is_some_and(|t| t.partition(PartitionIndex(key.partition)).is_some());
     match operation {
-        ShareStateAsk::Read { .. } | ShareStateAsk::Write { .. } => Ok(()),
+        ShareStateOperation::Read { .. } | ShareStateOperation::Write { .. } => Ok(()),
         _ if exists => Ok(()),
         _ => Err(ErrorCode::UnknownTopicOrPartition),
     }
@@ -98,7 +102,7 @@ impl ApiHandler for InitializeShareGroupState {
         let requested = request.topics.into_iter().map(|topic| {
             let ops = topic.partitions.into_iter().map(|p| {
                 let (state_epoch, start_offset) = (p.state_epoch, p.start_offset);
-                (p.partition, ShareStateAsk::Initialize { state_epoch, start_offset })
+                (p.partition, ShareStateOperation::Initialize { state_epoch, start_offset })
             });
             (topic.topic_id, ops.collect())
         });
@@ -140,8 +144,8 @@ impl ApiHandler for ReadShareGroupState {
         use read_share_group_state_response as r;
         let requested = request.topics.into_iter().map(|topic| {
             let ops = topic.partitions.into_iter();
-            let ops =
-                ops.map(|p| (p.partition, ShareStateAsk::Read { leader_epoch: p.leader_epoch }));
+            let ops = ops
+                .map(|p| (p.partition, ShareStateOperation::Read { leader_epoch: p.leader_epoch }));
             (topic.topic_id, ops.collect())
         });
         submit_all(ctx, &request.group_id, requested.collect(), |states| {
@@ -201,7 +205,7 @@ impl ApiHandler for WriteShareGroupState {
                     state: DeliveryState::from_number(batch.delivery_state),
                     count: batch.delivery_count,
                 });
-                let operation = ShareStateAsk::Write {
+                let operation = ShareStateOperation::Write {
                     state_epoch: p.state_epoch,
                     leader_epoch: p.leader_epoch,
                     start_offset: p.start_offset,
@@ -249,7 +253,8 @@ impl ApiHandler for DeleteShareGroupState {
     ) -> Reply<DeleteShareGroupStateResponse> {
         use delete_share_group_state_response::{DeleteStateResult, PartitionResult};
         let requested = request.topics.into_iter().map(|topic| {
-            let ops = topic.partitions.into_iter().map(|p| (p.partition, ShareStateAsk::Delete));
+            let ops =
+                topic.partitions.into_iter().map(|p| (p.partition, ShareStateOperation::Delete));
             (topic.topic_id, ops.collect())
         });
         submit_all(ctx, &request.group_id, requested.collect(), |states| {
@@ -290,7 +295,7 @@ impl ApiHandler for ReadShareGroupStateSummary {
         use read_share_group_state_summary_response::{PartitionResult, ReadStateSummaryResult};
         let requested = request.topics.into_iter().map(|topic| {
             let ops = topic.partitions.into_iter();
-            let ops = ops.map(|p| (p.partition, ShareStateAsk::Summarize));
+            let ops = ops.map(|p| (p.partition, ShareStateOperation::ReadSummary));
             (topic.topic_id, ops.collect())
         });
         submit_all(ctx, &request.group_id, requested.collect(), |states| {

@@ -1,6 +1,6 @@
 //! StreamsGroupDescribe (KIP-1071): describes streams groups with their topology and members.
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::streams_group_describe_response::DescribedGroup;
 use ottla_protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
@@ -32,11 +32,11 @@ impl ApiHandler for StreamsGroupDescribe {
             ctx,
             request.group_ids,
             super::streams_group_heartbeat::is_disabled(ctx),
-            Command::DescribeStreamsGroups,
+            GroupOperation::StreamsGroupDescribe,
         );
         group::gather_with(ctx, promises, move |ctx, responses| {
             let groups = responses.into_iter().flat_map(|response| match response {
-                Response::DescribeStreamsGroups(groups) => groups,
+                GroupResponse::StreamsGroupDescribe(groups) => groups,
                 _ => Vec::new(),
             });
             let groups = groups.map(|group| {

@@ -2,7 +2,7 @@
 //! internal topics are created if the client is authorized to create them.
 
 use ottla_config::{StreamsClientConfig, keys};
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_metadata::ConfigResource;
 use ottla_metadata::features::STREAMS_VERSION;
 use ottla_metadata::names::{is_internal_topic, validate_topic_name};
@@ -45,11 +45,11 @@ impl ApiHandler for StreamsGroupHeartbeat {
             }
         }
         let group_id = request.group_id.clone();
-        let command = Command::StreamsGroupHeartbeat(Box::new(request));
+        let command = GroupOperation::StreamsGroupHeartbeat(Box::new(request));
         let promise = group::submit(ctx, &group_id, command);
         group::gather_with(ctx, vec![promise], move |ctx, responses| {
             match responses.into_iter().next() {
-                Some(Response::StreamsGroupHeartbeat(mut response, missing)) => {
+                Some(GroupResponse::StreamsGroupHeartbeat(mut response, missing)) => {
                     create(ctx, missing, &mut response);
                     if response.error_code == 0 && response.member_epoch >= 0 {
                         add_client_settings(ctx, &group_id, &mut response);

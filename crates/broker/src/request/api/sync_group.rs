@@ -1,6 +1,6 @@
 //! SyncGroup: the group leader submits the assignment, and the other members wait for it.
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
 use super::{ApiHandler, Operation, Reply, Rule, group};
@@ -15,8 +15,8 @@ impl ApiHandler for SyncGroup {
 
     fn handle(ctx: &Context<'_>, request: SyncGroupRequest) -> Reply<SyncGroupResponse> {
         let group_id = request.group_id.clone();
-        group::call(ctx, &group_id, Command::SyncGroup(request), |response| match response {
-            Response::SyncGroup(response) => Some(response),
+        group::call(ctx, &group_id, GroupOperation::SyncGroup(request), |response| match response {
+            GroupResponse::SyncGroup(response) => Some(response),
             _ => None,
         })
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use ottla_coordinator::{TxnCommand, TxnResponse};
+use ottla_coordinator::{TransactionOperation, TransactionResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, ProducerId};
 use ottla_runtime::wait::Promise;
@@ -32,8 +32,8 @@ pub(super) fn shard_of(ctx: &Context<'_>, transactional_id: &str) -> Result<i32,
 pub(super) fn submit(
     ctx: &Context<'_>,
     transactional_id: &str,
-    command: TxnCommand,
-) -> Arc<Promise<TxnResponse>> {
+    command: TransactionOperation,
+) -> Arc<Promise<TransactionResponse>> {
     match shard_of(ctx, transactional_id) {
         Ok(index) => ctx.submit_to(ctx.coordinators.transactions(), index, command),
         Err(error) => Promise::completed(command.refuse(error)),
@@ -44,8 +44,8 @@ pub(super) fn submit(
 fn submit_authorized(
     ctx: &Context<'_>,
     transactional_id: &str,
-    command: TxnCommand,
-) -> Arc<Promise<TxnResponse>> {
+    command: TransactionOperation,
+) -> Arc<Promise<TransactionResponse>> {
     match ctx.check(Operation::Write, Resource::TransactionalId(transactional_id)) {
         Ok(()) => submit(ctx, transactional_id, command),
         Err(error) => Promise::completed(command.refuse(error)),
@@ -57,8 +57,8 @@ fn submit_authorized(
 pub(super) fn call<R: Default + Send + 'static>(
     ctx: &Context<'_>,
     transactional_id: &str,
-    command: TxnCommand,
-    extract: impl FnOnce(TxnResponse) -> Option<R> + Send + 'static,
+    command: TransactionOperation,
+    extract: impl FnOnce(TransactionResponse) -> Option<R> + Send + 'static,
 ) -> Reply<R> {
     let promise = submit_authorized(ctx, transactional_id, command);
     gather(ctx, vec![promise], move |responses| {
@@ -70,8 +70,8 @@ pub(super) fn call<R: Default + Send + 'static>(
 pub(super) fn submit_each(
     ctx: &Context<'_>,
     ids: Vec<ByteString>,
-    command: fn(Vec<ByteString>) -> TxnCommand,
-) -> Vec<Arc<Promise<TxnResponse>>> {
+    command: fn(Vec<ByteString>) -> TransactionOperation,
+) -> Vec<Arc<Promise<TransactionResponse>>> {
     let mut by_shard: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for id in ids {
         by_shard.entry(shard_of(ctx, &id).ok()).or_default().push(id);
@@ -88,8 +88,8 @@ pub(super) fn submit_each(
 pub(super) fn call_with_producer_id<R: Send + 'static>(
     ctx: &Context<'_>,
     transactional_id: ByteString,
-    command: impl Fn(Option<ProducerId>) -> TxnCommand + Send + 'static,
-    extract: fn(TxnResponse) -> R,
+    command: impl Fn(Option<ProducerId>) -> TransactionOperation + Send + 'static,
+    extract: fn(TransactionResponse) -> R,
 ) -> Reply<R> {
     let step = Step::InFlight(submit_authorized(ctx, &transactional_id, command(None)));
     let command = Box::new(command);
@@ -99,14 +99,14 @@ pub(super) fn call_with_producer_id<R: Send + 'static>(
 
 struct ProducerIdCall<R> {
     transactional_id: ByteString,
-    command: Box<dyn Fn(Option<ProducerId>) -> TxnCommand + Send>,
-    extract: fn(TxnResponse) -> R,
+    command: Box<dyn Fn(Option<ProducerId>) -> TransactionOperation + Send>,
+    extract: fn(TransactionResponse) -> R,
     step: Step,
 }
 
 enum Step {
     /// Waiting for the shard's response.
-    InFlight(Arc<Promise<TxnResponse>>),
+    InFlight(Arc<Promise<TransactionResponse>>),
     /// Waiting for a producer id, until this deadline.
     AllocatingId(Monotonic),
 }
@@ -116,7 +116,7 @@ impl<R: Send> Wait<R> for ProducerIdCall<R> {
         loop {
             match &self.step {
                 Step::InFlight(promise) => match promise.take(ctx.waiter)? {
-                    TxnResponse::NeedProducerId => {
+                    TransactionResponse::NeedProducerId => {
                         self.step = Step::AllocatingId(ctx.deadline(PRODUCER_ID_WAIT_MS));
                     }
                     response => return Some((self.extract)(response)),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, PartitionIndex, ProducerEpoch, ProducerId};
 use ottla_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
@@ -45,9 +45,9 @@ impl ApiHandler for TxnOffsetCommit {
             .check(Operation::Write, Resource::TransactionalId(&request.transactional_id))
             .and_then(|()| ctx.check(Operation::Read, Resource::Group(&request.group_id)));
         if let Err(error) = checked {
-            let response = Command::TxnOffsetCommit(request).refuse(error);
+            let response = GroupOperation::TxnOffsetCommit(request).refuse(error);
             return Reply::Now(match response.for_version(ctx.version()) {
-                Response::TxnOffsetCommit(response) => response,
+                GroupResponse::TxnOffsetCommit(response) => response,
                 _ => TxnOffsetCommitResponse::default(),
             });
         }
@@ -75,7 +75,7 @@ struct Commit {
 
 enum Step {
     Verifying(Box<Verification>),
-    Committing(Arc<Promise<Response>>),
+    Committing(Arc<Promise<GroupResponse>>),
 }
 
 /// Starts the commit. Verifies the transaction first, unless it is already open in the group's
@@ -83,7 +83,7 @@ enum Step {
 fn begin(ctx: &Context<'_>, request: &TxnOffsetCommitRequest) -> Step {
     let reject = |error| {
         Step::Committing(Promise::completed(
-            Command::TxnOffsetCommit(request.clone()).refuse(error),
+            GroupOperation::TxnOffsetCommit(request.clone()).refuse(error),
         ))
     };
     if request.group_id.is_empty() {
@@ -116,7 +116,7 @@ fn commit(
     request: &TxnOffsetCommitRequest,
     guard: Option<VerificationGuard>,
 ) -> Step {
-    let command = Command::TxnOffsetCommit(request.clone());
+    let command = GroupOperation::TxnOffsetCommit(request.clone());
     Step::Committing(group::submit_guarded(ctx, &request.group_id, command, guard))
 }
 
@@ -129,14 +129,14 @@ impl Wait<TxnOffsetCommitResponse> for Commit {
             self.step = match error {
                 None => commit(ctx, &self.request, guard),
                 Some(error) => {
-                    let command = Command::TxnOffsetCommit(self.request.clone());
+                    let command = GroupOperation::TxnOffsetCommit(self.request.clone());
                     Step::Committing(Promise::completed(command.refuse(unverified(error))))
                 }
             };
         }
         let Step::Committing(promise) = &self.step else { return None };
         let mut response = match promise.take(ctx.waiter)?.for_version(ctx.version()) {
-            Response::TxnOffsetCommit(response) => response,
+            GroupResponse::TxnOffsetCommit(response) => response,
             _ => TxnOffsetCommitResponse::default(),
         };
         if ctx.version() < LOADING_FROM {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_config::keys;
-use ottla_coordinator::{AddPartitions, TopicPartition, TxnCommand, TxnResponse};
+use ottla_coordinator::{AddPartitions, TopicPartition, TransactionOperation, TransactionResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, ProducerEpoch, ProducerId};
 use ottla_replication::partition::Partition;
@@ -64,7 +64,7 @@ pub(super) struct Verification {
 }
 
 enum Step {
-    InFlight(Arc<Promise<TxnResponse>>),
+    InFlight(Arc<Promise<TransactionResponse>>),
     /// Waiting until this time to retry.
     Backoff(Monotonic),
 }
@@ -124,7 +124,7 @@ impl Verification {
                     let response = match promise.take(ctx.waiter) {
                         Some(response) => response,
                         None if now < self.deadline => return None,
-                        None => TxnResponse::AddPartitions(ErrorCode::NetworkException),
+                        None => TransactionResponse::AddPartitions(ErrorCode::NetworkException),
                     };
                     let errors = errors(response, &self.partitions);
                     let is_concurrent = errors.contains(&ErrorCode::ConcurrentTransactions);
@@ -187,7 +187,11 @@ impl Verification {
     }
 }
 
-fn send(ctx: &Context<'_>, writer: &Writer, partitions: &[Guarded]) -> Arc<Promise<TxnResponse>> {
+fn send(
+    ctx: &Context<'_>,
+    writer: &Writer,
+    partitions: &[Guarded],
+) -> Arc<Promise<TransactionResponse>> {
     let id = &writer.transactional_id;
     let add = AddPartitions {
         transactional_id: id.clone(),
@@ -196,8 +200,8 @@ fn send(ctx: &Context<'_>, writer: &Writer, partitions: &[Guarded]) -> Arc<Promi
         partitions: partitions.iter().map(|entry| topic_partition(&entry.partition)).collect(),
     };
     let command = match writer.support {
-        Support::Old | Support::Abortable => TxnCommand::VerifyPartitions(add),
-        Support::Implicit => TxnCommand::AddPartitions { add, batched: true },
+        Support::Old | Support::Abortable => TransactionOperation::VerifyPartitions(add),
+        Support::Implicit => TransactionOperation::AddPartitions { add, batched: true },
     };
     let index = match transaction::shard_of(ctx, id) {
         Ok(index) => index,
@@ -217,11 +221,11 @@ fn topic_partition(partition: &Partition) -> TopicPartition {
 }
 
 /// Each partition's error, in the order of `partitions`.
-fn errors(response: TxnResponse, partitions: &[Guarded]) -> Vec<ErrorCode> {
+fn errors(response: TransactionResponse, partitions: &[Guarded]) -> Vec<ErrorCode> {
     match response {
-        TxnResponse::AddPartitions(error) => vec![error; partitions.len()],
+        TransactionResponse::AddPartitions(error) => vec![error; partitions.len()],
         // The results are in request order.
-        TxnResponse::VerifyPartitions(results) if results.len() == partitions.len() => {
+        TransactionResponse::VerifyPartitions(results) if results.len() == partitions.len() => {
             results.into_iter().map(|(_, error)| error).collect()
         }
         _ => vec![ErrorCode::UnknownServerError; partitions.len()],

@@ -9,12 +9,12 @@ use ottla_protocol::messages::share_group_describe_response::{
 };
 
 use super::ShareGroup;
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 
 /// The name of the only assignor for share groups.
 const ASSIGNOR: ByteString = ByteString::from_static("simple");
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     pub(crate) fn describe_share_group(&self, id: &ByteString) -> DescribedGroup {
         match self.shares.get(id) {
             _ if id.is_empty() => describe_error(id, ErrorCode::InvalidGroupId.code()),

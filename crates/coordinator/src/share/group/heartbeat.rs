@@ -21,12 +21,12 @@ use crate::consumer::{MemberSpec, Partitions};
 use crate::counts::Preview;
 use crate::machine::{CommandContext, LogRecord, detach};
 use crate::membership::{JOIN_EPOCH, LEAVE_EPOCH, Membership, Progress, Rejection, Sender};
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 use crate::share::assignor;
 use crate::timers::Timer;
 use crate::topics::Topics;
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     pub(crate) fn share_heartbeat(
         &mut self,
         request: &Request,
@@ -109,7 +109,6 @@ impl GroupShard {
     }
 
     /// Whether a share group has subscribed partitions that only a later heartbeat can assign.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_share_assignment_pending(&self, group_id: &str) -> bool {
         self.shares.get(group_id).is_some_and(|group| {

@@ -1,8 +1,6 @@
 //! Tracks which of a share group's partitions have state in the share coordinator, like Kafka's
 //! `ShareGroupStatePartitionMetadataInfo`. A partition is assigned only after it is initialized.
 
-use std::collections::BTreeSet;
-
 use bytestring::ByteString;
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
@@ -10,11 +8,11 @@ use ottla_protocol::ids::Now;
 
 use super::records::Records;
 use super::{ShareGroup, ShareGroupState};
-use crate::command::{GroupAction, Output};
+use crate::command::{GroupCoordinatorAction, Output, SharePartitionsUpdate};
 use crate::consumer::Partitions;
 use crate::machine::detach;
 use crate::membership::Membership;
-use crate::shard::GroupShard;
+use crate::shard::GroupCoordinatorShard;
 use crate::share::ShareKey;
 use crate::timers::{RETRY_MS, Timer};
 
@@ -26,7 +24,7 @@ const INITIALIZE_RETRY_MS: i64 = 500;
 /// coordinator, and the new group's epoch must overtake it.
 const EPOCH_JUMP: i32 = 1_000;
 
-impl GroupShard {
+impl GroupCoordinatorShard {
     /// Requests the initialization of a group's pending share partitions, and schedules a retry. Topics
     /// that are complete do not wait for that retry.
     pub(crate) fn initialize_share_partitions(
@@ -77,7 +75,7 @@ impl GroupShard {
     }
 
     /// Marks the partitions of an empty share group as uninitialized, before the broker deletes
-    /// their state. See [`crate::Command::UninitializeShareGroup`].
+    /// their state. See [`crate::GroupOperation::UninitializeShareGroupState`].
     pub(crate) fn uninitialize_share_group(
         &mut self,
         id: &ByteString,
@@ -119,7 +117,7 @@ impl GroupShard {
             group.initialized.contains_key(&key.topic_id)
                 || group.confirmed.contains(&(key.topic_id, key.partition))
         });
-        out.actions.extend(initialized.map(GroupAction::EndShare));
+        out.actions.extend(initialized.map(GroupCoordinatorAction::DeleteShareGroupState));
     }
 
     /// Returns a share group's epoch, whether it is empty, and its share partitions.
@@ -129,52 +127,52 @@ impl GroupShard {
         Ok(ShareGroupState { epoch, is_empty, partitions: group.keys(id) })
     }
 
-    /// Updates an empty share group after an administrator altered or deleted its offsets. Marks
-    /// the `added` partitions as initialized, forgets the `deleted` partitions, and bumps the group
-    /// epoch. A partition in both lists is about to be deleted, and becomes uninitialized.
-    pub(crate) fn change_share_group(
+    /// Updates an empty share group after an administrator altered or deleted its offsets. Bumps the group
+    /// epoch.
+    pub(crate) fn update_share_partitions(
         &mut self,
         id: &ByteString,
-        added: &[ShareKey],
-        deleted: &[ShareKey],
+        update: &SharePartitionsUpdate,
         now: Now,
         out: &mut Output,
     ) -> Result<(), ErrorCode> {
-        let deleting: BTreeSet<_> = deleted.iter().collect();
-        if let Some(group) = self.shares.get_mut(id).filter(|_| !deleted.is_empty()) {
+        let keeps_any = !update.initialized.is_empty() || !update.deleting.is_empty();
+        let deletes_any = !update.deleting.is_empty() || !update.deleted.is_empty();
+        if let Some(group) = self.shares.get_mut(id).filter(|_| deletes_any) {
             group.confirmed.clear();
         }
         let fresh = ShareGroup::default();
         let group = match self.shares.get(id) {
             // If a member has joined since the state was deleted, its heartbeat initializes it again.
-            Some(group) if !group.is_empty() && (deleted.is_empty() || !added.is_empty()) => {
+            Some(group) if !group.is_empty() && (!deletes_any || keeps_any) => {
                 return Err(ErrorCode::NonEmptyGroup);
             }
             Some(group) => group,
             None if self.has_non_share_group(id) => return Err(ErrorCode::GroupIdNotFound),
-            None if added.is_empty() || !deleted.is_empty() => return Ok(()),
+            None if !keeps_any || deletes_any => return Ok(()),
             None => &fresh,
         };
         let (mut initializing, mut initialized) =
             (group.initializing.clone(), group.initialized.clone());
-        for key in added.iter().chain(deleted) {
+        for key in update.initialized.iter().chain(&update.deleting).chain(&update.deleted) {
             for partitions in [&mut initializing, &mut initialized] {
                 if let Some(of_topic) = partitions.get_mut(&key.topic_id) {
                     of_topic.remove(&key.partition);
                 }
             }
         }
-        for key in added {
-            let partitions =
-                if deleting.contains(key) { &mut initializing } else { &mut initialized };
-            partitions.entry(key.topic_id).or_default().insert(key.partition);
+        for key in &update.initialized {
+            initialized.entry(key.topic_id).or_default().insert(key.partition);
+        }
+        for key in &update.deleting {
+            initializing.entry(key.topic_id).or_default().insert(key.partition);
         }
         initializing.retain(|_, partitions| !partitions.is_empty());
         initialized.retain(|_, partitions| !partitions.is_empty());
         let mut records = Records { group: id, to: &mut out.records };
         records.group(group.epochs.bumped(), group.metadata_hash);
         records.state_partitions(&self.topics.image(), &initializing, &initialized);
-        if added.iter().any(|key| deleting.contains(key)) {
+        if !update.deleting.is_empty() {
             self.await_state_deletion(id, now);
         } else if initializing.is_empty() {
             self.timers.cancel(Timer::InitializeShareState(id.clone()));
@@ -214,16 +212,18 @@ impl ShareGroup {
     /// Builds an initialization request for each partition that the share coordinator has not yet
     /// confirmed. A new partition of an already initialized topic starts at offset 0. Other
     /// partitions start according to `share.auto.offset.reset`.
-    fn initialize_actions(&self, group: &ByteString) -> Vec<GroupAction> {
+    fn initialize_actions(&self, group: &ByteString) -> Vec<GroupCoordinatorAction> {
         let partitions = self.initializing.iter().flat_map(|(topic, partitions)| {
             let start_offset = if self.initialized.contains_key(topic) { 0 } else { -1 };
             let left = partitions.iter().filter(|p| !self.confirmed.contains(&(*topic, **p)));
             left.map(move |partition| (*topic, *partition, start_offset))
         });
-        let action = |(topic_id, partition, start_offset)| GroupAction::BeginShare {
-            key: ShareKey { group: group.clone(), topic_id, partition },
-            state_epoch: self.epochs.group,
-            start_offset,
+        let action = |(topic_id, partition, start_offset)| {
+            GroupCoordinatorAction::InitializeShareGroupState {
+                key: ShareKey { group: group.clone(), topic_id, partition },
+                state_epoch: self.epochs.group,
+                start_offset,
+            }
         };
         partitions.map(action).collect()
     }

@@ -1,6 +1,6 @@
 //! The validation of members in OffsetCommit, TxnOffsetCommit and OffsetFetch.
 
-use ottla_coordinator::{Command, Machine, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse, Machine};
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -19,7 +19,7 @@ use crate::streams;
 fn both_types() -> [Group; 2] {
     let mut groups = [(); 2].map(|()| Group::new(&[(1, 2)], 0));
     groups[0].heartbeat(join("a", "t1"));
-    groups[1].send(Command::StreamsGroupHeartbeat(Box::new(streams::join("a"))), 1);
+    groups[1].send(GroupOperation::StreamsGroupHeartbeat(Box::new(streams::join("a"))), 1);
     groups
 }
 
@@ -41,8 +41,8 @@ fn txn_commit(group: &mut Group, epoch: i32, member: &str, version: i16) -> Vec<
         }],
         ..Default::default()
     };
-    let response = group.send(Command::TxnOffsetCommit(request), version);
-    let Some(Response::TxnOffsetCommit(response)) = response else { panic!() };
+    let response = group.send(GroupOperation::TxnOffsetCommit(request), version);
+    let Some(GroupResponse::TxnOffsetCommit(response)) = response else { panic!() };
     response.topics[0].partitions.iter().map(|partition| partition.error_code).collect()
 }
 
@@ -51,8 +51,8 @@ fn delete_offset(group: &mut Group, topic: &str) -> i16 {
     let topic =
         OffsetDeleteRequestTopic { name: topic.into(), partitions: vec![Default::default()] };
     let request = OffsetDeleteRequest { group_id: "g".into(), topics: vec![topic] };
-    let response = group.node.query(Command::OffsetDelete(request));
-    let Response::OffsetDelete(response) = response else { panic!() };
+    let response = group.node.query(GroupOperation::OffsetDelete(request));
+    let GroupResponse::OffsetDelete(response) = response else { panic!() };
     response.topics[0].partitions[0].error_code
 }
 
@@ -70,7 +70,7 @@ fn txn_offset_commit_has_specific_errors_from_version_6() {
 fn a_transaction_may_commit_without_naming_a_member() {
     for mut group in both_types() {
         assert_eq!(txn_commit(&mut group, -1, "", 2), [0, 0]);
-        assert_eq!(group.commit("", -1, 0), 25);
+        assert_eq!(group.commit("", -1, 0), ErrorCode::UnknownMemberId);
     }
 }
 
@@ -91,8 +91,8 @@ fn one_lost_partition_fails_the_whole_commit_of_an_old_epoch() {
         topics: vec![OffsetCommitRequestTopic { name, topic_id, partitions, ..Default::default() }],
         ..Default::default()
     };
-    let response = group.send(Command::OffsetCommit(request), 9);
-    let Some(Response::OffsetCommit(response)) = response else { panic!() };
+    let response = group.send(GroupOperation::OffsetCommit(request), 9);
+    let Some(GroupResponse::OffsetCommit(response)) = response else { panic!() };
     let errors: Vec<i16> = response.topics[0].partitions.iter().map(|p| p.error_code).collect();
     assert_eq!(errors, [113, 113]);
     assert_eq!(txn_commit(&mut group, 2, "a", 5), [22, 22]);
@@ -108,8 +108,8 @@ fn offset_fetch_validates_any_member_id_or_epoch() {
             let (group_id, member_id) = ("g".into(), member.map(Into::into));
             let group =
                 OffsetFetchRequestGroup { group_id, member_id, member_epoch, ..Default::default() };
-            let response = node.query(Command::OffsetFetch { group, require_stable: false });
-            let Response::OffsetFetch(response) = response else { panic!() };
+            let response = node.query(GroupOperation::OffsetFetch { group, require_stable: false });
+            let GroupResponse::OffsetFetch(response) = response else { panic!() };
             assert_eq!(response.error_code, error, "{member:?} {member_epoch}");
         }
     }
@@ -121,7 +121,7 @@ fn a_subscription_without_the_fields_of_its_version_protects_only_its_topics() {
     let mut request = Classic::of_instance("i").join(&[]);
     // Version 1 with the topic `t1` and null user data, but no owned partitions.
     request.protocols[0].metadata = b"\0\x01\0\0\0\x01\0\x02t1\xff\xff\xff\xff".to_vec().into();
-    group.send(Command::JoinGroup(request), 9);
+    group.send(GroupOperation::JoinGroup(request), 9);
     group.node.advance(0);
     assert_eq!(["t1", "t2"].map(|topic| delete_offset(&mut group, topic)), [86, 0]);
 }
@@ -138,7 +138,7 @@ fn offset_delete_is_rejected_for_topics_subscribed_by_name_or_regex() {
 #[test]
 fn a_classic_group_validates_a_commit_with_only_a_member_id_or_a_generation() {
     let (mut group, x) = classic_group();
-    assert_eq!(group.commit(&x.id, -1, 0), 22);
+    assert_eq!(group.commit(&x.id, -1, 0), ErrorCode::IllegalGeneration);
     assert_eq!(txn_commit(&mut group, -1, &x.id, 5), [22, 22]);
     assert_eq!(txn_commit(&mut group, x.generation, "", 5), [25, 25]);
 }
@@ -146,7 +146,7 @@ fn a_classic_group_validates_a_commit_with_only_a_member_id_or_a_generation() {
 #[test]
 fn the_offsets_of_a_large_group_expire_in_several_batches() {
     let mut group = Group::new(&[(1, 1)], 0);
-    (0..1_200).for_each(|partition| assert_eq!(group.commit("", -1, partition), 0));
+    (0..1_200).for_each(|partition| assert_eq!(group.commit("", -1, partition), ErrorCode::None));
     let node = &mut group.node;
     node.sleep(node.config.offsets_retention_ms as u64);
     let output = node.shard.tick(node.now);

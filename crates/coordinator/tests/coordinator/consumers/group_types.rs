@@ -1,6 +1,7 @@
 //! A group has one type, also after failed appends.
 
-use ottla_coordinator::Command;
+use ottla_coordinator::GroupOperation;
+use ottla_protocol::ErrorCode;
 
 use super::{Classic, Group, heartbeat, join};
 use crate::node::Entry;
@@ -12,11 +13,13 @@ fn group_of(kind: &str, has_member: bool) -> Group {
     match kind {
         "classic" => drop(group.start_classic("i")),
         "consumer" => drop(group.heartbeat(join("a", "t1"))),
-        _ => drop(group.send(Command::StreamsGroupHeartbeat(Box::new(streams::join("a"))), 1)),
+        _ => {
+            drop(group.send(GroupOperation::StreamsGroupHeartbeat(Box::new(streams::join("a"))), 1))
+        }
     }
     if !has_member {
         group.node.advance(60_000);
-        assert_eq!(group.commit("", -1, 0), 0);
+        assert_eq!(group.commit("", -1, 0), ErrorCode::None);
     }
     group
 }
@@ -26,14 +29,17 @@ fn a_failed_first_join_leaves_the_group_as_it_was() {
     for kind in ["consumer", "streams"] {
         let mut group = group_of(kind, false);
         group.node.fail_next_append();
-        assert_eq!(group.classic_join(&mut Classic::of_instance("i"), &[]).unwrap().error_code, 15);
+        assert_eq!(
+            group.classic_join(&mut Classic::of_instance("i"), &[]).unwrap().error_code,
+            ErrorCode::CoordinatorNotAvailable.code()
+        );
         assert_eq!(group.types(), [kind]);
         let x = group.start_classic("i");
         group.records();
         group.node.reload(false);
         assert_eq!(group.records(), "", "the log needs no repair");
         assert_eq!(group.types(), ["classic"]);
-        assert_eq!(group.commit(&x.id, x.generation, 0), 0);
+        assert_eq!(group.commit(&x.id, x.generation, 0), ErrorCode::None);
     }
 }
 
@@ -68,7 +74,7 @@ fn a_log_with_two_types_loads_as_one_group_and_is_repaired() {
 #[test]
 fn a_deletion_also_removes_the_partition_metadata_that_kafka_4_0_writes() {
     let mut group = group_of("consumer", false);
-    group.send(Command::DeleteGroups(vec!["g".into()]), 2);
+    group.send(GroupOperation::DeleteGroups(vec!["g".into()]), 2);
     let last = group.node.log.last_chunk::<3>().unwrap();
     let types = last.each_ref().map(|entry| match entry {
         Entry::Record(_, record) => (record.key[1], record.value.is_none()),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use ottla_coordinator::{Command, Machine, TopicFilter};
+use ottla_coordinator::{GroupOperation, Machine, TopicFilter};
 use ottla_metadata::Image;
 use ottla_protocol::messages as m;
 use ottla_protocol::{MetadataMessage, Uuid};
@@ -35,7 +35,9 @@ fn subscribe(member: &str, topics: &str, regex: &str) -> m::ConsumerGroupHeartbe
 #[test]
 fn a_regex_is_matched_only_against_what_changed() {
     let mut group = Group::new(&[(1, 1), (2, 1), (3, 1)], 0);
-    group.node.shard.set_regex_refresh_interval(20_000);
+    let mut config = group.node.config.clone();
+    config.consumer.regex_refresh_ms = 20_000;
+    group.node.shard.set_config(config);
     // Returns whether a heartbeat counts as expensive, and how many topics it matches.
     let matched = |group: &mut Group| {
         group.node.advance(1000);
@@ -44,7 +46,7 @@ fn a_regex_is_matched_only_against_what_changed() {
         let filter =
             TopicFilter::new(move |_| counter.fetch_add(1, Ordering::Relaxed) < usize::MAX);
         let request = heartbeat("a", group.describe().members[0].member_epoch, None).into();
-        let command = Command::ConsumerGroupHeartbeat { request, filter };
+        let command = GroupOperation::ConsumerGroupHeartbeat { request, filter };
         let is_expensive = group.node.shard.is_expensive(&command, &group.node.context(1));
         group.send(command, 1);
         (is_expensive, count.load(Ordering::Relaxed))
@@ -108,7 +110,7 @@ fn a_regex_that_is_matched_in_steps_misses_no_topic_change_between_them() {
                 name != "t1"
             });
             let request = subscribe("a", "", regex).into();
-            let mut command = Command::ConsumerGroupHeartbeat { request, filter };
+            let mut command = GroupOperation::ConsumerGroupHeartbeat { request, filter };
             loop {
                 change_metadata(&mut group, &mut rng);
                 let steps = Cell::new(rng.below(6) as i32);
@@ -123,7 +125,7 @@ fn a_regex_that_is_matched_in_steps_misses_no_topic_change_between_them() {
             group.node.advance(1000);
             let (request, filter) =
                 (subscribe("a", "", regex).into(), TopicFilter::new(|name| name != "t1"));
-            group.send(Command::ConsumerGroupHeartbeat { request, filter }, 1);
+            group.send(GroupOperation::ConsumerGroupHeartbeat { request, filter }, 1);
             let image = group.node.image.clone().unwrap();
             let expected: Vec<_> =
                 names.into_iter().filter(|name| image.topic(name).is_some()).collect();
@@ -141,7 +143,7 @@ fn a_heartbeat_skips_a_refresh_rather_than_wait_for_it() {
     group.heartbeat(subscribe("a", "", "t.*"));
     create(&mut group, "t2", 2);
     let request = heartbeat("a", 2, None).into();
-    let mut command = Command::ConsumerGroupHeartbeat { request, filter: <_>::default() };
+    let mut command = GroupOperation::ConsumerGroupHeartbeat { request, filter: <_>::default() };
     assert!(group.node.shard.prepare(&mut command, group.node.now, &|| false));
     group.send(command, 1);
     assert_eq!(group.describe().group_epoch, 2);
@@ -218,7 +220,7 @@ fn a_topic_that_one_principal_could_not_see_is_found_at_the_next_topic_creation(
     let mut group = Group::new(&[(1, 1)], 0);
     for _ in 0..2 {
         let (request, filter) = (subscribe("a", "", "t.*").into(), TopicFilter::new(|_| false));
-        group.send(Command::ConsumerGroupHeartbeat { request, filter }, 1);
+        group.send(GroupOperation::ConsumerGroupHeartbeat { request, filter }, 1);
     }
     create(&mut group, "other", 2);
     group.node.advance(1000);

@@ -2,7 +2,7 @@
 //! while appends fail and the coordinator reloads. No member may get a fatal error, and in the end
 //! each partition has one owner.
 
-use ottla_coordinator::{Command, Response, Ticket, TopicFilter};
+use ottla_coordinator::{GroupOperation, GroupResponse, Ticket, TopicFilter};
 use ottla_protocol::codec;
 use ottla_protocol::messages::consumer_protocol_assignment::TopicPartition;
 use ottla_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
@@ -34,11 +34,11 @@ struct Client {
 }
 
 impl Client {
-    fn request(&self) -> (Command, i16) {
+    fn request(&self) -> (GroupOperation, i16) {
         let Classic { id, generation, instance } = &self.member;
         let (group_id, member_id, generation_id) = ("g".into(), id.clone(), *generation);
         match &self.next {
-            Next::Join => (Command::JoinGroup(self.member.join(&[])), 9),
+            Next::Join => (GroupOperation::JoinGroup(self.member.join(&[])), 9),
             Next::Sync(joined) => {
                 let assignments = assign(joined);
                 let request = SyncGroupRequest {
@@ -48,12 +48,12 @@ impl Client {
                     assignments,
                     ..Default::default()
                 };
-                (Command::SyncGroup(request), 3)
+                (GroupOperation::SyncGroup(request), 3)
             }
             Next::Heartbeat => {
                 let request =
                     HeartbeatRequest { group_id, member_id, generation_id, ..Default::default() };
-                (Command::Heartbeat(request), 4)
+                (GroupOperation::Heartbeat(request), 4)
             }
             Next::ConsumerHeartbeat => {
                 let mut request = Box::new(match generation {
@@ -61,16 +61,22 @@ impl Client {
                     _ => heartbeat(id, *generation, Some(&self.owned)),
                 });
                 request.instance_id.clone_from(instance);
-                (Command::ConsumerGroupHeartbeat { request, filter: TopicFilter::default() }, 1)
+                (
+                    GroupOperation::ConsumerGroupHeartbeat {
+                        request,
+                        filter: TopicFilter::default(),
+                    },
+                    1,
+                )
             }
         }
     }
 
     /// Applies a response to the client's state, and returns its error code.
-    fn receive(&mut self, response: Response) -> i16 {
+    fn receive(&mut self, response: GroupResponse) -> i16 {
         self.waits_for = None;
         let error = match response {
-            Response::ConsumerGroupHeartbeat(response) => {
+            GroupResponse::ConsumerGroupHeartbeat(response) => {
                 if response.error_code != 0 {
                     (self.member.generation, self.owned) = (0, Vec::new());
                     return response.error_code;
@@ -85,7 +91,7 @@ impl Client {
                 }
                 0
             }
-            Response::JoinGroup(response) => {
+            GroupResponse::JoinGroup(response) => {
                 let error = response.error_code;
                 if [0, 79].contains(&error) {
                     self.member.id = response.member_id.clone();
@@ -94,7 +100,7 @@ impl Client {
                 }
                 error
             }
-            Response::SyncGroup(response) => {
+            GroupResponse::SyncGroup(response) => {
                 if !response.assignment.is_empty() {
                     let assignment: ConsumerProtocolAssignment =
                         codec::decode_prefix(response.assignment.slice(2..), 1).unwrap();
@@ -107,7 +113,7 @@ impl Client {
                 self.next = Next::Heartbeat;
                 response.error_code
             }
-            Response::Heartbeat(response) => response.error_code,
+            GroupResponse::Heartbeat(response) => response.error_code,
             other => panic!("{other:?}"),
         };
         if error != 0 {
@@ -144,7 +150,7 @@ struct World {
 }
 
 impl World {
-    fn deliver(&mut self, responses: Vec<(Ticket, Response)>) {
+    fn deliver(&mut self, responses: Vec<(Ticket, GroupResponse)>) {
         for (ticket, response) in responses {
             if let Some(client) = self.clients.iter_mut().find(|c| c.waits_for == Some(ticket)) {
                 let error = client.receive(response);
@@ -198,7 +204,7 @@ impl World {
         if matches!(old.next, Next::ConsumerHeartbeat) && old.member.instance.is_some() {
             let mut request = heartbeat(&old.member.id, -2, None);
             request.instance_id = old.member.instance;
-            while self.group.heartbeat(request.clone()) == "error 15" {}
+            while self.group.heartbeat(request.clone()) == "error COORDINATOR_NOT_AVAILABLE" {}
         }
         let client = &mut self.clients[index];
         client.member.instance = (index < 2).then(|| format!("i{index}").into());
@@ -257,6 +263,6 @@ fn a_classic_group_with_two_owners_of_a_partition_is_not_upgraded() {
         assignments,
         ..Default::default()
     };
-    group.send(Command::SyncGroup(sync), 3);
-    assert_eq!(group.heartbeat(join("a", "t1")), "error 69");
+    group.send(GroupOperation::SyncGroup(sync), 3);
+    assert_eq!(group.heartbeat(join("a", "t1")), "error GROUP_ID_NOT_FOUND");
 }

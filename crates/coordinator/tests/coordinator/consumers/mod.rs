@@ -1,5 +1,24 @@
 //! Consumer group tests (KIP-848): heartbeat sequences with Kafka's responses, and seeded
 //! simulations.
+//!
+//! The fixture formats what it observes as short strings:
+//!
+//! - `heartbeat`: `"3 [1-0 1-1]"` is member epoch 3 with partitions 0 and 1 of topic 1. `"3 null"` is a
+//!   response without an assignment, which the member takes as unchanged.
+//! - `state`: `"Assigning 4/3"` is the group's state, its epoch, and the epoch of its target assignment.
+//! - `records`: `"8T 7T 5T 3"` lists the types of the appended records. `T` marks a tombstone.
+//!
+//! | Type | Record |
+//! | --- | --- |
+//! | 1 | `OffsetCommit` |
+//! | 2 | `GroupMetadata`, of a classic group |
+//! | 3 | `ConsumerGroupMetadata`: the group epoch |
+//! | 4 | `ConsumerGroupPartitionMetadata` |
+//! | 5 | `ConsumerGroupMemberMetadata`: a subscription |
+//! | 6 | `ConsumerGroupTargetAssignmentMetadata`: the assignment epoch |
+//! | 7 | `ConsumerGroupTargetAssignmentMember` |
+//! | 8 | `ConsumerGroupCurrentMemberAssignment` |
+//! | 16 | `ConsumerGroupRegularExpression` |
 
 mod commits;
 mod group_types;
@@ -12,7 +31,10 @@ mod timers;
 
 use std::collections::BTreeMap;
 
-use ottla_coordinator::{Command, GroupConfig, GroupShard, Machine, Response, TopicFilter};
+use ottla_coordinator::{
+    GroupCoordinatorConfig, GroupCoordinatorShard, GroupOperation, GroupResponse, Machine,
+    TopicFilter,
+};
 use ottla_metadata::Image;
 use ottla_protocol::log_record::{GroupRecordValue, key_type};
 use ottla_protocol::messages::consumer_group_describe_response::DescribedGroup;
@@ -53,6 +75,10 @@ pub(crate) fn image(topics: &[(u128, i32)]) -> Image {
     image
 }
 
+fn error(code: i16) -> ErrorCode {
+    ErrorCode::from_code(code).unwrap()
+}
+
 /// Builds a joining heartbeat that subscribes to the comma-separated `topics`.
 fn join(member: &str, topics: &str) -> ConsumerGroupHeartbeatRequest {
     let names = topics.split(',').filter(|name| !name.is_empty());
@@ -83,7 +109,8 @@ fn heartbeat(member: &str, epoch: i32, owned: Option<&[i32]>) -> ConsumerGroupHe
 
 impl Group {
     fn new(topics: &[(u128, i32)], interval: i32) -> Self {
-        let mut config = GroupConfig { initial_rebalance_delay_ms: 0, ..Default::default() };
+        let mut config =
+            GroupCoordinatorConfig { initial_rebalance_delay_ms: 0, ..Default::default() };
         config.consumer.assignment_interval.default = interval;
         let mut group = Self { node: GroupNode::new(config), shown: 0 };
         group.node.delete_topics(image(topics));
@@ -91,20 +118,20 @@ impl Group {
         group
     }
 
-    fn send(&mut self, command: Command, version: i16) -> Option<Response> {
+    fn send(&mut self, command: GroupOperation, version: i16) -> Option<GroupResponse> {
         let (ticket, done) = self.node.handle(command, version);
         done.into_iter().find(|(one, _)| *one == ticket).map(|(_, response)| response)
     }
 
-    /// Sends a heartbeat, and formats the response as its epoch and assignment, or its error code.
+    /// Sends a heartbeat, and formats the response as its epoch and assignment, or its error's name.
     fn heartbeat(&mut self, request: ConsumerGroupHeartbeatRequest) -> String {
         let filter = TopicFilter::default();
-        let command = Command::ConsumerGroupHeartbeat { request: Box::new(request), filter };
-        let Some(Response::ConsumerGroupHeartbeat(response)) = self.send(command, 1) else {
+        let command = GroupOperation::ConsumerGroupHeartbeat { request: Box::new(request), filter };
+        let Some(GroupResponse::ConsumerGroupHeartbeat(response)) = self.send(command, 1) else {
             panic!()
         };
         if response.error_code != 0 {
-            return format!("error {}", response.error_code);
+            return format!("error {}", error(response.error_code).name());
         }
         let partitions = response.assignment.map(|assignment| {
             let topics = assignment.topic_partitions.into_iter();
@@ -122,9 +149,9 @@ impl Group {
     }
 
     fn describe(&mut self) -> DescribedGroup {
-        let command = Command::DescribeConsumerGroups(vec!["g".into()]);
+        let command = GroupOperation::ConsumerGroupDescribe(vec!["g".into()]);
         let response = self.node.query(command);
-        let Response::DescribeConsumerGroups(mut groups) = response else { panic!() };
+        let GroupResponse::ConsumerGroupDescribe(mut groups) = response else { panic!() };
         groups.remove(0)
     }
 
@@ -147,7 +174,7 @@ impl Group {
         new
     }
 
-    fn commit(&mut self, member: &str, epoch: i32, partition: i32) -> i16 {
+    fn commit(&mut self, member: &str, epoch: i32, partition: i32) -> ErrorCode {
         let partitions =
             vec![OffsetCommitRequestPartition { partition_index: partition, ..Default::default() }];
         let (name, topic_id) = ("t1".into(), Uuid::from_u128(1));
@@ -159,11 +186,12 @@ impl Group {
             topics: vec![topic],
             ..Default::default()
         };
-        let Some(Response::OffsetCommit(response)) = self.send(Command::OffsetCommit(request), 9)
+        let Some(GroupResponse::OffsetCommit(response)) =
+            self.send(GroupOperation::OffsetCommit(request), 9)
         else {
             panic!()
         };
-        response.topics[0].partitions[0].error_code
+        error(response.topics[0].partitions[0].error_code)
     }
 }
 
@@ -181,13 +209,13 @@ fn two_members_share_a_topic_step_by_step() {
     assert_eq!(group.heartbeat(heartbeat("b", 3, None)), "3 null");
     assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 null", "null proves nothing");
     assert_eq!(group.heartbeat(heartbeat("a", 2, Some(&[0, 1, 2, 3]))), "2 null");
-    assert_eq!(group.commit("a", 2, 3), 0, "it still has it");
+    assert_eq!(group.commit("a", 2, 3), ErrorCode::None, "it still has it");
     assert_eq!(group.heartbeat(heartbeat("a", 2, Some(&[0, 1]))), "3 null");
     assert_eq!(group.heartbeat(heartbeat("b", 3, None)), "3 [1-2 1-3]");
     assert_eq!(group.state(), "Stable 3/3");
-    assert_eq!(group.commit("a", 2, 1), 0, "assigned since epoch 2");
-    assert_eq!(group.commit("a", 2, 3), 113, "not its own any more");
-    assert_eq!(group.commit("b", 2, 3), 113, "before its time");
+    assert_eq!(group.commit("a", 2, 1), ErrorCode::None, "assigned since epoch 2");
+    assert_eq!(group.commit("a", 2, 3), ErrorCode::StaleMemberEpoch, "not its own any more");
+    assert_eq!(group.commit("b", 2, 3), ErrorCode::StaleMemberEpoch, "before its time");
     group.records();
     assert_eq!(group.heartbeat(heartbeat("a", -1, None)), "-1 null");
     assert_eq!(group.records(), "8T 7T 5T 3");
@@ -198,7 +226,8 @@ fn two_members_share_a_topic_step_by_step() {
     assert_eq!(group.heartbeat(heartbeat("b", -1, None)), "-1 null");
     assert_eq!(group.records(), "8T 7T 5T 3 6");
     assert_eq!(group.state(), "Empty 5/5");
-    let Some(Response::DeleteGroups(done)) = group.send(Command::DeleteGroups(vec!["g".into()]), 3)
+    let Some(GroupResponse::DeleteGroups(done)) =
+        group.send(GroupOperation::DeleteGroups(vec!["g".into()]), 3)
     else {
         panic!()
     };
@@ -209,13 +238,17 @@ fn two_members_share_a_topic_step_by_step() {
 fn only_the_current_or_previous_member_epoch_is_accepted() {
     let mut group = Group::new(&[(1, 2)], 0);
     group.heartbeat(join("a", "t1"));
-    assert_eq!(group.heartbeat(heartbeat("a", 3, None)), "error 110", "it never had that epoch");
-    assert_eq!(group.heartbeat(heartbeat("b", 2, None)), "error 25");
+    assert_eq!(
+        group.heartbeat(heartbeat("a", 3, None)),
+        "error FENCED_MEMBER_EPOCH",
+        "it never had that epoch"
+    );
+    assert_eq!(group.heartbeat(heartbeat("b", 2, None)), "error UNKNOWN_MEMBER_ID");
     group.heartbeat(join("b", "t1"));
     group.heartbeat(heartbeat("a", 2, None));
     assert_eq!(group.heartbeat(heartbeat("a", 2, Some(&[0]))), "3 null");
     assert_eq!(group.heartbeat(heartbeat("a", 2, Some(&[0]))), "3 null", "the answer was lost");
-    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error 110");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error FENCED_MEMBER_EPOCH");
     assert_eq!(group.heartbeat(join("a", "t1")), "3 [1-0]", "it joins again and keeps what it has");
     assert_eq!(group.state(), "Reconciling 3/3");
 }
@@ -248,7 +281,7 @@ fn members_are_fenced_after_their_session_or_rebalance_timeout() {
         );
     }
     group.node.advance(10);
-    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error 25");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error UNKNOWN_MEMBER_ID");
     assert_eq!(group.heartbeat(heartbeat("b", 3, None)), "4 [1-0 1-1]");
     group.node.advance(44_999);
     assert_eq!(group.state(), "Stable 4/4");
@@ -271,12 +304,12 @@ fn a_restarted_static_member_keeps_its_partitions() {
     group.heartbeat(join("b", "t1"));
     group.heartbeat(named(heartbeat("a", 2, None)));
     assert_eq!(group.heartbeat(named(heartbeat("a", 2, Some(&[0])))), "3 null");
-    assert_eq!(group.heartbeat(named(join("c", "t1"))), "error 111");
+    assert_eq!(group.heartbeat(named(join("c", "t1"))), "error UNRELEASED_INSTANCE_ID");
     assert_eq!(group.heartbeat(named(heartbeat("a", -2, None))), "-2 null");
     group.records();
     assert_eq!(group.heartbeat(named(join("c", "t1"))), "3 [1-0]");
     assert_eq!(group.records(), "8T 7T 5T 5 7 8");
-    assert_eq!(group.heartbeat(named(heartbeat("a", 3, None))), "error 82");
+    assert_eq!(group.heartbeat(named(heartbeat("a", 3, None))), "error FENCED_INSTANCE_ID");
     assert_eq!(group.state(), "Reconciling 3/3");
     assert_eq!(group.heartbeat(heartbeat("b", 3, None)), "3 [1-1]");
     assert_eq!(group.state(), "Stable 3/3");
@@ -299,7 +332,7 @@ fn a_regex_subscription_follows_created_and_deleted_topics() {
     assert_eq!(group.heartbeat(heartbeat("a", 3, Some(&[]))), "4 [2-0]");
     let mut invalid = join("b", "");
     invalid.subscribed_topic_regex = Some("t[".into());
-    assert_eq!(group.heartbeat(invalid), "error 128");
+    assert_eq!(group.heartbeat(invalid), "error INVALID_REGULAR_EXPRESSION");
     let mut other = heartbeat("a", 4, Some(&[]));
     (other.subscribed_topic_names, other.subscribed_topic_regex) = (Some(vec![]), Some("".into()));
     group.records();
@@ -371,8 +404,8 @@ impl Classic {
 impl Group {
     /// The type of each group that ListGroups returns.
     fn types(&mut self) -> Vec<String> {
-        let command = Command::ListGroups { states: Vec::new(), types: Vec::new() };
-        let Response::ListGroups(response) = self.node.query(command) else { panic!() };
+        let command = GroupOperation::ListGroups { states: Vec::new(), types: Vec::new() };
+        let GroupResponse::ListGroups(response) = self.node.query(command) else { panic!() };
         response.groups.iter().map(|group| group.group_type.to_string()).collect()
     }
 
@@ -380,15 +413,15 @@ impl Group {
     fn start_classic(&mut self, instance: &str) -> Classic {
         let mut member = Classic::of_instance(instance);
         assert!(self.classic_join(&mut member, &[]).is_none());
-        let Response::JoinGroup(joined) = self.node.advance(0).remove(0).1 else { panic!() };
+        let GroupResponse::JoinGroup(joined) = self.node.advance(0).remove(0).1 else { panic!() };
         (member.id, member.generation) = (joined.member_id, joined.generation_id);
         assert_eq!(self.classic_sync(&member, &[0, 1, 2, 3]), "[0, 1, 2, 3]");
         member
     }
 
     fn classic_join(&mut self, member: &mut Classic, owned: &[i32]) -> Option<JoinGroupResponse> {
-        let response = self.send(Command::JoinGroup(member.join(owned)), 9);
-        let Some(Response::JoinGroup(response)) = response else { return None };
+        let response = self.send(GroupOperation::JoinGroup(member.join(owned)), 9);
+        let Some(GroupResponse::JoinGroup(response)) = response else { return None };
         member.id = response.member_id.clone();
         member.generation = response.generation_id;
         Some(response)
@@ -413,11 +446,13 @@ impl Group {
             assignments: vec![assignment],
             ..Default::default()
         };
-        let Some(Response::SyncGroup(response)) = self.send(Command::SyncGroup(request), 5) else {
+        let Some(GroupResponse::SyncGroup(response)) =
+            self.send(GroupOperation::SyncGroup(request), 5)
+        else {
             panic!()
         };
         if response.error_code != 0 {
-            return format!("error {}", response.error_code);
+            return format!("error {}", error(response.error_code).name());
         }
         let body = response.assignment.slice(2..);
         let assignment: ConsumerProtocolAssignment = codec::decode_prefix(body, 1).unwrap();
@@ -425,17 +460,19 @@ impl Group {
         format!("{:?}", partitions.collect::<Vec<_>>())
     }
 
-    fn classic_heartbeat(&mut self, member: &Classic) -> i16 {
+    fn classic_heartbeat(&mut self, member: &Classic) -> ErrorCode {
         let request = HeartbeatRequest {
             group_id: "g".into(),
             generation_id: member.generation,
             member_id: member.id.clone(),
             ..Default::default()
         };
-        let Some(Response::Heartbeat(response)) = self.send(Command::Heartbeat(request), 4) else {
+        let Some(GroupResponse::Heartbeat(response)) =
+            self.send(GroupOperation::Heartbeat(request), 4)
+        else {
             panic!()
         };
-        response.error_code
+        error(response.error_code)
     }
 }
 
@@ -444,10 +481,13 @@ fn classic_group() -> (Group, Classic) {
     let mut group = Group::new(&[(1, 4)], 0);
     let mut x = Classic::default();
     let response = group.classic_join(&mut x, &[]);
-    assert_eq!(response.map(|response| response.error_code), Some(79));
+    assert_eq!(
+        response.map(|response| response.error_code),
+        Some(ErrorCode::MemberIdRequired.code())
+    );
     assert!(group.classic_join(&mut x, &[]).is_none(), "the group waits for more members");
     let done = group.node.advance(0);
-    let Some((_, Response::JoinGroup(response))) = done.into_iter().next() else { panic!() };
+    let Some((_, GroupResponse::JoinGroup(response))) = done.into_iter().next() else { panic!() };
     x.generation = response.generation_id;
     assert_eq!(group.classic_sync(&x, &[0, 1, 2, 3]), "[0, 1, 2, 3]");
     (group, x)
@@ -458,54 +498,74 @@ fn a_live_group_changes_its_protocol_and_back() {
     let (mut group, mut x) = classic_group();
     group.records();
     assert_eq!(group.heartbeat(join("y", "t1")), "2 []");
+    // The classic group goes (2T), x becomes a consumer group member (5 3 7 6 8), and then y joins.
     assert_eq!(group.records(), "2T 5 3 7 6 8 5 3 7 7 6 8");
     let types: BTreeMap<ByteString, i8> =
         group.describe().members.into_iter().map(|m| (m.member_id, m.member_type)).collect();
     assert_eq!(types, BTreeMap::from([(x.id.clone(), 0), ("y".into(), 1)]));
-    assert_eq!(group.classic_heartbeat(&x), 27);
+    assert_eq!(group.classic_heartbeat(&x), ErrorCode::RebalanceInProgress);
     let joined = group.classic_join(&mut x, &[0, 1, 2, 3]).unwrap();
     assert_eq!((joined.error_code, joined.generation_id, &*joined.leader), (0, 1, ""));
     assert_eq!(group.classic_sync(&x, &[]), "[0, 1]");
-    assert_eq!(group.classic_heartbeat(&x), 27, "it has to give partitions back");
+    assert_eq!(
+        group.classic_heartbeat(&x),
+        ErrorCode::RebalanceInProgress,
+        "it has to give partitions back"
+    );
     assert_eq!(group.classic_join(&mut x, &[0, 1]).unwrap().generation_id, 2);
     assert_eq!(group.classic_sync(&x, &[]), "[0, 1]");
-    assert_eq!((group.classic_heartbeat(&x), group.commit(&x.id, 2, 0)), (0, 0));
-    assert_eq!(group.commit(&x.id, 1, 3), 22);
+    assert_eq!(group.classic_heartbeat(&x), ErrorCode::None);
+    assert_eq!(group.commit(&x.id, 2, 0), ErrorCode::None);
+    assert_eq!(group.commit(&x.id, 1, 3), ErrorCode::IllegalGeneration);
     assert_eq!(group.heartbeat(heartbeat("y", 2, None)), "2 [1-2 1-3]");
     group.node.reload(false);
-    assert_eq!((group.classic_heartbeat(&x), group.state()), (0, "Stable 2/2".into()));
+    assert_eq!(
+        (group.classic_heartbeat(&x), group.state()),
+        (ErrorCode::None, "Stable 2/2".into())
+    );
     group.records();
     assert_eq!(group.heartbeat(heartbeat("y", -1, None)), "-1 null");
+    // Both members (8T 7T 5T) and the consumer group (6T 4T 3T) go, and a classic group replaces them.
     assert_eq!(group.records(), "8T 7T 5T 8T 7T 5T 6T 4T 3T 2");
-    assert_eq!(group.describe().error_code, 69);
+    assert_eq!(group.describe().error_code, ErrorCode::GroupIdNotFound.code());
     group.node.advance(0);
-    assert_eq!(group.classic_heartbeat(&x), 27);
+    assert_eq!(group.classic_heartbeat(&x), ErrorCode::RebalanceInProgress);
     let joined = group.classic_join(&mut x, &[0, 1]).unwrap();
     assert_eq!((joined.generation_id, &joined.leader), (3, &x.id));
     assert_eq!(group.classic_sync(&x, &[0, 1, 2, 3]), "[0, 1, 2, 3]");
-    assert_eq!((group.classic_heartbeat(&x), group.commit(&x.id, 3, 3)), (0, 0));
+    assert_eq!(group.classic_heartbeat(&x), ErrorCode::None);
+    assert_eq!(group.commit(&x.id, 3, 3), ErrorCode::None);
 }
 
 #[test]
 fn a_classic_member_must_rejoin_in_time_and_may_leave() {
     let (mut group, x) = classic_group();
     group.heartbeat(join("y", "t1"));
-    assert_eq!(group.classic_heartbeat(&x), 27);
+    assert_eq!(group.classic_heartbeat(&x), ErrorCode::RebalanceInProgress);
     for _ in 0..4 {
         group.node.advance(4_999);
-        assert_eq!(group.classic_heartbeat(&x), 27, "alive, but it does not join again");
+        assert_eq!(
+            group.classic_heartbeat(&x),
+            ErrorCode::RebalanceInProgress,
+            "alive, but it does not join again"
+        );
     }
     group.node.advance(10);
-    assert_eq!(group.classic_heartbeat(&x), 25);
+    assert_eq!(group.classic_heartbeat(&x), ErrorCode::UnknownMemberId);
     assert_eq!(group.heartbeat(heartbeat("y", 2, None)), "3 [1-0 1-1 1-2 1-3]");
     let mut z = Classic::default();
-    assert_eq!(group.classic_join(&mut z, &[]).unwrap().error_code, 79);
+    assert_eq!(
+        group.classic_join(&mut z, &[]).unwrap().error_code,
+        ErrorCode::MemberIdRequired.code()
+    );
     assert_eq!(group.classic_join(&mut z, &[]).unwrap().error_code, 0);
     assert_eq!(group.classic_sync(&z, &[]), "[]");
     let identity = MemberIdentity { member_id: z.id.clone(), ..Default::default() };
     let request =
         LeaveGroupRequest { group_id: "g".into(), members: vec![identity], ..Default::default() };
-    let Some(Response::LeaveGroup(response)) = group.send(Command::LeaveGroup(request), 5) else {
+    let Some(GroupResponse::LeaveGroup(response)) =
+        group.send(GroupOperation::LeaveGroup(request), 5)
+    else {
         panic!()
     };
     assert_eq!((response.error_code, response.members[0].error_code), (0, 0));
@@ -516,11 +576,14 @@ fn a_classic_member_must_rejoin_in_time_and_may_leave() {
 fn an_empty_group_takes_the_type_of_its_next_member() {
     let mut group = Group::new(&[(1, 4)], 0);
     group.heartbeat(join("a", "t1"));
-    assert_eq!(group.commit("a", 2, 0), 0);
+    assert_eq!(group.commit("a", 2, 0), ErrorCode::None);
     group.heartbeat(heartbeat("a", -1, None));
     group.records();
     let mut x = Classic::default();
-    assert_eq!(group.classic_join(&mut x, &[]).unwrap().error_code, 79);
+    assert_eq!(
+        group.classic_join(&mut x, &[]).unwrap().error_code,
+        ErrorCode::MemberIdRequired.code()
+    );
     assert_eq!(group.records(), "6T 4T 3T 2");
     group.node.reload(false);
     assert_eq!(group.heartbeat(join("a", "t1")), "2 [1-0 1-1 1-2 1-3]");
@@ -574,10 +637,10 @@ fn the_metadata_hash_equals_kafkas() {
 fn a_classic_heartbeat_gets_not_coordinator_if_the_members_removal_is_never_committed() {
     let (mut group, x) = classic_group();
     group.node.advance(10_000);
-    assert_eq!(group.classic_heartbeat(&x), 25);
+    assert_eq!(group.classic_heartbeat(&x), ErrorCode::UnknownMemberId);
     let request = HeartbeatRequest { group_id: "g".into(), member_id: x.id, ..Default::default() };
-    let mut response = group.node.query(Command::Heartbeat(request));
-    GroupShard::fail_uncommitted(&mut response, ErrorCode::NotLeaderOrFollower);
-    let Response::Heartbeat(response) = response else { panic!() };
-    assert_eq!(response.error_code, 16);
+    let mut response = group.node.query(GroupOperation::Heartbeat(request));
+    GroupCoordinatorShard::fail_uncommitted(&mut response, ErrorCode::NotLeaderOrFollower);
+    let GroupResponse::Heartbeat(response) = response else { panic!() };
+    assert_eq!(response.error_code, ErrorCode::NotCoordinator.code());
 }

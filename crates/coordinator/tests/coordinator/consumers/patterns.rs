@@ -1,6 +1,6 @@
 //! Subscriptions by regular expression have the syntax and the meaning that RE2/J gives them.
 
-use ottla_coordinator::{Command, TopicFilter};
+use ottla_coordinator::{GroupOperation, TopicFilter};
 use ottla_protocol::messages::ConsumerGroupHeartbeatRequest;
 
 use super::{Classic, Group, heartbeat, image, join};
@@ -22,13 +22,14 @@ fn subscriptions_match_the_same_topics_as_re2j() {
         let (pattern, expected) = line.split_once(" => ").unwrap();
         let mut group = Group::new(&[], 0);
         group.node.delete_topics(crate::streams::image(&topics));
-        let found = if group.heartbeat(subscribe("a", pattern)) == "error 128" {
-            "invalid".to_owned()
-        } else {
-            let assigned = group.describe().members.remove(0).assignment.topic_partitions;
-            let names: Vec<&str> = assigned.iter().map(|topic| &*topic.topic_name).collect();
-            format!("[{}]", names.join(" "))
-        };
+        let found =
+            if group.heartbeat(subscribe("a", pattern)) == "error INVALID_REGULAR_EXPRESSION" {
+                "invalid".to_owned()
+            } else {
+                let assigned = group.describe().members.remove(0).assignment.topic_partitions;
+                let names: Vec<&str> = assigned.iter().map(|topic| &*topic.topic_name).collect();
+                format!("[{}]", names.join(" "))
+            };
         assert_eq!(found, expected, "{pattern}");
     }
 }
@@ -36,7 +37,7 @@ fn subscriptions_match_the_same_topics_as_re2j() {
 #[test]
 fn a_stored_pattern_that_re2j_rejects_keeps_working_in_its_group() {
     let mut group = Group::new(&[(1, 1)], 0);
-    assert_eq!(group.heartbeat(subscribe("a", r"(?x)t\d")), "error 128");
+    assert_eq!(group.heartbeat(subscribe("a", r"(?x)t\d")), "error INVALID_REGULAR_EXPRESSION");
     assert_eq!(group.heartbeat(subscribe("a", r"(?i)t\d")), "2 [1-0]");
     for entry in &mut group.node.log {
         let Entry::Record(_, record) = entry else { continue };
@@ -60,7 +61,7 @@ fn a_pattern_that_takes_too_long_to_case_fold_is_rejected() {
         Group::new(&[(1, 1)], 0).heartbeat(subscribe("a", &pattern))
     };
     for class in [r"\p{Any}", r"[\Da]", r"[\PNa]", "[[:^digit:]a]", r"[\x00-\x{10ffff}]"] {
-        assert_eq!(result("(?i)", class, 17), "error 128", "{class}");
+        assert_eq!(result("(?i)", class, 17), "error INVALID_REGULAR_EXPRESSION", "{class}");
         assert_eq!(result("(?i)", class, 1), "2 [1-0]", "{class}");
         assert_eq!(result("", class, 17), "2 [1-0]", "{class}");
     }
@@ -71,7 +72,8 @@ fn a_pattern_that_takes_too_long_to_case_fold_is_rejected() {
 fn a_classic_join_does_not_add_unauthorized_topics_to_a_regex_subscription() {
     let send = |group: &mut Group, request| {
         let filter = TopicFilter::new(|topic| topic != "t3");
-        group.send(Command::ConsumerGroupHeartbeat { request: Box::new(request), filter }, 1);
+        group
+            .send(GroupOperation::ConsumerGroupHeartbeat { request: Box::new(request), filter }, 1);
     };
     let mut group = Group::new(&[(1, 1), (2, 1), (3, 1)], 0);
     send(&mut group, subscribe("a", "t[234]"));
@@ -93,7 +95,7 @@ fn the_acls_of_a_member_without_a_regex_do_not_limit_a_regex_subscription() {
     group.node.advance(1000);
     let (request, filter) =
         (heartbeat("b", 3, None).into(), TopicFilter::new(|topic| topic != "t2"));
-    group.send(Command::ConsumerGroupHeartbeat { request, filter }, 1);
+    group.send(GroupOperation::ConsumerGroupHeartbeat { request, filter }, 1);
     assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "3 null");
 }
 
@@ -102,7 +104,7 @@ fn a_regex_is_resolved_again_without_a_metadata_change() {
     let mut group = Group::new(&[(1, 1), (2, 1)], 0);
     for request in [subscribe("a", "t.*"), heartbeat("a", 2, None)] {
         let filter = TopicFilter::new(|topic| topic != "t2");
-        group.send(Command::ConsumerGroupHeartbeat { request: request.into(), filter }, 1);
+        group.send(GroupOperation::ConsumerGroupHeartbeat { request: request.into(), filter }, 1);
         group.node.advance(1000);
     }
     assert!((0..21).any(|_| {
@@ -136,7 +138,7 @@ fn regex_members_with_different_acls_do_not_keep_rebalancing() {
     group.heartbeat(subscribe("a", "t.*"));
     group.node.advance(1000);
     let (request, filter) = (subscribe("b", "t.*").into(), TopicFilter::new(|t| t != "t2"));
-    group.send(Command::ConsumerGroupHeartbeat { request, filter }, 1);
+    group.send(GroupOperation::ConsumerGroupHeartbeat { request, filter }, 1);
     group.node.advance(1000);
     group.heartbeat(heartbeat("a", 2, None));
     assert_eq!(group.describe().group_epoch, 3);

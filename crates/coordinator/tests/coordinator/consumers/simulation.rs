@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use ottla_coordinator::{Command, Response, TopicFilter};
+use ottla_coordinator::{GroupOperation, GroupResponse, TopicFilter};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
@@ -223,13 +223,13 @@ impl World {
         request: ConsumerGroupHeartbeatRequest,
     ) -> Option<ConsumerGroupHeartbeatResponse> {
         let filter = TopicFilter::default();
-        let command = Command::ConsumerGroupHeartbeat { request: Box::new(request), filter };
+        let command = GroupOperation::ConsumerGroupHeartbeat { request: Box::new(request), filter };
         let (ticket, mut done) = self.group.node.handle(command, 1);
         if self.rng.chance(2, 3) {
             done.extend(self.group.node.commit());
         }
         done.into_iter().find_map(|(one, response)| match response {
-            Response::ConsumerGroupHeartbeat(response) if one == ticket => Some(response),
+            GroupResponse::ConsumerGroupHeartbeat(response) if one == ticket => Some(response),
             _ => None,
         })
     }

@@ -1,6 +1,7 @@
 //! Static members (KIP-345) that restart, with the same protocol or the other one.
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
+use ottla_protocol::ErrorCode;
 
 use super::{Classic, Group, heartbeat, image, join, with_instance};
 
@@ -34,7 +35,10 @@ fn replacing_the_last_consumer_member_downgrades_the_group_without_a_rebalance()
     group.heartbeat(with_instance(join("a", "t1")));
     group.heartbeat(with_instance(heartbeat("a", -2, None)));
     group.node.fail_next_append();
-    assert_eq!(group.classic_join(&mut Classic::of_instance("i"), &[]).unwrap().error_code, 15);
+    assert_eq!(
+        group.classic_join(&mut Classic::of_instance("i"), &[]).unwrap().error_code,
+        ErrorCode::CoordinatorNotAvailable.code()
+    );
     assert_eq!(group.types(), ["consumer"]);
     let mut x = Classic::of_instance("i");
     let joined = group.classic_join(&mut x, &[]).unwrap();
@@ -43,7 +47,7 @@ fn replacing_the_last_consumer_member_downgrades_the_group_without_a_rebalance()
     group.node.advance(0);
     assert_eq!(group.classic_sync(&x, &[]), "[0, 1, 2, 3]");
     group.node.reload(false);
-    assert_eq!(group.classic_heartbeat(&x), 0);
+    assert_eq!(group.classic_heartbeat(&x), ErrorCode::None);
 }
 
 #[test]
@@ -55,7 +59,7 @@ fn a_downgrade_by_replacement_rebalances_if_the_assignment_is_outdated() {
         let mut x = Classic::of_instance("i");
         group.classic_join(&mut x, &[]);
         group.node.advance(0);
-        assert_eq!(group.classic_heartbeat(&x), 27, "{topics}");
+        assert_eq!(group.classic_heartbeat(&x), ErrorCode::RebalanceInProgress, "{topics}");
         assert_eq!(group.classic_join(&mut x, &[]).unwrap().leader, x.id);
     }
 }
@@ -68,9 +72,15 @@ fn a_replaced_member_cannot_take_its_instance_id_back() {
     group.classic_join(&mut old, &[]);
     group.classic_join(&mut new, &[]);
     let old_id = old.id.clone();
-    assert_eq!(group.classic_join(&mut old, &[]).unwrap().error_code, 82);
+    assert_eq!(
+        group.classic_join(&mut old, &[]).unwrap().error_code,
+        ErrorCode::FencedInstanceId.code()
+    );
     (old.id, old.instance) = (old_id, Some("unknown".into()));
-    assert_eq!(group.classic_join(&mut old, &[]).unwrap().error_code, 25);
+    assert_eq!(
+        group.classic_join(&mut old, &[]).unwrap().error_code,
+        ErrorCode::UnknownMemberId.code()
+    );
     assert_eq!(group.classic_join(&mut new, &[]).unwrap().error_code, 0);
 }
 
@@ -94,7 +104,7 @@ fn a_member_that_restarts_in_its_first_rebalance_may_wait_beyond_its_session() {
     }
     for _ in 0..3 {
         assert!(group.node.advance(5_000).is_empty(), "the JoinGroup was rejected");
-        assert_eq!(group.classic_heartbeat(&slow), 27);
+        assert_eq!(group.classic_heartbeat(&slow), ErrorCode::RebalanceInProgress);
     }
 }
 
@@ -118,7 +128,7 @@ fn a_stored_consumer_group_with_only_classic_members_is_downgraded_after_loading
     group.node.advance(5_000);
     assert_eq!(group.types(), ["classic"]);
     group.node.advance(0);
-    assert_eq!(group.classic_heartbeat(&x), 27);
+    assert_eq!(group.classic_heartbeat(&x), ErrorCode::RebalanceInProgress);
     assert_eq!(group.classic_join(&mut x, &[]).unwrap().leader, x.id);
 }
 
@@ -129,8 +139,8 @@ fn a_member_that_repeats_a_protocol_can_rejoin_after_a_downgrade() {
     let mut member = Classic::of_instance("i");
     let mut request = member.join(&[]);
     request.protocols.extend_from_within(..);
-    let (_, mut responses) = group.node.handle(Command::JoinGroup(request), 9);
-    let Response::JoinGroup(joined) = responses.remove(0).1 else { panic!() };
+    let (_, mut responses) = group.node.handle(GroupOperation::JoinGroup(request), 9);
+    let GroupResponse::JoinGroup(joined) = responses.remove(0).1 else { panic!() };
     member.id = joined.member_id;
     group.heartbeat(heartbeat("a", -1, None));
     group.node.advance(0);

@@ -1,5 +1,7 @@
 //! Session and rebalance timeouts across revocations, conversions and failed appends.
 
+use ottla_protocol::ErrorCode;
+
 use super::{Classic, Group, classic_group, heartbeat, join};
 
 /// Member `a` has 10 s to revoke partitions 3 to 5.
@@ -22,7 +24,7 @@ fn each_revocation_has_its_own_rebalance_timeout() {
     group.node.advance(9_999);
     assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 null");
     group.node.advance(1);
-    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error 25");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error UNKNOWN_MEMBER_ID");
 }
 
 #[test]
@@ -30,9 +32,9 @@ fn a_failed_append_does_not_cancel_the_rebalance_timeout() {
     for request in [heartbeat("a", 2, Some(&[0, 1, 2])), heartbeat("a", -1, None)] {
         let mut group = revoking();
         group.node.fail_next_append();
-        assert_eq!(group.heartbeat(request), "error 15");
+        assert_eq!(group.heartbeat(request), "error COORDINATOR_NOT_AVAILABLE");
         group.node.advance(10_000);
-        assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error 25");
+        assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error UNKNOWN_MEMBER_ID");
     }
 }
 
@@ -43,7 +45,7 @@ fn heartbeats_do_not_postpone_the_retry_of_a_failed_removal() {
     group.node.advance(10_000);
     assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 null");
     group.node.advance(5_000);
-    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error 25");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error UNKNOWN_MEMBER_ID");
 }
 
 #[test]
@@ -58,7 +60,7 @@ fn members_that_waited_in_join_group_expire_after_an_upgrade() {
     assert!(group.classic_join(&mut x, &[]).is_none());
     for _ in 0..3 {
         group.node.advance(5_000);
-        assert_eq!(group.classic_heartbeat(&slow), 27);
+        assert_eq!(group.classic_heartbeat(&slow), ErrorCode::RebalanceInProgress);
     }
     group.heartbeat(join("a", "t1"));
     group.node.advance(9_999);
@@ -71,18 +73,18 @@ fn members_that_waited_in_join_group_expire_after_an_upgrade() {
 fn a_rebalance_timeout_ends_with_the_downgrade() {
     let (mut group, mut x) = classic_group();
     group.heartbeat(join("a", "t1"));
-    assert_eq!(group.classic_heartbeat(&x), 27);
+    assert_eq!(group.classic_heartbeat(&x), ErrorCode::RebalanceInProgress);
     group.heartbeat(heartbeat("a", -1, None));
     group.node.advance(0);
     group.classic_join(&mut x, &[]);
     group.classic_sync(&x, &[0, 1, 2, 3]);
     for _ in 0..3 {
         group.node.advance(6_000);
-        assert_eq!(group.classic_heartbeat(&x), 0);
+        assert_eq!(group.classic_heartbeat(&x), ErrorCode::None);
     }
     group.heartbeat(join("b", "t1"));
     group.node.advance(3_000);
-    assert_eq!(group.classic_heartbeat(&x), 27);
+    assert_eq!(group.classic_heartbeat(&x), ErrorCode::RebalanceInProgress);
 }
 
 #[test]
@@ -94,7 +96,7 @@ fn the_rebalance_after_a_downgrade_survives_a_reload() {
     assert_eq!(group.classic_sync(&x, &[]), "[]");
     group.heartbeat(heartbeat("a", -1, None));
     group.node.reload(true);
-    assert_eq!(group.classic_heartbeat(&x), 27);
+    assert_eq!(group.classic_heartbeat(&x), ErrorCode::RebalanceInProgress);
 }
 
 #[test]

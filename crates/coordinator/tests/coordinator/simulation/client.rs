@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use ottla_protocol::messages::leave_group_request::MemberIdentity;
 use ottla_protocol::messages::offset_commit_request::{
@@ -102,7 +102,7 @@ impl Client {
         now: u64,
         rng: &mut Rng,
         offset: i64,
-    ) -> Option<(Command, i16)> {
+    ) -> Option<(GroupOperation, i16)> {
         let request = match self.phase.clone() {
             Phase::Out => (self.join(rng), self.version),
             Phase::Joined(members) => (self.sync(members), 5),
@@ -116,13 +116,13 @@ impl Client {
         Some(request)
     }
 
-    fn join(&mut self, rng: &mut Rng) -> Command {
+    fn join(&mut self, rng: &mut Rng) -> GroupOperation {
         self.phase = Phase::Joining;
         // A reload keeps only the group's selected protocol, so every client supports both.
         let offered = if rng.chance(1, 2) { ["range", "sticky"] } else { ["sticky", "range"] };
         let protocol =
             |name: &str| JoinGroupRequestProtocol { name: name.into(), ..Default::default() };
-        Command::JoinGroup(JoinGroupRequest {
+        GroupOperation::JoinGroup(JoinGroupRequest {
             group_id: "g".into(),
             session_timeout_ms: 10_000,
             rebalance_timeout_ms: REBALANCE_MS,
@@ -134,7 +134,7 @@ impl Client {
         })
     }
 
-    fn sync(&mut self, members: Option<Vec<ByteString>>) -> Command {
+    fn sync(&mut self, members: Option<Vec<ByteString>>) -> GroupOperation {
         let mut assignments: BTreeMap<ByteString, Vec<u8>> = BTreeMap::new();
         if let Some(members) = members.as_ref().filter(|members| !members.is_empty()) {
             for partition in 0..PARTITIONS {
@@ -148,7 +148,7 @@ impl Client {
             assignment: assignment.into(),
             ..Default::default()
         };
-        Command::SyncGroup(SyncGroupRequest {
+        GroupOperation::SyncGroup(SyncGroupRequest {
             group_id: "g".into(),
             generation_id: self.generation,
             member_id: self.id.clone(),
@@ -160,8 +160,8 @@ impl Client {
         })
     }
 
-    fn heartbeat(&self) -> Command {
-        Command::Heartbeat(HeartbeatRequest {
+    fn heartbeat(&self) -> GroupOperation {
+        GroupOperation::Heartbeat(HeartbeatRequest {
             group_id: "g".into(),
             generation_id: self.generation,
             member_id: self.id.clone(),
@@ -170,7 +170,7 @@ impl Client {
         })
     }
 
-    fn commit(&self, partition_index: i32, committed_offset: i64) -> Command {
+    fn commit(&self, partition_index: i32, committed_offset: i64) -> GroupOperation {
         let partition = OffsetCommitRequestPartition {
             partition_index,
             committed_offset,
@@ -181,7 +181,7 @@ impl Client {
             partitions: vec![partition],
             ..Default::default()
         };
-        Command::OffsetCommit(OffsetCommitRequest {
+        GroupOperation::OffsetCommit(OffsetCommitRequest {
             group_id: "g".into(),
             generation_id_or_member_epoch: self.generation,
             member_id: self.id.clone(),
@@ -193,7 +193,7 @@ impl Client {
 
     /// Builds a LeaveGroup request. The client does not wait for the response, and may rejoin
     /// later.
-    pub(super) fn leave(&mut self) -> Command {
+    pub(super) fn leave(&mut self) -> GroupOperation {
         let member = MemberIdentity {
             member_id: std::mem::take(&mut self.id),
             group_instance_id: self.instance.clone(),
@@ -201,7 +201,7 @@ impl Client {
         };
         self.phase = Phase::Out;
         self.in_flight = None;
-        Command::LeaveGroup(LeaveGroupRequest {
+        GroupOperation::LeaveGroup(LeaveGroupRequest {
             group_id: "g".into(),
             members: vec![member],
             ..Default::default()
@@ -209,10 +209,10 @@ impl Client {
     }
 
     /// Handles the response to the request in flight.
-    pub(super) fn receive(&mut self, response: Response) {
+    pub(super) fn receive(&mut self, response: GroupResponse) {
         self.in_flight = None;
         match response {
-            Response::JoinGroup(r) if r.error_code == 0 => {
+            GroupResponse::JoinGroup(r) if r.error_code == 0 => {
                 let leads = r.leader == r.member_id && !r.skip_assignment;
                 let members = r.members.into_iter().map(|m| m.member_id).collect();
                 self.id = r.member_id;
@@ -220,22 +220,22 @@ impl Client {
                 self.protocol = r.protocol_name.unwrap();
                 self.phase = Phase::Joined(leads.then_some(members));
             }
-            Response::JoinGroup(r) => {
+            GroupResponse::JoinGroup(r) => {
                 if r.error_code == ErrorCode::MemberIdRequired.code() {
                     self.id = r.member_id;
                 }
                 self.failed(r.error_code);
             }
-            Response::SyncGroup(r) if r.error_code == 0 => {
+            GroupResponse::SyncGroup(r) if r.error_code == 0 => {
                 self.phase = Phase::Member(r.assignment.iter().map(|p| i32::from(*p)).collect());
             }
-            Response::SyncGroup(r) => self.failed(r.error_code),
-            Response::Heartbeat(r) => {
+            GroupResponse::SyncGroup(r) => self.failed(r.error_code),
+            GroupResponse::Heartbeat(r) => {
                 if r.error_code != 0 {
                     self.failed(r.error_code);
                 }
             }
-            Response::OffsetCommit(r) => {
+            GroupResponse::OffsetCommit(r) => {
                 let code = r.topics[0].partitions[0].error_code;
                 if code != 0 && code != ErrorCode::RebalanceInProgress.code() {
                     self.failed(code);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_coordinator::{Command, Response, Ticket};
+use ottla_coordinator::{GroupOperation, GroupResponse, Ticket};
 use ottla_protocol::ByteString;
 
 /// The fields of a request that are needed to check its response.
@@ -49,17 +49,17 @@ impl History {
     }
 
     /// Records a request that reached the coordinator.
-    pub(super) fn on_request(&mut self, ticket: Ticket, command: &Command, version: i16) {
+    pub(super) fn on_request(&mut self, ticket: Ticket, command: &GroupOperation, version: i16) {
         let in_flight = match command {
             // Skip static members: after a reload, their protocol may differ from the generation's.
-            Command::JoinGroup(r) => {
+            GroupOperation::JoinGroup(r) => {
                 InFlight::Join { checked: version >= 9 && r.group_instance_id.is_none() }
             }
-            Command::SyncGroup(r) => InFlight::Sync {
+            GroupOperation::SyncGroup(r) => InFlight::Sync {
                 generation: r.generation_id,
                 member: r.group_instance_id.clone().unwrap_or_else(|| r.member_id.clone()),
             },
-            Command::OffsetCommit(r) => {
+            GroupOperation::OffsetCommit(r) => {
                 let partition = &r.topics[0].partitions[0];
                 let order = self.orders.len() as u64;
                 self.orders.insert(partition.committed_offset, order);
@@ -78,10 +78,10 @@ impl History {
     }
 
     /// Checks a response against the invariants, and records it.
-    pub(super) fn on_response(&mut self, ticket: Ticket, response: &Response) {
+    pub(super) fn on_response(&mut self, ticket: Ticket, response: &GroupResponse) {
         let seed = self.seed;
         match (self.in_flight.remove(&ticket), response) {
-            (Some(InFlight::Join { checked: true }), Response::JoinGroup(r))
+            (Some(InFlight::Join { checked: true }), GroupResponse::JoinGroup(r))
                 if r.error_code == 0 && !r.skip_assignment =>
             {
                 let protocol = r.protocol_name.clone().unwrap();
@@ -92,7 +92,7 @@ impl History {
                     "seed {seed}: two protocols of (life, generation) {key:?}"
                 );
             }
-            (Some(InFlight::Sync { generation, member }), Response::SyncGroup(r))
+            (Some(InFlight::Sync { generation, member }), GroupResponse::SyncGroup(r))
                 if r.error_code == 0 =>
             {
                 assert!(
@@ -110,7 +110,7 @@ impl History {
                     );
                 }
             }
-            (Some(InFlight::Commit { partition, commit }), Response::OffsetCommit(r))
+            (Some(InFlight::Commit { partition, commit }), GroupResponse::OffsetCommit(r))
                 if r.topics[0].partitions[0].error_code == 0 =>
             {
                 assert!(

@@ -12,7 +12,7 @@ mod network;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use ottla_coordinator::{Command, GroupConfig, Response, Ticket};
+use ottla_coordinator::{GroupCoordinatorConfig, GroupOperation, GroupResponse, Ticket};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use ottla_testkit::Rng;
@@ -93,10 +93,10 @@ fn every_injected_bug_is_detected() {
 impl World {
     fn new(seed: u64, injected: Option<Anomaly>) -> Self {
         let mut rng = Rng::new(seed);
-        let config = GroupConfig {
+        let config = GroupCoordinatorConfig {
             initial_rebalance_delay_ms: *rng.pick(&[0, 3000]),
             group_size_max: if rng.chance(1, 4) { 5 } else { 100 },
-            ..GroupConfig::default()
+            ..GroupCoordinatorConfig::default()
         };
         let mut node = GroupNode::new(config);
         node.lags = true;
@@ -239,7 +239,7 @@ impl World {
         }
     }
 
-    fn send(&mut self, index: usize, command: Command, version: i16) {
+    fn send(&mut self, index: usize, command: GroupOperation, version: i16) {
         let from = (index, self.clients[index].first_call);
         let message = Message::Request { from, call: self.next_call, command, version };
         self.next_call += 1;
@@ -260,11 +260,11 @@ impl World {
         }
     }
 
-    fn handle(&mut self, call: u64, mut command: Command, version: i16) {
+    fn handle(&mut self, call: u64, mut command: GroupOperation, version: i16) {
         let ticket = self.node.next_ticket();
         self.calls.insert(ticket, call);
         self.history.on_request(ticket, &command, version);
-        if let Command::OffsetCommit(request) = &mut command {
+        if let GroupOperation::OffsetCommit(request) = &mut command {
             match self.injected {
                 Some(Anomaly::CommitLost) if self.rng.chance(1, 10) => {
                     let response = command.refuse(ErrorCode::None);
@@ -280,9 +280,9 @@ impl World {
         self.on_responses(done);
     }
 
-    fn on_responses(&mut self, done: Vec<(Ticket, Response)>) {
+    fn on_responses(&mut self, done: Vec<(Ticket, GroupResponse)>) {
         for (ticket, mut response) in done {
-            if let (Some(Anomaly::TwoOwners), Response::SyncGroup(r)) =
+            if let (Some(Anomaly::TwoOwners), GroupResponse::SyncGroup(r)) =
                 (self.injected, &mut response)
                 && r.error_code == 0
             {
@@ -301,12 +301,12 @@ impl World {
             OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
         let acknowledged = self.history.acknowledged();
         let (ticket, mut done) =
-            self.node.handle(Command::OffsetFetch { group, require_stable: true }, 9);
+            self.node.handle(GroupOperation::OffsetFetch { group, require_stable: true }, 9);
         done.extend(self.node.commit());
         let position = done.iter().position(|(t, _)| *t == ticket).unwrap();
         let (_, response) = done.remove(position);
         self.on_responses(done);
-        let Response::OffsetFetch(response) = response else { panic!("{response:?}") };
+        let GroupResponse::OffsetFetch(response) = response else { panic!("{response:?}") };
         let stored = response.topics.iter().flat_map(|t| &t.partitions);
         let offsets = stored.map(|p| (p.partition_index, p.committed_offset)).collect();
         self.history.found(&acknowledged, &offsets);
@@ -316,7 +316,7 @@ impl World {
     /// members pushed over its size limit, because that group rebalances on loading, as in Kafka.
     fn check_reload(&mut self) {
         let before = self.seen();
-        let Response::DescribeGroups(groups) = &before[0] else { panic!("{before:?}") };
+        let GroupResponse::DescribeGroups(groups) = &before[0] else { panic!("{before:?}") };
         if groups[0].members.len() > self.node.config.group_size_max {
             return;
         }
@@ -324,13 +324,13 @@ impl World {
         assert_eq!(before, self.seen(), "seed {}", self.seed);
     }
 
-    fn seen(&mut self) -> Vec<Response> {
+    fn seen(&mut self) -> Vec<GroupResponse> {
         let group =
             OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
         let commands = [
-            Command::DescribeGroups(vec!["g".into()]),
-            Command::ListGroups { states: Vec::new(), types: Vec::new() },
-            Command::OffsetFetch { group, require_stable: true },
+            GroupOperation::DescribeGroups(vec!["g".into()]),
+            GroupOperation::ListGroups { states: Vec::new(), types: Vec::new() },
+            GroupOperation::OffsetFetch { group, require_stable: true },
         ];
         commands.into_iter().map(|command| self.node.handle(command, 6).1.remove(0).1).collect()
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_testkit::Rng;
 
 /// A client incarnation: the client's index, and its first call number since it started.
@@ -11,8 +11,8 @@ pub(super) type Process = (usize, u64);
 /// A message in flight. The call number correlates a response with its request.
 #[derive(Debug)]
 pub(super) enum Message {
-    Request { from: Process, call: u64, command: Command, version: i16 },
-    Response { call: u64, response: Response },
+    Request { from: Process, call: u64, command: GroupOperation, version: i16 },
+    Response { call: u64, response: GroupResponse },
 }
 
 /// The messages in flight, ordered by arrival time in milliseconds.

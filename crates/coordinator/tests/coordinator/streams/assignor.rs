@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_coordinator::{Command, Response};
+use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::messages::streams_group_describe_response::TaskIds;
 use ottla_protocol::messages::streams_group_heartbeat_request::{
     Subtopology, TaskOffset, TopicInfo,
@@ -86,8 +86,8 @@ impl Application {
 
     /// Makes the coordinator compute the assignment again.
     fn reassign(&mut self) {
-        let command = Command::DescribeStreamsGroups(vec!["g".into()]);
-        let Response::DescribeStreamsGroups(groups) = self.group.node.query(command) else {
+        let command = GroupOperation::StreamsGroupDescribe(vec!["g".into()]);
+        let GroupResponse::StreamsGroupDescribe(groups) = self.group.node.query(command) else {
             panic!()
         };
         let member = &groups[0].members[0];
@@ -97,8 +97,8 @@ impl Application {
     }
 
     fn targets(&mut self) -> BTreeMap<String, Target> {
-        let command = Command::DescribeStreamsGroups(vec!["g".into()]);
-        let Response::DescribeStreamsGroups(groups) = self.group.node.query(command) else {
+        let command = GroupOperation::StreamsGroupDescribe(vec!["g".into()]);
+        let GroupResponse::StreamsGroupDescribe(groups) = self.group.node.query(command) else {
             panic!()
         };
         let tasks = |ids: &[TaskIds]| {

@@ -4,7 +4,7 @@ mod assignor;
 mod copartitioning;
 mod members;
 
-use ottla_coordinator::{Command, GroupConfig, Response};
+use ottla_coordinator::{GroupCoordinatorConfig, GroupOperation, GroupResponse};
 use ottla_metadata::Image;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::streams_group_heartbeat_request::{
@@ -96,7 +96,7 @@ pub(crate) fn heartbeat(
 
 impl Group {
     fn new(topics: &[(&str, i32)], interval: i32) -> Self {
-        let mut config = GroupConfig::default();
+        let mut config = GroupCoordinatorConfig::default();
         config.streams.assignment_interval.default = interval;
         let mut group = Self { node: GroupNode::new(config), to_create: Vec::new() };
         group.topics(topics);
@@ -109,9 +109,9 @@ impl Group {
     }
 
     fn send(&mut self, request: StreamsGroupHeartbeatRequest) -> StreamsGroupHeartbeatResponse {
-        let command = Command::StreamsGroupHeartbeat(Box::new(request));
+        let command = GroupOperation::StreamsGroupHeartbeat(Box::new(request));
         let (_, mut done) = self.node.handle(command, 1);
-        let Response::StreamsGroupHeartbeat(response, to_create) = done.remove(0).1 else {
+        let GroupResponse::StreamsGroupHeartbeat(response, to_create) = done.remove(0).1 else {
             panic!()
         };
         self.to_create = to_create;
@@ -139,8 +139,10 @@ impl Group {
     }
 
     fn state(&mut self) -> String {
-        let command = Command::DescribeStreamsGroups(vec!["g".into()]);
-        let Response::DescribeStreamsGroups(groups) = self.node.query(command) else { panic!() };
+        let command = GroupOperation::StreamsGroupDescribe(vec!["g".into()]);
+        let GroupResponse::StreamsGroupDescribe(groups) = self.node.query(command) else {
+            panic!()
+        };
         let group = &groups[0];
         format!("{} {}/{}", group.group_state, group.group_epoch, group.assignment_epoch)
     }
@@ -200,8 +202,8 @@ fn the_state_filter_accepts_both_spellings_of_not_ready() {
     let mut group = Group::new(&[], 0);
     group.send(join("a"));
     for (state, count) in [("NotReady", 1), ("not_ready", 1), ("NOT_READY", 1), ("stable", 0)] {
-        let command = Command::ListGroups { states: vec![state.into()], types: Vec::new() };
-        let Response::ListGroups(response) = group.node.query(command) else { panic!() };
+        let command = GroupOperation::ListGroups { states: vec![state.into()], types: Vec::new() };
+        let GroupResponse::ListGroups(response) = group.node.query(command) else { panic!() };
         assert_eq!(response.groups.len(), count, "{state}");
     }
 }

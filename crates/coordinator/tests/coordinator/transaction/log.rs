@@ -1,7 +1,8 @@
 //! Tests the replay of transaction log records: written by Kafka, of unknown types, and corrupt.
 
 use ottla_coordinator::{
-    LogRecord, Machine, TransactionConfig, TransactionShard, TxnAction, TxnCommand, TxnResponse,
+    LogRecord, Machine, TransactionCoordinatorAction, TransactionCoordinatorConfig,
+    TransactionCoordinatorShard, TransactionOperation, TransactionResponse,
 };
 use ottla_protocol::ids::{Offset, ProducerId};
 use ottla_protocol::messages::describe_transactions_response::TransactionState;
@@ -12,8 +13,9 @@ fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|i| u8::from_str_radix(&hex[i..i + 2], 16).unwrap()).collect()
 }
 
-fn loaded(records: &[(&str, &str)]) -> Node<TransactionShard> {
-    let mut node: Node<TransactionShard> = Node::new(TransactionConfig::default());
+fn loaded(records: &[(&str, &str)]) -> Node<TransactionCoordinatorShard> {
+    let mut node: Node<TransactionCoordinatorShard> =
+        Node::new(TransactionCoordinatorConfig::default());
     for (key, value) in records {
         let value = (!value.is_empty()).then(|| bytes(value).into());
         let record = LogRecord { key: bytes(key).into(), value };
@@ -23,9 +25,9 @@ fn loaded(records: &[(&str, &str)]) -> Node<TransactionShard> {
     node
 }
 
-fn described(node: &mut Node<TransactionShard>, id: &'static str) -> TransactionState {
-    let (_, mut done) = node.handle(TxnCommand::DescribeTransactions(vec![id.into()]), 0);
-    let Some((_, TxnResponse::DescribeTransactions(mut described))) = done.pop() else {
+fn described(node: &mut Node<TransactionCoordinatorShard>, id: &'static str) -> TransactionState {
+    let (_, mut done) = node.handle(TransactionOperation::DescribeTransactions(vec![id.into()]), 0);
+    let Some((_, TransactionResponse::DescribeTransactions(mut described))) = done.pop() else {
         panic!("{done:?}")
     };
     described.remove(0)
@@ -42,7 +44,9 @@ const COMPLETE: &str = "0001000000000000000500010000ea600401000001a21a550cb60000
 #[test]
 fn a_transaction_that_kafka_prepared_gets_its_markers() {
     let mut node = loaded(&[(KEY, PREPARED)]);
-    let [TxnAction::WriteMarkers(markers)] = &*node.actions else { panic!("{:?}", node.actions) };
+    let [TransactionCoordinatorAction::WriteMarkers(markers)] = &*node.actions else {
+        panic!("{:?}", node.actions)
+    };
     let partitions: Vec<_> =
         markers.partitions.iter().map(|p| format!("{}-{}", p.topic, p.partition)).collect();
     assert_eq!(partitions, ["__consumer_offsets-42", "other-r2fd0dd-0", "t1-r2fd0dd-0"]);
@@ -93,7 +97,7 @@ fn unknown_record_types_are_skipped_and_corrupt_records_are_reported() {
         ("a state that is never stored", &key, &state_6, true),
     ] {
         let record = LogRecord { key: key.to_vec().into(), value: Some(value.to_vec().into()) };
-        let mut shard = TransactionShard::new(TransactionConfig::default());
+        let mut shard = TransactionCoordinatorShard::new(TransactionCoordinatorConfig::default());
         let got = shard.replay(&record, Offset(5), ProducerId::NONE).map_err(|e| e.to_string());
         assert_eq!(got.is_err(), fails, "{what}: {got:?}");
         if let Err(message) = got {

@@ -7,8 +7,8 @@ use std::fmt::Write as _;
 
 use ottla_coordinator::{
     AddPartitions, LogPosition, LogRecord, Machine, MarkerOutcome, MarkerResults, Markers, Ticket,
-    TopicPartition, TransactionConfig, TransactionFilter, TransactionShard, TxnAction, TxnCommand,
-    TxnResponse,
+    TopicPartition, TransactionCoordinatorAction, TransactionCoordinatorConfig,
+    TransactionCoordinatorShard, TransactionFilter, TransactionOperation, TransactionResponse,
 };
 use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use ottla_protocol::log_record::{TransactionRecordKey, TransactionRecordValue, encode_value};
@@ -40,7 +40,7 @@ scripts! {
 const FIRST_ID: i64 = 100;
 
 struct Script {
-    node: Node<TransactionShard>,
+    node: Node<TransactionCoordinatorShard>,
     producers: BTreeMap<String, (i64, i16)>,
     /// The transactional id and command name of each request.
     requests: BTreeMap<Ticket, (String, &'static str)>,
@@ -57,7 +57,7 @@ struct Script {
 impl Script {
     fn new() -> Self {
         Self {
-            node: Node::new(TransactionConfig::default()),
+            node: Node::new(TransactionCoordinatorConfig::default()),
             producers: BTreeMap::new(),
             requests: BTreeMap::new(),
             sent: BTreeMap::new(),
@@ -108,12 +108,12 @@ impl Script {
                     txn_id,
                     "add",
                     line.number("v", 5),
-                    TxnCommand::AddPartitions { add, batched },
+                    TransactionOperation::AddPartitions { add, batched },
                 );
             }
             "verify" => {
                 let verify = self.partitions(txn_id, line);
-                self.submit(txn_id, "verify", 5, TxnCommand::VerifyPartitions(verify));
+                self.submit(txn_id, "verify", 5, TransactionOperation::VerifyPartitions(verify));
             }
             "end" => self.end(txn_id, line),
             "lift" => self.set_epoch(txn_id, line.words[2].parse().unwrap()),
@@ -131,7 +131,12 @@ impl Script {
             }
             "describe" => {
                 let id = ByteString::from(if txn_id == "none" { "" } else { txn_id });
-                self.submit(txn_id, "describe", 0, TxnCommand::DescribeTransactions(vec![id]));
+                self.submit(
+                    txn_id,
+                    "describe",
+                    0,
+                    TransactionOperation::DescribeTransactions(vec![id]),
+                );
             }
             "list" => self.list(line),
             verb => panic!("no such command: {verb}"),
@@ -165,7 +170,7 @@ impl Script {
             keep_prepared_txn: line.number("keep", false),
             ..Default::default()
         };
-        let command = TxnCommand::InitProducerId { request, spare: self.spare(line) };
+        let command = TransactionOperation::InitProducerId { request, spare: self.spare(line) };
         self.submit(txn_id, "init", line.number("v", 5), command);
     }
 
@@ -208,7 +213,7 @@ impl Script {
             committed: line.words.contains(&"commit"),
             ..Default::default()
         };
-        let command = TxnCommand::EndTxn { request, spare: self.spare(line) };
+        let command = TransactionOperation::EndTxn { request, spare: self.spare(line) };
         self.submit(txn_id, "end", line.number("v", 5), command);
     }
 
@@ -222,7 +227,7 @@ impl Script {
             transactional_id: txn_id.into(),
             results: which.into_iter().map(|partition| (partition, outcome)).collect(),
         };
-        self.submit(txn_id, "report", 0, TxnCommand::MarkerResults(results));
+        self.submit(txn_id, "report", 0, TransactionOperation::MarkerResults(results));
     }
 
     fn list(&mut self, line: &Line<'_>) {
@@ -242,13 +247,19 @@ impl Script {
                 if !unknown.is_empty() {
                     self.out.push(format!("unknown: {}", unknown.join(",")));
                 }
-                self.submit("-", "list", 2, TxnCommand::ListTransactions(filter));
+                self.submit("-", "list", 2, TransactionOperation::ListTransactions(filter));
             }
             Err(error) => self.out.push(format!("list: {}", error_text(error.code()))),
         }
     }
 
-    fn submit(&mut self, txn_id: &str, what: &'static str, version: i16, command: TxnCommand) {
+    fn submit(
+        &mut self,
+        txn_id: &str,
+        what: &'static str,
+        version: i16,
+        command: TransactionOperation,
+    ) {
         let (ticket, done) = self.node.handle(command, version);
         self.requests.insert(ticket, (txn_id.to_owned(), what));
         if self.node.is_open(ticket) || self.node.lags {
@@ -257,7 +268,7 @@ impl Script {
         self.show(done);
     }
 
-    fn show(&mut self, done: Vec<(Ticket, TxnResponse)>) {
+    fn show(&mut self, done: Vec<(Ticket, TransactionResponse)>) {
         for (ticket, response) in done {
             let (txn_id, what) = self.requests[&ticket].clone();
             let Some(text) = self.format_response(&txn_id, response).filter(|_| !self.raw) else {
@@ -275,30 +286,30 @@ impl Script {
         format!("pid={producer_id} epoch={producer_epoch}")
     }
 
-    fn format_response(&mut self, txn_id: &str, response: TxnResponse) -> Option<String> {
+    fn format_response(&mut self, txn_id: &str, response: TransactionResponse) -> Option<String> {
         Some(match response {
-            TxnResponse::InitProducerId(r) if r.error_code == 0 => {
+            TransactionResponse::InitProducerId(r) if r.error_code == 0 => {
                 self.adopt_producer(txn_id, r.producer_id, r.producer_epoch)
             }
-            TxnResponse::InitProducerId(r) => {
+            TransactionResponse::InitProducerId(r) => {
                 assert_eq!((r.producer_id, r.producer_epoch), (-1, -1));
                 error_text(r.error_code)
             }
-            TxnResponse::EndTxn(r) if r.error_code == 0 => {
+            TransactionResponse::EndTxn(r) if r.error_code == 0 => {
                 self.adopt_producer(txn_id, r.producer_id, r.producer_epoch)
             }
-            TxnResponse::EndTxn(r) => {
+            TransactionResponse::EndTxn(r) => {
                 assert_eq!((r.producer_id, r.producer_epoch), (-1, -1));
                 error_text(r.error_code)
             }
-            TxnResponse::AddPartitions(error) => error_text(error.code()),
-            TxnResponse::VerifyPartitions(results) => {
+            TransactionResponse::AddPartitions(error) => error_text(error.code()),
+            TransactionResponse::VerifyPartitions(results) => {
                 let results = results.into_iter().map(|(p, error)| {
                     format!("{}-{} {}", p.topic, p.partition, error_text(error.code()))
                 });
                 results.collect::<Vec<_>>().join(", ")
             }
-            TxnResponse::DescribeTransactions(described) => {
+            TransactionResponse::DescribeTransactions(described) => {
                 let r = &described[0];
                 if r.error_code != 0 {
                     return Some(error_text(r.error_code));
@@ -314,20 +325,22 @@ impl Script {
                     topics.collect::<Vec<_>>().join(" ")
                 )
             }
-            TxnResponse::ListTransactions(Ok(listed)) => {
+            TransactionResponse::ListTransactions(Ok(listed)) => {
                 let listed = listed.iter().map(|t| {
                     format!("{}/{}/{}", t.transactional_id, t.producer_id, t.transaction_state)
                 });
                 format!("[{}]", listed.collect::<Vec<_>>().join(" "))
             }
-            TxnResponse::ListTransactions(Err(error)) => error_text(error.code()),
-            TxnResponse::NeedProducerId => "needs a producer id".to_owned(),
-            TxnResponse::MarkerResults => return None,
+            TransactionResponse::ListTransactions(Err(error)) => error_text(error.code()),
+            TransactionResponse::NeedProducerId => "needs a producer id".to_owned(),
+            TransactionResponse::MarkerResults => return None,
         })
     }
 
     fn show_actions(&mut self) {
-        for TxnAction::WriteMarkers(markers) in std::mem::take(&mut self.node.actions) {
+        for TransactionCoordinatorAction::WriteMarkers(markers) in
+            std::mem::take(&mut self.node.actions)
+        {
             let topic_partitions =
                 markers.partitions.iter().map(|p| format!("{}-{}", p.topic, p.partition));
             if !self.raw {
@@ -413,21 +426,28 @@ fn every_response_type_reports_rejections_and_failures() {
         producer_epoch: ProducerEpoch(0),
         partitions: vec![TopicPartition { topic: "t".into(), partition: 0 }],
     };
-    let code = |response: &TxnResponse| match response {
-        TxnResponse::InitProducerId(r) => r.error_code,
-        TxnResponse::EndTxn(r) => r.error_code,
-        TxnResponse::AddPartitions(error) => error.code(),
-        TxnResponse::VerifyPartitions(results) => results[0].1.code(),
-        TxnResponse::DescribeTransactions(described) => described[0].error_code,
-        TxnResponse::ListTransactions(listed) => listed.clone().err().map_or(0, ErrorCode::code),
-        TxnResponse::MarkerResults | TxnResponse::NeedProducerId => panic!("no error in it"),
+    let code = |response: &TransactionResponse| match response {
+        TransactionResponse::InitProducerId(r) => r.error_code,
+        TransactionResponse::EndTxn(r) => r.error_code,
+        TransactionResponse::AddPartitions(error) => error.code(),
+        TransactionResponse::VerifyPartitions(results) => results[0].1.code(),
+        TransactionResponse::DescribeTransactions(described) => described[0].error_code,
+        TransactionResponse::ListTransactions(listed) => {
+            listed.clone().err().map_or(0, ErrorCode::code)
+        }
+        TransactionResponse::MarkerResults | TransactionResponse::NeedProducerId => {
+            panic!("no error in it")
+        }
     };
     for command in [
-        TxnCommand::InitProducerId { request: InitProducerIdRequest::default(), spare: None },
-        TxnCommand::EndTxn { request: EndTxnRequest::default(), spare: None },
-        TxnCommand::AddPartitions { add: add.clone(), batched: false },
-        TxnCommand::VerifyPartitions(add),
-        TxnCommand::DescribeTransactions(vec!["x".into()]),
+        TransactionOperation::InitProducerId {
+            request: InitProducerIdRequest::default(),
+            spare: None,
+        },
+        TransactionOperation::EndTxn { request: EndTxnRequest::default(), spare: None },
+        TransactionOperation::AddPartitions { add: add.clone(), batched: false },
+        TransactionOperation::VerifyPartitions(add),
+        TransactionOperation::DescribeTransactions(vec!["x".into()]),
     ] {
         let rejected = command.refuse(ErrorCode::NotLeaderOrFollower);
         assert_eq!(code(&rejected), 16, "{command:?}");
@@ -438,7 +458,7 @@ fn every_response_type_reports_rejections_and_failures() {
         failed.fail(ErrorCode::MessageTooLarge);
         assert_eq!(code(&failed), 15, "the first reason stays: {command:?}");
     }
-    let mut listed = TxnResponse::ListTransactions(Ok(Vec::new()));
+    let mut listed = TransactionResponse::ListTransactions(Ok(Vec::new()));
     listed.fail(ErrorCode::CoordinatorLoadInProgress);
     assert_eq!(code(&listed), 14);
 }
@@ -455,7 +475,7 @@ fn a_transaction_is_described_only_once_the_high_watermark_passes_its_record() {
     script.run("init a");
     for (high_watermark, id, responds) in [(0, "a", false), (0, "b", true), (1, "a", true)] {
         script.node.shard.set_position(position(script.node.epoch, high_watermark..1));
-        let describe = TxnCommand::DescribeTransactions(vec![id.into()]);
+        let describe = TransactionOperation::DescribeTransactions(vec![id.into()]);
         let is_early = script.node.shard.can_respond_early(&describe);
         assert_eq!(is_early, responds, "{id} at high watermark {high_watermark}");
     }

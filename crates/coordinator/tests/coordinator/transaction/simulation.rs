@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_coordinator::{
     AddPartitions, CommandContext, Machine, MarkerOutcome, MarkerResults, Markers, Output, Ticket,
-    TopicPartition, TransactionConfig, TransactionFilter, TransactionShard, TxnAction, TxnCommand,
-    TxnResponse,
+    TopicPartition, TransactionCoordinatorAction, TransactionCoordinatorConfig,
+    TransactionCoordinatorShard, TransactionFilter, TransactionOperation, TransactionResponse,
 };
 use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use ottla_protocol::messages::{EndTxnRequest, InitProducerIdRequest};
@@ -59,7 +59,7 @@ struct Write {
 struct World {
     seed: u64,
     rng: Rng,
-    node: Node<TransactionShard>,
+    node: Node<TransactionCoordinatorShard>,
     clients: Vec<Client>,
     /// Whether the clients use the KIP-890 versions of EndTxn and AddPartitionsToTxn.
     kip_890: bool,
@@ -100,10 +100,10 @@ fn every_transaction_is_atomic_and_eventually_ends() {
 impl World {
     fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
-        let config = TransactionConfig {
+        let config = TransactionCoordinatorConfig {
             transaction_version: *rng.pick(&[1, 2, 2]),
             abort_interval_ms: 1_000,
-            ..TransactionConfig::default()
+            ..TransactionCoordinatorConfig::default()
         };
         let kip_890 = config.transaction_version == 2 && rng.chance(3, 4);
         let mut node = Node::new(config);
@@ -171,7 +171,9 @@ impl World {
 
     /// Puts the markers that the coordinator has requested in flight.
     fn collect(&mut self) {
-        for TxnAction::WriteMarkers(markers) in std::mem::take(&mut self.node.actions) {
+        for TransactionCoordinatorAction::WriteMarkers(markers) in
+            std::mem::take(&mut self.node.actions)
+        {
             for partition in markers.partitions.clone() {
                 self.markers.push((markers.clone(), partition));
             }
@@ -213,7 +215,8 @@ impl World {
         }
         while let Some(marker_results) = self.next_result() {
             self.delivered_results.push(marker_results.clone());
-            let (_, done) = self.node.handle(TxnCommand::MarkerResults(marker_results), 0);
+            let (_, done) =
+                self.node.handle(TransactionOperation::MarkerResults(marker_results), 0);
             self.deliver(done);
         }
     }
@@ -262,7 +265,7 @@ impl World {
         }
     }
 
-    fn submit(&mut self, index: usize, command: TxnCommand) {
+    fn submit(&mut self, index: usize, command: TransactionOperation) {
         let version = if self.kip_890 { 5 } else { 3 };
         let (ticket, done) = self.node.handle(command, version);
         self.clients[index].waits = Some((ticket, 0));
@@ -282,7 +285,7 @@ impl World {
             ..Default::default()
         };
         let spare = Some(ProducerId(self.spare));
-        self.submit(index, TxnCommand::InitProducerId { request, spare });
+        self.submit(index, TransactionOperation::InitProducerId { request, spare });
     }
 
     fn partitions(&self, index: usize, partitions: Vec<TopicPartition>) -> AddPartitions {
@@ -301,7 +304,7 @@ impl World {
             (0..count).map(|_| partition(self.rng.below(PARTITIONS))).collect();
         let add = self.partitions(index, partitions);
         let batched = self.kip_890;
-        self.submit(index, TxnCommand::AddPartitions { add, batched });
+        self.submit(index, TransactionOperation::AddPartitions { add, batched });
     }
 
     fn write(&mut self, index: usize, partition: TopicPartition) {
@@ -309,7 +312,7 @@ impl World {
         let (producer, attempt) = (client.producer, client.attempt);
         self.data.guard(&partition, producer.0, attempt);
         let verify = self.partitions(index, vec![partition.clone()]);
-        let (ticket, done) = self.node.handle(TxnCommand::VerifyPartitions(verify), 5);
+        let (ticket, done) = self.node.handle(TransactionOperation::VerifyPartitions(verify), 5);
         self.writes.insert(ticket, Write { client: index, partition, producer, attempt });
         self.clients[index].waits = Some((ticket, 0));
         self.deliver(done);
@@ -329,10 +332,10 @@ impl World {
             ..Default::default()
         };
         let spare = Some(ProducerId(self.spare));
-        self.submit(index, TxnCommand::EndTxn { request, spare });
+        self.submit(index, TransactionOperation::EndTxn { request, spare });
     }
 
-    fn deliver(&mut self, done: Vec<(Ticket, TxnResponse)>) {
+    fn deliver(&mut self, done: Vec<(Ticket, TransactionResponse)>) {
         for (ticket, response) in done {
             if let Some(write) = self.writes.remove(&ticket) {
                 self.append(ticket, &write, &response);
@@ -348,8 +351,10 @@ impl World {
         }
     }
 
-    fn append(&mut self, ticket: Ticket, write: &Write, response: &TxnResponse) {
-        let TxnResponse::VerifyPartitions(results) = response else { panic!("{response:?}") };
+    fn append(&mut self, ticket: Ticket, write: &Write, response: &TransactionResponse) {
+        let TransactionResponse::VerifyPartitions(results) = response else {
+            panic!("{response:?}")
+        };
         let client = &mut self.clients[write.client];
         let waits = client.waits.is_some_and(|(waits, _)| waits == ticket);
         let ok = results[0].1 == ErrorCode::None
@@ -363,23 +368,23 @@ impl World {
         }
     }
 
-    fn receive(&mut self, index: usize, response: TxnResponse) {
+    fn receive(&mut self, index: usize, response: TransactionResponse) {
         let client = &mut self.clients[index];
         match response {
-            TxnResponse::InitProducerId(r) if r.error_code == 0 => {
+            TransactionResponse::InitProducerId(r) if r.error_code == 0 => {
                 self.adopt_producer(index, (r.producer_id, r.producer_epoch));
                 self.clients[index].sends_epoch = self.rng.chance(1, 2);
                 self.clients[index].phase = Phase::Ready;
             }
-            TxnResponse::InitProducerId(r) => client.failed(r.error_code),
-            TxnResponse::AddPartitions(ErrorCode::None) => {
+            TransactionResponse::InitProducerId(r) => client.failed(r.error_code),
+            TransactionResponse::AddPartitions(ErrorCode::None) => {
                 // Let the client try any partition: the coordinator verifies every write.
                 if let Phase::Open(partitions) = &mut client.phase {
                     *partitions = (0..PARTITIONS).map(partition).collect();
                 }
             }
-            TxnResponse::AddPartitions(error) => client.failed(error.code()),
-            TxnResponse::EndTxn(r) if r.error_code == 0 => {
+            TransactionResponse::AddPartitions(error) => client.failed(error.code()),
+            TransactionResponse::EndTxn(r) if r.error_code == 0 => {
                 let Phase::Ending(commit) = client.phase else { return };
                 let before = self.confirmed.insert(client.attempt, commit);
                 assert!(before.is_none_or(|confirmed| confirmed == commit), "seed {}", self.seed);
@@ -387,7 +392,7 @@ impl World {
                     if self.rng.chance(1, 6) { Phase::Uninitialized } else { Phase::Ready };
                 self.adopt_producer(index, (r.producer_id, r.producer_epoch));
             }
-            TxnResponse::EndTxn(r) => client.failed(r.error_code),
+            TransactionResponse::EndTxn(r) => client.failed(r.error_code),
             other => panic!("seed {}: {other:?}", self.seed),
         }
     }
@@ -403,10 +408,11 @@ impl World {
 
     fn check_epochs(&mut self) {
         for (id, confirmed) in self.latest.clone() {
-            let command = TxnCommand::DescribeTransactions(vec![id.clone()]);
+            let command = TransactionOperation::DescribeTransactions(vec![id.clone()]);
             let ctx = context(&self.node, 0);
             let out = self.node.shard.handle(Ticket(0), command, &ctx);
-            let Some((_, TxnResponse::DescribeTransactions(described))) = out.completions.first()
+            let Some((_, TransactionResponse::DescribeTransactions(described))) =
+                out.completions.first()
             else {
                 panic!("{out:?}")
             };
@@ -421,7 +427,7 @@ impl World {
 
     /// Checks that a shard loaded from the log responds like the shard that wrote the log.
     fn check_rebuilt(&mut self) {
-        let mut other = TransactionShard::new(self.node.config.clone());
+        let mut other = TransactionCoordinatorShard::new(self.node.config.clone());
         for (offset, entry) in self.node.log.iter().enumerate() {
             let Entry::Record(producer, record) = entry else { panic!("a marker") };
             other.replay(record, Offset(offset as i64), *producer).unwrap();
@@ -436,8 +442,7 @@ impl World {
             // `last_epoch` is not persisted, so a reloaded shard fences an InitProducerId retry.
             let fenced = reloaded.contains("error_code: 90") && reloaded.contains("InitProducerId");
             // `add_was_rejected` is not persisted, so a reloaded shard rejects an empty abort.
-            let is_abort =
-                matches!(&probe, TxnCommand::EndTxn { request, .. } if !request.committed);
+            let is_abort = matches!(&probe, TransactionOperation::EndTxn { request, .. } if !request.committed);
             let aborted = is_abort && reloaded.contains("error_code: 48");
             let seed = self.seed;
             assert!(
@@ -447,8 +452,9 @@ impl World {
         }
     }
 
-    fn probes(&self) -> Vec<(i16, TxnCommand)> {
-        let mut all = vec![(0, TxnCommand::ListTransactions(TransactionFilter::default()))];
+    fn probes(&self) -> Vec<(i16, TransactionOperation)> {
+        let mut all =
+            vec![(0, TransactionOperation::ListTransactions(TransactionFilter::default()))];
         let spare = Some(ProducerId(1_000_000));
         for (id, (producer_id, epoch)) in &self.latest {
             for epoch in [epoch.saturating_sub(1), *epoch, epoch.saturating_add(1)] {
@@ -460,7 +466,7 @@ impl World {
                         committed: commit,
                         ..Default::default()
                     };
-                    all.push((version, TxnCommand::EndTxn { request, spare }));
+                    all.push((version, TransactionOperation::EndTxn { request, spare }));
                 }
                 let add = AddPartitions {
                     transactional_id: id.clone(),
@@ -468,8 +474,8 @@ impl World {
                     producer_epoch: ProducerEpoch(epoch),
                     partitions: vec![partition(0), partition(1)],
                 };
-                all.push((5, TxnCommand::VerifyPartitions(add.clone())));
-                all.push((5, TxnCommand::AddPartitions { add, batched: true }));
+                all.push((5, TransactionOperation::VerifyPartitions(add.clone())));
+                all.push((5, TransactionOperation::AddPartitions { add, batched: true }));
                 for (producer_id, producer_epoch) in [(-1, -1), (*producer_id, epoch)] {
                     let request = InitProducerIdRequest {
                         transactional_id: Some(id.clone()),
@@ -478,7 +484,7 @@ impl World {
                         producer_epoch,
                         ..Default::default()
                     };
-                    all.push((5, TxnCommand::InitProducerId { request, spare }));
+                    all.push((5, TransactionOperation::InitProducerId { request, spare }));
                 }
             }
         }
@@ -560,7 +566,7 @@ fn partition(number: u64) -> TopicPartition {
     TopicPartition { topic: "t".into(), partition: number as i32 }
 }
 
-fn context(node: &Node<TransactionShard>, api_version: i16) -> CommandContext {
+fn context(node: &Node<TransactionCoordinatorShard>, api_version: i16) -> CommandContext {
     CommandContext {
         now: node.now,
         client_id: "client".into(),
@@ -571,8 +577,8 @@ fn context(node: &Node<TransactionShard>, api_version: i16) -> CommandContext {
     }
 }
 
-fn shown(out: Output<TransactionShard>) -> String {
-    let ends = out.actions.iter().map(|TxnAction::WriteMarkers(m)| {
+fn shown(out: Output<TransactionCoordinatorShard>) -> String {
+    let ends = out.actions.iter().map(|TransactionCoordinatorAction::WriteMarkers(m)| {
         (m.commit, m.producer_id, m.producer_epoch, m.transaction_version, m.partitions.clone())
     });
     let ends: Vec<_> = ends.collect();

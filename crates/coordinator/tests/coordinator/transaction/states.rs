@@ -1,8 +1,9 @@
 //! Every transaction state against every request, while the record of that state is still being replicated.
 
 use ottla_coordinator::{
-    AddPartitions, MarkerOutcome, MarkerResults, TopicPartition, TransactionConfig,
-    TransactionShard, TxnAction, TxnCommand, TxnResponse,
+    AddPartitions, MarkerOutcome, MarkerResults, TopicPartition, TransactionCoordinatorAction,
+    TransactionCoordinatorConfig, TransactionCoordinatorShard, TransactionOperation,
+    TransactionResponse,
 };
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{ProducerEpoch, ProducerId};
@@ -47,13 +48,13 @@ struct Client {
 const CLIENT: Client = Client { id: 1, epoch: 7, end_txn_version: 5, loses_responses: false };
 
 struct Run {
-    node: Node<TransactionShard>,
+    node: Node<TransactionCoordinatorShard>,
     client: Client,
 }
 
 impl Run {
     fn new(client: Client) -> Self {
-        let mut run = Self { node: Node::new(TransactionConfig::default()), client };
+        let mut run = Self { node: Node::new(TransactionCoordinatorConfig::default()), client };
         run.send(Init);
         let Entry::Record(_, record) = &mut run.node.log[0] else { panic!("no record") };
         let (mut value, version): (TransactionLogValue, _) =
@@ -83,11 +84,11 @@ impl Run {
                     producer_epoch: epoch,
                     ..Default::default()
                 };
-                TxnCommand::InitProducerId { request, spare }
+                TransactionOperation::InitProducerId { request, spare }
             }
-            Add => TxnCommand::AddPartitions { add, batched: end_txn_version >= 5 },
-            AddOffsets => TxnCommand::AddPartitions { add, batched: false },
-            Verify => TxnCommand::VerifyPartitions(add),
+            Add => TransactionOperation::AddPartitions { add, batched: end_txn_version >= 5 },
+            AddOffsets => TransactionOperation::AddPartitions { add, batched: false },
+            Verify => TransactionOperation::VerifyPartitions(add),
             Commit | Abort => {
                 let request = EndTxnRequest {
                     transactional_id: "a".into(),
@@ -96,12 +97,13 @@ impl Run {
                     committed: matches!(step, Commit),
                     ..Default::default()
                 };
-                TxnCommand::EndTxn { request, spare }
+                TransactionOperation::EndTxn { request, spare }
             }
             Markers => {
-                let TxnAction::WriteMarkers(markers) = self.node.actions.remove(0);
+                let TransactionCoordinatorAction::WriteMarkers(markers) =
+                    self.node.actions.remove(0);
                 let results = markers.partitions.into_iter().map(|p| (p, MarkerOutcome::Written));
-                TxnCommand::MarkerResults(MarkerResults {
+                TransactionOperation::MarkerResults(MarkerResults {
                     id: markers.id,
                     transactional_id: markers.transactional_id,
                     results: results.collect(),
@@ -115,10 +117,12 @@ impl Run {
     /// Commits the log and returns the error code of the last response.
     fn replicate(&mut self) -> ErrorCode {
         let (code, id, epoch) = match self.node.commit().pop().map(|(_, response)| response) {
-            Some(TxnResponse::InitProducerId(r)) => (r.error_code, r.producer_id, r.producer_epoch),
-            Some(TxnResponse::EndTxn(r)) => (r.error_code, r.producer_id, r.producer_epoch),
-            Some(TxnResponse::AddPartitions(error)) => return error,
-            Some(TxnResponse::VerifyPartitions(results)) => return results[0].1,
+            Some(TransactionResponse::InitProducerId(r)) => {
+                (r.error_code, r.producer_id, r.producer_epoch)
+            }
+            Some(TransactionResponse::EndTxn(r)) => (r.error_code, r.producer_id, r.producer_epoch),
+            Some(TransactionResponse::AddPartitions(error)) => return error,
+            Some(TransactionResponse::VerifyPartitions(results)) => return results[0].1,
             _ => return OK,
         };
         if code == 0 && !self.client.loses_responses {
@@ -229,7 +233,9 @@ fn a_producer_recovers_from_a_timeout_after_a_downgrade() {
     use ottla_coordinator::Machine as _;
     let mut run = Run::new(CLIENT);
     run.send(Add);
-    run.node.shard.set_config(TransactionConfig { transaction_version: 1, ..Default::default() });
+    run.node
+        .shard
+        .set_config(TransactionCoordinatorConfig { transaction_version: 1, ..Default::default() });
     for step in [Timeout, Markers, Abort] {
         run.replicate();
         run.send(step);
