@@ -14,7 +14,7 @@
 //!
 //! [`Broker`] wires them together, and [`request`] serves each [`Connection`] with them. The crate has no
 //! sockets, clocks or threads: the server or the simulation provides them as an [`Env`], which also runs each
-//! blocking [`jobs::Job`]. Files are accessed only through `ottla_storage::Disk`.
+//! blocking [job](jobs). Files are accessed only through `ottla_storage::Disk`.
 
 mod broker;
 pub mod clients;
@@ -38,6 +38,8 @@ pub use lifecycle::{Stage, StartupWait};
 pub use log::OpenTask;
 pub use ottla_replication::Partitions;
 pub use ottla_replication::partition::Partition;
+#[doc(hidden)]
+pub use ottla_rpc::RequestPurpose;
 pub use ottla_rpc::{CallError, Channel, ForwardedClient, TrafficClass};
 pub use ottla_runtime::{Identity, MemoryPlan, wait};
 pub use ottla_security::principal::ANONYMOUS;

@@ -21,7 +21,7 @@ pub struct PartitionKey {
 
 /// A follower's fetch position in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FetchWish {
+pub struct FetchPosition {
     /// The fetch offset, which is the follower's log end offset.
     pub offset: Offset,
     /// The leader epoch of the follower's last record; [`LeaderEpoch::NONE`] if there is none.
@@ -40,14 +40,14 @@ pub struct FetchPlan {
     /// The session's epoch.
     pub session_epoch: i32,
     /// The partitions that are new to the session or whose position changed.
-    pub partitions: Vec<(PartitionKey, FetchWish)>,
+    pub partitions: Vec<(PartitionKey, FetchPosition)>,
     /// The partitions to remove from the session.
     pub forgotten: Vec<PartitionKey>,
 }
 
 /// The leader's response for one partition, without the records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FetchFound {
+pub struct PartitionResponse {
     /// The partition's error code.
     pub error: ErrorCode,
     /// The diverging epoch and its end offset on the leader, if the logs have diverged (KIP-595).
@@ -80,9 +80,9 @@ const NEW_SESSION: i32 = 0;
 
 #[derive(Debug)]
 struct PartitionState {
-    position: FetchWish,
+    position: FetchPosition,
     /// The position last sent. A response is stale if `position` has changed since.
-    sent: Option<FetchWish>,
+    sent: Option<FetchPosition>,
     /// The partition is omitted from fetches until this time.
     until: Monotonic,
     /// The leader's high watermark, or [`UNKNOWN`].
@@ -139,7 +139,7 @@ impl Fetcher {
     }
 
     /// Adds a partition at the given position, resetting its state if it is already present.
-    pub fn follow(&mut self, key: PartitionKey, position: FetchWish) {
+    pub fn follow(&mut self, key: PartitionKey, position: FetchPosition) {
         self.forget(key);
         self.forgotten.remove(&key);
         let (until, high_watermark) = (Monotonic(0), UNKNOWN);
@@ -262,7 +262,7 @@ impl Fetcher {
     }
 
     /// Returns a partition's fetch position.
-    pub(crate) fn position(&self, key: PartitionKey) -> Option<FetchWish> {
+    pub(crate) fn position(&self, key: PartitionKey) -> Option<FetchPosition> {
         self.partitions.get(&key).map(|state| state.position)
     }
 
@@ -278,8 +278,13 @@ impl Fetcher {
     }
 
     /// Handles a response's session id and top-level error. Returns whether its partitions must be processed.
-    /// If so, fetching pauses until [`Fetcher::taken_in`]: an earlier fetch would get the same records again.
-    pub fn answered(&mut self, session_id: i32, error: ErrorCode, now: Monotonic) -> bool {
+    /// If so, fetching pauses until [`Fetcher::on_processed`]: an earlier fetch would get the same records again.
+    pub(crate) fn on_response(
+        &mut self,
+        session_id: i32,
+        error: ErrorCode,
+        now: Monotonic,
+    ) -> bool {
         if error != ErrorCode::None {
             let session_only = matches!(
                 error,
@@ -306,7 +311,7 @@ impl Fetcher {
     }
 
     /// Allows the next request, once every partition of the response has been processed.
-    pub fn taken_in(&mut self) {
+    pub(crate) fn on_processed(&mut self) {
         self.in_flight = false;
     }
 
@@ -324,7 +329,7 @@ impl Fetcher {
     pub fn step(
         &mut self,
         key: PartitionKey,
-        response: &FetchFound,
+        response: &PartitionResponse,
         now: Monotonic,
     ) -> FollowerStep {
         let state = self.partitions.get_mut(&key);
@@ -367,7 +372,7 @@ impl Fetcher {
         start: Offset,
     ) {
         let Some(state) = self.partitions.get_mut(&key) else { return };
-        let position = FetchWish { offset, last_epoch, log_start: start, ..state.position };
+        let position = FetchPosition { offset, last_epoch, log_start: start, ..state.position };
         if offset > state.position.offset {
             self.appends += 1;
             state.served = self.appends;
@@ -382,7 +387,7 @@ impl Fetcher {
     pub(crate) fn set_log_start(&mut self, key: PartitionKey, log_start: Offset) {
         let Some(state) = self.partitions.get_mut(&key) else { return };
         state.position.log_start = log_start;
-        state.sent = state.sent.map(|sent| FetchWish { log_start, ..sent });
+        state.sent = state.sent.map(|sent| FetchPosition { log_start, ..sent });
         self.resend(key);
     }
 

@@ -17,7 +17,7 @@ use ottla_runtime::{MetadataCache, Scheduler};
 
 use crate::Partitions;
 use crate::fetch_delay::Followers;
-use crate::follower_fetch::{Fetched, Fetchers, FitReplica, RemoteLogs};
+use crate::follower_fetch::{Fetched, Fetchers, RemoteLogs, Truncation};
 use crate::isr::Proposals;
 use crate::leaderless::Leaderless;
 use crate::partition::{Directory, Partition};
@@ -44,18 +44,18 @@ pub trait LocalLogs: Send + Sync {
 }
 
 /// The replica manager's blocking work.
-pub enum ReplicaJob {
+pub enum ReplicationJob {
     /// Runs [`ReplicaManager::replicate`].
     Replicate(Fetched),
-    /// Runs [`ReplicaManager::truncate_to_leader`].
-    FitReplica(FitReplica),
+    /// Truncates or rebuilds a follower's log whose fetch offset is outside the leader's log.
+    Truncate(Truncation),
     /// Runs [`LocalLogs::flush`], then [`ReplicaManager::on_flushed`].
     Flush(Arc<Partition>),
 }
 
 /// Maintains the ISR of the partitions that this broker leads, and fetches those that it follows.
 pub struct ReplicaManager {
-    pub(crate) runtime: Arc<dyn Scheduler<ReplicaJob>>,
+    pub(crate) runtime: Arc<dyn Scheduler<ReplicationJob>>,
     pub(crate) cache: Arc<MetadataCache>,
     peers: PeerClient<Self>,
     pub(crate) controller: Arc<dyn ControllerClient>,
@@ -72,8 +72,9 @@ pub struct ReplicaManager {
 
 impl ReplicaManager {
     /// Creates a manager. It fetches nothing until [`ReplicaManager::on_topics_changed`] is called.
-    pub fn new(
-        runtime: Arc<dyn Scheduler<ReplicaJob>>,
+    #[doc(hidden)]
+    pub fn with_scheduler(
+        runtime: Arc<dyn Scheduler<ReplicationJob>>,
         cache: Arc<MetadataCache>,
         peers: PeerClient<Self>,
         controller: Arc<dyn ControllerClient>,
@@ -102,6 +103,20 @@ impl ReplicaManager {
     #[must_use]
     pub fn with_remote_logs(self, remote: Option<Arc<dyn RemoteLogs>>) -> Self {
         Self { remote, ..self }
+    }
+
+    /// Runs a job. Blocks.
+    #[doc(hidden)]
+    #[inline]
+    pub fn run(&self, job: ReplicationJob) {
+        match job {
+            ReplicationJob::Replicate(fetched) => self.replicate(fetched),
+            ReplicationJob::Truncate(truncation) => self.run_truncation(truncation),
+            ReplicationJob::Flush(partition) => {
+                self.logs.flush(&partition);
+                self.on_flushed(&partition);
+            }
+        }
     }
 
     /// Sends the ISR changes and follower fetches that are due. Returns the next deadline.

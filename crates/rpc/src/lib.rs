@@ -11,6 +11,7 @@ mod controller;
 mod envelope;
 mod liveness;
 mod probe;
+mod purpose;
 
 pub use client::{
     CallError, Channel, OnResponse, PeerClient, Route, Sender, TrafficClass, Transport,
@@ -22,6 +23,8 @@ pub use envelope::ForwardedClient;
 pub use liveness::BrokerLiveness;
 pub use ottla_raft::Address;
 pub use probe::Probe;
+#[doc(hidden)]
+pub use purpose::RequestPurpose;
 #[doc(hidden)]
 pub use {
     compat::{completing, released_promise},

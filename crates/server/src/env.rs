@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_broker::clients::quotas::IpRates;
-use ottla_broker::jobs::Job;
+use ottla_broker::jobs::{BrokerJob, Job};
 use ottla_broker::observability::audit::{AuditEvent, Forwarder};
 use ottla_broker::{Broker, Call, Env, MemoryPlan};
 use ottla_config::BrokerConfig;
@@ -204,6 +204,10 @@ impl Env for RealEnv {
     }
 
     fn submit(&self, job: Job) {
+        self.submit_job(job.into());
+    }
+
+    fn submit_job(&self, job: BrokerJob) {
         self.job_queues.submit(job);
     }
 

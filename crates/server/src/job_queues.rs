@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use ottla_broker::Broker;
 use ottla_broker::coordinator::group::OFFSETS_TOPIC;
-use ottla_broker::jobs::{Job, JobQueue, JobSequence};
+use ottla_broker::jobs::{BrokerJob, JobKind, JobQueue, JobSequence};
 use ottla_config::keys;
 use ottla_protocol::Uuid;
 
@@ -49,7 +49,7 @@ thread_local! {
     /// Whether this thread appends small replica fetch responses itself instead of queueing them.
     static REPLICATES_INLINE: Cell<bool> = const { Cell::new(false) };
     /// The jobs that this thread will run once its current request handler returns; `None` outside a handler.
-    static AFTER_REQUEST: RefCell<Option<Vec<(Job, FailStop)>>> = const { RefCell::new(None) };
+    static AFTER_REQUEST: RefCell<Option<Vec<(BrokerJob, FailStop)>>> = const { RefCell::new(None) };
 }
 
 /// Makes the calling thread append small replica fetch responses itself, which saves waking a job thread.
@@ -86,7 +86,7 @@ pub(crate) struct JobQueues {
     reports: JobPool,
 }
 
-type JobPool = Arc<Pool<JobSequence, Group, Job>>;
+type JobPool = Arc<Pool<JobSequence, Group, BrokerJob>>;
 
 /// The jobs of a pool that share a limit on threads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -138,9 +138,9 @@ impl JobQueues {
     }
 
     /// Queues a job, or runs it on the calling thread where that is cheaper.
-    pub(crate) fn submit(&self, job: Job) {
+    pub(crate) fn submit(&self, job: BrokerJob) {
         if REPLICATES_INLINE.get()
-            && let Job::Replicate(fetched) = &job
+            && let JobKind::Replicate(fetched) = job.kind()
             && fetched.bytes().is_some_and(|bytes| bytes <= INLINE_BYTES)
             && let Some(broker) = self.broker.get().and_then(Weak::upgrade)
         {
@@ -148,7 +148,7 @@ impl JobQueues {
         }
         // Run commits of `__consumer_offsets` on this thread after the request. Those of
         // `__transaction_state` are always queued, because they write markers to any number of partitions.
-        if matches!(&job, Job::Committed(partition) if partition.name.topic == OFFSETS_TOPIC)
+        if matches!(job.kind(), JobKind::Committed(partition) if partition.name.topic == OFFSETS_TOPIC)
             && AFTER_REQUEST.with_borrow(Option::is_some)
         {
             let job = (job, self.fail_stop.clone());
@@ -159,7 +159,7 @@ impl JobQueues {
             JobQueue::Metadata => &self.metadata,
             JobQueue::Background => &self.background,
             JobQueue::Reports => &self.reports,
-            JobQueue::Data if matches!(job, Job::LoadShard(_)) => &self.loads,
+            JobQueue::Data if matches!(job.kind(), JobKind::LoadShard) => &self.loads,
             JobQueue::Data => &self.data,
             JobQueue::Reads => &self.reads,
         };
@@ -172,18 +172,18 @@ impl JobQueues {
         self.all().into_iter().for_each(|pool| pool.join());
     }
 
-    fn placement(&self, job: &Job) -> Placement<JobSequence, Group> {
-        let (group, limit) = match (job, job.directory()) {
+    fn placement(&self, job: &BrokerJob) -> Placement<JobSequence, Group> {
+        let (group, limit) = match (job.kind(), job.directory()) {
             // These may have a sequence per partition, so they need a limit even without a directory.
-            (Job::Remote(_), dir) => {
+            (JobKind::Tiered, dir) => {
                 (Group::Remote(dir.map(|dir| dir.id)), self.cores.max(THREADS_MIN))
             }
             (_, None) => (Group::Unlimited, usize::MAX),
-            (Job::Log(_), Some(dir)) if job.queue() == JobQueue::Data => {
-                (Group::Shards(dir.id), self.cores.max(THREADS_MIN))
+            (JobKind::Backlog, Some(dir)) => (Group::Shards(dir.id), self.cores.max(THREADS_MIN)),
+            (JobKind::Other, Some(_)) if job.queue() == JobQueue::Background => {
+                (Group::Background, self.background_threads())
             }
-            (Job::Log(_), Some(_)) => (Group::Background, self.background_threads()),
-            (Job::Flush(_), Some(dir)) => {
+            (JobKind::Flush, Some(dir)) => {
                 (Group::Flushes(dir.id), self.cores.max(FLUSH_THREADS_MIN))
             }
             (_, Some(dir)) => (Group::Directory(dir.id), self.cores.max(THREADS_MIN)),
@@ -205,17 +205,17 @@ impl JobQueues {
 }
 
 /// Runs `job`, or drops it if the node has halted.
-fn run(broker: &Broker, job: Job, fail_stop: &FailStop) {
+fn run(broker: &Broker, job: BrokerJob, fail_stop: &FailStop) {
     if fail_stop.has_ended() {
         return;
     }
     // These jobs run for every fetch, too often to format a description.
-    let description: Cow<'_, str> = match &job {
-        Job::Replicate(_) => "replicate".into(),
-        Job::Flush(_) => "flush".into(),
-        job => format!("{job:?}").into(),
+    let description: Cow<'_, str> = match job.kind() {
+        JobKind::Replicate(_) => "replicate".into(),
+        JobKind::Flush => "flush".into(),
+        _ => format!("{job:?}").into(),
     };
-    if catch_unwind(AssertUnwindSafe(|| broker.run(job))).is_err() {
+    if catch_unwind(AssertUnwindSafe(|| broker.run_job(job))).is_err() {
         fail_stop.internal_error(&format!("internal error in the job \"{description}\""));
     }
 }

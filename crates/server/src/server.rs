@@ -210,6 +210,6 @@ fn hand_over(broker: &Broker, wait: &ShutdownWait, fail_stop: &FailStop) {
         wait.run(broker, fail_stop);
     }
     if !fail_stop.has_ended() && !broker.quorum.is_alone() {
-        broker.quorum.step_down();
+        broker.quorum.begin_shutdown();
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ottla_broker::clients::quotas::IpRates;
-use ottla_broker::jobs::{Job, JobQueue};
+use ottla_broker::jobs::{BrokerJob, Job, JobQueue};
 use ottla_broker::wait::Wake;
 use ottla_broker::{
     Broker, Call, Connection, ConnectionInfo, Env, Listener, ListenerKind, OpenTask, Part,
@@ -130,6 +130,14 @@ impl Env for World {
 
     fn random(&self) -> u64 {
         self.state.lock().rng.next_u64()
+    }
+
+    /// Converts the job as the default does, so that every test also checks the conversion.
+    fn submit_job(&self, job: BrokerJob) {
+        let expected = (job.queue(), job.sequence(), format!("{job:?}"));
+        let job = Job::from(job);
+        assert_eq!((job.queue(), job.sequence(), format!("{job:?}")), expected);
+        self.submit(job);
     }
 
     fn submit(&self, job: Job) {

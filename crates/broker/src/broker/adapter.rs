@@ -17,7 +17,8 @@ use ottla_tiered::metadata::RemoteLogMetadata;
 
 use crate::Broker;
 use crate::broker::env::Env;
-use crate::broker::jobs::{Due, Job};
+use crate::broker::jobs::BrokerJob;
+use crate::broker::periodic::Timer;
 use crate::broker::timers::Timers;
 use crate::coordinator::Coordinators;
 use crate::observability::audit::{AuditEvent, AuditSink, Forwarder};
@@ -51,7 +52,7 @@ impl Call {
 /// Implements [`Runtime`], [`Scheduler`] and [`Transport`] for every component.
 pub(crate) struct EnvAdapter {
     pub(super) env: Arc<dyn Env>,
-    pub(super) timers: Timers<Due>,
+    pub(super) timers: Timers<Timer>,
 }
 
 impl EnvAdapter {
@@ -126,13 +127,13 @@ impl Runtime for EnvAdapter {
     }
 }
 
-impl<J: Into<Job>> Scheduler<J> for EnvAdapter {
+impl<J: Into<BrokerJob>> Scheduler<J> for EnvAdapter {
     fn submit(&self, job: J) {
-        self.env.submit(job.into());
+        self.env.submit_job(job.into());
     }
 
     fn submit_at(&self, at: Monotonic, job: J) {
-        self.timers.add(at, Due::Job(job.into()));
+        self.timers.add(at, Timer::Job(job.into()));
         self.env.schedule(at);
     }
 }

@@ -13,7 +13,7 @@ use ottla_tiered::ObjectStore;
 
 use crate::Broker;
 use crate::broker::Call;
-use crate::broker::jobs::Job;
+use crate::broker::jobs::{BrokerJob, Job};
 use crate::clients::quotas::IpRates;
 use crate::observability::audit::{AuditEvent, Forwarder};
 
@@ -33,6 +33,13 @@ pub trait Env: Send + Sync + 'static {
     /// Runs `Broker::run(job)` later, on a thread that may block. Jobs with the same [`Job::queue`] and
     /// [`Job::sequence`] run one at a time, in submission order. All others may run in parallel.
     fn submit(&self, job: Job);
+
+    /// Like [`Self::submit`], for `Broker::run_job`. The broker submits every job through this method, and the
+    /// default converts it to the released type.
+    #[doc(hidden)]
+    fn submit_job(&self, job: BrokerJob) {
+        self.submit(job.into());
+    }
 
     /// Schedules `Broker::tick_data` or `Broker::tick` for `at` or earlier. Ticks already scheduled remain.
     fn schedule(&self, at: Monotonic);

@@ -14,8 +14,8 @@ use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::Directory;
 use ottla_rpc::{
-    Address, CallError, Channel, ControllerReply, ControllerClient, ForwardedClient, Route,
-    TrafficClass, Transport, broker_address,
+    Address, CallError, ControllerClient, ControllerReply, ForwardedClient, RequestPurpose,
+    Transport, broker_address,
 };
 use ottla_runtime::wait::{Promise, Waiter};
 use ottla_security::{Ask, Operation, Resource};
@@ -28,7 +28,7 @@ use crate::coordinator::internal_topics::automatic_topic;
 use crate::coordinator::lag::LagLookups;
 use crate::lifecycle::{Stage, StartupWait};
 use crate::log::{CleanerStatus, DiskUsage, ScrubStatus};
-use crate::observability::health::{Cause, HealthIssue, Kind};
+use crate::observability::health::{HealthIssue, NodeCause};
 
 impl Broker {
     /// Returns the environment that hosts this node.
@@ -168,7 +168,8 @@ impl Broker {
     /// Sets a dynamic default for all brokers, as this node.
     #[doc(hidden)]
     pub fn set_cluster_config(&self, name: &str, value: &str) -> Arc<Promise<ControllerReply>> {
-        self.quorum.submit_command(self.env().now(), ControllerCommand::set_cluster_config(name, value))
+        self.quorum
+            .submit_command(self.env().now(), ControllerCommand::set_cluster_config(name, value))
     }
 
     /// Returns the largest lag of a local follower behind its leader's high watermark, in records.
@@ -194,7 +195,7 @@ impl Broker {
     pub fn report_rejected_connections(&self, subject: &str, reason: &str) {
         self.observability
             .health
-            .record(Cause::Connections, subject, self.env().now(), || reason.to_owned());
+            .record(NodeCause::Connections, subject, self.env().now(), || reason.to_owned());
     }
 
     /// Raises a health issue for a certificate, or resolves it if `message` is `None`.
@@ -205,7 +206,11 @@ impl Broker {
     /// Replaces the health issues of the schema registry with these messages, by subject.
     #[doc(hidden)]
     pub fn report_schema_registry(&self, messages: BTreeMap<String, String>) {
-        self.observability.health.replace_all(Kind::SchemaRegistry, messages, self.env().now());
+        self.observability.health.replace_all(
+            NodeCause::SchemaRegistry,
+            messages,
+            self.env().now(),
+        );
     }
 
     /// Records that a listener has no file descriptor left to accept a connection.
@@ -264,7 +269,7 @@ impl Broker {
         timeout: Duration,
         then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
     ) {
-        let route = Route { class: TrafficClass::Controller, channel: Channel(u8::MAX) };
+        let route = RequestPurpose::ControllerQuery.into();
         let then = Box::new(|(): &(), response| then(response));
         self.runtime.send(route, to, frame, timeout, then);
     }
@@ -277,14 +282,14 @@ impl Broker {
         timeout: Duration,
         then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
     ) {
-        self.send_to_node_on(Route::from(TrafficClass::Console).channel, to, frame, timeout, then);
+        self.send_to_node_on(RequestPurpose::NodeQuery, to, frame, timeout, then);
     }
 
-    /// Like [`Self::send_to_node`], on the channel's own connection.
+    /// Like [`Self::send_to_node`], on the purpose's own connection.
     #[doc(hidden)]
     pub fn send_to_node_on(
         &self,
-        channel: Channel,
+        purpose: RequestPurpose,
         to: BrokerId,
         frame: Bytes,
         timeout: Duration,
@@ -295,12 +300,6 @@ impl Broker {
             return then(Err(CallError::Refused(format!("broker {to} is unavailable"))));
         };
         let then = Box::new(|(): &(), response| then(response));
-        self.runtime.send(
-            Route { class: TrafficClass::Console, channel },
-            address,
-            frame,
-            timeout,
-            then,
-        );
+        self.runtime.send(purpose.into(), address, frame, timeout, then);
     }
 }

@@ -14,7 +14,7 @@ use ottla_runtime::{MetadataCache, Runtime};
 use crate::coordinator::Coordinators;
 use crate::lifecycle::NodeLifecycle;
 use crate::log::{LogManager, topic_config};
-use crate::observability::health::{HealthIssues, Kind};
+use crate::observability::health::{HealthIssues, NodeCause};
 use crate::observability::metrics::Metrics;
 
 /// Keeps the log manager, the replica manager and the coordinators consistent with the metadata.
@@ -133,7 +133,7 @@ impl ReplicaPublisher {
             );
             (name, message)
         });
-        health.replace_all(Kind::StaleMetadata, messages.collect(), self.runtime.now());
+        health.replace_all(NodeCause::LogAheadOfMetadata, messages.collect(), self.runtime.now());
     }
 
     fn apply_topic(&self, image: &Image, topic: &TopicImage) {
@@ -147,7 +147,7 @@ impl ReplicaPublisher {
         partitions: impl Iterator<Item = (PartitionIndex, &'a PartitionImage)>,
     ) {
         let config = std::cell::LazyCell::new(|| {
-            Arc::new(topic_config::config(image, &self.cache.config(), &topic.name))
+            Arc::new(topic_config::resolve(image, &self.cache.config(), &topic.name))
         });
         for (index, partition) in partitions {
             let local = || self.partitions.get(topic.id, index.0);

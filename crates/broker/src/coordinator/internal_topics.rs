@@ -9,7 +9,7 @@ use ottla_runtime::MetadataCache;
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
-use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS, HealthIssues};
+use crate::observability::health::{HEALTH_CHECK_INTERVAL_MS, HealthIssues, NodeCause};
 
 /// The minimum `segment.bytes` of a topic. The segment size configs of the internal topics allow smaller
 /// values, which are raised to this one so that topic creation does not fail.
@@ -90,17 +90,17 @@ pub(crate) fn check_health(
     let is_alone = is_only_voter && cache.config().is_broker();
     for topic in [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].into_iter().filter(|_| is_alone) {
         if let Some(message) = creation_error(cache, topic) {
-            health.raise(Cause::CoordinatorTopic, topic, now, || message);
+            health.raise(NodeCause::CoordinatorTopic, topic, now, || message);
         }
     }
     let image = cache.image();
     health.resolve(now, |issue| match issue.cause {
-        Cause::CoordinatorTopic => {
+        NodeCause::CoordinatorTopic => {
             image.topic(&issue.subject).is_some()
                 || (creation_error(cache, &issue.subject).is_none()
                     && issue.is_quiet(HEALTH_CHECK_INTERVAL_MS, now))
         }
-        Cause::TopicCreation => image.topic(&issue.subject).is_some(),
+        NodeCause::TopicCreation => image.topic(&issue.subject).is_some(),
         _ => false,
     });
 }

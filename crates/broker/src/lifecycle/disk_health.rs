@@ -18,7 +18,7 @@ use ottla_replication::partition::Directory;
 
 use super::NodeLifecycle;
 use super::handover::Handover;
-use crate::observability::health::Cause;
+use crate::observability::health::NodeCause;
 
 /// How long writes to the metadata log may fail before the broker's metadata counts as stale.
 const METADATA_STALE_AFTER: Duration = Duration::from_secs(2);
@@ -139,7 +139,7 @@ fn report_hung(node: &NodeLifecycle, directory: &Directory, is_hung: bool, now: 
     let path = directory.path.display();
     let subject = format!("{path} (hung)");
     if is_hung {
-        node.health.raise(Cause::DirectoryOffline, &subject, now, || {
+        node.health.raise(NodeCause::DirectoryOffline, &subject, now, || {
             format!(
                 "a disk operation in {path} has been blocked for half of \
                  log.dir.failure.timeout.ms; check the disk"

@@ -9,7 +9,7 @@ use ottla_replication::partition::Directory;
 use super::context::LogContext;
 use super::storage_report::StorageReporter;
 use super::tasks::DirectoryState;
-use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS};
+use crate::observability::health::{HEALTH_CHECK_INTERVAL_MS, NodeCause};
 
 /// Disk space is low when the free space is below both this percentage and [`LOW_BYTES`]. The health issue
 /// resolves once the free space is one percentage point above this, or reaches [`LOW_BYTES`].
@@ -67,7 +67,7 @@ impl DiskMonitor {
                     && self.ctx.directories.iter().any(|dir| dir.path == Path::new(subject))
             };
             self.ctx.health.resolve(now, |issue| {
-                issue.cause == Cause::DiskFull
+                issue.cause == NodeCause::DiskFull
                     && !is_elsewhere(&issue.subject)
                     && issue.is_quiet(HEALTH_CHECK_INTERVAL_MS, now)
             });
@@ -81,7 +81,7 @@ impl DiskMonitor {
         for directory in &self.ctx.directories {
             let Some(reason) = directory.offline() else { continue };
             let path = directory.path.display().to_string();
-            self.ctx.health.raise(Cause::DirectoryOffline, &path, now, || {
+            self.ctx.health.raise(NodeCause::DirectoryOffline, &path, now, || {
                 format!(
                     "{path} is offline: {reason}. Its partitions reject requests; repair the disk, \
                      then restart the node to recover them"
@@ -104,7 +104,7 @@ impl DiskMonitor {
         let is_below = |percent| *available < LOW_BYTES && *available < total / 100 * percent;
         let path = path.display().to_string();
         if is_below(LOW_PERCENT) {
-            self.ctx.health.raise(Cause::DiskLow, &path, now, || {
+            self.ctx.health.raise(NodeCause::DiskLow, &path, now, || {
                 format!(
                     "low disk space: {path} has {} MiB free of {} MiB, and produce requests are \
                      rejected when it is full. Lower retention.ms or retention.bytes, delete \
@@ -116,7 +116,7 @@ impl DiskMonitor {
         } else if !is_below(LOW_PERCENT + 1) {
             self.ctx
                 .health
-                .resolve(now, |issue| issue.cause == Cause::DiskLow && issue.subject == path);
+                .resolve(now, |issue| issue.cause == NodeCause::DiskLow && issue.subject == path);
         }
     }
 }

@@ -65,14 +65,14 @@ use ottla_replication::{LocalLogs, Partitions};
 use ottla_rpc::ControllerClient;
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::dirs::{DirsError, LogDirs};
-use ottla_storage::{ColdRead, Disk, LogDisk, OpenFiles};
+use ottla_storage::{ColdRead, Disk, LogDisk, LogSettings, OpenFiles};
 pub use record_times::RecordTimes;
 pub(crate) use recovery::directories;
 pub(crate) use retention::Retention;
 pub use scrub::ScrubStatus;
 pub use startup::{OpenTask, check_not_tiered};
-pub(crate) use tasks::DirectoryWork;
-pub use tasks::{JobSequence, LogTask};
+pub use tasks::JobSequence;
+pub(crate) use tasks::{BackgroundTask, DirectoryWork};
 
 use self::assignments::Assignments;
 use self::checkpoints::Checkpoints;
@@ -90,6 +90,7 @@ use self::restart_proof::RestartProof;
 use self::scrub::Scrubber;
 use self::storage_report::StorageReporter;
 use self::tasks::DirectoryState;
+pub use crate::compat::jobs::LogTask;
 use crate::observability::health::HealthIssues;
 use crate::observability::metrics::Metrics;
 
@@ -98,10 +99,15 @@ const STEPS_PER_SECOND: f64 = 10.0;
 
 /// The log manager's blocking work.
 pub(crate) enum LogJob {
+    /// Syncs a partition's log.
     Flush(Arc<Partition>),
-    Fetch(Arc<Partition>, ColdRead),
+    /// Loads a range of a partition's log into the page cache for a waiting reader.
+    ColdRead(Arc<Partition>, ColdRead),
+    /// Retries opening the logs that failed to open, usually because of a full disk.
     OpenPartitions,
-    Task(LogTask),
+    /// Starts the cleaners that are not running.
+    StartCleaners,
+    Task(BackgroundTask),
 }
 
 /// A listener for log flushes. A flush can advance the high watermark of a partition without followers.
@@ -233,20 +239,20 @@ impl LogManager {
     /// Loads a log range into the page cache in the background, unless the partition is already loading one.
     pub(crate) fn load_cold(&self, partition: &Arc<Partition>, cold: ColdRead) {
         if partition.begin_cold_read() {
-            self.ctx.runtime.submit(LogJob::Fetch(Arc::clone(partition), cold));
+            self.ctx.runtime.submit(LogJob::ColdRead(Arc::clone(partition), cold));
         }
     }
 
     pub(crate) fn configure_topic(&self, image: &Image, topic: &TopicImage) {
         let config = self.ctx.cache.config();
-        let topic_config = Arc::new(topic_config::config(image, &config, &topic.name));
+        let topic_config = Arc::new(topic_config::resolve(image, &config, &topic.name));
         let topic_config = self.proof.constrain(topic.id, &topic_config);
         for (index, _) in topic.partitions() {
             if let Some(partition) = self.ctx.partitions.get(topic.id, index.0) {
                 let jitter = self.ctx.runtime.random();
-                let log_config = topic_config::log_config(&topic_config, &config, jitter);
-                let was_tiered = partition.topic_config().tiering().is_some();
-                partition.configure(log_config, Arc::clone(&topic_config));
+                let log = LogSettings::new(Arc::clone(&topic_config), &config, jitter);
+                let was_tiered = partition.topic_settings().tiering().is_some();
+                partition.set_settings(log, Arc::clone(&topic_config));
                 if was_tiered != topic_config.tiering().is_some() {
                     // A tiered log derives its start offset from its leader epochs, which may be stale on disk.
                     // The retention pass repeats the request if a running flush has captured the stale ones.

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytestring::ByteString;
-use ottla_config::TopicConfig;
+use ottla_config::TopicSettings;
 use ottla_metadata::placement::UNASSIGNED_DIRECTORY;
 use ottla_metadata::{Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
@@ -16,14 +16,14 @@ use ottla_replication::partition::{
     Directory, Partition, PartitionId, PartitionName, is_directory_id,
 };
 use ottla_storage::dirs::{self, PartitionMetadata};
-use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError, checkpoint};
+use ottla_storage::{Log, LogSettings, OpenLog, RecoveryReport, StorageError, checkpoint};
 
 use super::claims::{CLAIM_TIMEOUT, log_name};
 use super::damage::{Inspection, track_emptied};
 use super::recovery::RecoveryState;
 use super::repair::request_repair;
-use super::{LogJob, LogManager, topic_config};
-use crate::observability::health::{Cause, Kind};
+use super::{LogJob, LogManager};
+use crate::observability::health::NodeCause;
 
 /// How long a log may stay unopened before it is a health issue. A recreated topic's log often waits briefly.
 const REPORT_AFTER_MS: i64 = 10_000;
@@ -44,7 +44,8 @@ impl LogManager {
     /// Raises a health issue for each log that stays unopened, unless a disk's issue explains that.
     pub(crate) fn report_unopened(&self, now: Now) {
         let (health, image) = (&self.ctx.health, self.ctx.cache.image());
-        let is_explained = health.has(Cause::DirectoryOffline) || health.has(Cause::DiskFull);
+        let is_explained =
+            health.has(NodeCause::DirectoryOffline) || health.has(NodeCause::DiskFull);
         let failures = self.ctx.postponed.partitions.lock().clone();
         let lasting = failures.into_iter().filter(|(id, failure)| {
             !is_explained
@@ -57,7 +58,7 @@ impl LogManager {
             let message = format!("the replica of {name} is unavailable: {}", failure.reason);
             Some((name, message))
         });
-        health.replace_all(Kind::UnopenedLog, messages.collect(), now);
+        health.replace_all(NodeCause::UnopenedLog, messages.collect(), now);
     }
 
     /// Whether a partition has a replica on this broker, but no open log.
@@ -112,7 +113,7 @@ impl LogManager {
     pub(crate) fn open_partition(
         &self,
         topic: &TopicImage,
-        config: &Arc<TopicConfig>,
+        config: &Arc<TopicSettings>,
         index: PartitionIndex,
         partition: &PartitionImage,
     ) {
@@ -142,7 +143,7 @@ impl LogManager {
     fn open_claimed(
         &self,
         topic: &TopicImage,
-        config: &Arc<TopicConfig>,
+        config: &Arc<TopicSettings>,
         index: PartitionIndex,
         partition: &PartitionImage,
     ) {
@@ -174,7 +175,8 @@ impl LogManager {
                     topic_id: topic.id,
                     index,
                 };
-                let opened = Partition::new(name, Arc::clone(directory), log, Arc::clone(config));
+                let opened =
+                    Partition::with_settings(name, Arc::clone(directory), log, Arc::clone(config));
                 if partition.replicas.len() > 1 {
                     opened.restore_high_watermark(high_watermark);
                 }
@@ -255,7 +257,7 @@ impl LogManager {
     fn open_replica_log(
         &self,
         replica: &Replica<'_>,
-        topic_config: &TopicConfig,
+        topic_config: &Arc<TopicSettings>,
     ) -> Result<OpenedLog, OpenError> {
         let &Replica { topic, index, recovery, ref path, .. } = replica;
         let has_topic_id = self.remove_predecessor(replica)?;
@@ -272,12 +274,13 @@ impl LogManager {
         let now = self.ctx.runtime.now();
         let options = OpenLog { recovery_point, log_start_offset, clean, now };
         let config = self.ctx.cache.config();
-        let log_config = topic_config::log_config(topic_config, &config, self.ctx.runtime.random());
+        let settings =
+            LogSettings::new(Arc::clone(topic_config), &config, self.ctx.runtime.random());
         let disk = self.ctx.log_disk.clone();
         let is_inspected = replica.state.replicas.len() > 1 && !self.ctx.is_serving();
         let inspection = is_inspected
             .then(|| Inspection::before_open(self.ctx.disk(), path, &options, high_watermark));
-        let (mut log, mut report) = Log::open(disk, path.clone(), log_config, options)?;
+        let (mut log, mut report) = Log::with_settings(disk, path.clone(), settings, options)?;
         report_recovery(&topic.name, index, &report);
         // A log that starts above its entry may have remote segments in between: the metadata may be older than its
         // tiering, or its leader epochs may be those of a deleted topic with the same name.

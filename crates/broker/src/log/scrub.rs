@@ -17,7 +17,7 @@ use super::context::LogContext;
 use super::repair::report_unrepaired;
 use super::tasks::{DirectoryState, Task};
 use super::{DirectoryWork, id};
-use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS};
+use crate::observability::health::{HEALTH_CHECK_INTERVAL_MS, NodeCause};
 
 /// The bounds of the bytes that one step verifies; within them, a step takes a tenth of the rate limit. Opening
 /// a segment counts as the minimum, so that the limit also paces many small logs.
@@ -230,7 +230,7 @@ impl Scrubber {
         if let Some(messages) = messages {
             summary.messages = messages;
             let messages = all.iter().flat_map(|summary| summary.messages.clone()).collect();
-            self.ctx.health.replace_all(Cause::CorruptBatch, messages, self.ctx.runtime.now());
+            self.ctx.health.replace_all(NodeCause::CorruptBatch, messages, self.ctx.runtime.now());
         }
     }
 

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use ottla_config::keys;
 use ottla_locks::Mutex;
 use ottla_protocol::ids::BrokerId;
-use ottla_replication::partition::{Directory, Partition, PartitionId};
+use ottla_replication::partition::{Directory, PartitionId};
 use ottla_storage::{DeleteWork, Disk};
 
 use super::checkpoints::{CleanerOffsets, ReplacedLog};
@@ -57,8 +57,8 @@ pub enum JobSequence {
     Shard(PartitionId),
 }
 
-/// A unit of background work on one log directory or on a coordinator's log, or one step of a cleaner or a mover.
-pub struct LogTask(pub(super) Task);
+/// A unit of background work on one log directory, or one step of a cleaner or a mover.
+pub(crate) struct BackgroundTask(pub(super) Task);
 
 pub(super) enum Task {
     Directory(Arc<DirectoryState>, DirectoryWork),
@@ -69,8 +69,6 @@ pub(super) enum Task {
     Clean(usize),
     Move(usize),
     RestartProof,
-    /// The coordinators run this. It is here because the released `Job` cannot get another variant.
-    Shard(Arc<Partition>, Arc<Directory>),
 }
 
 /// The recurring work of a log directory. Each kind is queued at most once, so a hung disk builds no backlog.
@@ -107,31 +105,15 @@ pub(super) struct DirectoryState {
     pub(super) usage: Mutex<Option<DiskUsage>>,
 }
 
-impl LogTask {
-    /// Creates the task that handles the backlog of a partition's coordinator shard.
-    pub(crate) fn for_shard(partition: Arc<Partition>) -> Self {
-        let directory = partition.directory();
-        Self(Task::Shard(partition, directory))
-    }
-
-    /// Returns the partition of a task from [`Self::for_shard`].
-    pub(crate) fn shard(&self) -> Option<&Partition> {
-        match &self.0 {
-            Task::Shard(partition, _) => Some(partition),
-            _ => None,
-        }
-    }
-
+impl BackgroundTask {
     /// Returns the log directory that the task works on; `None` if it may work on any.
-    #[must_use]
-    pub fn directory(&self) -> Option<&Arc<Directory>> {
+    pub(crate) fn directory(&self) -> Option<&Arc<Directory>> {
         match &self.0 {
             Task::Directory(state, _)
             | Task::Retention(state, _)
             | Task::Delete(state, _)
             | Task::DeleteDeferred(state)
             | Task::RemoveDirectory(state, _) => Some(&state.directory),
-            Task::Shard(_, directory) => Some(directory),
             Task::Clean(_) | Task::Move(_) | Task::RestartProof => None,
         }
     }
@@ -155,9 +137,6 @@ impl LogTask {
             Task::Clean(worker) => JobSequence::Cleaner(*worker),
             Task::Move(worker) => JobSequence::Mover(*worker),
             Task::RestartProof => JobSequence::RestartProof,
-            Task::Shard(partition, _) => {
-                JobSequence::Shard((partition.name.topic_id, partition.name.index))
-            }
         }
     }
 
@@ -167,7 +146,7 @@ impl LogTask {
     }
 }
 
-impl fmt::Debug for LogTask {
+impl fmt::Debug for BackgroundTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
             Task::Directory(state, work) => {
@@ -186,14 +165,13 @@ impl fmt::Debug for LogTask {
             Task::Clean(worker) => write!(f, "step of cleaner {worker}"),
             Task::Move(worker) => write!(f, "step of mover {worker}"),
             Task::RestartProof => write!(f, "update the restart proof"),
-            Task::Shard(partition, _) => write!(f, "backlog of {}", partition.name),
         }
     }
 }
 
 impl From<Task> for LogJob {
     fn from(task: Task) -> Self {
-        Self::Task(LogTask(task))
+        Self::Task(BackgroundTask(task))
     }
 }
 
@@ -255,7 +233,7 @@ impl LogManager {
     }
 
     /// Runs a task, unless the logs are closed.
-    pub(crate) fn run_task(&self, task: LogTask) {
+    pub(crate) fn run_task(&self, task: BackgroundTask) {
         let is_closed = self.is_closed.read();
         if *is_closed {
             return;
@@ -270,7 +248,6 @@ impl LogManager {
                     self.cleaner.apply_retention(&partition);
                 }
             }
-            Task::Shard(..) => {}
             Task::Delete(_, work) => self.deleter.delete_segments(work),
             Task::DeleteDeferred(state) => self.deleter.delete_deferred(&state),
             Task::RemoveDirectory(_, path) => self.deleter.remove_directory(path),

@@ -5,23 +5,22 @@ use std::sync::Arc;
 use ottla_metadata::{ControllerCommand, CommandContext, Image, MetadataEnd, MutationQuota, Random};
 use ottla_protocol::ids::{BrokerId, Now, Offset};
 use ottla_protocol::messages::BrokerRegistrationRequest;
-use ottla_rpc::{BrokerLiveness, ControllerReply, ControllerChannel, ControllerClient, Probe};
+use ottla_rpc::{BrokerLiveness, ControllerReply, ControllerChannel, Probe};
 use ottla_runtime::Runtime;
 use ottla_runtime::wait::Promise;
 use ottla_security::principal::ANONYMOUS;
 
 use super::MetadataQuorum;
 
-impl ControllerClient for MetadataQuorum {
-    fn submit_command(&self, now: Now, command: ControllerCommand) -> Arc<Promise<ControllerReply>> {
+impl MetadataQuorum {
+    /// Submits one of this node's own commands to the active controller, on this node or another.
+    pub(crate) fn route_command(&self, now: Now, command: ControllerCommand) -> Arc<Promise<ControllerReply>> {
         match self.is_alone() {
             true => self.submit_locally(now, command),
             false => self.channel.submit_command(&command, now),
         }
     }
-}
 
-impl MetadataQuorum {
     pub(crate) fn channel(&self) -> &ControllerChannel {
         &self.channel
     }
@@ -31,7 +30,7 @@ impl MetadataQuorum {
     }
 
     /// Submits a command that comes from this node, not from a client, to the local controller.
-    pub(super) fn submit_locally(&self, now: Now, command: ControllerCommand) -> Arc<Promise<ControllerReply>> {
+    pub(crate) fn submit_locally(&self, now: Now, command: ControllerCommand) -> Arc<Promise<ControllerReply>> {
         self.submit_as(now, ANONYMOUS, "", None, command)
     }
 
@@ -52,7 +51,7 @@ impl MetadataQuorum {
             client_host,
             mutations: mutations.map(|quota| quota as _),
         };
-        self.handle_command(command, &mut context)
+        self.decide_and_append(command, &mut context)
     }
 
     /// The finalized features of an image, kraft.version included.

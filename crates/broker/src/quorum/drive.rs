@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use ottla_metadata::{ControllerCommand, Image, PlanningTask, Provenance};
+use ottla_metadata::{ControllerCommand, Image, Provenance};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset};
 use ottla_raft::{
@@ -23,50 +23,34 @@ use super::{
     state_file,
 };
 
-/// Work for the quorum that must not run on the thread that causes it.
-pub struct Step(StepKind);
-
-enum StepKind {
-    /// An input for the Raft state machine, and the requester that waits for its result.
-    Raft(Input, Requester),
-    /// A self-healing plan, whose computation takes no lock.
-    Planning(Box<PlanningTask>),
+/// An input for the Raft state machine, and the requester that waits for its result.
+pub(crate) struct RaftStep {
+    input: Input,
+    requester: Requester,
 }
 
-/// The sender of the request behind a [`Step`], with the promise of its response.
+/// The sender of the request behind a [`RaftStep`], with the promise of its response.
 pub(super) enum Requester {
     Internal,
     Candidate(Arc<Promise<VoteResult>>),
     Leader(Arc<Promise<Result<(), Rejection>>>),
 }
 
-impl Step {
-    pub(super) fn raft(input: Input, requester: Requester) -> Self {
-        Self(StepKind::Raft(input, requester))
-    }
-
-    pub(super) fn planning(task: PlanningTask) -> Self {
-        Self(StepKind::Planning(Box::new(task)))
-    }
-
-    /// Whether this step computes a plan. That can take seconds, so it must not share a queue with votes.
-    pub(crate) fn is_planning(&self) -> bool {
-        matches!(self.0, StepKind::Planning(_))
+impl RaftStep {
+    pub(super) fn new(input: Input, requester: Requester) -> Self {
+        Self { input, requester }
     }
 }
 
-impl std::fmt::Debug for Step {
+impl std::fmt::Debug for RaftStep {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match &self.0 {
-            StepKind::Raft(input, _) => input.fmt(f),
-            StepKind::Planning(task) => task.fmt(f),
-        }
+        self.input.fmt(f)
     }
 }
 
-impl From<Input> for Step {
+impl From<Input> for RaftStep {
     fn from(input: Input) -> Self {
-        Self::raft(input, Requester::Internal)
+        Self::new(input, Requester::Internal)
     }
 }
 
@@ -106,12 +90,8 @@ impl Effects {
 }
 
 impl MetadataQuorum {
-    /// Runs [`QuorumJob::StepQuorum`] and responds to the requester.
-    pub(crate) fn run_step(&self, step: Step) {
-        let (input, requester) = match step.0 {
-            StepKind::Raft(input, requester) => (input, requester),
-            StepKind::Planning(task) => return task.run(),
-        };
+    /// Runs [`QuorumJob::StepRaft`] and responds to the requester.
+    pub(crate) fn run_step(&self, RaftStep { input, requester }: RaftStep) {
         let mut effects = Effects::default();
         if let Err(error) = self.step(input, self.runtime.now(), &mut effects) {
             self.on_write_error(&error);
@@ -347,7 +327,7 @@ impl MetadataQuorum {
             self.try_resign(&format!("an fsync of the metadata log has taken over {timeout:?}"));
         }
         if is_due {
-            self.runtime.submit(QuorumJob::StepQuorum(Input::Tick.into()));
+            self.runtime.submit(QuorumJob::StepRaft(Input::Tick.into()));
         }
         for command in commands {
             drop(self.submit_locally(now, command));
@@ -413,13 +393,13 @@ impl MetadataQuorum {
     }
 
     /// Stops leading and voting, and makes the other voters elect a leader immediately.
-    pub fn step_down(&self) {
+    #[doc(hidden)]
+    pub fn begin_shutdown(&self) {
         let (mut effects, now) = (Effects::default(), self.runtime.now());
         if let Err(error) = self.step(Input::Shutdown, now, &mut effects) {
             tracing::warn!("failed to resign from the metadata quorum: {error}");
         }
         self.finish(effects);
-        self.run_jobs_if_standalone(now);
     }
 
     /// Stops leading and closes the log.

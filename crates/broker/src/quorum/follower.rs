@@ -42,7 +42,7 @@ const SNAPSHOT_BYTES_MAX: i64 = 1 << 30;
 
 const TOPIC_ID: Uuid = Uuid::ONE;
 
-/// The result of a Fetch or FetchSnapshot request, for [`crate::jobs::Job::FollowMetadata`].
+/// The result of a Fetch or FetchSnapshot request, which a job processes.
 pub struct Followed {
     /// The sequence number that Raft gave the fetch, which matches this result to its request.
     number: u64,

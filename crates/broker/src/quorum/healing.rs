@@ -4,7 +4,7 @@ use ottla_metadata::{PlanningMode, ControllerResult, ControllerResponse};
 use ottla_protocol::ids::Now;
 use ottla_runtime::wait::Promise;
 
-use super::{MetadataQuorum, QuorumJob, Step};
+use super::{MetadataQuorum, QuorumJob};
 
 impl MetadataQuorum {
     /// Runs a self-healing step if one is due and the controller accepts commands.
@@ -24,7 +24,7 @@ impl MetadataQuorum {
             }
         }
         if let Some(task) = step.planning {
-            self.runtime.submit(QuorumJob::StepQuorum(Step::planning(task)));
+            self.runtime.submit(QuorumJob::PlanHealing(Box::new(task)));
         }
         for event in step.events {
             tracing::info!("{event}");

@@ -107,7 +107,12 @@ impl MetadataQuorum {
     /// Serves a fetch. Only voters receive uncommitted records, because a commit needs their copies.
     ///
     /// A `waiter` is woken when the result may have changed.
-    pub fn read_log(&self, fetch: &LogFetch, now: Now, waiter: Option<&Arc<Waiter>>) -> LogRead {
+    pub(crate) fn handle_fetch(
+        &self,
+        fetch: &LogFetch,
+        now: Now,
+        waiter: Option<&Arc<Waiter>>,
+    ) -> LogRead {
         let mut effects = Effects::default();
         let read = {
             let mut state = self.state.lock();
@@ -131,7 +136,6 @@ impl MetadataQuorum {
         if effects.has_work() {
             self.finish(effects);
         }
-        self.run_jobs_if_standalone(now);
         read
     }
 

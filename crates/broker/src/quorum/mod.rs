@@ -28,19 +28,19 @@ mod requests;
 mod retention;
 mod session_clock;
 mod snapshot;
-mod standalone;
 mod state_file;
 mod stats;
 mod status;
 mod write_health;
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use contacts::Contact;
-pub use drive::Step;
+pub(crate) use drive::RaftStep;
 pub use follower::Followed;
 pub use inspect::stored_image;
 pub use leader::{LogFetch, LogFound, LogRead, QuorumLeader, SnapshotPiece, Until};
@@ -74,6 +74,7 @@ use self::drive::Effects;
 use self::session_clock::SessionClock;
 use self::status::{StateGuard, StateLock};
 use self::write_health::WriteHealth;
+pub use crate::compat::jobs::Step;
 use crate::observability::health::HealthIssues;
 
 /// The controller's own commands pause this long after a failed write. Also the interval of hung fsync
@@ -158,7 +159,7 @@ impl QuorumError {
 
 /// This node's replica of the metadata log, with its Raft state machine and controller.
 pub struct MetadataQuorum {
-    runtime: Arc<dyn Scheduler<QuorumJob>>,
+    pub(crate) runtime: Arc<dyn QuorumRuntime>,
     cache: Arc<MetadataCache>,
     peers: PeerClient<Self>,
     liveness: Arc<BrokerLiveness>,
@@ -177,36 +178,37 @@ pub struct MetadataQuorum {
     /// The earliest time to log another retriable replication error, which recurs with every fetch.
     follow_error_at: Mutex<Monotonic>,
     in_flight: Mutex<requests::InFlight>,
-    /// The runtime, if no broker runs this quorum's jobs.
-    standalone: Option<Arc<standalone::Standalone>>,
 }
+
+/// The quorum's scheduler. `Any` lets the code that opened the quorum recognize its own.
+pub(crate) trait QuorumRuntime: Scheduler<QuorumJob> + Any {}
+
+impl<T: Scheduler<QuorumJob>> QuorumRuntime for T {}
 
 /// The quorum's jobs, which may block on the disk.
 pub(crate) enum QuorumJob {
+    /// Syncs the metadata log, so that the synced records can be committed.
     FlushMetadata,
+    /// Writes a snapshot of the committed metadata image.
     SnapshotMetadata,
+    /// Publishes the committed metadata image, and completes the requests that wait for it.
     PublishMetadata,
-    StepQuorum(Step),
+    /// Feeds one input, such as a vote request, to the Raft state machine.
+    StepRaft(RaftStep),
+    /// Computes a self-healing plan, which takes no lock.
+    PlanHealing(Box<ottla_metadata::PlanningTask>),
+    /// Changes the voter set (KIP-853).
     ChangeVoters(VoterChange, Until, Arc<Promise<ControllerReply>>),
+    /// Processes another node's response to a fetch of the metadata log or its snapshot.
     FollowMetadata(Followed),
+    /// Removes segments of the metadata log that were renamed to `.deleted`.
     Delete(DeleteWork),
 }
 
 impl MetadataQuorum {
     /// Submits a command to the controller. The promise completes once the records are committed and, for a
     /// client's command, the image is published.
-    pub fn handle_command(
-        &self,
-        command: ControllerCommand,
-        context: &mut CommandContext<'_>,
-    ) -> Arc<Promise<ControllerReply>> {
-        self.activate_if_standalone(&command, context.now);
-        let promise = self.decide_and_append(command, context);
-        self.run_jobs_if_standalone(context.now);
-        promise
-    }
-
-    fn decide_and_append(
+    pub(crate) fn decide_and_append(
         &self,
         command: ControllerCommand,
         context: &mut CommandContext<'_>,
@@ -298,6 +300,11 @@ impl MetadataQuorum {
     /// Whether this node is the active controller, or about to be.
     pub(crate) fn is_leading(&self) -> bool {
         self.state.status().is_leading
+    }
+
+    /// Whether the controller rejects commands because it has yet to be activated.
+    pub(crate) fn needs_activation(&self) -> bool {
+        self.state.lock().needs_activation
     }
 
     /// Ends a dead broker's session if its broker epoch is `epoch`, so that its leaderships move immediately.

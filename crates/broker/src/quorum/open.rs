@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::{BrokerConfig, keys};
+use ottla_config::{BrokerConfig, CleanupPolicy, TopicSettings, keys};
 use ottla_locks::Mutex;
 use ottla_metadata::batch::read_batch;
 use ottla_metadata::{Controller, ControllerConfig, Image, Provenance, VersionedMessage};
@@ -18,14 +18,14 @@ use ottla_raft::{
 };
 use ottla_replication::partition::Directory;
 use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Transport};
+use ottla_runtime::MetadataCache;
 use ottla_runtime::wait::WaitList;
-use ottla_runtime::{MetadataCache, Scheduler};
-use ottla_storage::{Disk, Log, LogConfig, LogDisk, OpenFiles, OpenLog};
+use ottla_storage::{Disk, Log, LogDisk, LogSettings, OpenFiles, OpenLog};
 
 use super::drive::Effects;
 use super::{
-    Committed, DecisionLog, DivergenceGuard, MetadataQuorum, QuorumError, QuorumJob, SessionClock,
-    State, StateLock, WriteHealth, divergence, snapshot, state_file,
+    Committed, DecisionLog, DivergenceGuard, MetadataQuorum, QuorumError, QuorumRuntime,
+    SessionClock, State, StateLock, WriteHealth, divergence, snapshot, state_file,
 };
 use crate::log::KnownTopics;
 use crate::observability::health::HealthIssues;
@@ -56,7 +56,7 @@ pub struct OpenQuorum {
 
 /// The components that the quorum depends on.
 pub(crate) struct QuorumDeps {
-    pub(crate) runtime: Arc<dyn Scheduler<QuorumJob>>,
+    pub(crate) runtime: Arc<dyn QuorumRuntime>,
     pub(crate) cache: Arc<MetadataCache>,
     pub(crate) peers: PeerClient<MetadataQuorum>,
     pub(crate) controller_transport: Arc<dyn Transport<ControllerChannel>>,
@@ -126,7 +126,6 @@ impl MetadataQuorum {
             divergence,
             follow_error_at: Mutex::default(),
             in_flight: Mutex::default(),
-            standalone: None,
         };
         quorum.start(now)?;
         Ok((quorum, known_topics))
@@ -213,7 +212,8 @@ fn open_log(
     let options =
         OpenLog { recovery_point: Offset::ZERO, log_start_offset: Offset::ZERO, clean: false, now };
     let log_disk = LogDisk::new(Arc::clone(disk), OpenFiles::new(usize::MAX));
-    let (mut log, report) = Log::open(log_disk, dir.to_owned(), log_config(config), options)?;
+    let (mut log, report) =
+        Log::with_settings(log_disk, dir.to_owned(), log_settings(config), options)?;
     snapshot::remove_partial(&**disk, dir);
     if report.must_sync {
         log.sync(now)?;
@@ -336,15 +336,15 @@ fn controller_config(
     settings
 }
 
-fn log_config(config: &BrokerConfig) -> LogConfig {
-    LogConfig {
+fn log_settings(config: &BrokerConfig) -> LogSettings {
+    LogSettings::standalone(Arc::new(TopicSettings {
         segment_bytes: u32::try_from(config.get(keys::METADATA_LOG_SEGMENT_BYTES))
             .unwrap_or(1 << 30),
         segment_ms: config.get(keys::METADATA_LOG_SEGMENT_MS),
-        cleanup_delete: false,
+        cleanup_policy: CleanupPolicy { delete: false, compact: false },
         retention_ms: -1,
-        ..LogConfig::default()
-    }
+        ..TopicSettings::default()
+    }))
 }
 
 fn quorum_config(

@@ -22,7 +22,7 @@ use ottla_raft::{
 use ottla_rpc::{CallError, Sender, TrafficClass};
 use ottla_runtime::wait::Promise;
 
-use super::drive::{Requester, Step};
+use super::drive::{RaftStep, Requester};
 use super::{ControllerReply, MetadataQuorum, QuorumJob, Until};
 
 const TOPIC: &str = "__cluster_metadata";
@@ -67,7 +67,7 @@ impl MetadataQuorum {
     pub(crate) fn vote(&self, request: ottla_raft::VoteRequest) -> Arc<Promise<VoteResult>> {
         let promise = Promise::new();
         let requester = Requester::Candidate(Arc::clone(&promise));
-        self.runtime.submit(QuorumJob::StepQuorum(Step::raft(Input::Vote(request), requester)));
+        self.runtime.submit(QuorumJob::StepRaft(RaftStep::new(Input::Vote(request), requester)));
         promise
     }
 
@@ -121,7 +121,7 @@ impl MetadataQuorum {
     fn submit_leader_input(&self, input: Input) -> Arc<Promise<Result<(), Rejection>>> {
         let promise = Promise::new();
         let requester = Requester::Leader(Arc::clone(&promise));
-        self.runtime.submit(QuorumJob::StepQuorum(Step::raft(input, requester)));
+        self.runtime.submit(QuorumJob::StepRaft(RaftStep::new(input, requester)));
         promise
     }
 
@@ -134,7 +134,7 @@ impl MetadataQuorum {
         let sent = Sent { number, to: to.id, address, begin_epoch };
         let Some(sent) = self.in_flight.lock().admit(sent) else {
             let failed = RequestOutcome { number, from: to.id, said: None };
-            return self.runtime.submit(QuorumJob::StepQuorum(Input::Answered(failed).into()));
+            return self.runtime.submit(QuorumJob::StepRaft(Input::Answered(failed).into()));
         };
         let build =
             RequestBuilder { node_id: self.cache.node_id(), cluster_id: self.cache.cluster_id() };
@@ -195,7 +195,7 @@ impl MetadataQuorum {
 
     fn on_voter_response(&self, sent: &Sent, response: Option<RaftResponse>) {
         let response = RequestOutcome { number: sent.number, from: sent.to, said: response };
-        self.runtime.submit(QuorumJob::StepQuorum(Input::Answered(response).into()));
+        self.runtime.submit(QuorumJob::StepRaft(Input::Answered(response).into()));
     }
 
     pub(super) fn request_timeout(&self) -> Duration {

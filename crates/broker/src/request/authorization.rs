@@ -8,7 +8,7 @@ use ottla_protocol::ErrorCode;
 use ottla_security::{Ask, Operation, Reason, Resource, ResourceType};
 
 use crate::observability::audit::{AuditEvent, AuditKind, AuditOutcome, AuditSink as _};
-use crate::observability::health::{Cause, quoted};
+use crate::observability::health::{NodeCause, quoted};
 use crate::request::connection::{INSIDE, NODE_PRINCIPAL};
 use crate::request::context::Context;
 
@@ -117,7 +117,7 @@ impl Context<'_> {
             &format!("not authorized to {operation} the {kind} {name}"),
             self.now,
         );
-        self.health.record(Cause::Denied, &subject, self.now, || {
+        self.health.record(NodeCause::Denied, &subject, self.now, || {
             let why = match reason {
                 Reason::Rule(acl) => format!("the ACL {} denies it", quoted(&acl.to_string())),
                 _ => format!(

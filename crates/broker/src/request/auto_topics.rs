@@ -16,7 +16,7 @@ use ottla_runtime::Runtime;
 
 use crate::coordinator::internal_topics::{automatic_topic, creation_error};
 use crate::observability::audit;
-use crate::observability::health::Cause;
+use crate::observability::health::NodeCause;
 use crate::request::context::Context;
 use crate::request::forward;
 
@@ -28,7 +28,7 @@ impl Context<'_> {
     pub(super) fn create_automatically(&self, mut names: Vec<ByteString>) {
         names.retain(|name| match creation_error(self.cache, name) {
             Some(message) => {
-                self.health.record(Cause::CoordinatorTopic, name, self.now, || message);
+                self.health.record(NodeCause::CoordinatorTopic, name, self.now, || message);
                 false
             }
             None => true,

@@ -6,7 +6,7 @@ use ottla_protocol::ids::Now;
 
 use crate::clients::ConnectionInfo;
 use crate::clients::listener::ListenerKind;
-use crate::observability::health::{Cause, HealthIssues, printable, quoted};
+use crate::observability::health::{HealthIssues, NodeCause, printable, quoted};
 use crate::request::api::Row;
 use crate::request::context::Context;
 
@@ -25,7 +25,7 @@ impl HealthIssues {
         let (name, ip) = (row.name(), ip(info.peer));
         let (least, most) = (row.versions.start(), row.versions.end());
         info.trail.record_rejection(&format!("{name} v{version} is not supported"), now);
-        self.record(Cause::Version, &format!("{name} v{version} from {ip}"), now, || {
+        self.record(NodeCause::UnsupportedVersion, &format!("{name} v{version} from {ip}"), now, || {
             format!(
                 "disconnected {} at {ip}: it sent {name} v{version}, but the supported versions \
                  are v{least} to v{most}, as in Kafka 4. {}",
@@ -55,7 +55,7 @@ impl HealthIssues {
         }
         let subject = format!("API {key} from {ip}");
         info.trail.record_rejection(&format!("API {key} is not supported"), now);
-        self.record(Cause::Version, &subject, now, || {
+        self.record(NodeCause::UnsupportedVersion, &subject, now, || {
             let name = row.map_or_else(|| format!("API {key}"), |row| row.name().to_owned());
             format!(
                 "disconnected {} at {ip}: {name} is not supported on listener {}",
@@ -68,7 +68,7 @@ impl HealthIssues {
     /// Reports a client that connected to a controller listener instead of a broker listener.
     pub(super) fn on_client_at_controller(&self, info: &ConnectionInfo, client_id: &str, now: Now) {
         let ip = ip(info.peer);
-        self.record(Cause::Listener, &ip.to_string(), now, || {
+        self.record(NodeCause::WrongListener, &ip.to_string(), now, || {
             format!(
                 "{} at {ip} connected to the controller listener {} (port {}), which does not \
                  serve clients; set its bootstrap.servers to a broker listener",
@@ -92,7 +92,7 @@ impl HealthIssues {
             return;
         }
         let (ip, listener) = (ip(info.peer), &info.listener.name);
-        self.record(Cause::FrameSize, &ip.to_string(), now, || {
+        self.record(NodeCause::RequestSize, &ip.to_string(), now, || {
             format!(
                 "disconnected {ip} from listener {listener}: the request size of {size} bytes is \
                  not between 1 and {max}. Either it is not a Kafka client, or \
@@ -103,7 +103,7 @@ impl HealthIssues {
 
     fn on_other_protocol(&self, info: &ConnectionInfo, what: &str, advice: &str, now: Now) {
         let ip = ip(info.peer);
-        self.record(Cause::Protocol, &format!("{what} from {ip}"), now, || {
+        self.record(NodeCause::OtherProtocol, &format!("{what} from {ip}"), now, || {
             let (listener, port) = (&info.listener.name, info.listener.port);
             format!(
                 "{ip} sent {what} to listener {listener} (port {port}), which expects the Kafka \
@@ -116,7 +116,7 @@ impl HealthIssues {
     pub(super) fn on_authentication_failure(&self, ctx: &Context<'_>, reason: &str) {
         let (ip, listener) = (ip(ctx.connection.peer), &ctx.connection.listener.name);
         ctx.connection.trail.record_rejection(reason, ctx.now);
-        self.record(Cause::LogIn, &ip.to_string(), ctx.now, || {
+        self.record(NodeCause::Authentication, &ip.to_string(), ctx.now, || {
             format!("authentication failed for {ip} on listener {listener}: {}", printable(reason))
         });
     }
@@ -124,7 +124,7 @@ impl HealthIssues {
     /// Reports a consumer that requests the KIP-848 protocol while it is disabled.
     pub(super) fn on_disabled_group_protocol(&self, ctx: &Context<'_>, group: &str, reason: &str) {
         ctx.connection.trail.record_rejection(reason, ctx.now);
-        self.record(Cause::GroupProtocol, group, ctx.now, || {
+        self.record(NodeCause::GroupProtocol, group, ctx.now, || {
             format!(
                 "{} at {} requested the consumer group protocol (KIP-848) for group {}, but it is \
                  disabled: {reason}",
@@ -139,7 +139,7 @@ impl HealthIssues {
     pub(super) fn on_request_too_large(&self, ctx: &Context<'_>, reason: &str) {
         let (ip, api) = (ip(ctx.connection.peer), ctx.request.row.name());
         ctx.connection.trail.record_rejection(&format!("the {api} request is too large"), ctx.now);
-        self.record(Cause::FrameSize, &format!("{api} from {ip}"), ctx.now, || {
+        self.record(NodeCause::RequestSize, &format!("{api} from {ip}"), ctx.now, || {
             let client = client(&ctx.request.client_id);
             format!(
                 "rejected a {api} request from {client} at {ip}: {reason}. Split it into smaller \

@@ -27,7 +27,7 @@ use self::batch::Batches;
 use self::target::{Creation, Creations, Destination, Target};
 use self::write::InProgress;
 use super::{SharePartitionManager, SharedPartition};
-use crate::observability::health::Cause;
+use crate::observability::health::NodeCause;
 
 const BACKOFF: ExponentialBackoff = ExponentialBackoff::from_millis(100, 5000);
 
@@ -243,7 +243,7 @@ impl SharePartitionManager {
             <= now.monotonic
         {
             // The subject differs from that of discarded records, so that neither issue hides the other.
-            self.deps.health.record(Cause::DeadLetters, &format!("{} (retrying)", key.group), now, || {
+            self.deps.health.record(NodeCause::DeadLetters, &format!("{} (retrying)", key.group), now, || {
                 format!(
                     "failed to write the dead letters of share group {}, so its consumers may have to \
                      wait: {reason}; restore the dead-letter topic, or remove the group's \
@@ -259,7 +259,7 @@ impl SharePartitionManager {
 
     fn report_discarded(&self, source: &Source, reason: &str) {
         let group = &source.shared.key.group;
-        self.deps.health.record(Cause::DeadLetters, group, self.deps.runtime.now(), || {
+        self.deps.health.record(NodeCause::DeadLetters, group, self.deps.runtime.now(), || {
             format!(
                 "share group {group} archives records without writing them to its dead-letter \
                  topic: {reason}"

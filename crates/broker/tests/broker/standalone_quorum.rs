@@ -9,6 +9,7 @@ use ottla_metadata::{ControllerCommand, CommandContext, SplitMix64};
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::AlterClientQuotasRequest;
 use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use ottla_rpc::ControllerClient;
 use ottla_testkit::MemDisk;
 
 use ottla_test_node::node::{Node, formatted};
@@ -74,4 +75,12 @@ fn commands_need_no_activation_and_lead_to_snapshots() {
     let before = snapshots();
     (1..50).for_each(|rate| commit(&node, &quorum, set_quota(rate)));
     assert_ne!(snapshots(), before);
+}
+
+#[test]
+fn commands_complete_through_the_controller_client() {
+    let node = Node::open(&formatted(), &[]).unwrap();
+    let quorum = open(&node, &formatted());
+    let promise = quorum.submit_command(node.world.now(), set_quota(1000));
+    promise.try_take().expect("the command completes").unwrap();
 }

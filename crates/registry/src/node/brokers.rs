@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::{Broker, Channel};
+use ottla_broker::{Broker, RequestPurpose};
 use ottla_local::LocalConnection;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::ApiRequest;
@@ -14,19 +14,10 @@ use tokio::sync::oneshot;
 
 const CLIENT_ID: &str = "ottla-schema-registry";
 
-/// Each has its own connection to a broker, so that a slow append delays no read.
-#[derive(Clone, Copy)]
-pub(super) enum Purpose {
-    Read = 32,
-    Append,
-    /// Asks several brokers, and does not wait long for any.
-    Survey,
-}
-
 pub(super) async fn call<R: ApiRequest>(
     broker: &Arc<Broker>,
     to: BrokerId,
-    purpose: Purpose,
+    purpose: RequestPurpose,
     version: i16,
     request: &R,
 ) -> Result<R::Response, String> {
@@ -43,10 +34,11 @@ pub(super) async fn call<R: ApiRequest>(
 async fn exchange(
     broker: &Arc<Broker>,
     to: BrokerId,
-    purpose: Purpose,
+    purpose: RequestPurpose,
     frame: Bytes,
 ) -> Result<Bytes, String> {
-    let timeout = Duration::from_secs(if matches!(purpose, Purpose::Survey) { 1 } else { 5 });
+    let timeout =
+        Duration::from_secs(if matches!(purpose, RequestPurpose::RegistrySurvey) { 1 } else { 5 });
     let response = async {
         if to == broker.node_id() {
             return LocalConnection::of_node(broker)
@@ -55,9 +47,7 @@ async fn exchange(
                 .map_err(|error| error.to_string());
         }
         let (sender, response) = oneshot::channel();
-        broker.send_to_node_on(Channel(purpose as u8), to, frame, timeout, |response| {
-            _ = sender.send(response)
-        });
+        broker.send_to_node_on(purpose, to, frame, timeout, |response| _ = sender.send(response));
         response.await.map_err(|_| "this node is stopping")?.map_err(|error| error.to_string())
     };
     tokio::time::timeout(timeout, response).await.map_err(|_| "it timed out")?

@@ -3,6 +3,7 @@
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use ottla_broker::RequestPurpose;
 use ottla_config::keys;
 use ottla_metadata::ConfigResource;
 use ottla_protocol::ErrorCode;
@@ -10,7 +11,7 @@ use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::MetadataRequest;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 
-use super::brokers::{Purpose, call};
+use super::brokers::call;
 use super::topic::{Leader, Topic};
 
 /// Fails unless enough followers are still in the leader's epoch that no successor can have committed a record.
@@ -53,9 +54,12 @@ pub(super) async fn confirm_absence(Topic { broker, name }: &Topic) -> Result<()
         .filter(|other| !other.fenced && other.id != broker.node_id())
         .map(|other| other.id)
         .collect();
-    let responses =
-        join_all(others.into_iter().map(|node| call(broker, node, Purpose::Survey, 12, &request)))
-            .await;
+    let responses = join_all(
+        others
+            .into_iter()
+            .map(|node| call(broker, node, RequestPurpose::RegistrySurvey, 12, &request)),
+    )
+    .await;
     if responses
         .iter()
         .flatten()

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_broker::RequestPurpose;
 use ottla_config::keys;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{DescribeGroupsRequest, ListGroupsRequest};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::brokers::{Purpose, call, check};
+use super::brokers::{call, check};
 use super::replica::Replica;
 use super::topic::Topic;
 
@@ -105,7 +106,7 @@ async fn members(topic: &Topic, node: BrokerId) -> Result<Vec<Member>, String> {
         types_filter: vec!["classic".into()],
         ..Default::default()
     };
-    let listed = call(&topic.broker, node, Purpose::Survey, 5, &request).await?;
+    let listed = call(&topic.broker, node, RequestPurpose::RegistrySurvey, 5, &request).await?;
     check(node, listed.error_code)?;
     let groups: Vec<_> = listed
         .groups
@@ -119,7 +120,7 @@ async fn members(topic: &Topic, node: BrokerId) -> Result<Vec<Member>, String> {
     let described = call(
         &topic.broker,
         node,
-        Purpose::Survey,
+        RequestPurpose::RegistrySurvey,
         5,
         &DescribeGroupsRequest { groups, ..Default::default() },
     )

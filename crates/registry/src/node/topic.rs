@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::Broker;
+use ottla_broker::{Broker, RequestPurpose};
 use ottla_config::{SCHEMA_TOPICS_IN_USE, keys};
 use ottla_metadata::{ConfigResource, ControllerResponse};
 use ottla_protocol::append_condition::{AppendCondition, CONDITIONAL_ACKS};
@@ -16,7 +16,7 @@ use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use ottla_protocol::messages::{FetchRequest, ListOffsetsRequest, ProduceRequest};
 use ottla_protocol::{ErrorCode, Uuid};
 
-use super::brokers::{Purpose, call, check};
+use super::brokers::{call, check};
 
 pub(super) const LATEST: i64 = -1;
 pub(super) const EARLIEST: i64 = -2;
@@ -197,7 +197,7 @@ impl Topic {
             topics,
             ..Default::default()
         };
-        let response = call(&self.broker, node, Purpose::Read, 7, &request).await?;
+        let response = call(&self.broker, node, RequestPurpose::RegistryRead, 7, &request).await?;
         let found = response
             .topics
             .iter()
@@ -229,7 +229,8 @@ impl Topic {
             topics,
             ..Default::default()
         };
-        let response = call(&self.broker, leader.node, Purpose::Read, 13, &request).await?;
+        let response =
+            call(&self.broker, leader.node, RequestPurpose::RegistryRead, 13, &request).await?;
         check(leader.node, response.error_code)?;
         Ok(response
             .responses
@@ -263,7 +264,8 @@ impl Topic {
             }],
             ..Default::default()
         };
-        let response = call(&self.broker, leader.node, Purpose::Append, 13, &request).await?;
+        let response =
+            call(&self.broker, leader.node, RequestPurpose::RegistryAppend, 13, &request).await?;
         Ok(response
             .responses
             .iter()

@@ -13,7 +13,7 @@ use ottla_protocol::ids::LeaderEpoch;
 
 use super::fetcher::{FetcherGroup, FetcherId, ReplicaFetcher};
 use super::remote_state::RebuildStatus;
-use crate::{FetchWish, PartitionKey};
+use crate::{FetchPosition, PartitionKey};
 
 /// One assignment of a partition to a fetcher. Work that began under an earlier assignment is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +78,12 @@ impl Assignments {
 
     /// Fetches a partition from `position`. Within a group it keeps its fetcher: the leader completes that
     /// fetcher's parked fetch after an epoch change, but not another's.
-    pub(super) fn follow(&mut self, key: PartitionKey, group: FetcherGroup, position: FetchWish) {
+    pub(super) fn follow(
+        &mut self,
+        key: PartitionKey,
+        group: FetcherGroup,
+        position: FetchPosition,
+    ) {
         let previous = self.get(key).map(|previous| previous.fetcher);
         let kept = previous.filter(|id| id.group == group && id.index < self.settings.count);
         self.forget(key);
@@ -180,7 +185,7 @@ impl Assignments {
     }
 
     /// Ends a claim. Unless `assignment` is stale, restarts the partition at `position` under a new assignment.
-    pub(super) fn restart(&mut self, assignment: Assignment, position: FetchWish) {
+    pub(super) fn restart(&mut self, assignment: Assignment, position: FetchPosition) {
         let followed = self.followed.get(&assignment.key);
         if let Some(followed) = followed.filter(|followed| followed.assignment == assignment) {
             self.follow(assignment.key, followed.group, position);

@@ -21,7 +21,7 @@ mod truncation;
 
 pub use remote_state::{RemoteBoundary, RemoteLogs};
 pub use response::Fetched;
-pub use truncation::FitReplica;
+pub use truncation::Truncation;
 
 use std::fmt::Display;
 use std::ops::RangeBounds;
@@ -43,7 +43,7 @@ use self::assignment::{Assignments, FetcherSettings};
 use self::fetch_size::FetchLimits;
 use self::fetcher::{FETCHERS_MAX, FetcherGroup, FetcherId, ReplicaFetcher};
 use crate::partition::{FetchPrerequisite, FollowerLog, Partition};
-use crate::{FetchPlan, FetchWish, PartitionKey, ReplicaJob, ReplicaManager, Side};
+use crate::{FetchPlan, FetchPosition, PartitionKey, ReplicaManager, ReplicationJob, Side};
 
 /// The Fetch version that followers send. Brokers use it from `metadata.version` level 21 on.
 const FETCH_VERSION: i16 = 17;
@@ -254,11 +254,11 @@ impl ReplicaManager {
                 let Some(prerequisite) = local.fetch_prerequisite() else { return false };
                 jobs.extend(match prerequisite {
                     FetchPrerequisite::Flush => {
-                        local.request_flush().then_some(ReplicaJob::Flush(local))
+                        local.request_flush().then_some(ReplicationJob::Flush(local))
                     }
                     FetchPrerequisite::Truncation(end) => followed.get(&key).map(|followed| {
                         truncating.insert(key);
-                        ReplicaJob::FitReplica(FitReplica::up_to(end, followed.assignment, local))
+                        ReplicationJob::Truncate(Truncation::up_to(end, followed.assignment, local))
                     }),
                 });
                 true
@@ -280,7 +280,7 @@ impl ReplicaManager {
         for (id, request) in requests {
             self.send_to_leader(id, FETCH_VERSION, &request, move |manager, response| {
                 let fetched = Fetched::new(id, response, manager.runtime.monotonic());
-                manager.runtime.submit(ReplicaJob::Replicate(fetched));
+                manager.runtime.submit(ReplicationJob::Replicate(fetched));
             });
         }
         next
@@ -336,7 +336,7 @@ impl ReplicaManager {
     fn may_be_throttled(&self, partition: &Partition) -> bool {
         let (image, index) = (self.cache.image(), partition.name.index);
         let leader = image.partition(partition.name.topic_id, index).map(|state| state.leader.0);
-        let throttled = &partition.topic_config().leader_throttled;
+        let throttled = &partition.topic_settings().leader_replication_throttled_replicas;
         self.is_throttled(Side::Follower, partition)
             || leader.is_some_and(|leader| throttled.contains((index.0, leader)))
     }
@@ -361,11 +361,16 @@ fn fetcher_settings(cache: &MetadataCache) -> FetcherSettings {
 }
 
 fn is_synced(partition: &Partition) -> bool {
-    partition.topic_config().flush_messages == 1
+    partition.topic_settings().flush_messages == 1
 }
 
-fn position(log: &FollowerLog, leader_epoch: LeaderEpoch) -> FetchWish {
-    FetchWish { offset: log.end, last_epoch: log.last_epoch, leader_epoch, log_start: log.start }
+fn position(log: &FollowerLog, leader_epoch: LeaderEpoch) -> FetchPosition {
+    FetchPosition {
+        offset: log.end,
+        last_epoch: log.last_epoch,
+        leader_epoch,
+        log_start: log.start,
+    }
 }
 
 fn fetch_topics(plan: &FetchPlan, bytes_max: impl Fn(PartitionKey) -> i32) -> Vec<FetchTopic> {

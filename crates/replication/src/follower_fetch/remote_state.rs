@@ -29,9 +29,9 @@ use super::list_offsets::{
     EARLIEST, LIST_OFFSETS_VERSION, ListedOffsets, check_code, list_offsets,
 };
 use super::position;
-use super::truncation::{Fit, FitReplica};
+use super::truncation::{LogChange, Truncation};
 use crate::partition::{FollowerLog, Partition, PartitionError};
-use crate::{PartitionKey, ReplicaJob, ReplicaManager};
+use crate::{PartitionKey, ReplicaManager, ReplicationJob};
 
 /// The ListOffsets timestamps that select the local log start offset and the highest remote offset.
 const EARLIEST_LOCAL: i64 = -4;
@@ -143,7 +143,7 @@ impl ReplicaManager {
         let position = state.fetcher_of(key).and_then(|fetcher| fetcher.session.position(key));
         position.is_some_and(|at| at.offset == at.log_start && at.offset < high_watermark)
             && self.cache.config().get(keys::FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE)
-            && partition.topic_config().tiering().is_some()
+            && partition.topic_settings().tiering().is_some()
             && !state.rebuilds.get(&key).is_some_and(|status| status.copies_local)
     }
 
@@ -329,16 +329,16 @@ impl ReplicaManager {
                     boundary.id
                 )),
             };
-            let job = FitReplica { assignment, partition, fit: Fit::Rebuild(rebuilt) };
-            runtime.submit(ReplicaJob::FitReplica(job));
+            let job = Truncation { assignment, partition, change: LogChange::Rebuild(rebuilt) };
+            runtime.submit(ReplicationJob::Truncate(job));
         };
         remote.download_state(assignment.key, boundary.id, Box::new(then));
     }
 
     fn submit_rebuilt(&self, rebuild: Rebuild, rebuilt: Rebuilt) {
         let Rebuild { assignment, partition, .. } = rebuild;
-        let job = FitReplica { assignment, partition, fit: Fit::Rebuild(rebuilt) };
-        self.runtime.submit(ReplicaJob::FitReplica(job));
+        let job = Truncation { assignment, partition, change: LogChange::Rebuild(rebuilt) };
+        self.runtime.submit(ReplicationJob::Truncate(job));
     }
 
     /// Ends a rebuild: installs its state, or decides when the partition is fetched again. May block.

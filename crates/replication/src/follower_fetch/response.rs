@@ -17,9 +17,9 @@ use ottla_protocol::{ErrorCode, Records};
 use super::assignment::Assignment;
 use super::fetcher::FetcherId;
 use crate::partition::{Directory, FollowerLog, LeaderOffsets, Partition, PartitionError};
-use crate::{FetchFound, FollowerStep, PartitionKey, ReplicaJob, ReplicaManager};
+use crate::{FollowerStep, PartitionKey, PartitionResponse, ReplicaManager, ReplicationJob};
 
-/// The outcome of a follower fetch, which [`ReplicaJob::Replicate`] processes.
+/// The outcome of a follower fetch, which [`ReplicaManager::replicate`] processes.
 pub struct Fetched {
     fetcher: FetcherId,
     work: Work,
@@ -101,7 +101,7 @@ impl ReplicaManager {
         let error = error_code(response.error_code);
         let accepted = self.fetchers.with(id, |fetcher| {
             fetcher.on_response(at, lagging, limits);
-            fetcher.session.answered(response.session_id, error, at)
+            fetcher.session.on_response(response.session_id, error, at)
         });
         accepted.unwrap_or(false)
     }
@@ -135,14 +135,14 @@ impl ReplicaManager {
         }
         if !syncing.is_empty() {
             let fetched = Fetched { fetcher: id, work: Work::Syncing(syncing) };
-            self.runtime.submit(ReplicaJob::Replicate(fetched));
+            self.runtime.submit(ReplicationJob::Replicate(fetched));
         }
         if let Some(pause) = pause {
             let image = self.cache.image();
             let until = now.monotonic.plus(pause);
             self.fetchers.throttle(id, until, |key| self.should_throttle(&image, key));
         }
-        self.fetchers.with(id, |fetcher| fetcher.session.taken_in());
+        self.fetchers.with(id, |fetcher| fetcher.session.on_processed());
     }
 
     fn apply_syncing(&self, changes: &[Change], now: Now) {
@@ -177,7 +177,7 @@ impl ReplicaManager {
             return None;
         };
         let diverging = &data.diverging_epoch;
-        let status = FetchFound {
+        let status = PartitionResponse {
             error: error_code(data.error_code),
             diverging: (diverging.epoch >= 0)
                 .then_some((LeaderEpoch(diverging.epoch), Offset(diverging.end_offset))),
@@ -231,7 +231,7 @@ impl ReplicaManager {
         };
         let (log, flush) = partition.append_as_follower(records(data), &leader, now)?;
         if flush {
-            self.runtime.submit(ReplicaJob::Flush(Arc::clone(partition)));
+            self.runtime.submit(ReplicationJob::Flush(Arc::clone(partition)));
         }
         Ok(log)
     }

@@ -14,17 +14,17 @@ use super::list_offsets::{EARLIEST, LATEST, LIST_OFFSETS_VERSION, ListedOffsets,
 use super::position;
 use super::remote_state::Rebuilt;
 use crate::partition::{FollowerLog, Partition};
-use crate::{PartitionKey, ReplicaJob, ReplicaManager};
+use crate::{PartitionKey, ReplicaManager, ReplicationJob};
 
-/// The input of [`ReplicaJob::FitReplica`]: a replica that cannot fetch from its log end offset.
-pub struct FitReplica {
+/// The input of [`ReplicationJob::Truncate`]: a replica that cannot fetch from its log end offset.
+pub struct Truncation {
     pub(super) assignment: Assignment,
     pub(super) partition: Arc<Partition>,
-    pub(super) fit: Fit,
+    pub(super) change: LogChange,
 }
 
 /// How the replica's log changes.
-pub(super) enum Fit {
+pub(super) enum LogChange {
     /// Truncate the log, so that it ends within a range.
     Range {
         /// The lowest and the highest valid fetch offset; `None` if a ListOffsets request failed.
@@ -36,16 +36,16 @@ pub(super) enum Fit {
     Rebuild(Rebuilt),
 }
 
-impl FitReplica {
+impl Truncation {
     /// Creates a job that truncates the replica to `end`.
     pub(super) fn up_to(end: Offset, assignment: Assignment, partition: Arc<Partition>) -> Self {
-        let fit = Fit::Range { range: Some((Offset::ZERO, end)), released_end: None };
-        Self { assignment, partition, fit }
+        let change = LogChange::Range { range: Some((Offset::ZERO, end)), released_end: None };
+        Self { assignment, partition, change }
     }
 }
 
 impl ReplicaManager {
-    /// Handles OFFSET_OUT_OF_RANGE: requests the leader's offset ranges, then submits a [`FitReplica`] for each
+    /// Handles OFFSET_OUT_OF_RANGE: requests the leader's offset ranges, then submits a [`Truncation`] for each
     /// partition. The requests share the fetcher's connection, so each one delays its in-sync replicas.
     pub(super) fn request_leader_ranges(
         &self,
@@ -61,9 +61,10 @@ impl ReplicaManager {
                 let (starts, ends) = (ListedOffsets::new(starts), ListedOffsets::new(ends));
                 for (assignment, partition) in partitions {
                     let range = starts.offset(&partition).ok().zip(ends.offset(&partition).ok());
-                    let fit = Fit::Range { range, released_end: starts.released_end(&partition) };
-                    let job = FitReplica { assignment, partition, fit };
-                    manager.runtime.submit(ReplicaJob::FitReplica(job));
+                    let change =
+                        LogChange::Range { range, released_end: starts.released_end(&partition) };
+                    let job = Truncation { assignment, partition, change };
+                    manager.runtime.submit(ReplicationJob::Truncate(job));
                 }
             });
         });
@@ -71,14 +72,14 @@ impl ReplicaManager {
 
     /// Truncates a replica into its leader's offset range after OFFSET_OUT_OF_RANGE, or rebuilds it after
     /// OFFSET_MOVED_TO_TIERED_STORAGE. Then resumes fetching.
-    pub fn truncate_to_leader(&self, job: FitReplica) {
-        let FitReplica { assignment, partition, fit } = job;
-        match fit {
-            Fit::Range { range: None, .. } => self.back_off(assignment),
-            Fit::Range { range: Some(range), released_end } => {
+    pub(crate) fn run_truncation(&self, job: Truncation) {
+        let Truncation { assignment, partition, change } = job;
+        match change {
+            LogChange::Range { range: None, .. } => self.back_off(assignment),
+            LogChange::Range { range: Some(range), released_end } => {
                 self.truncate_to_range(assignment, &partition, range, released_end)
             }
-            Fit::Rebuild(rebuilt) => self.end_rebuild(assignment, &partition, rebuilt),
+            LogChange::Rebuild(rebuilt) => self.end_rebuild(assignment, &partition, rebuilt),
         }
 
         let next = self.fetch_from_leaders(self.runtime.now());

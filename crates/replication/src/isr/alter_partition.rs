@@ -20,7 +20,7 @@ use ottla_runtime::{LogLimit, MetadataCache};
 
 use crate::partition::{Partition, PartitionId};
 use crate::partitions::Partitions;
-use crate::{IsrMember, IsrWish, ReplicaManager};
+use crate::{IsrMember, IsrProposal, ReplicaManager};
 
 /// The backoff after a request with a rejected or undecided proposal, in milliseconds.
 const RETRY_BACKOFF_MS: i64 = 50;
@@ -133,7 +133,13 @@ impl Proposals {
         Monotonic::NEVER
     }
 
-    fn log(&self, manager: &ReplicaManager, partition: &Partition, proposal: &IsrWish, now: Now) {
+    fn log(
+        &self,
+        manager: &ReplicaManager,
+        partition: &Partition,
+        proposal: &IsrProposal,
+        now: Now,
+    ) {
         let (image, name) = (manager.cache.image(), &partition.name);
         let Some(committed) = image.partition(name.topic_id, name.index) else { return };
         if !self.log_limit.allows("ISR proposals", now.monotonic) {
@@ -191,7 +197,7 @@ fn partition_data(
     manager: &ReplicaManager,
     index: PartitionIndex,
     leader_epoch: LeaderEpoch,
-    proposal: &IsrWish,
+    proposal: &IsrProposal,
 ) -> PartitionData {
     let member = |member: &IsrMember| BrokerState {
         broker_id: member.id.0,

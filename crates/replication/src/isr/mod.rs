@@ -8,4 +8,4 @@ mod shrink_expand;
 pub(crate) use alter_partition::Proposals;
 pub use alter_partition::{alter_partition_command, alter_partition_errors};
 pub use leader::{FollowerFetch, Leader, LeaderState};
-pub use shrink_expand::{IsrMember, IsrWish};
+pub use shrink_expand::{IsrMember, IsrProposal};

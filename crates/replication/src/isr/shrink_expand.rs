@@ -24,7 +24,7 @@ pub struct IsrMember {
 
 /// An ISR change that the leader proposes to the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct IsrWish {
+pub struct IsrProposal {
     /// The whole new ISR, the leader included.
     pub isr: Vec<IsrMember>,
     /// The partition epoch that the proposal is based on.
@@ -38,12 +38,12 @@ impl Leader {
     /// disk. Adds those that have reached the high watermark and the start of this leader epoch. `may_join`
     /// returns whether a broker is neither fenced nor shutting down; any other follower outside the ISR stops
     /// holding back the high watermark.
-    pub fn wish(
+    pub(crate) fn propose_isr(
         &mut self,
         (high_watermark, leader_end): (Offset, Offset),
         (lag_max, now): (Duration, Monotonic),
         may_join: impl Fn(BrokerId) -> bool,
-    ) -> Option<IsrWish> {
+    ) -> Option<IsrProposal> {
         for (id, progress) in &mut self.followers {
             progress.may_join &= may_join(*id);
         }
@@ -81,7 +81,7 @@ impl Leader {
         };
         let isr = new_isr.iter().map(member).collect();
         self.proposed = Some(new_isr);
-        Some(IsrWish { isr, partition_epoch: self.state.partition_epoch })
+        Some(IsrProposal { isr, partition_epoch: self.state.partition_epoch })
     }
 
     /// Whether a proposal that is based on this partition epoch is still undecided.
@@ -98,7 +98,7 @@ impl Leader {
 
     /// Drops the proposal after a definite rejection. Do not call this after a timeout: the controller may
     /// have committed the proposal, so its members must stay in the maximal ISR.
-    pub fn refused(&mut self) {
+    pub(crate) fn on_proposal_rejected(&mut self) {
         self.proposed = None;
     }
 

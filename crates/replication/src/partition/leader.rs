@@ -4,7 +4,7 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_runtime::wait::lock_and_wake;
 
 use super::{Partition, PartitionError, State};
-use crate::{FollowerFetch, IsrWish, Leader};
+use crate::{FollowerFetch, IsrProposal, Leader};
 
 impl Partition {
     /// Records a follower's fetch and advances the high watermark. `is_stalled` means that the follower
@@ -53,17 +53,18 @@ impl Partition {
         self.state.lock().leader.as_ref()?.closest(offset, is_close)
     }
 
-    /// Proposes a new ISR if it has to shrink or expand; see [`Leader::wish`].
+    /// Proposes a new ISR if it has to shrink or expand; see `Leader::propose_isr`.
     pub(crate) fn propose_isr(
         &self,
         now: Monotonic,
         may_join: impl Fn(BrokerId) -> bool,
-    ) -> Option<(LeaderEpoch, IsrWish)> {
+    ) -> Option<(LeaderEpoch, IsrProposal)> {
         // An offline leader rejects fetches, so its healthy followers would seem to lag.
         self.check_online().ok()?;
         lock_and_wake(&self.state, |state, wakes| {
             let offsets = (state.high_watermark, state.log.log_end_offset());
-            let proposal = state.leader.as_mut()?.wish(offsets, (state.lag_max, now), may_join);
+            let proposal =
+                state.leader.as_mut()?.propose_isr(offsets, (state.lag_max, now), may_join);
             self.advance_high_watermark(state, wakes);
             Some((state.leader_epoch, proposal?))
         })
@@ -84,7 +85,7 @@ impl Partition {
     pub(crate) fn isr_rejected(&self, leader_epoch: LeaderEpoch, partition_epoch: i32) {
         lock_and_wake(&self.state, |state, wakes| {
             if let Some(leader) = state.proposing_leader(leader_epoch, partition_epoch) {
-                leader.refused();
+                leader.on_proposal_rejected();
                 leader.await_fetches();
                 self.advance_high_watermark(state, wakes);
             }

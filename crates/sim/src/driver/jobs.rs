@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_broker::jobs::{Job, JobSequence};
+use ottla_broker::jobs::{BrokerJob, JobSequence};
 use ottla_broker::observability::health::{Cause, HealthIssue};
 
 use super::Simulation;
@@ -13,7 +13,7 @@ use crate::topology::NodeId;
 use crate::violation::ViolationKind;
 
 impl Simulation {
-    pub(super) fn queue_job(&mut self, id: NodeId, job: Job) {
+    pub(super) fn queue_job(&mut self, id: NodeId, job: BrokerJob) {
         let (key, process) = (JobQueueKey::of(&job), self.machines[id].running());
         let queue = process.job_queues.entry(key).or_default();
         queue.push_back(job);
@@ -27,11 +27,11 @@ impl Simulation {
         let Some(job) = process.job_queues.entry(key).or_default().pop_front() else { return };
         self.trace.note(self.now, format_args!("node {id}: {job:?}"));
         let Some(threads) = &self.threads else {
-            process.broker.run(job);
+            process.broker.run_job(job);
             return self.end_job(id, key);
         };
         let broker = Arc::clone(&process.broker);
-        threads.spawn((id, key), move || broker.run(job));
+        threads.spawn((id, key), move || broker.run_job(job));
         process.running_jobs.insert(key);
         self.resume_job(id, key);
     }

@@ -203,7 +203,7 @@ impl Simulation {
             (Phase::Leaving, stage) if stage != Stage::Leaving => {
                 process.phase = Phase::Resigned;
                 if !process.broker.quorum.is_alone() {
-                    process.broker.quorum.step_down();
+                    process.broker.quorum.begin_shutdown();
                 }
                 self.run_soon(id, Task::ShutDown);
             }

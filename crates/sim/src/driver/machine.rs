@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_broker::jobs::{Job, JobQueue, JobSequence};
+use ottla_broker::jobs::{BrokerJob, JobKind, JobQueue, JobSequence};
 use ottla_broker::{Broker, Connection, ListenerKind, OpenTask, Response, Stage};
 use ottla_config::BrokerConfig;
 use ottla_protocol::ApiKeys;
@@ -40,7 +40,7 @@ const DISKLESS: [ApiKeys; 9] = [
 pub(crate) struct JobQueueKey(pub(crate) JobQueue, pub(crate) JobSequence);
 
 impl JobQueueKey {
-    pub(crate) fn of(job: &Job) -> Self {
+    pub(crate) fn of(job: &BrokerJob) -> Self {
         Self(job.queue(), job.sequence())
     }
 }
@@ -84,7 +84,7 @@ pub(crate) struct Process {
     pub(crate) env: Arc<SimEnv>,
     pub(crate) broker: Arc<Broker>,
     pub(crate) phase: Phase,
-    pub(crate) job_queues: BTreeMap<JobQueueKey, VecDeque<Job>>,
+    pub(crate) job_queues: BTreeMap<JobQueueKey, VecDeque<BrokerJob>>,
     /// The queues that have a suspended job.
     pub(crate) running_jobs: BTreeSet<JobQueueKey>,
     /// When each timer fires next.
@@ -277,17 +277,14 @@ impl Machine {
     pub(crate) fn job_hangs(&self, key: JobQueueKey) -> bool {
         let next = self.process.as_ref().and_then(|process| process.job_queues.get(&key)?.front());
         let metadata_dir = Path::new(self.topology.metadata_dir());
-        self.hangs(|dir| match next {
-            None | Some(Job::ProbeBroker(_) | Job::Watch | Job::Clean) => false,
-            Some(job) if job.directory().is_some() => {
-                job.directory().is_some_and(|d| d.path == dir)
-            }
-            Some(Job::PublishMetadata) if !self.hang_holds_locks => false,
-            Some(Job::SnapshotMetadata) => dir == metadata_dir,
-            Some(job) if job.queue() == JobQueue::Quorum => dir == metadata_dir,
-            // The step computes a self-healing plan, which reads no disk.
-            Some(Job::StepQuorum(_)) => false,
-            Some(_) => self.has_replica_in(dir),
+        let Some(job) = next else { return false };
+        self.hangs(|dir| match job.kind() {
+            JobKind::Diskless => false,
+            _ if job.directory().is_some() => job.directory().is_some_and(|d| d.path == dir),
+            JobKind::PublishMetadata if !self.hang_holds_locks => false,
+            JobKind::SnapshotMetadata => dir == metadata_dir,
+            _ if job.queue() == JobQueue::Quorum => dir == metadata_dir,
+            _ => self.has_replica_in(dir),
         })
     }
 
@@ -338,7 +335,7 @@ impl Process {
     /// Runs the queued jobs and closes the logs.
     pub(crate) fn shut_down(&mut self) {
         for job in std::mem::take(&mut self.job_queues).into_values().flatten() {
-            self.broker.run(job);
+            self.broker.run_job(job);
         }
         self.broker.shut_down();
     }

@@ -3,7 +3,7 @@
 use ottla_protocol::ids::Now;
 
 use super::Quotas;
-use crate::observability::health::{Cause, HealthIssues, quoted};
+use crate::observability::health::{HealthIssues, NodeCause, quoted};
 
 /// A client is reported if its average throttle time is at least this long.
 const THROTTLE_THRESHOLD_MS: f64 = 1000.0;
@@ -21,7 +21,7 @@ impl Quotas {
             let entity = [part("user", &usage.user), part("client", &usage.client)];
             let entity = entity.into_iter().flatten().collect::<Vec<_>>().join(", ");
             let quota = usage.quota.name();
-            health.raise(Cause::Quota, &format!("{quota} {entity}"), now, || {
+            health.raise(NodeCause::Quota, &format!("{quota} {entity}"), now, || {
                 format!(
                     "{entity} is throttled by its {quota} quota, {:.0} ms per request; if this is not \
                      intended, raise the quota with `ottla quota`",

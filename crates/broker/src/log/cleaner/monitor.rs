@@ -11,7 +11,7 @@ use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_storage::{CleanBacklog, CleanStats};
 
 use crate::log::id;
-use crate::observability::health::{HealthIssues, Kind};
+use crate::observability::health::{HealthIssues, NodeCause};
 
 /// How long other logs go first after a compaction has failed.
 const DEMOTION_MS: i64 = 5 * 60_000;
@@ -176,6 +176,6 @@ impl Monitor {
             };
             (name.clone(), format!("the log of {name} is uncleanable: {error}. {remedy}"))
         });
-        self.health.replace_all(Kind::UncleanableLog, messages.collect(), now);
+        self.health.replace_all(NodeCause::UncleanableLog, messages.collect(), now);
     }
 }

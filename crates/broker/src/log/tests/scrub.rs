@@ -7,7 +7,7 @@ use ottla_testkit::{Fault, MemDisk, OpKind};
 use super::{Fixture, SEGMENT, formatted_disk};
 use crate::log::tasks::Task;
 use crate::log::{DirectoryWork, LogJob};
-use crate::observability::health::Cause;
+use crate::observability::health::NodeCause;
 
 const RATE: &str = "ottla.log.scrub.bytes.per.second";
 const CHECKPOINT: &str = "/data/ottla-corrupt-batch-checkpoint";
@@ -43,7 +43,7 @@ impl Fixture {
     }
 
     fn corruption(&self) -> Option<String> {
-        self.logs.ctx.health.message(Cause::CorruptBatch, "orders-0")
+        self.logs.ctx.health.message(NodeCause::CorruptBatch, "orders-0")
     }
 }
 

@@ -1,18 +1,20 @@
 //! A bounded list of current health issues, for the log, `/readyz`, `/metrics` and `ottla doctor`.
 //!
-//! A [`HealthIssue`] has a [`Cause`] and a subject, such as a topic, a directory or a client's address. It is
+//! An issue has a cause and a subject, such as a topic, a directory or a client's address. It is
 //! logged when it begins and when it resolves, however often it occurs in between.
 
 mod cause;
 mod reports;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-pub use cause::Cause;
-pub(crate) use cause::Kind;
+pub use cause::EXPIRED_SUFFIX;
+pub(crate) use cause::NodeCause;
 use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
+
+pub use crate::compat::health::{Cause, HealthIssue};
 
 /// The tagged field of DescribeLogDirs and DescribeQuorum that asks for a health report, and carries it.
 pub const REPORT_TAG: u32 = ottla_protocol::private_tags::HEALTH_REPORT;
@@ -27,46 +29,25 @@ const SUBJECTS_MAX: usize = 10;
 /// The subject that aggregates the issues beyond [`SUBJECTS_MAX`].
 const OTHERS: &str = "others";
 
-/// Ends the subject of a [`Cause::Certificate`] issue once the certificate has expired, which is critical.
-pub const EXPIRED_SUFFIX: &str = " (expired)";
-
 /// The length at which client-supplied text is truncated in a message.
 const TEXT_CHARS_MAX: usize = 80;
 
 /// An unresolved problem that affects clients, or soon will.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HealthIssue {
-    /// The category of the issue. [`HealthIssue::cause_name`] may be more specific.
-    pub cause: Cause,
+#[derive(Debug, Clone)]
+pub(crate) struct Issue {
+    pub(crate) cause: NodeCause,
     /// The affected topic, directory, client or other resource.
-    pub subject: String,
+    pub(crate) subject: String,
     /// The message for the operator: the symptom, its cause and the remedy.
-    pub sentence: String,
+    pub(crate) message: String,
     /// The time of the first occurrence.
-    pub since: Timestamp,
+    pub(crate) since: Timestamp,
     /// The number of times that clients were affected.
-    pub count: u64,
-    kind: Kind,
-    last_seen: Monotonic,
+    pub(crate) count: u64,
+    pub(crate) last_seen: Monotonic,
 }
 
-impl HealthIssue {
-    /// The cause's name in the log, the metrics and `ottla doctor`.
-    #[must_use]
-    pub const fn cause_name(&self) -> &'static str {
-        self.kind.name()
-    }
-
-    /// Whether the issue blocks clients, which makes `ottla doctor` fail. A missing coordinator topic is only
-    /// a warning until a client needs it, and a certificate until it expires.
-    #[must_use]
-    pub fn is_critical(&self) -> bool {
-        if self.cause == Cause::Certificate {
-            return self.subject.ends_with(EXPIRED_SUFFIX);
-        }
-        self.cause.is_critical() && (self.cause != Cause::CoordinatorTopic || self.count > 0)
-    }
-
+impl Issue {
     /// Whether the issue has not occurred for `millis` milliseconds.
     pub(crate) fn is_quiet(&self, millis: i64, now: Now) -> bool {
         now.monotonic >= self.last_seen.plus_millis(millis)
@@ -77,7 +58,7 @@ impl HealthIssue {
 #[derive(Debug, Default)]
 pub struct HealthIssues {
     /// A bit mask of the causes that have a current issue. It can be read without the lock.
-    causes: AtomicU32,
+    causes: AtomicU64,
     current: Mutex<Registry>,
 }
 
@@ -86,60 +67,58 @@ impl HealthIssues {
     /// new.
     pub(crate) fn record(
         &self,
-        cause: Cause,
+        cause: NodeCause,
         subject: &str,
         now: Now,
         message: impl FnOnce() -> String,
     ) {
-        self.upsert(cause.into(), subject, 1, now, message);
+        self.upsert(cause, subject, 1, now, message);
     }
 
     /// Raises an issue found by a health check, without counting an affected client.
     pub(crate) fn raise(
         &self,
-        cause: Cause,
+        cause: NodeCause,
         subject: &str,
         now: Now,
         message: impl FnOnce() -> String,
     ) {
-        self.upsert(cause.into(), subject, 0, now, message);
+        self.upsert(cause, subject, 0, now, message);
     }
 
     /// Like [`Self::raise`], but replaces and logs the issue again if its message has changed.
     pub(crate) fn raise_or_replace(
         &self,
-        cause: impl Into<Kind>,
+        cause: NodeCause,
         subject: &str,
         now: Now,
         message: String,
     ) {
-        let kind = cause.into();
-        if self.message(kind, subject).is_some_and(|known| known != message) {
-            self.current.lock().0.remove(&(kind, subject.to_owned()));
+        if self.message(cause, subject).is_some_and(|known| known != message) {
+            self.current.lock().0.remove(&(cause, subject.to_owned()));
         }
-        self.upsert(kind, subject, 0, now, || message);
+        self.upsert(cause, subject, 0, now, || message);
     }
 
     /// Makes `messages`, by subject, the only issues with this cause.
     pub(crate) fn replace_all(
         &self,
-        cause: impl Into<Kind>,
+        cause: NodeCause,
         messages: BTreeMap<String, String>,
         now: Now,
     ) {
-        let kind = cause.into();
         let remains = |subject: &str| {
             messages.contains_key(subject) || (subject == OTHERS && messages.len() > SUBJECTS_MAX)
         };
-        self.resolve(now, |issue| issue.kind == kind && !remains(&issue.subject));
+        self.resolve(now, |issue| issue.cause == cause && !remains(&issue.subject));
         for (subject, message) in messages {
-            self.raise_or_replace(kind, &subject, now, message);
+            self.raise_or_replace(cause, &subject, now, message);
         }
     }
 
     fn upsert(
         &self,
-        cause: Kind,
+        cause: NodeCause,
         subject: &str,
         count: u64,
         now: Now,
@@ -150,28 +129,27 @@ impl HealthIssues {
         self.update_causes(&current);
         drop(current);
         // Do not log an offline directory here: `Directory::take_offline` has already logged it.
-        if let Some(message) = new_message.filter(|_| cause != Cause::DirectoryOffline.into()) {
+        if let Some(message) = new_message.filter(|_| cause != NodeCause::DirectoryOffline) {
             tracing::warn!(trouble = cause.name(), "{message}");
         }
     }
 
     /// Whether an issue with this cause exists; costs one atomic load.
-    pub(crate) fn has(&self, cause: Cause) -> bool {
+    pub(crate) fn has(&self, cause: NodeCause) -> bool {
         self.causes.load(Ordering::Relaxed) & cause.bit() != 0
     }
 
     /// Returns the message of a current issue.
-    pub(crate) fn message(&self, cause: impl Into<Kind>, subject: &str) -> Option<String> {
-        let cause = cause.into();
-        if !self.has(cause.category()) {
+    pub(crate) fn message(&self, cause: NodeCause, subject: &str) -> Option<String> {
+        if !self.has(cause) {
             return None;
         }
         let current = self.current.lock();
-        current.0.get(&(cause, subject.to_owned())).map(|issue| issue.sentence.clone())
+        current.0.get(&(cause, subject.to_owned())).map(|issue| issue.message.clone())
     }
 
     /// Resolves the issues that match `is_over`, and those not seen within their cause's timeout.
-    pub(crate) fn resolve(&self, now: Now, is_over: impl Fn(&HealthIssue) -> bool) {
+    pub(crate) fn resolve(&self, now: Now, is_over: impl Fn(&Issue) -> bool) {
         if self.causes.load(Ordering::Relaxed) == 0 {
             return;
         }
@@ -181,7 +159,7 @@ impl HealthIssues {
         drop(current);
         for issue in resolved {
             let minutes = now.wall.0.saturating_sub(issue.since.0) / 60_000;
-            let (cause, count) = (issue.cause_name(), issue.count);
+            let (cause, count) = (issue.cause.name(), issue.count);
             let subject = printable(&issue.subject);
             tracing::info!(trouble = cause, count, minutes, "health issue resolved: {subject}");
         }
@@ -190,30 +168,29 @@ impl HealthIssues {
     /// Returns the current issues, most severe first.
     #[must_use]
     pub fn all(&self) -> Vec<HealthIssue> {
-        self.current.lock().0.values().cloned().collect()
+        self.current.lock().0.values().cloned().map(HealthIssue::new).collect()
     }
 
     fn update_causes(&self, current: &Registry) {
-        let bits = current.0.keys().fold(0, |bits, (cause, _)| bits | cause.category().bit());
+        let bits = current.0.keys().fold(0, |bits, (cause, _)| bits | cause.bit());
         self.causes.store(bits, Ordering::Relaxed);
     }
 }
 
 /// The current issues by cause and subject, without locking or logging.
 #[derive(Debug, Default)]
-struct Registry(BTreeMap<(Kind, String), HealthIssue>);
+struct Registry(BTreeMap<(NodeCause, String), Issue>);
 
 impl Registry {
     /// Adds `count` occurrences to an issue. Returns its message if it is new.
     fn upsert(
         &mut self,
-        cause: impl Into<Kind>,
+        cause: NodeCause,
         subject: &str,
         count: u64,
         now: Now,
         message: impl FnOnce() -> String,
     ) -> Option<String> {
-        let cause = cause.into();
         let mut key = (cause, subject.to_owned());
         let is_known = self.0.contains_key(&key);
         let subjects = self.0.keys().filter(|(other, _)| *other == cause).count();
@@ -233,11 +210,10 @@ impl Registry {
             ),
             false => message(),
         };
-        let issue = HealthIssue {
-            cause: cause.category(),
-            kind: cause,
+        let issue = Issue {
+            cause,
             subject: key.1.clone(),
-            sentence: message.clone(),
+            message: message.clone(),
             since: now.wall,
             count,
             last_seen: now.monotonic,
@@ -246,8 +222,8 @@ impl Registry {
         Some(message)
     }
 
-    fn resolve(&mut self, now: Now, is_over: impl Fn(&HealthIssue) -> bool) -> Vec<HealthIssue> {
-        let ends = |issue: &HealthIssue| {
+    fn resolve(&mut self, now: Now, is_over: impl Fn(&Issue) -> bool) -> Vec<Issue> {
+        let ends = |issue: &Issue| {
             let quiet = issue.cause.quiet_ms().is_some_and(|ms| issue.is_quiet(ms, now));
             quiet || is_over(issue)
         };
@@ -281,7 +257,7 @@ mod tests {
     #[test]
     fn an_issue_is_logged_once_and_then_counted() {
         let mut registry = Registry::default();
-        let disk = (Cause::DiskFull, "/data");
+        let disk = (NodeCause::DiskFull, "/data");
         assert_eq!(
             registry.upsert(disk.0, disk.1, 1, at(0), || "full".into()),
             Some("full".into())
@@ -300,8 +276,9 @@ mod tests {
     #[test]
     fn a_client_issue_resolves_when_it_stops_recurring() {
         let mut registry = Registry::default();
-        let client = (Cause::Version, "Produce v0 from 10.0.0.1");
-        let quiet = u64::try_from(Cause::Version.quiet_ms().unwrap() / 1000).unwrap();
+        let client = (NodeCause::UnsupportedVersion, "Produce v0 from 10.0.0.1");
+        let quiet =
+            u64::try_from(NodeCause::UnsupportedVersion.quiet_ms().unwrap() / 1000).unwrap();
         registry.upsert(client.0, client.1, 1, at(0), String::new);
         registry.upsert(client.0, client.1, 1, at(5), String::new);
         assert!(registry.resolve(at(quiet + 4), |_| false).is_empty());
@@ -312,14 +289,14 @@ mod tests {
     fn a_thousand_subjects_are_a_bounded_list() {
         let mut registry = Registry::default();
         let logged = (0..1000).filter(|number| {
-            let subject = (Cause::Protocol, &*number.to_string());
+            let subject = (NodeCause::OtherProtocol, &*number.to_string());
             registry.upsert(subject.0, subject.1, 1, at(0), || "TLS".into()).is_some()
         });
         assert_eq!(logged.count(), SUBJECTS_MAX + 1);
-        let others = &registry.0[&(Cause::Protocol.into(), OTHERS.to_owned())];
+        let others = &registry.0[&(NodeCause::OtherProtocol, OTHERS.to_owned())];
         assert_eq!((registry.0.len(), others.count), (SUBJECTS_MAX + 1, 990));
         assert!(
-            registry.upsert(Cause::Version, "x", 1, at(0), String::new).is_some(),
+            registry.upsert(NodeCause::UnsupportedVersion, "x", 1, at(0), String::new).is_some(),
             "another cause"
         );
     }

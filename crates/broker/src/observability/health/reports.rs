@@ -6,7 +6,7 @@ use ottla_protocol::ids::Now;
 use ottla_replication::partition::{Directory, Partition, PartitionError};
 use ottla_rpc::ControllerReply;
 
-use super::{Cause, HealthIssues, quoted};
+use super::{HealthIssues, NodeCause, quoted};
 
 impl HealthIssues {
     /// Records a partition's append or read error, if the node rather than the client caused it.
@@ -23,7 +23,7 @@ impl HealthIssues {
             PartitionError::TooManyFiles(reason) => self.out_of_files("logs", reason, now),
             PartitionError::NotEnoughReplicas { in_sync, wanted } => {
                 let topic = &*partition.name.topic;
-                self.record(Cause::InSyncReplicas, topic, now, || {
+                self.record(NodeCause::InSyncReplicas, topic, now, || {
                     format!(
                         "produce requests with acks=all are rejected for topic {}: \
                          min.insync.replicas is {wanted} and the ISR size is {in_sync}. Restore \
@@ -53,7 +53,7 @@ impl HealthIssues {
         now: Now,
     ) {
         let name = partition.name.to_string();
-        self.raise(Cause::CoordinatorLoad, &name, now, || {
+        self.raise(NodeCause::CoordinatorLoad, &name, now, || {
             format!(
                 "failed to load {name}, so its groups or transactions have no coordinator: \
                  {reason}. The node retries; if the error persists, inspect the log with `ottla \
@@ -72,7 +72,7 @@ impl HealthIssues {
     /// Records a write that failed for lack of disk space.
     pub(crate) fn on_disk_full(&self, directory: &Directory, reason: &str, now: Now) {
         let path = directory.path.display().to_string();
-        self.record(Cause::DiskFull, &path, now, || {
+        self.record(NodeCause::DiskFull, &path, now, || {
             format!(
                 "produce requests are rejected for {path}, but consumers can still fetch: \
                  {reason}. Lower retention.ms or retention.bytes, delete topics, or add disk space"
@@ -82,7 +82,7 @@ impl HealthIssues {
 
     /// Records that no file descriptor was left for `what`.
     pub(crate) fn out_of_files(&self, what: &str, reason: &str, now: Now) {
-        self.record(Cause::OpenFiles, what, now, || {
+        self.record(NodeCause::OpenFiles, what, now, || {
             format!(
                 "no file descriptors are left for {what}: {reason}; raise the open file limit \
                  (`ulimit -n`, or LimitNOFILE in the systemd unit)"
@@ -101,7 +101,8 @@ impl HealthIssues {
             }
             let name = &*topic.name;
             let is_internal = is_internal_topic(name);
-            let cause = if is_internal { Cause::CoordinatorTopic } else { Cause::TopicCreation };
+            let cause =
+                if is_internal { NodeCause::CoordinatorTopic } else { NodeCause::TopicCreation };
             self.record(cause, name, now, || {
                 let reason =
                     topic.error_message.as_deref().unwrap_or("the controller rejected the request");
@@ -120,7 +121,7 @@ impl HealthIssues {
 
     /// Raises or updates a certificate's issue, or resolves it if `message` is `None`.
     pub(crate) fn update_certificate(&self, subject: &str, message: Option<String>, now: Now) {
-        let cause = Cause::Certificate;
+        let cause = NodeCause::Certificate;
         match message {
             Some(message) => self.raise_or_replace(cause, subject, now, message),
             None if self.has(cause) => {

@@ -18,10 +18,10 @@ use ottla_runtime::wait::Promise;
 use super::{
     ErasedReply, ErasedWait, ApiHandler, Operation, Reply, Rule, Wait, error_response, wait_until,
 };
-use crate::broker::jobs::Job;
+use crate::broker::jobs::NodeJob;
 use crate::clients::ConnectionInfo;
 use crate::clients::listener::ListenerKind;
-use crate::observability::health::{Cause, quoted};
+use crate::observability::health::{NodeCause, quoted};
 use crate::request::connection::{Part, Response};
 use crate::request::context::{Context, RequestInfo};
 use crate::request::router;
@@ -75,7 +75,7 @@ impl ApiHandler for Envelope {
         if let Some(query) = query.filter(|_| is_from_console(ctx)) {
             let (promise, deadline) = (Promise::new(), ctx.deadline(QUERY_TIMEOUT_MS));
             let query = Bytes::copy_from_slice(query);
-            ctx.env.submit(Job::Report(query, Arc::clone(&promise)));
+            ctx.env.submit_job(NodeJob::Report(query, Arc::clone(&promise)).into());
             return Reply::wait(wait_until(deadline, move |ctx, expired| {
                 match promise.take(ctx.waiter) {
                     Some(Some(report)) => {
@@ -125,7 +125,7 @@ fn may_act_for_users(ctx: &Context<'_>) -> bool {
 fn report_untrusted_sender(ctx: &Context<'_>) {
     ctx.audit_denial(Operation::All, ottla_security::Resource::Cluster);
     let (sender, host) = (quoted(&ctx.connection.principal), ctx.actor().address);
-    ctx.health.record(Cause::Denied, &format!("{sender} Envelope"), ctx.now, || {
+    ctx.health.record(NodeCause::Denied, &format!("{sender} Envelope"), ctx.now, || {
         format!(
             "{sender} at {host} is not authorized to act for other users (Envelope). If this is \
              the principal of a node, add it to super.users so that its console can query this node"

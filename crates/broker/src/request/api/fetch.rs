@@ -30,11 +30,11 @@ use self::remote::{RemoteOutcome, RemotePass, RemoteWait};
 use self::response::{endpoints, partition_data, push};
 use self::session::{SessionUse, find};
 use super::{ApiHandler, Operation, Reply, Rule, Wait, error_response, raft_fetch};
-use crate::broker::jobs::Job;
 use crate::clients::fetch_sessions::{
     FetchKey, FetchWant, Outcome, Pending, SessionPartition, Told,
 };
 use crate::clients::listener::ListenerKind;
+use crate::log::LogJob;
 use crate::request::context::Context;
 
 /// One response may keep `open file limit / OPEN_FILES_DIVISOR` segment files open, but at least one. The
@@ -485,8 +485,8 @@ impl FetchWait {
                         pass.cold += 1;
                         if partition.begin_cold_read() {
                             self.cold_loads += 1;
-                            let job = Job::Fetch(Arc::clone(partition), cold.clone());
-                            ctx.env.submit(job);
+                            let job = LogJob::ColdRead(Arc::clone(partition), cold.clone());
+                            ctx.env.submit_job(job.into());
                         }
                     }
                     // Send followers a new log start offset at once: DeleteRecords waits for them.

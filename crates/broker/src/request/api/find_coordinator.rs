@@ -13,7 +13,7 @@ use super::{ApiHandler, Operation, Reply, Rule, first_use};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
-use crate::observability::health::Cause;
+use crate::observability::health::NodeCause;
 use crate::request::context::{BrokerEndpoint, Context};
 use crate::security::NOT_AUTHORIZED;
 
@@ -145,7 +145,7 @@ fn coordinator(ctx: &Context<'_>, key: ByteString, topic: &'static str) -> Coord
         };
     }
     let unavailable = with_error(key, ErrorCode::CoordinatorNotAvailable, "");
-    match ctx.health.message(Cause::CoordinatorTopic, topic) {
+    match ctx.health.message(NodeCause::CoordinatorTopic, topic) {
         Some(reason) => Coordinator { error_message: Some(reason.into()), ..unavailable },
         None => unavailable,
     }

@@ -16,7 +16,7 @@ use ottla_runtime::wait::Promise;
 
 use super::gather::Chain;
 use super::{Reply, Wait};
-use crate::observability::health::Cause;
+use crate::observability::health::NodeCause;
 use crate::request::context::Context;
 
 /// How long a request waits at most. It then gets the same response as in production.
@@ -78,7 +78,7 @@ impl Creation {
             return true;
         }
         let Some(topic) = ctx.image.topic(self.topic) else {
-            return ctx.health.message(Cause::CoordinatorTopic, self.topic).is_some();
+            return ctx.health.message(NodeCause::CoordinatorTopic, self.topic).is_some();
         };
         if let Some((leader, probe)) = &self.probe {
             let Some(lacks_topic) = probe.try_take() else { return false };

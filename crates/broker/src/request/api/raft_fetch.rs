@@ -62,12 +62,12 @@ pub(super) fn handle(ctx: &Context<'_>, request: &FetchRequest) -> Reply<FetchRe
         let is_empty = matches!(read.found, Ok(LogFound::Records(None)));
         !is_empty || known_high_watermark < read.high_watermark.0
     };
-    let read = ctx.quorum.read_log(&fetch, ctx.now, None);
+    let read = ctx.quorum.handle_fetch(&fetch, ctx.now, None);
     if is_ready(&read) || request.max_wait_ms == 0 {
         return Reply::Now(build_response(ctx, read));
     }
     Reply::wait(wait_until(ctx.deadline(request.max_wait_ms), move |ctx, expired| {
-        let read = ctx.quorum.read_log(&fetch, ctx.now, Some(ctx.waiter));
+        let read = ctx.quorum.handle_fetch(&fetch, ctx.now, Some(ctx.waiter));
         (expired || is_ready(&read)).then(|| build_response(ctx, read))
     }))
 }

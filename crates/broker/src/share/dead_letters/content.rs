@@ -14,7 +14,7 @@ use ottla_tiered::reader::Poll;
 
 use super::Source;
 use super::batch::BATCH_BYTES_MAX;
-use crate::observability::health::Cause;
+use crate::observability::health::NodeCause;
 use crate::share::SharePartitionManager;
 
 /// How long a read is retried. Archiving records hold back the share partition, so their dead letters are then
@@ -130,7 +130,7 @@ impl SharePartitionManager {
             return None;
         }
         let (group, name) = (&source.shared.key.group, &partition.name);
-        self.deps.health.record(Cause::DeadLetters, group, now, || {
+        self.deps.health.record(NodeCause::DeadLetters, group, now, || {
             format!(
                 "share group {group} writes dead letters without key and value: failed to read \
                  offset {first} of {name} within {wait_ms} ms: {cause}"

@@ -2,6 +2,7 @@
 //! call, and its clock is the latest time that a caller passed. It has no network, so only a single voter
 //! can commit.
 
+use std::any::Any;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +16,13 @@ use ottla_raft::Address;
 use ottla_rpc::{BrokerLiveness, OnResponse, PeerClient, Probe, Route, Transport};
 use ottla_runtime::{Identity, MemoryPlan, MetadataCache, Runtime, Scheduler};
 
-use super::{MetadataQuorum, OpenQuorum, QuorumDeps, QuorumError, QuorumJob};
+use crate::quorum::{MetadataQuorum, OpenQuorum, QuorumDeps, QuorumError, QuorumJob};
 
 /// The runtime of a standalone quorum.
-pub(super) struct Standalone(Mutex<Queue>);
+struct Standalone {
+    cache: Arc<MetadataCache>,
+    queue: Mutex<Queue>,
+}
 
 struct Queue {
     now: Now,
@@ -30,11 +34,11 @@ struct Queue {
 }
 
 trait Job: Send + 'static {
-    fn run(self: Box<Self>, quorum: &MetadataQuorum);
+    fn run(self: Box<Self>, quorum: &MetadataQuorum, cache: &MetadataCache);
 }
 
 impl MetadataQuorum {
-    pub(crate) fn open_standalone(
+    pub(super) fn open_standalone(
         open: OpenQuorum,
         config: &Arc<BrokerConfig>,
         now: Now,
@@ -43,7 +47,7 @@ impl MetadataQuorum {
         let cache = Arc::new(MetadataCache::new(identity, Arc::clone(config)));
         let queue =
             Queue { now, random: SplitMix64(open.seed), jobs: Vec::new(), is_running: false };
-        let runtime = Arc::new(Standalone(Mutex::new(queue)));
+        let runtime = Arc::new(Standalone { cache: cache.clone(), queue: Mutex::new(queue) });
         let liveness =
             Arc::new(BrokerLiveness::new(runtime.clone(), runtime.clone(), cache.clone()));
         let deps = QuorumDeps {
@@ -54,26 +58,28 @@ impl MetadataQuorum {
             liveness,
             health: Arc::default(),
         };
-        let (mut quorum, _) = Self::recover(open, deps, config, now)?;
-        quorum.cache.set_image(Arc::new(quorum.image()));
-        quorum.standalone = Some(runtime);
+        let (quorum, _) = Self::recover(open, deps, config, now)?;
+        runtime.cache.set_image(Arc::new(quorum.image()));
         Ok(quorum)
+    }
+
+    fn standalone(&self) -> Option<&Standalone> {
+        let runtime: &dyn Any = &*self.runtime;
+        runtime.downcast_ref()
     }
 
     /// Activates a standalone controller before its first command. A broker does that at startup.
     pub(super) fn activate_if_standalone(&self, next: &ControllerCommand, now: Now) {
-        if self.standalone.is_some()
-            && *next != ControllerCommand::Activate
-            && self.state.lock().needs_activation
-        {
+        if self.standalone().is_some() && *next != ControllerCommand::Activate && self.needs_activation() {
             drop(self.submit_locally(now, ControllerCommand::Activate));
+            self.run_jobs_if_standalone(now);
         }
     }
 
     /// Runs the due jobs of a standalone quorum. The caller must hold none of the quorum's locks.
     pub(super) fn run_jobs_if_standalone(&self, now: Now) {
-        let Some(runtime) = &self.standalone else { return };
-        let mut queue = runtime.0.lock();
+        let Some(runtime) = self.standalone() else { return };
+        let mut queue = runtime.queue.lock();
         if now.monotonic > queue.now.monotonic {
             queue.now = now;
         }
@@ -83,22 +89,23 @@ impl MetadataQuorum {
         while let Some(at) = queue.jobs.iter().position(|(due, _)| *due <= queue.now.monotonic) {
             let (_, job) = queue.jobs.remove(at);
             drop(queue);
-            job.run(self);
-            queue = runtime.0.lock();
+            job.run(self, &runtime.cache);
+            queue = runtime.queue.lock();
         }
         queue.is_running = false;
     }
 }
 
 impl Job for QuorumJob {
-    fn run(self: Box<Self>, quorum: &MetadataQuorum) {
+    fn run(self: Box<Self>, quorum: &MetadataQuorum, cache: &MetadataCache) {
         match *self {
             Self::FlushMetadata => quorum.run_flush(),
             Self::SnapshotMetadata => quorum.run_snapshot(),
             Self::PublishMetadata => {
-                quorum.run_publish(|image| quorum.cache.set_image(Arc::new(image)));
+                quorum.run_publish(|image| cache.set_image(Arc::new(image)));
             }
-            Self::StepQuorum(step) => quorum.run_step(step),
+            Self::StepRaft(step) => quorum.run_step(step),
+            Self::PlanHealing(task) => task.run(),
             Self::ChangeVoters(change, until, promise) => {
                 quorum.run_change_voters(change, until, &promise);
             }
@@ -113,7 +120,7 @@ impl Job for QuorumJob {
 }
 
 impl Job for Probe {
-    fn run(self: Box<Self>, quorum: &MetadataQuorum) {
+    fn run(self: Box<Self>, quorum: &MetadataQuorum, _: &MetadataCache) {
         quorum.fence_dead_broker(*self);
     }
 }
@@ -124,7 +131,7 @@ impl<J: Job> Scheduler<J> for Standalone {
     }
 
     fn submit_at(&self, at: Monotonic, job: J) {
-        self.0.lock().jobs.push((at, Box::new(job)));
+        self.queue.lock().jobs.push((at, Box::new(job)));
     }
 }
 
@@ -134,7 +141,7 @@ impl<C> Transport<C> for Standalone {
 
 impl Runtime for Standalone {
     fn now(&self) -> Now {
-        self.0.lock().now
+        self.queue.lock().now
     }
 
     fn monotonic(&self) -> Monotonic {
@@ -142,7 +149,7 @@ impl Runtime for Standalone {
     }
 
     fn random(&self) -> u64 {
-        self.0.lock().random.next_u64()
+        self.queue.lock().random.next_u64()
     }
 
     fn schedule(&self, _: Monotonic) {}

@@ -1,0 +1,79 @@
+//! Blocking work, which the environment runs on background threads.
+//!
+//! Each component declares its own job type. `placement.rs` says where a job runs, `run.rs` what it calls, and
+//! `describe.rs` how simulation traces and error messages name it.
+
+mod describe;
+mod placement;
+mod run;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_replication::ReplicationJob;
+use ottla_rpc::Probe;
+use ottla_runtime::wait::Promise;
+use ottla_tiered::RemoteJob;
+
+#[doc(hidden)]
+pub use self::placement::JobKind;
+pub use self::placement::JobQueue;
+use crate::Broker;
+pub use crate::compat::jobs::{Due, Job, LogTask};
+#[doc(hidden)]
+pub use crate::compat::renamed::Lane;
+use crate::coordinator::CoordinatorJob;
+use crate::log::LogJob;
+pub use crate::log::{FLUSH_CHECK_MS, JobSequence};
+use crate::quorum::QuorumJob;
+use crate::share::DeadLetterWork;
+
+/// A unit of blocking work, which [`Broker::run_job`] executes.
+#[doc(hidden)]
+pub struct BrokerJob(pub(crate) Work);
+
+/// A job, by the component that submitted it.
+pub(crate) enum Work {
+    Quorum(QuorumJob),
+    /// Fences a broker after a probe found that its process has exited.
+    Liveness(Probe),
+    Log(LogJob),
+    Replication(ReplicationJob),
+    Coordinator(CoordinatorJob),
+    /// Writes the records that a share group could not process to its dead-letter topic.
+    Share(Box<DeadLetterWork>),
+    /// Runs one step of tiered storage.
+    Tiered(RemoteJob),
+    Node(NodeJob),
+}
+
+/// The jobs that belong to no single component.
+pub(crate) enum NodeJob {
+    /// Starts the disk usage checks, and raises or resolves health issues.
+    CheckHealth,
+    /// Responds to a query from another node's web console.
+    Report(Bytes, Arc<Promise<Option<Bytes>>>),
+    /// Background work that a program which embeds the broker has requested.
+    External { description: String, sequence: JobSequence, run: Box<dyn FnOnce(&Broker) + Send> },
+}
+
+macro_rules! from_component_jobs {
+    ($($component:ident($job:ty);)*) => {
+        $(impl From<$job> for BrokerJob {
+            fn from(job: $job) -> Self {
+                Self(Work::$component(job))
+            }
+        })*
+    };
+}
+
+from_component_jobs! {
+    Quorum(QuorumJob);
+    Liveness(Probe);
+    Log(LogJob);
+    Replication(ReplicationJob);
+    Coordinator(CoordinatorJob);
+    Share(Box<DeadLetterWork>);
+    Tiered(RemoteJob);
+    Node(NodeJob);
+}
