@@ -129,7 +129,8 @@ def add_tool_aliases(root: Path, found: Surface) -> None:
 
 
 def add_metric_labels(root: Path, found: Surface) -> None:
-    """Adds the labels of gauges that have no samples on a healthy plaintext node."""
-    for _, tokens in files(root, "server/src/**/*.rs"):
-        for name, label in re.findall(r'gauge_by \( "(\w+)" , (?:\w+|"[^"]*") , "(\w+)"', " ".join(tokens)):
-            found.add(name, f"label {label}")
+    """Adds the declared labels of the metrics that the node listed with a type, but without a sample."""
+    for _, tokens in files(root, "server/src/metrics/declared.rs"):
+        for kind, name, labels in re.findall(r': (\w+) "(\w+)" \[([^]]*)\]', " ".join(tokens)):
+            if found.facts(name) == {kind.lower()}:
+                found.add(name, *(f"label {label}" for label in re.findall(r"\w+", labels)))

@@ -133,6 +133,14 @@ class Extraction(Case):
         self.write("crates/console/src/a.rs", 'r.route("/x", post(x)); match m { ("GET", [kind @ ("a" | "b"), name]) => f() }')
         self.assertEqual(source.routes(self.root).visible, {"/x": {"POST"}, "/api/v1/a/{}": {"GET"}, "/api/v1/b/{}": {"GET"}})
 
+    def test_only_a_metric_without_samples_gets_its_declared_labels(self) -> None:
+        path = self.root / "crates/server/src/metrics/declared.rs"
+        path.parent.mkdir(parents=True)
+        path.write_text('A: Gauge "empty" ["a", "b"] "A."; B: Gauge "sampled" ["a"] "B."; C: Gauge "absent" ["a"] "C.";')
+        found = node.metrics("# TYPE empty gauge\n# TYPE sampled gauge\nsampled 1\n")
+        source.add_metric_labels(self.root, found)
+        self.assertEqual(found.visible, {"empty": {"gauge", "label a", "label b"}, "sampled": {"gauge", "unlabeled"}})
+
     def test_metrics_have_types_and_label_names(self) -> None:
         page = '# HELP m Help.\n# TYPE m summary\nm{a="x=\\"y\\"",b="1"} 1\nm_sum 2\n'
         self.assertEqual(node.metrics(page).visible, {"m": {"summary", "label a", "label b", "_sum unlabeled"}})

@@ -13,15 +13,32 @@ use crate::partition::Partition;
 
 type ByIndex = Vec<Option<Arc<Partition>>>;
 
-/// See [`Partitions::counts_by_topic`].
-type Counts = [u64; 7];
+/// The traffic and requests of a topic, summed over its local replicas.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TopicCounts {
+    /// Records appended by producers.
+    pub messages_in: u64,
+    /// Bytes appended by producers.
+    pub bytes_in: u64,
+    /// Bytes fetched by clients.
+    pub bytes_out: u64,
+    /// Failed produce requests.
+    pub failed_produce: u64,
+    /// Failed fetch requests.
+    pub failed_fetch: u64,
+    /// Produce requests.
+    pub produce: u64,
+    /// Fetch requests.
+    pub fetch: u64,
+}
 
 /// The local replicas by topic id and partition index. Requests read it; metadata changes write it.
 #[derive(Default)]
 pub struct Partitions {
     by_topic: RwLock<hashbrown::HashMap<Uuid, ByIndex, foldhash::fast::FixedState>>,
     /// The counts of the replicas that have left, until their topic is deleted. Locked after `by_topic`.
-    retired: Mutex<BTreeMap<Uuid, (ByteString, Counts)>>,
+    retired: Mutex<BTreeMap<Uuid, (ByteString, TopicCounts)>>,
 }
 
 impl Partitions {
@@ -70,7 +87,7 @@ impl Partitions {
         by_topic.remove(&topic_id).into_iter().flatten().flatten().collect()
     }
 
-    /// Counts the replicas in a log directory.
+    /// TopicCounts the replicas in a log directory.
     #[must_use]
     pub fn count_in(&self, directory: Uuid) -> usize {
         let by_topic = self.by_topic.read();
@@ -89,11 +106,10 @@ impl Partitions {
         self.matching(|partition| partition.directory().id == directory)
     }
 
-    /// Returns each topic's records in, bytes in, bytes out, failed produce requests, failed fetch requests,
-    /// produce requests and fetch requests. They include replicas that have left, so they never decrease.
+    /// Returns each topic's counts. They include replicas that have left, so they never decrease.
     #[doc(hidden)]
     #[must_use]
-    pub fn counts_by_topic(&self) -> BTreeMap<ByteString, Counts> {
+    pub fn counts_by_topic(&self) -> BTreeMap<ByteString, TopicCounts> {
         let by_topic = self.by_topic.read();
         let mut topics: BTreeMap<_, _> = self.retired.lock().values().cloned().collect();
         let current: Vec<_> = by_topic
@@ -112,8 +128,9 @@ impl Partitions {
     /// Keeps a replica's counts. The caller holds the write lock, so that readers count them exactly once.
     fn retire(&self, partition: &Partition) {
         let (name, mut retired) = (&partition.name, self.retired.lock());
-        let (_, sums) =
-            retired.entry(name.topic_id).or_insert_with(|| (name.topic.clone(), Counts::default()));
+        let (_, sums) = retired
+            .entry(name.topic_id)
+            .or_insert_with(|| (name.topic.clone(), TopicCounts::default()));
         add(sums, counts(partition));
     }
 
@@ -127,18 +144,24 @@ impl Partitions {
     }
 }
 
-fn counts(Partition { traffic, requests, .. }: &Partition) -> Counts {
-    [
-        traffic.messages_in.get(),
-        traffic.bytes_in.get(),
-        traffic.bytes_out.get(),
-        requests.failed_produce.get(),
-        requests.failed_fetch.get(),
-        requests.produce.get(),
-        requests.fetch.get(),
-    ]
+fn counts(Partition { traffic, requests, .. }: &Partition) -> TopicCounts {
+    TopicCounts {
+        messages_in: traffic.messages_in.get(),
+        bytes_in: traffic.bytes_in.get(),
+        bytes_out: traffic.bytes_out.get(),
+        failed_produce: requests.failed_produce.get(),
+        failed_fetch: requests.failed_fetch.get(),
+        produce: requests.produce.get(),
+        fetch: requests.fetch.get(),
+    }
 }
 
-fn add(sums: &mut Counts, counts: Counts) {
-    sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+fn add(sums: &mut TopicCounts, counts: TopicCounts) {
+    sums.messages_in += counts.messages_in;
+    sums.bytes_in += counts.bytes_in;
+    sums.bytes_out += counts.bytes_out;
+    sums.failed_produce += counts.failed_produce;
+    sums.failed_fetch += counts.failed_fetch;
+    sums.produce += counts.produce;
+    sums.fetch += counts.fetch;
 }

@@ -1,24 +1,30 @@
 //! `/metrics`: Prometheus text under the names that dashboards for Kafka's JMX exporter use.
+//!
+//! `declared` lists the metrics, `page` formats them, and the other modules read their values.
 
+mod declared;
 mod gauges;
 mod health;
 mod lag;
 mod latency;
+mod page;
 mod partitions;
 mod raft;
 mod rates;
+#[cfg(test)]
+mod reference;
 #[cfg(feature = "schema-registry")]
 mod registry;
 mod remote;
 mod replicas;
 
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write};
 use std::sync::Arc;
 
 use ottla_broker::Broker;
 use ottla_broker::clients::quotas::{Quota, Usage};
 use ottla_broker::clients::telemetry::SampleKind;
+use ottla_broker::observability::metrics::TopicCounts;
 use ottla_lag::Detail;
 use ottla_metadata::Image;
 use ottla_protocol::ApiKeys;
@@ -26,7 +32,9 @@ use ottla_protocol::ids::Timestamp;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
+use self::declared::Kind;
 use self::latency::QuantileWindow;
+use self::page::{Labels, Page, PushedFamily};
 use self::rates::RateWindow;
 use self::remote::RemoteTotals;
 use crate::peers::RaftTraffic;
@@ -61,66 +69,6 @@ impl ScrapeState {
     }
 }
 
-/// A response body in Prometheus' text exposition format.
-#[derive(Default)]
-struct Page(String);
-
-impl Page {
-    fn head(&mut self, name: &str, kind: &str, help: &str) {
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
-    }
-
-    fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
-        self.head(name, "gauge", help);
-        self.sample(name, &[], value);
-    }
-
-    fn counter(&mut self, name: &str, help: &str, value: impl Display) {
-        self.head(name, "counter", help);
-        self.sample(name, &[], value);
-    }
-
-    /// Writes a gauge that has one label, with a sample for each value of the label.
-    fn gauge_by(
-        &mut self,
-        name: &str,
-        help: &str,
-        label: &str,
-        samples: impl IntoIterator<Item = (impl AsRef<str>, impl Display)>,
-    ) {
-        self.head(name, "gauge", help);
-        for (text, value) in samples {
-            self.sample(name, &[(label, text.as_ref())], value);
-        }
-    }
-
-    fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
-        self.labeled(name, &Labels::new(labels), value);
-    }
-
-    fn labeled(&mut self, name: &str, labels: &Labels, value: impl Display) {
-        let _ = writeln!(self.0, "{name}{} {value}", labels.0);
-    }
-}
-
-/// Rendered labels, which several families can share.
-struct Labels(String);
-
-impl Labels {
-    fn new(labels: &[(&str, &str)]) -> Self {
-        let mut all = String::new();
-        for (index, (label, text)) in labels.iter().enumerate() {
-            // Escape a literal `\u{` too, so that two different names never yield the same label.
-            let text = text.replace("\\u{", "\\u{5c}u{").replace('\r', "\\u{d}");
-            let text = ottla_client::text::escape_lines(&text);
-            let text = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            let _ = write!(all, "{}{label}=\"{text}\"", if index == 0 { '{' } else { ',' });
-        }
-        Self(if labels.is_empty() { all } else { all + "}" })
-    }
-}
-
 /// Whether this node reports the series that belong to no node, such as those of offline partitions. The
 /// unfenced broker with the lowest id does, so that a sum over all nodes counts them once.
 fn reports_for_cluster(broker: &Broker, image: &Image) -> bool {
@@ -141,6 +89,9 @@ pub(crate) async fn scrape(status: Arc<NodeStatus>, scrapes: Arc<ScrapeState>) -
 
 fn render(status: &NodeStatus, scrapes: &ScrapeState) -> String {
     let mut page = Page::default();
+    for counter in status.broker.metrics.declared_counters() {
+        page.single(counter.into(), counter.value);
+    }
     traffic(&mut page, &status.broker);
     requests(&mut page, &status.broker);
     latency::render(&mut page, &status.broker, &mut scrapes.quantiles.lock());
@@ -159,10 +110,9 @@ fn render(status: &NodeStatus, scrapes: &ScrapeState) -> String {
     transactions(&mut page, &status.broker);
     quotas(&mut page, &status.broker);
     clients(&mut page, &status.broker);
-    let help = "Events that the audit log dropped.";
-    page.counter("ottla_audit_events_dropped_total", help, status.audit.dropped());
+    page.single(declared::AUDIT_EVENTS_DROPPED, status.audit.dropped());
     process(&mut page);
-    page.0
+    page.into_text()
 }
 
 /// The limit on topics with per-topic series.
@@ -171,132 +121,77 @@ const TOPICS_MAX: usize = 2000;
 /// Renders the throughput of the broker and of each topic.
 fn traffic(page: &mut Page, broker: &Broker) {
     let metrics = &broker.metrics;
-    let replicated = metrics.replication_bytes_out.get();
     let requests = |api| metrics.request_counts().find(|(key, _)| *key == api).map_or(0, |found| found.1);
     let mut topics: Vec<_> = broker.partitions.counts_by_topic().into_iter().collect();
-    topics.retain(|(_, counts)| counts.iter().any(|count| *count > 0));
+    topics.retain(|(_, counts)| *counts != TopicCounts::default());
     // Topics that were only polled must not displace those with records.
-    topics.sort_by_key(|(_, counts)| counts.starts_with(&[0; 3]));
-    for (index, (name, help, total)) in [
-        ("messagesin", "Records appended by producers.", metrics.messages_in.get()),
-        ("bytesin", "Bytes appended by producers.", metrics.bytes_in.get()),
-        ("bytesout", "Bytes of records in fetch responses to clients.", metrics.bytes_out.get()),
-        (
-            "failedproducerequests",
-            "Produced batches that were rejected.",
-            metrics.failed_produce.get(),
-        ),
-        ("failedfetchrequests", "Partition fetches that failed.", metrics.failed_fetch.get()),
-        (
-            "totalproducerequests",
-            "Produce requests; by topic, one for each partition.",
-            requests(ApiKeys::Produce),
-        ),
-        (
-            "totalfetchrequests",
-            "Fetch requests; by topic, one for each partition.",
-            requests(ApiKeys::Fetch),
-        ),
-        ("replicationbytesout", "Bytes of records that replicas fetched.", replicated),
-    ]
-    .into_iter()
-    .enumerate()
-    {
-        let name = format!("kafka_server_brokertopicmetrics_{name}_total");
-        page.counter(&name, help, total);
-        for (topic, counts) in topics.iter().take(TOPICS_MAX) {
-            if let Some(count) = counts.get(index) {
-                page.sample(&name, &[("topic", topic)], count);
-            }
-        }
-    }
+    topics.sort_by_key(|(_, c)| c.messages_in == 0 && c.bytes_in == 0 && c.bytes_out == 0);
+    let mut family = |metric, total: u64, count: fn(&TopicCounts) -> u64| {
+        let mut family = page.family::<1>(metric);
+        family.unlabeled(total);
+        family.samples(topics.iter().take(TOPICS_MAX).map(|(topic, c)| (&**topic, count(c))));
+    };
+    family(declared::MESSAGES_IN, metrics.messages_in.get(), |c| c.messages_in);
+    family(declared::BYTES_IN, metrics.bytes_in.get(), |c| c.bytes_in);
+    family(declared::BYTES_OUT, metrics.bytes_out.get(), |c| c.bytes_out);
+    family(declared::FAILED_PRODUCE_REQUESTS, metrics.failed_produce.get(), |c| c.failed_produce);
+    family(declared::FAILED_FETCH_REQUESTS, metrics.failed_fetch.get(), |c| c.failed_fetch);
+    family(declared::PRODUCE_REQUESTS, requests(ApiKeys::Produce), |c| c.produce);
+    family(declared::FETCH_REQUESTS, requests(ApiKeys::Fetch), |c| c.fetch);
     let omitted = topics.len().saturating_sub(TOPICS_MAX);
-    let help = "Topics omitted from per-topic metrics by the series limit.";
-    page.gauge("ottla_topics_not_shown", help, omitted);
+    page.single(declared::TOPICS_NOT_SHOWN, omitted);
 }
 
 fn requests(page: &mut Page, broker: &Broker) {
     let metrics = &broker.metrics;
-    let name = "kafka_server_sharegroupmetrics_recordacknowledgements_total";
-    let help = "Records that share group members acknowledged, by acknowledgement type.";
-    page.head(name, "counter", help);
-    for (kind, counter) in ["accept", "release", "reject"].iter().zip(&metrics.acknowledged) {
-        page.sample(name, &[("ackType", kind)], counter.get());
-    }
-    let batches = [
-        "Produce requests to dead-letter topics.",
-        "Failed produce requests to dead-letter topics.",
-    ];
-    for ((name, help), counter) in
-        ["total", "failed"].iter().zip(batches).zip(&metrics.dead_letter_batches)
-    {
-        let name =
-            format!("kafka_server_sharegroupmetrics_deadletterqueue{name}producerequests_total");
-        page.counter(&name, help, counter.get());
-    }
-    let name = "kafka_network_requestmetrics_requests_total";
-    page.head(name, "counter", "Requests started.");
-    for (key, count) in metrics.request_counts() {
-        page.sample(name, &[("request", key.name())], count);
-    }
+    let [accepted, released, rejected] = &metrics.acknowledged;
+    let mut family = page.family(declared::RECORD_ACKNOWLEDGEMENTS);
+    family.sample(["accept"], accepted.get());
+    family.sample(["release"], released.get());
+    family.sample(["reject"], rejected.get());
+    let [total, failed] = &metrics.dead_letter_batches;
+    page.single(declared::DEAD_LETTER_REQUESTS, total.get());
+    page.single(declared::FAILED_DEAD_LETTER_REQUESTS, failed.get());
+    page.family(declared::REQUESTS)
+        .samples(metrics.request_counts().map(|(key, count)| (key.name(), count)));
 }
 
 fn listeners(page: &mut Page, status: &NodeStatus) {
     let served = status.listeners.lock();
     let readings: Vec<_> =
         served.iter().map(|(name, metrics)| (name.as_str(), metrics.read())).collect();
-    let mut family = |name: &str, kind, help, read: fn(&ottla_net::NetCounters) -> u64| {
-        page.head(name, kind, help);
-        for (listener, counters) in &readings {
-            page.sample(name, &[("listener", listener)], read(counters));
-        }
+    let mut family = |metric, read: fn(&ottla_net::NetCounters) -> u64| {
+        page.family::<1>(metric).samples(readings.iter().map(|(listener, c)| (listener, read(c))));
     };
-    let kafka = |name| format!("kafka_server_socketservermetrics_{name}");
-    family(&kafka("connection_count"), "gauge", "Open connections.", |c| c.open());
-    // Strimzi's name. It is untyped, because Prometheus reserves the suffix for summaries and histograms.
-    let name = "kafka_server_socket_server_metrics_connection_count";
-    family(name, "untyped", "Open connections.", |c| c.open());
-    // The same gauge under a name that passes `promtool check metrics`.
-    family("ottla_listener_connections", "gauge", "Open connections.", |c| c.open());
-    family(&kafka("connection_creation_total"), "counter", "Connections accepted.", |c| c.accepted);
-    family(&kafka("connection_close_total"), "counter", "Connections closed.", |c| c.closed);
-    family(&kafka("incoming_byte_total"), "counter", "Bytes received.", |c| c.bytes_in);
-    family(&kafka("outgoing_byte_total"), "counter", "Bytes sent.", |c| c.bytes_out);
-    family(&kafka("request_total"), "counter", "Requests received.", |c| c.frames_in);
-    family(&kafka("response_total"), "counter", "Responses sent.", |c| c.responses_out);
-    let help = "Connections rejected on accept.";
-    family("ottla_connections_refused_total", "counter", help, |c| c.refused);
-    let help = "Connections closed because the TLS handshake failed.";
-    family("ottla_tls_handshakes_failed_total", "counter", help, |c| c.handshakes_failed);
-    let help = "Connections closed by an internal error.";
-    family("ottla_connection_panics_total", "counter", help, |c| c.panics);
-    let help = "Days until the certificate of a listener expires.";
-    page.gauge_by("ottla_certificate_days", help, "listener", status.keys.days_to_expiry());
+    family(declared::CONNECTION_COUNT, |c| c.open());
+    family(declared::STRIMZI_CONNECTION_COUNT, |c| c.open());
+    family(declared::LISTENER_CONNECTIONS, |c| c.open());
+    family(declared::CONNECTIONS_ACCEPTED, |c| c.accepted);
+    family(declared::CONNECTIONS_CLOSED, |c| c.closed);
+    family(declared::SOCKET_BYTES_IN, |c| c.bytes_in);
+    family(declared::SOCKET_BYTES_OUT, |c| c.bytes_out);
+    family(declared::SOCKET_REQUESTS, |c| c.frames_in);
+    family(declared::SOCKET_RESPONSES, |c| c.responses_out);
+    family(declared::CONNECTIONS_REJECTED, |c| c.refused);
+    family(declared::TLS_HANDSHAKES_FAILED, |c| c.handshakes_failed);
+    family(declared::CONNECTION_PANICS, |c| c.panics);
+    page.family(declared::CERTIFICATE_DAYS).samples(status.keys.days_to_expiry());
     let open = status.connections.connections();
-    page.gauge("ottla_connections", "Open connections on all listeners.", open);
+    page.single(declared::CONNECTIONS, open);
 }
 
 /// Renders the usage and throttle time of clients that have a quota.
 fn quotas(page: &mut Page, broker: &Broker) {
     let usage = broker.quotas.usage(broker.env().monotonic());
-    let mut family = |name: &str, help: &str, value: &dyn Fn(&Usage) -> Option<f64>| {
-        page.head(name, "gauge", help);
-        for (one, value) in usage.iter().filter_map(|one| Some((one, value(one)?))) {
-            let mut labels = vec![("resource", one.quota.name())];
-            labels.extend(one.user.as_deref().map(|user| ("user", user)));
-            labels.extend(one.client.as_deref().map(|client| ("clientId", client)));
-            page.sample(name, &labels, value);
-        }
+    let labels = |one: &Usage| {
+        Labels::partial([Some(one.quota.name()), one.user.as_deref(), one.client.as_deref()])
     };
+    let rows: Vec<_> = usage.iter().map(|one| (labels(one), one)).collect();
     let rate = |one: &Usage, quotas: &[Quota]| quotas.contains(&one.quota).then_some(one.rate);
-    let help = "Byte rate of clients with a quota, in bytes per second.";
-    family("kafka_server_quota_byte_rate", help, &|one| rate(one, &[Quota::Produce, Quota::Fetch]));
-    let help = "Request handler time of clients with a quota, in percent of a thread.";
-    family("kafka_server_quota_request_time", help, &|one| rate(one, &[Quota::Request]));
-    let help = "Partitions created or deleted per second by clients with a quota.";
-    family("kafka_server_quota_mutation_rate", help, &|one| rate(one, &[Quota::Mutation]));
-    let help = "Average throttle time of throttled requests, in milliseconds.";
-    family("kafka_server_quota_throttle_time", help, &|one| Some(one.throttle_ms));
+    page.rows(declared::QUOTA_BYTE_RATE, &rows, |one| rate(one, &[Quota::Produce, Quota::Fetch]));
+    page.rows(declared::QUOTA_REQUEST_TIME, &rows, |one| rate(one, &[Quota::Request]));
+    page.rows(declared::QUOTA_MUTATION_RATE, &rows, |one| rate(one, &[Quota::Mutation]));
+    page.rows(declared::QUOTA_THROTTLE_TIME, &rows, |one| Some(one.throttle_ms));
 }
 
 /// How long a transaction may stay open beyond `transaction.max.timeout.ms` before it counts as late.
@@ -314,15 +209,9 @@ fn transactions(page: &mut Page, broker: &Broker) {
         producers += count;
         late += usize::from(is_late);
     }
-    let help = "Producer ids tracked by the partitions on this broker.";
-    page.gauge("kafka_server_replicamanager_produceridcount", help, producers);
-    let help = "Partitions with a transaction open for longer than the maximum timeout.";
-    page.gauge("kafka_server_replicamanager_partitionswithlatetransactionscount", help, late);
-    let name = "kafka_server_addpartitionstotxnmanager_verificationfailurerate_total";
-    let help = "Transaction verifications that failed.";
-    page.counter(name, help, broker.metrics.failed_verification.get());
-    let help = "Transactional ids that this broker coordinates, by state.";
-    page.gauge_by("ottla_transactional_ids", help, "state", broker.transactional_ids());
+    page.single(declared::PRODUCER_IDS, producers);
+    page.single(declared::LATE_TRANSACTIONS, late);
+    page.family(declared::TRANSACTIONAL_IDS).samples(broker.transactional_ids());
 }
 
 /// Renders the metrics that clients push (KIP-714). For example,
@@ -335,10 +224,9 @@ fn clients(page: &mut Page, broker: &Broker) {
         "client_software_version",
         "client_source_address",
     ];
-    let mut families: BTreeMap<String, (SampleKind, Page)> = BTreeMap::new();
+    let mut families: BTreeMap<String, PushedFamily> = BTreeMap::new();
     broker.telemetry.samples(broker.env().monotonic(), &mut |sample| {
         let short = sample.name.strip_prefix("org.apache.kafka.").unwrap_or(sample.name);
-        let name = format!("kafka_client_{}", sanitize_name(short));
         let (id, facts) = (sample.client.to_string(), sample.facts);
         let address = facts.address.ip().to_string();
         let values =
@@ -351,22 +239,17 @@ fn clients(page: &mut Page, broker: &Broker) {
                 labels.push((attribute, value));
             }
         }
-        let labels: Vec<_> = labels.iter().map(|(label, value)| (label.as_str(), *value)).collect();
-        let (_, lines) =
-            families.entry(name.clone()).or_insert_with(|| (sample.kind, Page::default()));
-        lines.sample(&name, &labels, sample.value);
+        let kind = if sample.kind == SampleKind::Counter { Kind::Counter } else { Kind::Gauge };
+        let entry = families.entry(sanitize_name(short));
+        entry
+            .or_insert_with_key(|name| PushedFamily::new(name, kind))
+            .sample(&labels, sample.value);
     });
-    for (name, (kind, lines)) in families {
-        let kind = if kind == SampleKind::Counter { "counter" } else { "gauge" };
-        page.head(&name, kind, "Metric pushed by clients (KIP-714).");
-        page.0.push_str(&lines.0);
-    }
+    families.values().for_each(|family| page.pushed(family));
     let (known, series, dropped) = broker.telemetry.counts();
-    let help = "Clients that request telemetry subscriptions or push metrics.";
-    page.gauge("ottla_telemetry_clients", help, known);
-    page.gauge("ottla_telemetry_series", "Client telemetry series stored.", series);
-    let help = "Client telemetry samples dropped by the series or name length limit.";
-    page.counter("ottla_telemetry_dropped_total", help, dropped);
+    page.single(declared::TELEMETRY_CLIENTS, known);
+    page.single(declared::TELEMETRY_SERIES, series);
+    page.single(declared::TELEMETRY_DROPPED, dropped);
 }
 
 /// Converts `text` to a valid Prometheus metric or label name.
@@ -384,55 +267,22 @@ fn sanitize_name(text: &str) -> String {
 fn process(page: &mut Page) {
     let usage = ottla_platform::process_usage();
     if let Some(cpu) = usage.cpu_seconds {
-        page.counter("process_cpu_seconds_total", "CPU time used, in seconds.", cpu);
+        page.single(declared::CPU_SECONDS, cpu);
     }
     let limit = ottla_platform::open_files_limit().unwrap_or(u64::MAX);
     let io = ottla_platform::io_counters();
     let (read, written) = io.map(|io| (io.read_bytes, io.write_bytes)).unzip();
-    for (name, help, value) in [
-        ("process_resident_memory_bytes", "Resident memory size, in bytes.", usage.resident_bytes),
-        ("process_virtual_memory_bytes", "Virtual memory size, in bytes.", usage.virtual_bytes),
-        ("process_threads", "Threads.", usage.threads),
-        ("process_open_fds", "Open file descriptors.", usage.descriptors),
-        ("process_max_fds", "Maximum number of open file descriptors.", Some(limit)),
-        // The JMX exporter's names lack the suffix of a counter.
-        ("kafka_server_kafkaserver_linux_disk_read_bytes", "Bytes read from disks.", read),
-        ("kafka_server_kafkaserver_linux_disk_write_bytes", "Bytes written to disks.", written),
+    for (metric, value) in [
+        (declared::RESIDENT_MEMORY, usage.resident_bytes),
+        (declared::VIRTUAL_MEMORY, usage.virtual_bytes),
+        (declared::THREADS, usage.threads),
+        (declared::OPEN_FDS, usage.descriptors),
+        (declared::MAX_FDS, Some(limit)),
+        (declared::DISK_READ_BYTES, read),
+        (declared::DISK_WRITE_BYTES, written),
     ] {
         if let Some(value) = value {
-            page.gauge(name, help, value);
+            page.single(metric, value);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn different_names_get_different_labels() {
-        let names = ["a\x1b", r"a\u{1b}", r"a\u{5c}u{1b}", "a\r", r"a\r", r"a\u{d}", "a\n", r"a\n"];
-        let mut page = Page::default();
-        names.iter().for_each(|name| page.sample("lag", &[("group", name)], 0));
-        assert_eq!(page.0.lines().collect::<std::collections::BTreeSet<_>>().len(), names.len());
-    }
-
-    #[test]
-    fn a_label_carries_no_control_character() {
-        let mut page = Page::default();
-        page.sample("a", &[("group", "\u{1b}[2J\r\n")], 1);
-        assert_eq!(page.0.trim_end(), r#"a{group="\\u{1b}[2J\\u{d}\n"} 1"#);
-    }
-
-    #[test]
-    fn samples_are_prometheus_text() {
-        let mut page = Page::default();
-        page.counter("a_total", "A.", 1);
-        page.sample("b", &[("x", "say \"hi\"\\"), ("y", "2")], 0.5);
-        assert_eq!(
-            page.0,
-            "# HELP a_total A.\n# TYPE a_total counter\na_total 1\n\
-             b{x=\"say \\\"hi\\\"\\\\\",y=\"2\"} 0.5\n"
-        );
     }
 }

@@ -3,45 +3,77 @@
 use std::sync::OnceLock;
 
 use ottla_protocol::ApiKeys;
+#[doc(hidden)]
+pub use ottla_replication::TopicCounts;
 pub use ottla_replication::partition::Traffic;
 pub use ottla_runtime::Counter;
 
 use super::histogram::{Histogram, Times};
 
-/// The broker's request, traffic and replication metrics.
-#[derive(Default)]
-pub struct Metrics {
-    requests: ByApi<Counter>,
-    /// Latencies by API key, allocated on first use. Fetch uses `fetches` instead.
-    latencies: ByApi<OnceLock<Box<Latency>>>,
-    /// The Fetch latencies of consumers and of followers, which dashboards show separately.
-    fetches: [OnceLock<Box<Latency>>; 2],
-    /// Records appended for producers.
-    pub messages_in: Counter,
-    /// Bytes of batches appended for producers.
-    pub bytes_in: Counter,
-    /// Bytes of batches in fetch responses to clients.
-    pub bytes_out: Counter,
-    /// Bytes of batches in fetch responses to other brokers, which replicate them.
-    pub replication_bytes_out: Counter,
-    /// Produced batches that were rejected.
-    pub failed_produce: Counter,
-    /// Partitions in fetch responses that had an error.
-    pub failed_fetch: Counter,
-    /// Transaction verifications that failed (KIP-890).
-    pub failed_verification: Counter,
-    /// Records that share consumers accepted, released and rejected, in that order.
-    pub acknowledged: [Counter; 3],
-    /// Attempts to write a batch to a share group's dead-letter topic: the total, then the failures.
-    pub dead_letter_batches: [Counter; 2],
-    /// ISR shrinks of partitions that this broker leads.
-    pub isr_shrinks: Counter,
-    /// ISR expansions of partitions that this broker leads.
-    pub isr_expands: Counter,
-    /// Partition leader changes in the whole cluster.
-    pub leader_elections: Counter,
-    /// Unclean leader elections, which may have lost records.
-    pub unclean_elections: Counter,
+/// Defines [`Metrics`] with a counter for each row `field: "name" "help";`. `/metrics` and the reference list
+/// every row. The other fields feed metrics that `crates/server/src/metrics/declared.rs` declares.
+macro_rules! counters {
+    ($($visibility:vis $field:ident: $name:literal $help:literal;)*) => {
+        /// The broker's request, traffic and replication metrics.
+        #[derive(Default)]
+        pub struct Metrics {
+            requests: ByApi<Counter>,
+            /// Latencies by API key, allocated on first use. Fetch uses `fetches` instead.
+            latencies: ByApi<OnceLock<Box<Latency>>>,
+            /// The Fetch latencies of consumers and of followers, which dashboards show separately.
+            fetches: [OnceLock<Box<Latency>>; 2],
+            /// Records appended for producers.
+            pub messages_in: Counter,
+            /// Bytes of batches appended for producers.
+            pub bytes_in: Counter,
+            /// Bytes of batches in fetch responses to clients.
+            pub bytes_out: Counter,
+            /// Produced batches that were rejected.
+            pub failed_produce: Counter,
+            /// Partitions in fetch responses that had an error.
+            pub failed_fetch: Counter,
+            /// Records that share consumers accepted, released and rejected, in that order.
+            pub acknowledged: [Counter; 3],
+            /// Attempts to write a batch to a share group's dead-letter topic: the total, then the failures.
+            pub dead_letter_batches: [Counter; 2],
+            /// Partition leader changes in the whole cluster.
+            pub leader_elections: Counter,
+            $(#[doc = $help] $visibility $field: Counter,)*
+        }
+
+        impl Metrics {
+            /// Reads the counters that `counters!` declares.
+            #[doc(hidden)]
+            #[must_use]
+            pub fn declared_counters(&self) -> Vec<DeclaredCounter> {
+                vec![$(DeclaredCounter { name: $name, help: $help, value: self.$field.get() }),*]
+            }
+        }
+    };
+}
+
+// Make a new counter `pub(crate)`: a `pub` field is a released interface.
+counters! {
+    pub replication_bytes_out: "kafka_server_brokertopicmetrics_replicationbytesout_total"
+        "Bytes of records that replicas fetched.";
+    pub isr_shrinks: "kafka_server_replicamanager_isrshrinks_total"
+        "ISR shrinks of partitions that this broker leads.";
+    pub isr_expands: "kafka_server_replicamanager_isrexpands_total"
+        "ISR expansions of partitions that this broker leads.";
+    pub unclean_elections: "kafka_controller_controllerstats_uncleanleaderelections_total"
+        "Unclean leader elections in the cluster, which may have lost records.";
+    pub failed_verification: "kafka_server_addpartitionstotxnmanager_verificationfailurerate_total"
+        "Transaction verifications that failed (KIP-890).";
+}
+
+/// An unlabeled counter's declaration and current value.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct DeclaredCounter {
+    pub name: &'static str,
+    pub help: &'static str,
+    pub value: u64,
 }
 
 /// A snapshot of one API's latency histograms.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_health::cause;
 
-use crate::metrics::Page;
+use crate::metrics::{Page, declared};
 use crate::status::NodeStatus;
 
 pub(super) fn render(page: &mut Page, status: &NodeStatus) {
@@ -14,7 +14,5 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
     for finding in &findings {
         *counts.entry(&finding.cause).or_default() += finding.partition_count.max(1);
     }
-    let help = "Health issues of the cluster and of this node, by cause: the number of affected \
-                partitions, nodes or directories.";
-    page.gauge_by("ottla_health_issues", help, "cause", counts);
+    page.family(declared::HEALTH_ISSUES).samples(counts);
 }

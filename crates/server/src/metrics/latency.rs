@@ -8,7 +8,8 @@ use ottla_broker::observability::histogram::Times;
 use ottla_broker::observability::metrics::Latencies;
 use ottla_protocol::ids::Monotonic;
 
-use crate::metrics::Page;
+use crate::metrics::declared::{self, Metric};
+use crate::metrics::page::{Family, Labels, Page};
 use crate::status::NodeStatus;
 
 /// The quantiles that Kafka's histograms report.
@@ -30,62 +31,42 @@ pub(crate) struct QuantileWindow {
 
 type Selector = fn(&Latencies) -> &Times;
 
-const FAMILIES: [(&str, &str, Selector); 3] = [
-    (
-        "kafka_network_requestmetrics_totaltimems",
-        "Time from the start of a request until its response is ready, in milliseconds.",
-        |latency| &latency.total,
-    ),
-    (
-        "kafka_network_requestmetrics_localtimems",
-        "Time spent in the request handler, in milliseconds.",
-        |latency| &latency.local,
-    ),
-    (
-        "kafka_network_requestmetrics_remotetimems",
-        "Time spent waiting for replicas, records, the controller or a timeout, in milliseconds.",
-        |latency| &latency.remote,
-    ),
+const SUMMARIES: [(Metric<2>, Selector); 3] = [
+    (declared::TOTAL_TIME, |latency| &latency.total),
+    (declared::LOCAL_TIME, |latency| &latency.local),
+    (declared::REMOTE_TIME, |latency| &latency.remote),
 ];
-
-/// The name of the latency histogram.
-const SECONDS: &str = "ottla_request_seconds";
 
 pub(super) fn render(page: &mut Page, broker: &Broker, window: &mut QuantileWindow) {
     let latencies = broker.metrics.latencies();
     let mut read = Snapshots::new();
-    for (family, help, select) in FAMILIES {
-        page.head(family, "summary", help);
+    for (metric, select) in SUMMARIES {
+        let (name, mut family) = (metric.declaration().name, page.family(metric));
         for (request, latency) in &latencies {
             let times = select(latency);
-            let recent = window.recent((family, request), times);
-            summary(page, family, request, times, &recent);
-            read.insert((family, request), times.clone());
+            let recent = window.recent((name, request), times);
+            summary(&mut family, request, times, &recent);
+            read.insert((name, request), times.clone());
         }
     }
     window.rotate(read, broker.env().monotonic());
-    let help = "Time from the start of a request until its response is ready, in seconds.";
-    page.head(SECONDS, "histogram", help);
+    let mut family = page.family(declared::REQUEST_SECONDS);
     for (request, latency) in &latencies {
-        histogram(page, request, &latency.total);
+        histogram(&mut family, request, &latency.total);
     }
 }
 
 /// Renders how long the connections of each listener have kept a network thread from the others.
 pub(super) fn event_loop(page: &mut Page, status: &NodeStatus) {
-    const NAME: &str = "ottla_event_loop_delay_seconds";
-    let help = "Time for which a connection occupied a network thread, if 1 ms or more.";
-    page.head(NAME, "histogram", help);
+    let mut family = page.family(declared::EVENT_LOOP_DELAY);
     for (listener, metrics) in &*status.listeners.lock() {
-        let (label, delays, mut total) =
-            (("listener", listener.as_str()), metrics.event_loop_delays(), 0);
+        let (listener, delays, mut total) = (listener.as_str(), metrics.event_loop_delays(), 0);
         for (bound, count) in delays.cumulative() {
             let bound = if bound.is_finite() { bound.to_string() } else { "+Inf".to_owned() };
-            page.sample(&format!("{NAME}_bucket"), &[label, ("le", &bound)], count);
+            family.suffixed("_bucket", &Labels::new([listener, &bound]), count);
             total = count;
         }
-        page.sample(&format!("{NAME}_sum"), &[label], delays.sum().as_secs_f64());
-        page.sample(&format!("{NAME}_count"), &[label], total);
+        sum_and_count(&mut family, listener, delays.sum().as_secs_f64(), total);
     }
 }
 
@@ -102,24 +83,28 @@ impl QuantileWindow {
     }
 }
 
-fn summary(page: &mut Page, family: &str, request: &str, all: &Times, recent: &Times) {
+fn summary(family: &mut Family<'_, 2>, request: &str, all: &Times, recent: &Times) {
     for quantile in QUANTILES {
-        let labels = [("request", request), ("quantile", &quantile.to_string())];
         // A quantile without observations is NaN, as in Prometheus' own summaries.
-        page.sample(family, &labels, recent.quantile_ms(quantile).unwrap_or(f64::NAN));
+        let value = recent.quantile_ms(quantile).unwrap_or(f64::NAN);
+        family.sample([request, &quantile.to_string()], value);
     }
-    page.sample(&format!("{family}_sum"), &[("request", request)], all.sum_ms());
-    page.sample(&format!("{family}_count"), &[("request", request)], all.count());
+    sum_and_count(family, request, all.sum_ms(), all.count());
 }
 
-fn histogram(page: &mut Page, request: &str, times: &Times) {
-    let bucket = format!("{SECONDS}_bucket");
+fn histogram(family: &mut Family<'_, 2>, request: &str, times: &Times) {
     for (bound, count) in times.cumulative() {
-        page.sample(&bucket, &[("request", request), ("le", &bound.to_string())], count);
+        family.suffixed("_bucket", &Labels::new([request, &bound.to_string()]), count);
     }
-    page.sample(&bucket, &[("request", request), ("le", "+Inf")], times.count());
-    page.sample(&format!("{SECONDS}_sum"), &[("request", request)], times.sum_ms() / 1e3);
-    page.sample(&format!("{SECONDS}_count"), &[("request", request)], times.count());
+    family.suffixed("_bucket", &Labels::new([request, "+Inf"]), times.count());
+    sum_and_count(family, request, times.sum_ms() / 1e3, times.count());
+}
+
+/// Renders the two series that omit the second label, `quantile` or `le`.
+fn sum_and_count(family: &mut Family<'_, 2>, label: &str, sum: f64, count: u64) {
+    let labels = Labels::partial([Some(label), None]);
+    family.suffixed("_sum", &labels, sum);
+    family.suffixed("_count", &labels, count);
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use ottla_broker::Broker;
 use ottla_metadata::{Image, PartitionImage, TopicImage};
 use ottla_protocol::ids::PartitionIndex;
 
+use crate::metrics::declared::{self, Metric};
 use crate::metrics::{Labels, OTHER, Page, SERIES_MAX, reports_for_cluster};
 
 /// The state of a partition.
@@ -28,41 +29,31 @@ const REPLICAS: Value = |row| i64::try_from(row.replicas).ok();
 const IN_SYNC: Value = |row| i64::try_from(row.in_sync).ok();
 const UNDER_REPLICATED: Value = |row| Some(row.is_under_replicated.into());
 
-/// The families whose values can be summed, each with its help text.
-const FAMILIES: [(&str, &str, Value); 11] = [
-    ("kafka_topic_partition_current_offset", "High watermark.", |row| Some(row.offsets?.1)),
-    ("kafka_topic_partition_oldest_offset", "Log start offset.", |row| Some(row.offsets?.0)),
-    ("kafka_topic_partition_replicas", "Replicas.", REPLICAS),
-    ("kafka_topic_partition_in_sync_replica", "In-sync replicas.", IN_SYNC),
-    ("kafka_topic_partition_leader_is_preferred", "1 if the preferred replica leads.", |row| {
-        Some(row.is_preferred.into())
-    }),
-    (
-        "kafka_topic_partition_under_replicated_partition",
-        "1 if under-replicated.",
-        UNDER_REPLICATED,
-    ),
-    ("kafka_cluster_partition_replicascount", "Replicas.", REPLICAS),
-    ("kafka_cluster_partition_insyncreplicascount", "In-sync replicas.", IN_SYNC),
-    ("kafka_cluster_partition_underreplicated", "1 if under-replicated.", UNDER_REPLICATED),
-    ("kafka_cluster_partition_underminisr", "1 if the ISR is below min.insync.replicas.", |row| {
-        Some((row.in_sync < row.min_isr).into())
-    }),
-    ("kafka_cluster_partition_atminisr", "1 if the ISR is at min.insync.replicas.", |row| {
-        Some((row.in_sync == row.min_isr).into())
-    }),
+/// The families whose values can be summed.
+const FAMILIES: &[(Metric<2>, Value)] = &[
+    (declared::PARTITION_CURRENT_OFFSET, |row| Some(row.offsets?.1)),
+    (declared::PARTITION_OLDEST_OFFSET, |row| Some(row.offsets?.0)),
+    (declared::PARTITION_REPLICAS, REPLICAS),
+    (declared::PARTITION_IN_SYNC, IN_SYNC),
+    (declared::PARTITION_LEADER_IS_PREFERRED, |row| Some(row.is_preferred.into())),
+    (declared::PARTITION_UNDER_REPLICATED, UNDER_REPLICATED),
+    (declared::CLUSTER_PARTITION_REPLICAS, REPLICAS),
+    (declared::CLUSTER_PARTITION_IN_SYNC, IN_SYNC),
+    (declared::CLUSTER_PARTITION_UNDER_REPLICATED, UNDER_REPLICATED),
+    (declared::CLUSTER_PARTITION_UNDER_MIN_ISR, |row| Some((row.in_sync < row.min_isr).into())),
+    (declared::CLUSTER_PARTITION_AT_MIN_ISR, |row| Some((row.in_sync == row.min_isr).into())),
 ];
 
 pub(super) fn render(page: &mut Page, broker: &Broker) {
     let image = broker.image();
     let is_reporter = reports_for_cluster(broker, &image);
     brokers(page, broker, &image, is_reporter);
-    let name = "kafka_topic_partitions";
+    let mut family = page.family(declared::TOPIC_PARTITIONS);
     let mut topics = image.topics().filter(|_| is_reporter);
     let shown = topics.by_ref().take(SERIES_MAX).map(|t| (&*t.name, t.partition_count()));
-    page.gauge_by(name, "Partitions of a topic.", "topic", shown);
+    family.samples(shown);
     if let Some(other) = topics.map(TopicImage::partition_count).reduce(|sum, count| sum + count) {
-        page.sample(name, &[], other);
+        family.unlabeled(other);
     }
     let mut rows = Vec::new();
     for topic in image.topics() {
@@ -78,17 +69,17 @@ pub(super) fn render(page: &mut Page, broker: &Broker) {
 }
 
 fn brokers(page: &mut Page, broker: &Broker, image: &Image, is_reporter: bool) {
-    page.head("kafka_brokers", "gauge", "Unfenced brokers.");
+    let mut family = page.family(declared::BROKERS);
     if is_reporter {
-        page.sample("kafka_brokers", &[], image.brokers().filter(|broker| !broker.fenced).count());
+        family.sample([], image.brokers().filter(|broker| !broker.fenced).count());
     }
-    page.head("kafka_broker_info", "gauge", "Always 1; the labels identify this broker.");
+    let mut family = page.family(declared::BROKER_INFO);
     let (config, id) = (broker.config(), broker.node_id());
     if let Some(listener) =
         image.broker(id).and_then(|me| me.listener(config.inter_broker_listener()))
     {
         let address = format!("{}:{}", listener.host, listener.port);
-        page.sample("kafka_broker_info", &[("id", &id.to_string()), ("address", &address)], 1);
+        family.sample([&id.to_string(), &address], 1);
     }
 }
 
@@ -96,25 +87,16 @@ fn partitions(page: &mut Page, mut rows: Vec<Row<'_>>, series_max: usize) {
     // Beyond the limit, the partitions with a problem keep their own series.
     rows.sort_by_key(|row| (row.in_sync >= row.min_isr, !row.is_under_replicated));
     let (shown, other) = rows.split_at(rows.len().min(series_max));
-    let labels =
-        |row: &Row<'_>| Labels::new(&[("topic", row.topic), ("partition", &row.index.to_string())]);
+    let labels = |row: &Row<'_>| Labels::new([row.topic, &row.index.to_string()]);
     let shown: Vec<_> = shown.iter().map(|row| (labels(row), row)).collect();
-    let name = "kafka_topic_partition_leader";
-    page.head(name, "gauge", "Node id of the leader; -1 if the partition is offline.");
-    shown.iter().for_each(|(labels, row)| page.labeled(name, labels, row.leader));
-    for (name, help, value) in FAMILIES {
-        page.head(name, "gauge", help);
-        for (labels, row) in &shown {
-            if let Some(value) = value(row) {
-                page.labeled(name, labels, value);
-            }
-        }
+    page.rows(declared::PARTITION_LEADER, &shown, |row| Some(row.leader));
+    for &(metric, value) in FAMILIES {
+        let mut family = page.rows(metric, &shown, |&row| value(row));
         if let Some(sum) = other.iter().filter_map(value).reduce(i64::saturating_add) {
-            page.sample(name, &[("partition", OTHER)], sum);
+            family.labeled(&Labels::partial([None, Some(OTHER)]), sum);
         }
     }
-    let help = "Partitions that the series limit merges into partition=other.";
-    page.gauge("ottla_topic_partitions_not_shown", help, other.len());
+    page.single(declared::TOPIC_PARTITIONS_NOT_SHOWN, other.len());
 }
 
 impl<'a> Row<'a> {
@@ -144,7 +126,7 @@ impl<'a> Row<'a> {
         let Some(local) = broker.partitions.get(topic.id, index.0) else { return offline };
         let Ok(offsets) = local.offsets(None) else { return offline };
         let (in_sync, replicas) = (partition.isr.len(), partition.replicas.len());
-        let min_isr = usize::try_from(local.topic_config().min_insync_replicas).unwrap_or(1);
+        let min_isr = usize::try_from(local.topic_settings().min_insync_replicas).unwrap_or(1);
         Self {
             leader: partition.leader.0,
             is_preferred: partition.leader == partition.preferred_leader(),
@@ -177,13 +159,14 @@ mod tests {
         });
         let mut page = Page::default();
         partitions(&mut page, rows.collect(), 1);
+        let text = page.into_text();
         for want in [
             "kafka_cluster_partition_underminisr{topic=\"t\",partition=\"2\"} 1\n",
             "kafka_cluster_partition_underminisr{partition=\"other\"} 0\n",
             "kafka_topic_partition_replicas{partition=\"other\"} 9\n",
             "ottla_topic_partitions_not_shown 3\n",
         ] {
-            assert!(page.0.contains(want), "{want}{}", page.0);
+            assert!(text.contains(want), "{want}{text}");
         }
     }
 }

@@ -8,7 +8,7 @@ use ottla_broker::quorum::QuorumCounters;
 use ottla_protocol::ids::Monotonic;
 use tokio::runtime::RuntimeMetrics;
 
-use crate::metrics::Page;
+use crate::metrics::{Page, declared};
 
 /// The gauges cover the last one to two windows of this length, or the time since the previous scrape.
 const WINDOW_MS: i64 = 30_000;
@@ -51,25 +51,17 @@ impl RateWindow {
         let seconds = now.at.since(self.older.at).as_secs_f64();
         let busy = now.busy.saturating_sub(self.older.busy).as_secs_f64();
         let idle = (1.0 - busy / seconds).max(0.0);
-        let help = "Idle fraction of the threads that serve connections and run request handlers.";
-        page.gauge("kafka_network_socketserver_networkprocessoravgidle_percent", help, idle);
-        page.gauge(
-            "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
-            help,
-            idle,
-        );
+        page.single(declared::NETWORK_PROCESSOR_IDLE, idle);
+        page.single(declared::REQUEST_HANDLER_IDLE, idle);
         let increase = |counter: fn(&QuorumCounters) -> u64| {
             counter(&now.quorum).saturating_sub(counter(&self.older.quorum)) as f64
         };
-        let help = "Metadata records appended as the leader, per second.";
         let rate = increase(|counters| counters.appended_records) / seconds;
-        page.gauge("kafka_server_raftmetrics_append_records_rate", help, rate);
-        let help = "Metadata records fetched from the leader, per second.";
+        page.single(declared::RAFT_APPEND_RATE, rate);
         let rate = increase(|counters| counters.fetched_records) / seconds;
-        page.gauge("kafka_server_raftmetrics_fetch_records_rate", help, rate);
-        let help = "Average time to commit a metadata batch, in milliseconds; NaN without commits.";
+        page.single(declared::RAFT_FETCH_RATE, rate);
         let average =
             increase(|counters| counters.commit_us) / increase(|counters| counters.commits);
-        page.gauge("kafka_server_raftmetrics_commit_latency_avg", help, average / 1000.0);
+        page.single(declared::RAFT_COMMIT_LATENCY, average / 1000.0);
     }
 }

@@ -8,42 +8,33 @@ use ottla_broker::Broker;
 use ottla_config::keys;
 use ottla_tiered::{PartitionStatus, RemoteLogManager, TopicStats};
 
-use crate::metrics::{Page, SERIES_MAX, TOPICS_MAX};
+use crate::metrics::declared::{self, Metric};
+use crate::metrics::{Labels, Page, SERIES_MAX, TOPICS_MAX};
 
-const TOPIC_PREFIX: &str = "kafka_server_brokertopicmetrics";
-const MANAGER_PREFIX: &str = "kafka_log_remote_remotelogmanager";
-const READER_PREFIX: &str = "org_apache_kafka_storage_internals_log_remotestoragethreadpool";
+/// A per-topic metric and the function that reads its value.
+type ByTopic<T, V> = (Metric<1>, fn(&T) -> V);
 
-/// The end of a family's name, its help text and its value.
-type Family<T, V> = (&'static str, &'static str, fn(&T) -> V);
-
-const COUNTERS: [Family<TopicStats, u64>; 10] = [
-    ("remotecopybytes", "Bytes of segments copied to remote storage.", |s| s.copy_bytes.get()),
-    ("remotecopyrequests", "Attempts to copy a segment.", |s| s.copy_requests.get()),
-    ("remotecopyerrors", "Failed attempts to copy a segment.", |s| s.copy_errors.get()),
-    ("remotefetchbytes", "Bytes of records served from remote storage.", |s| s.fetch_bytes.get()),
-    ("remotefetchrequests", "Partition reads from remote storage.", |s| s.fetch_requests.get()),
-    ("remotefetcherrors", "Failed reads from remote storage.", |s| s.fetch_errors.get()),
-    ("remotedeleterequests", "Attempts to delete a remote segment.", |s| s.delete_requests.get()),
-    ("remotedeleteerrors", "Failed deletions of remote segments.", |s| s.delete_errors.get()),
-    ("buildremotelogauxstaterequests", "Attempts to download a follower's state.", |s| {
-        s.build_state_requests.get()
-    }),
-    ("buildremotelogauxstateerrors", "Failed downloads of a follower's state.", |s| {
-        s.build_state_errors.get()
-    }),
+const COUNTERS: &[ByTopic<TopicStats, u64>] = &[
+    (declared::REMOTE_COPY_BYTES, |s| s.copy_bytes.get()),
+    (declared::REMOTE_COPY_REQUESTS, |s| s.copy_requests.get()),
+    (declared::REMOTE_COPY_ERRORS, |s| s.copy_errors.get()),
+    (declared::REMOTE_FETCH_BYTES, |s| s.fetch_bytes.get()),
+    (declared::REMOTE_FETCH_REQUESTS, |s| s.fetch_requests.get()),
+    (declared::REMOTE_FETCH_ERRORS, |s| s.fetch_errors.get()),
+    (declared::REMOTE_DELETE_REQUESTS, |s| s.delete_requests.get()),
+    (declared::REMOTE_DELETE_ERRORS, |s| s.delete_errors.get()),
+    (declared::REMOTE_BUILD_STATE_REQUESTS, |s| s.build_state_requests.get()),
+    (declared::REMOTE_BUILD_STATE_ERRORS, |s| s.build_state_errors.get()),
 ];
 
-const GAUGES: [Family<PartitionStatus, f64>; 7] = [
-    ("remotecopylagbytes", "Bytes of rolled segments to copy.", |s| s.copy_lag_bytes as f64),
-    ("remotecopylagsegments", "Rolled segments to copy.", |s| s.copy_lag_segments as f64),
-    ("remotedeletelagbytes", "Bytes of remote segments to delete.", |s| s.delete_lag_bytes as f64),
-    ("remotedeletelagsegments", "Remote segments to delete.", |s| s.delete_lag_segments as f64),
-    ("remotelogsizebytes", "Bytes of readable remote segments.", |s| s.remote_bytes as f64),
-    ("remotelogmetadatacount", "Remote segments in every state.", |s| s.remote_segments as f64),
-    ("remotelogsizecomputationtime", "Time to compute the remote size, in milliseconds.", |s| {
-        s.computed_in.as_secs_f64() * 1000.0
-    }),
+const GAUGES: &[ByTopic<PartitionStatus, f64>] = &[
+    (declared::REMOTE_COPY_LAG_BYTES, |s| s.copy_lag_bytes as f64),
+    (declared::REMOTE_COPY_LAG_SEGMENTS, |s| s.copy_lag_segments as f64),
+    (declared::REMOTE_DELETE_LAG_BYTES, |s| s.delete_lag_bytes as f64),
+    (declared::REMOTE_DELETE_LAG_SEGMENTS, |s| s.delete_lag_segments as f64),
+    (declared::REMOTE_LOG_BYTES, |s| s.remote_bytes as f64),
+    (declared::REMOTE_LOG_SEGMENTS, |s| s.remote_segments as f64),
+    (declared::REMOTE_SIZE_COMPUTATION_TIME, |s| s.computed_in.as_secs_f64() * 1000.0),
 ];
 
 /// Keeps the counts of deleted topics in the broker's totals. Prometheus would take a decrease for a restart,
@@ -62,8 +53,7 @@ pub(super) fn render(page: &mut Page, broker: &Broker, totals: &mut RemoteTotals
     totals.render(page);
     let statuses = manager.statuses();
     let topics = sizes(page, &statuses).max(totals.topics.len());
-    let help = "Topics omitted from per-topic tiered storage metrics by the series limit.";
-    page.gauge("ottla_remote_topics_not_shown", help, topics.saturating_sub(TOPICS_MAX));
+    page.single(declared::REMOTE_TOPICS_NOT_SHOWN, topics.saturating_sub(TOPICS_MAX));
     retention(page, broker, &statuses);
     tasks(page, manager);
     downloads(page, broker, manager);
@@ -74,7 +64,7 @@ impl RemoteTotals {
         let previous = std::mem::replace(&mut self.topics, topics.into_iter().collect());
         for (name, stats) in previous {
             if !self.topics.get(&name).is_some_and(|current| Arc::ptr_eq(current, &stats)) {
-                for (sum, (_, _, value)) in self.retired.iter_mut().zip(COUNTERS) {
+                for (sum, (_, value)) in self.retired.iter_mut().zip(COUNTERS) {
                     *sum += value(&stats);
                 }
             }
@@ -82,12 +72,12 @@ impl RemoteTotals {
     }
 
     fn render(&self, page: &mut Page) {
-        for ((name, help, value), retired) in COUNTERS.into_iter().zip(self.retired) {
-            let name = format!("{TOPIC_PREFIX}_{name}_total");
+        for (&(metric, value), retired) in COUNTERS.iter().zip(self.retired) {
+            let mut family = page.family(metric);
             let current: u64 = self.topics.values().map(|stats| value(stats)).sum();
-            page.counter(&name, help, retired + current);
+            family.unlabeled(retired + current);
             for (topic, stats) in self.topics.iter().take(TOPICS_MAX) {
-                page.sample(&name, &[("topic", &**topic)], value(stats));
+                family.sample([topic], value(stats));
             }
         }
     }
@@ -99,13 +89,13 @@ fn sizes(page: &mut Page, statuses: &[PartitionStatus]) -> usize {
     for status in statuses {
         topics.entry(&*status.name.topic).or_default().push(status);
     }
-    for (name, help, value) in GAUGES {
-        let name = format!("{TOPIC_PREFIX}_{name}");
+    for &(metric, value) in GAUGES {
+        let mut family = page.family(metric);
         // `sum` yields -0 for no floats.
         let add = |sum: f64, status: &PartitionStatus| sum + value(status);
-        page.gauge(&name, help, statuses.iter().fold(0.0, add));
+        family.unlabeled(statuses.iter().fold(0.0, add));
         for (topic, partitions) in topics.iter().take(TOPICS_MAX) {
-            page.sample(&name, &[("topic", *topic)], partitions.iter().copied().fold(0.0, add));
+            family.sample([topic], partitions.iter().copied().fold(0.0, add));
         }
     }
     topics.len()
@@ -118,60 +108,37 @@ fn retention(page: &mut Page, broker: &Broker, statuses: &[PartitionStatus]) {
     for status in statuses.iter().take(SERIES_MAX) {
         let name = &status.name;
         let Some(partition) = broker.partitions.get(name.topic_id, name.index.0) else { continue };
-        let config = partition.topic_config();
+        let config = partition.topic_settings();
         let local_limit = config.tiering().map_or(-1, |tiering| tiering.local_retention_bytes);
         let total = percent(status.total_bytes, config.retention_bytes);
-        rows.push((name, [total, percent(status.local_bytes, local_limit)]));
+        let local = percent(status.local_bytes, local_limit);
+        rows.push((Labels::new([&name.topic, &name.index.0.to_string()]), (total, local)));
     }
-    for (at, family, help) in [
-        (0, "retentionsizeinpercent", "Log size, in percent of retention.bytes."),
-        (1, "localretentionsizeinpercent", "Local log size, in percent of local.retention.bytes."),
-    ] {
-        let family = format!("{MANAGER_PREFIX}_{family}");
-        page.head(&family, "gauge", help);
-        for (name, values) in &rows {
-            if let Some(value) = values.get(at).copied().flatten() {
-                let index = name.index.0.to_string();
-                let labels = [("topic", &*name.topic), ("partition", index.as_str())];
-                page.sample(&family, &labels, value);
-            }
-        }
-    }
+    page.rows(declared::RETENTION_SIZE, &rows, |(total, _)| *total);
+    page.rows(declared::LOCAL_RETENTION_SIZE, &rows, |(_, local)| *local);
 }
 
 fn tasks(page: &mut Page, manager: &RemoteLogManager) {
     let (running, limit) = manager.task_counts();
-    let name = format!("{MANAGER_PREFIX}_remotelogmanagertasksavgidle_percent");
-    page.gauge(&name, "Unused fraction of the concurrent tasks.", idle_fraction(running, limit));
-    let help = "Time for which the quota delayed copies, in seconds.";
+    page.single(declared::REMOTE_TASKS_IDLE, idle_fraction(running, limit));
     let seconds = manager.stats().copy_throttle_ms.get() as f64 / 1000.0;
-    page.counter("ottla_remote_copy_throttle_seconds_total", help, seconds);
+    page.single(declared::REMOTE_COPY_THROTTLE, seconds);
 }
 
 fn downloads(page: &mut Page, broker: &Broker, manager: &RemoteLogManager) {
     let (reader, stats) = (manager.reader(), manager.stats());
-    let name = format!("{MANAGER_PREFIX}_remotelogreaderfetchrateandtimems");
-    page.head(&name, "summary", "Duration of downloads from remote storage, in milliseconds.");
-    page.sample(&format!("{name}_sum"), &[], stats.download_ms.get());
-    page.sample(&format!("{name}_count"), &[], stats.downloads.get());
-    let name = format!("{READER_PREFIX}_remotelogreadertaskqueuesize");
-    page.gauge(&name, "Downloads that wait to start.", reader.queued_downloads());
+    let mut family = page.family(declared::REMOTE_DOWNLOAD_TIME);
+    family.suffixed("_sum", &Labels::new([]), stats.download_ms.get());
+    family.suffixed("_count", &Labels::new([]), stats.downloads.get());
+    page.single(declared::REMOTE_DOWNLOADS_QUEUED, reader.queued_downloads());
     let running = reader.running_downloads();
     let limit = usize::try_from(broker.config().get(keys::REMOTE_LOG_READER_THREADS)).unwrap_or(1);
-    let name = format!("{READER_PREFIX}_remotelogreaderavgidle_percent");
-    page.gauge(
-        &name,
-        "Unused fraction of the concurrent downloads.",
-        idle_fraction(running, limit),
-    );
-    page.gauge("ottla_remote_downloads_running", "Downloads in progress.", running);
-    let help = "Bytes downloaded from remote storage.";
-    page.counter("ottla_remote_download_bytes_total", help, stats.download_bytes.get());
-    let help = "Memory of the cache of downloads, in bytes.";
-    page.gauge("ottla_remote_cache_bytes", help, reader.cached_bytes());
-    let help = "Time for which the quota delayed remote reads, in seconds.";
+    page.single(declared::REMOTE_READER_IDLE, idle_fraction(running, limit));
+    page.single(declared::REMOTE_DOWNLOADS_RUNNING, running);
+    page.single(declared::REMOTE_DOWNLOAD_BYTES, stats.download_bytes.get());
+    page.single(declared::REMOTE_CACHE_BYTES, reader.cached_bytes());
     let seconds = stats.fetch_throttle_ms.get() as f64 / 1000.0;
-    page.counter("ottla_remote_fetch_throttle_seconds_total", help, seconds);
+    page.single(declared::REMOTE_FETCH_THROTTLE, seconds);
 }
 
 fn idle_fraction(running: usize, limit: usize) -> f64 {
@@ -197,7 +164,8 @@ mod tests {
         let mut page = Page::default();
         totals.update(topics);
         totals.render(&mut page);
-        page.0.lines().filter_map(|line| line.strip_prefix(ERRORS)).map(str::to_owned).collect()
+        let text = page.into_text();
+        text.lines().filter_map(|line| line.strip_prefix(ERRORS)).map(str::to_owned).collect()
     }
 
     #[test]

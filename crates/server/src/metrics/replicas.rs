@@ -3,7 +3,7 @@
 use ottla_broker::{Broker, Partition};
 use ottla_metadata::{Image, PartitionImage};
 
-use crate::metrics::Page;
+use crate::metrics::{Labels, Page, declared};
 
 /// Partition counts by replication state.
 #[derive(Debug, Default)]
@@ -27,33 +27,23 @@ pub(super) fn render(page: &mut Page, broker: &Broker) {
     let failed = directories.filter(|directory| directory.offline().is_some()).count();
     let fenced = image.brokers().filter(|broker| broker.fenced).count();
     let local = broker.partitions.all().len();
-    page.gauge("kafka_server_replicamanager_partitioncount", "Partitions on this broker.", local);
-    let help = "Partitions that this broker leads.";
-    page.gauge("kafka_server_replicamanager_leadercount", help, counts.led);
-    let name = "kafka_server_replicamanager_underreplicatedpartitions";
-    let help = "Under-replicated partitions that this broker leads.";
-    page.gauge(name, help, counts.under_replicated);
-    let help = "Partitions that this broker leads with an ISR below min.insync.replicas.";
-    page.gauge("kafka_server_replicamanager_underminisrpartitioncount", help, counts.under_min_isr);
-    let help = "Partitions that this broker leads with an ISR at min.insync.replicas.";
-    page.gauge("kafka_server_replicamanager_atminisrpartitioncount", help, counts.at_min_isr);
-    let help = "Offline replicas on this broker.";
-    page.gauge("kafka_server_replicamanager_offlinereplicacount", help, counts.offline);
-    page.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Offline log directories.", failed);
+    page.single(declared::PARTITION_COUNT, local);
+    page.single(declared::LEADER_COUNT, counts.led);
+    page.single(declared::UNDER_REPLICATED_PARTITIONS, counts.under_replicated);
+    page.single(declared::UNDER_MIN_ISR_PARTITIONS, counts.under_min_isr);
+    page.single(declared::AT_MIN_ISR_PARTITIONS, counts.at_min_isr);
+    page.single(declared::OFFLINE_REPLICAS, counts.offline);
+    page.single(declared::OFFLINE_DIRECTORIES, failed);
     let topics = image.topics().count();
-    page.gauge("kafka_controller_kafkacontroller_globaltopiccount", "Topics.", topics);
-    page.gauge("kafka_controller_kafkacontroller_globalpartitioncount", "Partitions.", counts.all);
-    let help = "Partitions without an available leader.";
-    page.gauge("kafka_controller_kafkacontroller_offlinepartitionscount", help, counts.leaderless);
-    let name = "kafka_controller_kafkacontroller_preferredreplicaimbalancecount";
-    let help = "Partitions whose leader is not the preferred replica.";
-    page.gauge(name, help, counts.not_preferred);
-    let name = "kafka_controller_kafkacontroller_activebrokercount";
-    let help = "Registered brokers that are unfenced.";
-    page.gauge(name, help, image.broker_count() - fenced);
-    let help = "Registered brokers that are fenced.";
-    page.gauge("kafka_controller_kafkacontroller_fencedbrokercount", help, fenced);
-    changes(page, broker);
+    page.single(declared::GLOBAL_TOPICS, topics);
+    page.single(declared::GLOBAL_PARTITIONS, counts.all);
+    page.single(declared::OFFLINE_PARTITIONS, counts.leaderless);
+    page.single(declared::PREFERRED_REPLICA_IMBALANCE, counts.not_preferred);
+    page.single(declared::ACTIVE_BROKERS, image.broker_count() - fenced);
+    page.single(declared::FENCED_BROKERS, fenced);
+    let elections = broker.metrics.leader_elections.get();
+    page.family(declared::LEADER_ELECTIONS).suffixed("_count", &Labels::new([]), elections);
+    page.family(declared::FOLLOWER_MAX_LAG).sample(["Replica"], broker.replica_lag());
     quorum(page, broker);
 }
 
@@ -78,7 +68,7 @@ fn count(broker: &Broker, image: &Image) -> Counts {
             let leads = partition.leader == me;
             counts.leaderless += usize::from(!is_alive || (leads && local.is_none()));
             if let Some(local) = local.filter(|_| leads) {
-                counts.add_led(partition, local.topic_config().min_insync_replicas);
+                counts.add_led(partition, local.topic_settings().min_insync_replicas);
             }
         }
     }
@@ -97,37 +87,14 @@ impl Counts {
     }
 }
 
-/// Renders the ISR change and leader election counters, and the maximum follower lag.
-fn changes(page: &mut Page, broker: &Broker) {
-    let metrics = &broker.metrics;
-    let help = "ISR shrinks of partitions that this broker leads.";
-    page.counter("kafka_server_replicamanager_isrshrinks_total", help, metrics.isr_shrinks.get());
-    let help = "ISR expansions of partitions that this broker leads.";
-    page.counter("kafka_server_replicamanager_isrexpands_total", help, metrics.isr_expands.get());
-    let name = "kafka_controller_controllerstats_uncleanleaderelections_total";
-    let help = "Unclean leader elections in the cluster.";
-    page.counter(name, help, metrics.unclean_elections.get());
-    // Kafka's metric is a timer, but Ottla does not time elections separately, so it reports only the count.
-    let name = "kafka_controller_controllerstats_leaderelectionrateandtimems";
-    page.head(name, "summary", "Partition leader elections in the cluster.");
-    page.sample(&format!("{name}_count"), &[], metrics.leader_elections.get());
-    let name = "kafka_server_replicafetchermanager_maxlag";
-    let help = "Maximum lag of a follower replica on this broker, in committed records.";
-    page.gauge_by(name, help, "clientId", [("Replica", broker.replica_lag())]);
-}
-
 /// Renders this node's view of the metadata quorum.
 fn quorum(page: &mut Page, broker: &Broker) {
     // The leader's address is not needed, so the listener name is empty.
     let leader = broker.quorum.leader("");
     let high_watermark = broker.quorum.describe(broker.env().now()).high_watermark;
     let is_active = u8::from(leader.id == broker.node_id());
-    let help = "1 on the active controller, otherwise 0.";
-    page.gauge("kafka_controller_kafkacontroller_activecontrollercount", help, is_active);
-    let help = "Node id of the metadata quorum leader; -1 if unknown.";
-    page.gauge("kafka_server_raftmetrics_current_leader", help, leader.id.0);
-    let help = "Current epoch of the metadata quorum.";
-    page.gauge("kafka_server_raftmetrics_current_epoch", help, leader.epoch.0);
-    let help = "High watermark of the metadata log; -1 if unknown.";
-    page.gauge("kafka_server_raftmetrics_high_watermark", help, high_watermark.0);
+    page.single(declared::ACTIVE_CONTROLLERS, is_active);
+    page.single(declared::RAFT_LEADER, leader.id.0);
+    page.single(declared::RAFT_EPOCH, leader.epoch.0);
+    page.single(declared::RAFT_HIGH_WATERMARK, high_watermark.0);
 }

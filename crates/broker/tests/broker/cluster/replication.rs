@@ -386,12 +386,12 @@ fn a_topics_counters_keep_the_counts_of_removed_replicas_until_it_is_deleted() {
     assert_eq!(cluster.produce(1, "t", "x"), Some((0, 0)));
     let partitions = &cluster.node(1).broker.partitions;
     let (before, name) = (partitions.counts_by_topic(), partitions.all()[0].name.clone());
-    assert_eq!(before[&name.topic][0], 1);
+    assert_eq!(before[&name.topic].messages_in, 1);
     let removed = partitions.remove(name.topic_id, name.index).unwrap();
     assert_eq!(partitions.counts_by_topic(), before);
     partitions.insert(removed);
     assert_eq!(
-        partitions.counts_by_topic()[&name.topic][0],
+        partitions.counts_by_topic()[&name.topic].messages_in,
         2,
         "a new replica adds its own counts"
     );
