@@ -54,7 +54,7 @@ services:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /dashboards/ottla.json
     volumes:
-      - ./dashboards/ottla.json:/dashboards/ottla.json:ro
+      - ../docs/monitoring/grafana.json:/dashboards/ottla.json:ro
       - ./dashboards/grafana.yaml:/etc/grafana/provisioning/datasources/prometheus.yaml:ro
 
 volumes:
