@@ -1,4 +1,4 @@
-//! What a configuration key is: one [`KeyDef`] row says everything the rest of the crate derives from.
+//! [`KeyDef`], the declaration of one configuration key.
 
 use std::fmt;
 
@@ -26,7 +26,7 @@ pub enum Type {
 }
 
 impl Type {
-    /// The `ConfigType` byte of `DescribeConfigsResponse` (0 is for keys nobody declared).
+    /// The `ConfigType` byte of `DescribeConfigsResponse`; unknown keys have 0.
     pub const fn wire(self) -> i8 {
         match self {
             Self::Boolean => 1,
@@ -57,10 +57,10 @@ impl Type {
     }
 }
 
-/// The value of a key nobody set.
+/// The value of a key that is not set.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Default {
-    /// There is none: starting without the key is an error.
+    /// No default: startup fails without the key.
     Required,
     /// Absent.
     Null,
@@ -135,7 +135,7 @@ impl fmt::Display for Valid {
     }
 }
 
-/// How much a key matters, as Kafka grades it.
+/// Kafka's importance level of a key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Importance {
     /// Most operators look at it.
@@ -191,7 +191,7 @@ pub enum Support {
     NotYet,
     /// Accepted and reported; it tunes a part of the JVM broker that does not exist here.
     Unused,
-    /// Ignoring it would weaken safety: a value that asks for it stops the start.
+    /// Ignoring the key would be unsafe, so enabling it prevents startup.
     Refused,
 }
 
@@ -213,27 +213,26 @@ impl Support {
 pub struct KeyDef {
     /// Kafka's name of the key, or one of ours with the prefix `ottla.`.
     pub name: &'static str,
-    /// What it means, for people.
+    /// The description for DescribeConfigs and the reference page.
     pub doc: &'static str,
     /// Type of the value.
     pub ty: Type,
-    /// Value when nobody sets it.
+    /// The default value.
     pub default: Default,
     /// Accepted values.
     pub valid: Valid,
-    /// Kafka's grade.
+    /// Kafka's importance level.
     pub importance: Importance,
-    /// How it changes at run time.
+    /// Whether and at which level the key is dynamic.
     pub update: UpdateMode,
     /// Left out of `DescribeConfigs` and of the reference page, as Kafka's internal keys are.
     pub internal: bool,
     /// Broker keys that supply the default, first set wins. For a broker key: all spellings of one
     /// setting in order of precedence, itself included; empty when it is the only one.
     pub synonyms: &'static [&'static str],
-    /// What Ottla does with it.
+    /// Whether Ottla implements the key.
     pub support: Support,
-    /// What stands in for a stored value that cannot be read, where the default could delete records
-    /// that the setting kept.
+    /// The replacement for an invalid stored value, if the default could delete records.
     pub keeps: Option<&'static str>,
 }
 
@@ -287,6 +286,10 @@ impl KeyDef {
     }
     pub(crate) const fn valid(mut self, valid: Valid) -> Self {
         self.valid = valid;
+        self
+    }
+    pub(crate) const fn doc(mut self, doc: &'static str) -> Self {
+        self.doc = doc;
         self
     }
     pub(crate) const fn high(mut self) -> Self {

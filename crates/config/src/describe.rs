@@ -1,4 +1,4 @@
-//! What `DescribeConfigs` answers: every value with its source, synonyms and documentation.
+//! Builds `DescribeConfigs` entries: each value with its source, synonyms and documentation.
 
 use crate::broker::{BrokerConfig, Settings, Source};
 use crate::def::{KeyDef, Type, UpdateMode};
@@ -10,7 +10,7 @@ use crate::topic;
 /// The prefix of the cluster-wide settings in which the CLI records what a reassignment must restore.
 pub const REASSIGNMENT_STATE_PREFIX: &str = "ottla.reassignment.state.";
 
-/// One configuration entry of an answer.
+/// One configuration entry of a response.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Entry {
     /// The key.
@@ -21,11 +21,11 @@ pub struct Entry {
     pub source: Source,
     /// True for broker keys that cannot change at run time.
     pub read_only: bool,
-    /// True for passwords, values from config providers, URLs with credentials, and names nobody declared.
+    /// True for passwords, values from config providers, URLs with credentials, and unknown keys.
     pub sensitive: bool,
-    /// `ConfigType` on the wire; 0 for names nobody declared.
+    /// `ConfigType` on the wire; 0 for unknown keys.
     pub ty: i8,
-    /// What the key means; empty for names nobody declared.
+    /// The description; empty for unknown keys.
     pub doc: &'static str,
     /// Every setting that would apply, the effective one first.
     pub synonyms: Vec<Synonym>,
@@ -53,7 +53,7 @@ pub fn describe_topic(overrides: &Settings, broker: &BrokerConfig) -> Vec<Entry>
     .collect()
 }
 
-/// The configuration that an answer of `CreateTopics` shows. Unlike `DescribeConfigs` it follows
+/// The configuration that a `CreateTopics` response shows. Unlike `DescribeConfigs` it follows
 /// every spelling of a broker key, so `retention.ms` has source STATIC when only hours are set.
 pub fn created_topic(overrides: &Settings, broker: &BrokerConfig) -> Vec<Entry> {
     let mut entries = describe_topic(overrides, broker);
@@ -95,7 +95,7 @@ pub fn describe_client_metrics(overrides: &Settings) -> Vec<Entry> {
     Kind::ClientMetrics.keys().map(entry).collect()
 }
 
-/// All keys of a node, then what else is in its file or set dynamically.
+/// All broker keys, followed by the unknown and prefixed keys that are set.
 pub fn describe_broker(broker: &BrokerConfig) -> Vec<Entry> {
     let mut entries = Vec::new();
     for row in Kind::Broker.keys().filter(|row| !row.internal || broker.is_set(row.name)) {
@@ -252,9 +252,14 @@ mod tests {
         )
     }
 
-    fn assert_as_kafka(entries: &[Entry], kafka: &str) {
-        let mut got: Vec<String> =
-            entries.iter().filter(|e| !e.name.starts_with("ottla.")).map(line).collect();
+    /// Omits the settings that Ottla declares and Kafka 4.4 lacks.
+    fn in_kafka_4_4(kind: Kind, entries: &[Entry]) -> impl Iterator<Item = &Entry> {
+        let facts = crate::keys::tests::facts(kind);
+        entries.iter().filter(move |e| facts.contains_key(&e.name) || kind.find(&e.name).is_none())
+    }
+
+    fn assert_as_kafka(kind: Kind, entries: &[Entry], kafka: &str) {
+        let mut got: Vec<String> = in_kafka_4_4(kind, entries).map(line).collect();
         got.sort();
         let mut want: Vec<&str> = kafka.lines().filter(|l| l.starts_with("  ")).collect();
         want.sort_unstable();
@@ -298,6 +303,7 @@ mod tests {
     fn a_fresh_node_describes_itself_as_kafka_does() {
         let broker = node(&[("min.insync.replicas", "1")], &[]);
         assert_as_kafka(
+            Kind::Broker,
             &describe_broker(&broker),
             include_str!("../testdata/described-broker.txt"),
         );
@@ -306,6 +312,7 @@ mod tests {
     #[test]
     fn a_node_with_dynamic_settings_describes_itself_as_kafka_does() {
         assert_as_kafka(
+            Kind::Broker,
             &describe_broker(&changed_node()),
             include_str!("../testdata/described-broker-changed.txt"),
         );
@@ -321,14 +328,14 @@ mod tests {
             ),
             (changed_node(), include_str!("../testdata/described-topic-changed.txt")),
         ] {
-            assert_as_kafka(&describe_topic(&overrides, &broker), want);
+            assert_as_kafka(Kind::Topic, &describe_topic(&overrides, &broker), want);
         }
     }
 
     #[test]
     fn a_group_is_described_as_kafka_does() {
         let want = include_str!("../testdata/described-group.txt");
-        assert_as_kafka(&describe_group(&Settings::new(), &node(&[], &[])), want);
+        assert_as_kafka(Kind::Group, &describe_group(&Settings::new(), &node(&[], &[])), want);
         let set = settings(&[("consumer.session.timeout.ms", "50000")]);
         let entries = describe_group(&set, &node(&[], &[]));
         let entry = entries.iter().find(|e| e.name == "consumer.session.timeout.ms").unwrap();
@@ -363,7 +370,7 @@ mod tests {
         let (broker, _) = BrokerConfig::load(None, &[]).unwrap();
         let entries = created_topic(&settings(&[("segment.ms", "5")]), &broker);
         let source = |name: &str| entries.iter().find(|e| e.name == name).unwrap().source;
-        assert_eq!(entries.len(), 37);
+        assert_eq!(in_kafka_4_4(Kind::Topic, &entries).count(), 37);
         assert_eq!(source("segment.ms"), Source::Topic);
         assert_eq!(source("retention.ms"), Source::StaticBroker);
         assert_eq!(source("flush.ms"), Source::Default);

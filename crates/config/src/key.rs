@@ -2,11 +2,11 @@
 
 use std::marker::PhantomData;
 
-use crate::def::{Default, KeyDef, Type};
+use crate::def::{Default, KeyDef, Support, Type};
 use crate::keys;
 use crate::value::Value;
 
-/// A broker key whose value reads as `T`. Made by the table in [`crate::keys`] only.
+/// A handle that reads a broker setting as `T`. Its row in [`crate::keys`] declares it.
 #[derive(Debug)]
 pub struct Key<T> {
     index: usize,
@@ -22,7 +22,7 @@ impl<T> Clone for Key<T> {
 impl<T> Copy for Key<T> {}
 
 impl<T: KeyType> Key<T> {
-    /// Finds the row. Fails to compile when there is none, or when it is of another type.
+    /// Finds the row's index at compile time.
     pub(crate) const fn of(name: &str) -> Self {
         let mut index = 0;
         let mut areas: &[&[KeyDef]] = keys::BROKER;
@@ -30,12 +30,6 @@ impl<T: KeyType> Key<T> {
             let mut rows = *area;
             while let [row, rest @ ..] = rows {
                 if same(row.name, name) {
-                    assert!(
-                        contains(T::TYPES, row.ty),
-                        "the handle is of another type than the row"
-                    );
-                    let nullable = !matches!(row.default, Default::Is(_));
-                    assert!(nullable == T::NULLABLE, "only a row without default is an Option");
                     return Self { index, value: PhantomData };
                 }
                 rows = rest;
@@ -47,7 +41,7 @@ impl<T: KeyType> Key<T> {
         Self { index, value: PhantomData }
     }
 
-    /// The row's place among all broker keys.
+    /// The row's index among all broker keys.
     pub(crate) const fn index(self) -> usize {
         self.index
     }
@@ -58,15 +52,25 @@ impl<T: KeyType> Key<T> {
     }
 }
 
+impl KeyDef {
+    /// Marks the row as read, unless it is refused. Fails to compile if `T` does not fit the row.
+    pub(crate) const fn read_as<T: KeyType>(self) -> Self {
+        assert!(contains(T::TYPES, self.ty), "the Rust type does not match the row's type");
+        let is_nullable = !matches!(self.default, Default::Is(_));
+        assert!(is_nullable == T::NULLABLE, "use an Option exactly if the row has no default");
+        if matches!(self.support, Support::Refused) { self } else { self.read() }
+    }
+}
+
 /// A Rust type that a key's value can be read as.
 pub trait KeyType {
-    /// What reading gives; borrows from the configuration.
+    /// The result of a read, which may borrow from the configuration.
     type Read<'a>;
-    /// Row types it can hold.
+    /// The row types that this type can hold.
     const TYPES: &'static [Type];
-    /// Whether absent is a value.
+    /// Whether the value may be null.
     const NULLABLE: bool = false;
-    /// Reads it; `None` means the value is of another type, which the handle's check excludes.
+    /// Returns `None` for a value of another type, which a handle's compile-time check rules out.
     fn read(value: &Value) -> Option<Self::Read<'_>>;
 }
 
@@ -136,7 +140,7 @@ impl<T: KeyType> KeyType for Option<T> {
 }
 
 /// `==` of strings, at compile time.
-const fn same(a: &str, b: &str) -> bool {
+pub(crate) const fn same(a: &str, b: &str) -> bool {
     if a.len() != b.len() {
         return false;
     }

@@ -9,9 +9,11 @@ mod broker;
 mod checks;
 mod classes;
 mod client_metrics;
+mod compat;
 mod def;
 mod describe;
 mod error;
+mod field;
 mod group;
 mod key;
 pub mod keys;
@@ -41,6 +43,7 @@ pub use alter::{
 };
 pub use broker::{BrokerConfig, PACKAGED, Settings, Source, parse_override};
 pub use client_metrics::{ClientMetricsConfig, Regex, SELECTORS};
+pub use compat::{TieringSettings, TopicConfig};
 pub use def::{Default, Importance, KeyDef, Support, Type, UpdateMode, Valid};
 pub use describe::REASSIGNMENT_STATE_PREFIX;
 pub use describe::{
@@ -48,6 +51,7 @@ pub use describe::{
     describe_client_metrics, describe_group, describe_topic,
 };
 pub use error::{AlterError, ConfigError, Warning};
+pub use field::{CompressionType, ThrottledReplicas, TimestampType};
 pub use group::{GroupConfig, GroupTimes, OffsetReset, StreamsClientConfig, validate_group};
 pub use key::{Key, KeyType};
 pub use keys::Kind;
@@ -62,11 +66,13 @@ pub use remote_storage::{
 pub use safety::{Feature, IMPLEMENTED, refuse_unsafe};
 pub use secrets::settings_of_file;
 pub use tiering::{
-    REMOTE_LOG_METADATA_TOPIC, REMOTE_STORAGE_ID, RestoreState, Tiering, TieringSettings,
-    enables_tiering, may_be_tiered,
+    REMOTE_LOG_METADATA_TOPIC, REMOTE_STORAGE_ID, RestoreState, Tiering, enables_tiering,
+    may_be_tiered,
 };
-pub use topic::{CompressionType, ThrottledReplicas, TimestampType, TopicConfig, validate_topic};
+pub use topic::validate_topic;
 pub use value::{Value, duration_ms};
+#[doc(hidden)]
+pub use {field::CleanupPolicy, keys::topic::TopicSettings};
 
 /// The dynamic setting that names the topics in which the schema registry has stored schemas.
 #[doc(hidden)]

@@ -1,9 +1,9 @@
-//! `docs/reference/configs.md`, made from the rows.
+//! Generates `docs/reference/configs.md` from the rows.
 
 use std::fmt::Write as _;
 
 use crate::def::{Default, KeyDef};
-use crate::keys::{AREAS, Kind};
+use crate::keys::{AREAS, Kind, UNLISTED_DEFAULTS};
 use crate::quota::QuotaEntity;
 
 const HEAD: &str = "# Configuration reference
@@ -25,11 +25,14 @@ Generated from `crates/config/src/keys`. Do not edit this page; run
 - `refused`: ignoring the key would be unsafe, so setting it prevents startup.
 ";
 
-/// The whole page.
+/// Renders the reference page.
 pub fn reference_markdown() -> String {
     let mut page = HEAD.to_owned();
     for (title, rows) in AREAS {
         table(&mut page, title, rows.iter());
+    }
+    if !UNLISTED_DEFAULTS.is_empty() {
+        table(&mut page, "Other topic defaults", UNLISTED_DEFAULTS.iter());
     }
     for (kind, title) in [
         (Kind::Topic, "Topic configuration"),
@@ -76,7 +79,7 @@ fn default(row: &KeyDef) -> String {
     }
 }
 
-/// Where the default comes from, when that is another key.
+/// Names the broker keys that supply the row's default.
 fn spellings(row: &KeyDef) -> String {
     let others: Vec<String> =
         row.synonyms.iter().filter(|n| **n != row.name).map(|n| format!("`{n}`")).collect();
@@ -93,14 +96,7 @@ mod tests {
     const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configs.md");
 
     #[test]
-    #[allow(clippy::disallowed_methods, reason = "a test that compares and rewrites a page")]
     fn the_reference_page_is_what_the_rows_say() {
-        let made = reference_markdown();
-        if std::env::var_os("OTTLA_BLESS").is_some() {
-            std::fs::create_dir_all(std::path::Path::new(PAGE).parent().unwrap()).unwrap();
-            std::fs::write(PAGE, &made).unwrap();
-        }
-        let committed = std::fs::read_to_string(PAGE).unwrap_or_default();
-        assert!(committed == made, "run OTTLA_BLESS=1 cargo test -p ottla-config");
+        ottla_testkit::bless::assert_page(PAGE, &reference_markdown());
     }
 }

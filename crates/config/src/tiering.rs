@@ -2,7 +2,8 @@
 
 use crate::broker::{BrokerConfig, Settings};
 use crate::error::ConfigError;
-use crate::topic::{TopicConfig, effective};
+use crate::keys::topic::TopicSettings;
+use crate::topic::effective;
 use crate::value::{Value, trim};
 
 /// The topic that holds the metadata of all remote segments.
@@ -35,19 +36,6 @@ pub struct Tiering {
     pub copy_lag_bytes: i64,
 }
 
-/// The tiered storage settings of a topic as they are set.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TieringSettings {
-    pub(crate) is_enabled: bool,
-    pub(crate) is_copy_disabled: bool,
-    pub(crate) deletes_on_disable: bool,
-    pub(crate) local_retention_ms: i64,
-    pub(crate) local_retention_bytes: i64,
-    pub(crate) copy_lag_ms: i64,
-    pub(crate) copy_lag_bytes: i64,
-    pub(crate) restore: Option<RestoreState>,
-}
-
 /// The state of a topic that was created from remote storage. In either state, the topic accepts no records,
 /// copies no segments and has no retention.
 #[doc(hidden)]
@@ -76,56 +64,34 @@ impl RestoreState {
         Self::parse(overrides.get(Self::KEY)?)
     }
 
-    pub(crate) fn of(value: &Value) -> Option<Self> {
-        let Value::Text(text) = value else { return None };
-        Self::parse(text)
-    }
-
-    fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         [Self::Pending, Self::ReadOnly].into_iter().find(|state| state.name() == trim(text))
     }
 }
 
-impl TopicConfig {
+impl TopicSettings {
     /// The topic's tiered storage settings; `None` unless it has `remote.storage.enable` and is not compacted.
     pub fn tiering(&self) -> Option<Tiering> {
-        let set = &self.remote;
-        if !set.is_enabled || self.compact {
+        if !self.remote_storage_enable || self.cleanup_policy.compact {
             return None;
         }
-        let local_retention_ms = local_retention(set.local_retention_ms, self.retention_ms);
+        let local_retention_ms = local_retention(self.local_retention_ms, self.retention_ms);
         let local_retention_bytes =
-            local_retention(set.local_retention_bytes, self.retention_bytes);
+            local_retention(self.local_retention_bytes, self.retention_bytes);
         let lag = |own: i64, local: i64| if own < 0 { local } else { own };
         let lags = (
-            lag(set.copy_lag_ms, local_retention_ms),
-            lag(set.copy_lag_bytes, local_retention_bytes),
+            lag(self.remote_copy_lag_ms, local_retention_ms),
+            lag(self.remote_copy_lag_bytes, local_retention_bytes),
         );
         let (copy_lag_ms, copy_lag_bytes) =
             if lags == (UNLIMITED, UNLIMITED) { (0, 0) } else { lags };
         Some(Tiering {
-            copy_disabled: set.is_copy_disabled,
+            copy_disabled: self.remote_log_copy_disable,
             local_retention_ms,
             local_retention_bytes,
             copy_lag_ms,
             copy_lag_bytes,
         })
-    }
-
-    /// `ottla.remote.restore`.
-    #[doc(hidden)]
-    pub const fn restore_state(&self) -> Option<RestoreState> {
-        self.remote.restore
-    }
-
-    /// Makes [`Self::tiering`] return `None`.
-    pub fn disable_tiering(&mut self) {
-        self.remote.is_enabled = false;
-    }
-
-    /// `remote.log.delete.on.disable`.
-    pub fn deletes_remote_on_disable(&self) -> bool {
-        self.remote.deletes_on_disable
     }
 }
 
@@ -226,10 +192,14 @@ pub(crate) fn check_defaults(broker: &BrokerConfig) -> Result<(), ConfigError> {
     if !broker.has_tiered_storage() {
         return Ok(());
     }
-    let defaults = TopicConfig::defaults(broker);
-    let local = &defaults.remote;
-    check_local_retention("log.", "bytes", local.local_retention_bytes, defaults.retention_bytes)?;
-    check_local_retention("log.", "ms", local.local_retention_ms, defaults.retention_ms)
+    let defaults = TopicSettings::defaults(broker);
+    check_local_retention(
+        "log.",
+        "bytes",
+        defaults.local_retention_bytes,
+        defaults.retention_bytes,
+    )?;
+    check_local_retention("log.", "ms", defaults.local_retention_ms, defaults.retention_ms)
 }
 
 fn check_local_retention(
@@ -269,8 +239,8 @@ mod tests {
         BrokerConfig::load(None, &pairs).map(|(config, _)| config)
     }
 
-    fn topic(broker: &str, overrides: &str) -> TopicConfig {
-        TopicConfig::defaults(&load(broker).unwrap()).with(&settings(overrides)).0
+    fn topic(broker: &str, overrides: &str) -> TopicSettings {
+        TopicSettings::defaults(&load(broker).unwrap()).with(&settings(overrides)).0
     }
 
     #[test]
@@ -301,8 +271,8 @@ mod tests {
         assert_eq!(topic("", "local.retention.ms=1").tiering(), None);
         let flags = "remote.log.copy.disable=true remote.log.delete.on.disable=true";
         let mut config = topic("", &format!("{ON} {flags}"));
-        assert!(config.tiering().unwrap().copy_disabled && config.deletes_remote_on_disable());
-        config.disable_tiering();
+        assert!(config.tiering().unwrap().copy_disabled && config.remote_log_delete_on_disable);
+        config.remote_storage_enable = false;
         assert_eq!(config.tiering(), None);
     }
 
@@ -310,10 +280,15 @@ mod tests {
     fn a_tiered_topic_stays_tiered_under_a_compacting_default_or_an_unreadable_flag() {
         for overrides in [ON, "remote.storage.enable=yes"] {
             let config = topic("log.cleanup.policy=compact", overrides);
-            assert!(config.tiering().is_some() && !config.compact && !config.delete, "{overrides}");
+            assert!(
+                config.tiering().is_some()
+                    && !config.cleanup_policy.compact
+                    && !config.cleanup_policy.delete,
+                "{overrides}"
+            );
             assert!(enables_tiering(&settings(overrides)), "{overrides}");
         }
-        assert!(topic("log.cleanup.policy=compact", "").compact);
+        assert!(topic("log.cleanup.policy=compact", "").cleanup_policy.compact);
         assert_eq!(topic("", &format!("{ON} cleanup.policy=compact")).tiering(), None);
     }
 

@@ -1,139 +1,28 @@
-//! What applies to one topic: its overrides over the broker's defaults.
+//! Resolves and validates a topic's settings: its overrides on top of the broker's defaults.
 
 use crate::broker::{BrokerConfig, Settings, unreadable};
 use crate::def::KeyDef;
 use crate::error::{ConfigError, Warning};
-use crate::key::KeyType;
 use crate::keys::Kind;
-use crate::tiering::{self, RestoreState, TieringSettings};
+use crate::keys::topic::TopicSettings;
+use crate::tiering;
 use crate::value::Value;
 
-/// Codec of stored batches.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum CompressionType {
-    /// As the producer sent it.
-    Producer,
-    /// Stored uncompressed.
-    Uncompressed,
-    /// gzip.
-    Gzip,
-    /// Snappy.
-    Snappy,
-    /// LZ4.
-    Lz4,
-    /// Zstandard.
-    Zstd,
-}
-
-/// Whose clock a record's timestamp is of.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum TimestampType {
-    /// The producer's.
-    CreateTime,
-    /// The broker's.
-    LogAppendTime,
-}
-
-/// Which replicas of a topic are throttled (KIP-73).
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum ThrottledReplicas {
-    /// These (partition, broker) pairs; none by default.
-    Some(Vec<(i32, i32)>),
-    /// All of them.
-    All,
-}
-
-impl ThrottledReplicas {
-    /// Whether the replica of `partition` on `broker` is throttled.
-    pub fn contains(&self, (partition, broker): (i32, i32)) -> bool {
-        match self {
-            Self::All => true,
-            Self::Some(pairs) => pairs.contains(&(partition, broker)),
-        }
+/// The built-in defaults, without a broker's configuration.
+impl Default for TopicSettings {
+    fn default() -> Self {
+        Self::from_rows(KeyDef::default_value)
     }
 }
 
-/// Effective configuration of a topic. Times are in milliseconds, sizes in bytes; the rows of
-/// [`Kind::Topic`] say what each field means.
-#[derive(Clone, Debug, PartialEq)]
-pub struct TopicConfig {
-    /// `cleanup.policy` has delete.
-    pub delete: bool,
-    /// `cleanup.policy` has compact.
-    pub compact: bool,
-    /// `compression.type`.
-    pub compression: CompressionType,
-    /// `compression.gzip.level`; -1 is the library's choice.
-    pub gzip_level: i32,
-    /// `compression.zstd.level`.
-    pub zstd_level: i32,
-    /// `delete.retention.ms`.
-    pub delete_retention_ms: i64,
-    /// `errors.deadletterqueue.group.enable`.
-    pub takes_dead_letters: bool,
-    /// `file.delete.delay.ms`.
-    pub file_delete_delay_ms: i64,
-    /// `flush.messages`.
-    pub flush_messages: i64,
-    /// `flush.ms`.
-    pub flush_ms: i64,
-    /// `follower.replication.throttled.replicas`.
-    pub follower_throttled: ThrottledReplicas,
-    /// `leader.replication.throttled.replicas`.
-    pub leader_throttled: ThrottledReplicas,
-    /// `index.interval.bytes`.
-    pub index_interval_bytes: i32,
-    /// `max.compaction.lag.ms`.
-    pub max_compaction_lag_ms: i64,
-    /// `min.compaction.lag.ms`.
-    pub min_compaction_lag_ms: i64,
-    /// `max.decompressed.message.bytes`.
-    pub max_decompressed_message_bytes: i32,
-    /// `max.message.bytes`.
-    pub max_message_bytes: i32,
-    /// `message.timestamp.after.max.ms`.
-    pub timestamp_after_max_ms: i64,
-    /// `message.timestamp.before.max.ms`.
-    pub timestamp_before_max_ms: i64,
-    /// `message.timestamp.type`.
-    pub timestamp_type: TimestampType,
-    /// `min.cleanable.dirty.ratio`.
-    pub min_cleanable_dirty_ratio: f64,
-    /// `min.insync.replicas`.
-    pub min_insync_replicas: i32,
-    /// `preallocate`.
-    pub preallocate: bool,
-    /// `retention.bytes`; -1 has no bound.
-    pub retention_bytes: i64,
-    /// `retention.ms`; -1 is for ever.
-    pub retention_ms: i64,
-    /// `segment.bytes`, or `internal.segment.bytes` where that is set.
-    pub segment_bytes: i32,
-    /// `segment.index.bytes`.
-    pub segment_index_bytes: i32,
-    /// `segment.jitter.ms`.
-    pub segment_jitter_ms: i64,
-    /// `segment.ms`.
-    pub segment_ms: i64,
-    /// `unclean.leader.election.enable`.
-    pub unclean_leader_election: bool,
-    /// Read through [`Self::tiering`].
-    pub remote: TieringSettings,
-}
-
-impl TopicConfig {
-    /// What a topic without overrides gets from the broker.
+impl TopicSettings {
+    /// Returns the settings of a topic without overrides.
     pub fn defaults(broker: &BrokerConfig) -> Self {
-        let mut config = Self::blank();
-        for row in Kind::Topic.keys() {
-            config.apply(row.name, &default_of(row, broker));
-        }
-        config
+        Self::from_rows(|row| default_of(row, broker))
     }
 
-    /// These defaults with a topic's overrides. An override that cannot be used, which only an
-    /// older or foreign controller can have let through, is left out with a warning; where that could
-    /// delete records, a value that keeps them takes its place.
+    /// Applies a topic's overrides. An invalid override, which only an older or a Kafka controller can have stored,
+    /// is ignored with a warning. If the default could delete records, [`KeyDef::keeps`] applies instead.
     pub fn with(&self, overrides: &Settings) -> (Self, Vec<Warning>) {
         let mut config = self.clone();
         let mut warnings = Vec::new();
@@ -144,122 +33,38 @@ impl TopicConfig {
             };
             let (value, problem) = row.parse_stored(text);
             if let Some(value) = value {
-                config.apply(name, &value);
+                config.set(row, &value);
             }
             let warning = |problem| Warning(unreadable("a topic setting", row, &problem));
             warnings.extend(problem.map(warning));
         }
         // Compaction would end tiering, and with it access to the remote segments.
-        if config.remote.is_enabled && config.compact && !overrides.contains_key("cleanup.policy") {
-            config.compact = false;
+        if config.remote_storage_enable
+            && config.cleanup_policy.compact
+            && !overrides.contains_key("cleanup.policy")
+        {
+            config.cleanup_policy.compact = false;
             warnings.push(Warning(
                 "compact in the broker's log.cleanup.policy is ignored because the topic has \
                  remote.storage.enable=true; set the topic's cleanup.policy"
                     .to_owned(),
             ));
         }
-        if config.remote.restore.is_some() {
+        if config.ottla_remote_restore.is_some() {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
-            config.remote.is_copy_disabled = true;
+            config.remote_log_copy_disable = true;
         }
-        // The internal key wins over the public one, whatever the order of names.
-        if let Some(text) = overrides.get("internal.segment.bytes") {
-            config.segment_bytes = text.trim().parse().unwrap_or(config.segment_bytes);
+        if let Some(bytes) = config.internal_segment_bytes {
+            config.segment_bytes = u32::try_from(bytes).unwrap_or(1 << 30);
         }
         (config, warnings)
     }
-
-    /// Every field is overwritten by [`Self::defaults`]; a test proves it.
-    fn blank() -> Self {
-        Self {
-            delete: false,
-            compact: false,
-            compression: CompressionType::Producer,
-            gzip_level: 0,
-            zstd_level: 0,
-            delete_retention_ms: 0,
-            takes_dead_letters: true,
-            file_delete_delay_ms: 0,
-            flush_messages: 0,
-            flush_ms: 0,
-            follower_throttled: ThrottledReplicas::All,
-            leader_throttled: ThrottledReplicas::All,
-            index_interval_bytes: 0,
-            max_compaction_lag_ms: 0,
-            min_compaction_lag_ms: -1,
-            max_decompressed_message_bytes: 0,
-            max_message_bytes: 0,
-            timestamp_after_max_ms: 0,
-            timestamp_before_max_ms: 0,
-            timestamp_type: TimestampType::LogAppendTime,
-            min_cleanable_dirty_ratio: 0.0,
-            min_insync_replicas: 0,
-            preallocate: true,
-            retention_bytes: 0,
-            retention_ms: 0,
-            segment_bytes: 0,
-            segment_index_bytes: 0,
-            segment_jitter_ms: -1,
-            segment_ms: 0,
-            unclean_leader_election: true,
-            remote: TieringSettings::default(),
-        }
-    }
-
-    /// Takes over one value; keys without a field are none of the log's business.
-    fn apply(&mut self, name: &str, value: &Value) {
-        match name {
-            "cleanup.policy" => {
-                let has = |policy: &str| matches!(value, Value::List(all) if all.iter().any(|p| p == policy));
-                (self.delete, self.compact) = (has("delete"), has("compact"));
-            }
-            "compression.type" => self.compression = compression(value),
-            "compression.gzip.level" => set(&mut self.gzip_level, value),
-            "compression.zstd.level" => set(&mut self.zstd_level, value),
-            "delete.retention.ms" => set(&mut self.delete_retention_ms, value),
-            "errors.deadletterqueue.group.enable" => set(&mut self.takes_dead_letters, value),
-            "file.delete.delay.ms" => set(&mut self.file_delete_delay_ms, value),
-            "flush.messages" => set(&mut self.flush_messages, value),
-            "flush.ms" => set(&mut self.flush_ms, value),
-            "follower.replication.throttled.replicas" => self.follower_throttled = throttled(value),
-            "leader.replication.throttled.replicas" => self.leader_throttled = throttled(value),
-            "index.interval.bytes" => set(&mut self.index_interval_bytes, value),
-            "max.compaction.lag.ms" => set(&mut self.max_compaction_lag_ms, value),
-            "min.compaction.lag.ms" => set(&mut self.min_compaction_lag_ms, value),
-            "max.decompressed.message.bytes" => {
-                set(&mut self.max_decompressed_message_bytes, value);
-            }
-            "max.message.bytes" => set(&mut self.max_message_bytes, value),
-            "message.timestamp.after.max.ms" => set(&mut self.timestamp_after_max_ms, value),
-            "message.timestamp.before.max.ms" => set(&mut self.timestamp_before_max_ms, value),
-            "message.timestamp.type" => self.timestamp_type = timestamp_type(value),
-            "min.cleanable.dirty.ratio" => set(&mut self.min_cleanable_dirty_ratio, value),
-            "min.insync.replicas" => set(&mut self.min_insync_replicas, value),
-            "preallocate" => set(&mut self.preallocate, value),
-            "local.retention.bytes" => set(&mut self.remote.local_retention_bytes, value),
-            "local.retention.ms" => set(&mut self.remote.local_retention_ms, value),
-            "remote.copy.lag.bytes" => set(&mut self.remote.copy_lag_bytes, value),
-            "remote.copy.lag.ms" => set(&mut self.remote.copy_lag_ms, value),
-            RestoreState::KEY => self.remote.restore = RestoreState::of(value),
-            "remote.log.copy.disable" => set(&mut self.remote.is_copy_disabled, value),
-            "remote.log.delete.on.disable" => set(&mut self.remote.deletes_on_disable, value),
-            "remote.storage.enable" => set(&mut self.remote.is_enabled, value),
-            "retention.bytes" => set(&mut self.retention_bytes, value),
-            "retention.ms" => set(&mut self.retention_ms, value),
-            "segment.bytes" => set(&mut self.segment_bytes, value),
-            "segment.index.bytes" => set(&mut self.segment_index_bytes, value),
-            "segment.jitter.ms" => set(&mut self.segment_jitter_ms, value),
-            "segment.ms" => set(&mut self.segment_ms, value),
-            "unclean.leader.election.enable" => set(&mut self.unclean_leader_election, value),
-            _ => {}
-        }
-    }
 }
 
-/// Checks all overrides a topic would have.
+/// Validates a topic's complete set of overrides.
 ///
 /// # Errors
-/// The first key nobody declared, value out of range, or contradiction.
+/// The first unknown key, invalid value or conflict.
 pub fn validate_topic(overrides: &Settings, broker: &BrokerConfig) -> Result<(), ConfigError> {
     for (name, text) in overrides {
         let row = Kind::Topic
@@ -280,65 +85,18 @@ pub fn validate_topic(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
     tiering::validate(overrides, broker)
 }
 
-/// The value of a topic key: the override, else what the broker supplies.
+/// Returns a topic setting's override, or else the broker's default.
 pub(crate) fn effective(name: &str, overrides: &Settings, broker: &BrokerConfig) -> Value {
     let Some(row) = Kind::Topic.find(name) else { return Value::Null };
     let own = overrides.get(name).and_then(|text| row.parse_stored(text).0);
     own.unwrap_or_else(|| default_of(row, broker))
 }
 
-/// What the broker supplies for a topic key. The keys with several spellings convert units.
-fn default_of(row: &'static KeyDef, broker: &BrokerConfig) -> Value {
-    match row.name {
-        "retention.ms" => Value::Integer(broker.log_retention_ms()),
-        "segment.ms" => Value::Integer(broker.log_roll_ms()),
-        "segment.jitter.ms" => Value::Integer(broker.log_roll_jitter_ms()),
-        "flush.ms" => Value::Integer(broker.log_flush_interval_ms()),
-        _ => {
-            let supplied = row.synonyms.first().and_then(|name| broker.value(name));
-            supplied.cloned().unwrap_or_else(|| row.default_value())
-        }
-    }
-}
-
-/// Overwrites a field with a value of its type.
-fn set<T>(field: &mut T, value: &Value)
-where
-    T: for<'a> KeyType<Read<'a> = T>,
-{
-    if let Some(value) = T::read(value) {
-        *field = value;
-    }
-}
-
-fn compression(value: &Value) -> CompressionType {
-    match String::read(value) {
-        Some("uncompressed") => CompressionType::Uncompressed,
-        Some("gzip") => CompressionType::Gzip,
-        Some("snappy") => CompressionType::Snappy,
-        Some("lz4") => CompressionType::Lz4,
-        Some("zstd") => CompressionType::Zstd,
-        _ => CompressionType::Producer,
-    }
-}
-
-fn timestamp_type(value: &Value) -> TimestampType {
-    match String::read(value) {
-        Some("LogAppendTime") => TimestampType::LogAppendTime,
-        _ => TimestampType::CreateTime,
-    }
-}
-
-fn throttled(value: &Value) -> ThrottledReplicas {
-    let Value::List(items) = value else { return ThrottledReplicas::Some(Vec::new()) };
-    if items.iter().any(|item| item == "*") {
-        return ThrottledReplicas::All;
-    }
-    let pair = |item: &String| {
-        let (partition, broker) = item.split_once(':')?;
-        Some((partition.parse().ok()?, broker.parse().ok()?))
-    };
-    ThrottledReplicas::Some(items.iter().filter_map(pair).collect())
+/// Returns the broker's default for a topic setting.
+fn default_of(row: &KeyDef, broker: &BrokerConfig) -> Value {
+    let converted = TopicSettings::converted_default(row, broker).map(Value::Integer);
+    let synonym = || broker.value(row.synonyms.first()?).cloned();
+    converted.or_else(synonym).unwrap_or_else(|| row.default_value())
 }
 
 #[cfg(test)]
@@ -354,47 +112,14 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_without_overrides_has_kafkas_defaults() {
-        let got = TopicConfig::defaults(&broker(&[]));
-        let want = TopicConfig {
-            delete: true,
-            compact: false,
-            compression: CompressionType::Producer,
-            gzip_level: -1,
-            zstd_level: 3,
-            delete_retention_ms: 86_400_000,
-            takes_dead_letters: false,
-            file_delete_delay_ms: 60_000,
-            flush_messages: i64::MAX,
-            flush_ms: i64::MAX,
-            follower_throttled: ThrottledReplicas::Some(vec![]),
-            leader_throttled: ThrottledReplicas::Some(vec![]),
-            index_interval_bytes: 4096,
-            max_compaction_lag_ms: i64::MAX,
-            min_compaction_lag_ms: 0,
-            max_decompressed_message_bytes: 2_147_483_639,
-            max_message_bytes: 1_048_588,
-            timestamp_after_max_ms: 3_600_000,
-            timestamp_before_max_ms: i64::MAX,
-            timestamp_type: TimestampType::CreateTime,
-            min_cleanable_dirty_ratio: 0.5,
-            min_insync_replicas: 1,
-            preallocate: false,
-            retention_bytes: -1,
-            retention_ms: 604_800_000,
-            segment_bytes: 1 << 30,
-            segment_index_bytes: 10_485_760,
-            segment_jitter_ms: 0,
-            segment_ms: 604_800_000,
-            unclean_leader_election: false,
-            remote: TieringSettings {
-                local_retention_ms: -2,
-                local_retention_bytes: -2,
-                copy_lag_bytes: -1,
-                ..TieringSettings::default()
-            },
-        };
-        assert_eq!(got, want);
+    fn each_broker_default_matches_its_topic_setting() {
+        assert_eq!(TopicSettings::defaults(&broker(&[])), TopicSettings::default());
+        for row in Kind::Topic.keys() {
+            let Some(name) = row.synonyms.first() else { continue };
+            assert_eq!(Kind::Broker.find(name).unwrap().ty, row.ty, "{name}");
+            let is_converted = TopicSettings::converted_default(row, &broker(&[])).is_some();
+            assert_eq!(is_converted, row.synonyms.len() > 1, "`default =` of {}", row.name);
+        }
     }
 
     #[test]
@@ -407,7 +132,7 @@ mod tests {
             (&[("log.retention.hours", "-1")], &[], -1),
             (&[("log.retention.ms", "4")], &[("retention.ms", "5")], 5),
         ] {
-            let defaults = TopicConfig::defaults(&broker(at_broker));
+            let defaults = TopicSettings::defaults(&broker(at_broker));
             let (got, warnings) = defaults.with(&settings(at_topic));
             assert_eq!((got.retention_ms, warnings.len()), (want, 0), "{at_broker:?} {at_topic:?}");
         }
@@ -475,24 +200,23 @@ mod tests {
 
     #[test]
     fn an_unusable_override_is_left_out_with_a_warning() {
-        let defaults = TopicConfig::defaults(&broker(&[]));
+        let defaults = TopicSettings::defaults(&broker(&[]));
         let (got, warnings) =
             defaults.with(&settings(&[("segment.bytes", "x"), ("segment.ms", "5")]));
         assert_eq!((got.segment_bytes, got.segment_ms, warnings.len()), (1 << 30, 5, 1));
     }
 
-    /// Whatever a setting says that nobody can read, the topic loses nothing that it would keep with
-    /// any readable value.
+    /// An invalid value retains every record that any valid value would retain.
     #[test]
     fn an_unreadable_setting_never_deletes() {
         let broker = broker(&[("log.retention.ms", "1"), ("log.retention.bytes", "1")]);
-        let defaults = TopicConfig::defaults(&broker);
+        let defaults = TopicSettings::defaults(&broker);
         let with = |name: &str| {
             let overrides = settings(&[(name, "\u{fffd}")]);
             let (config, warnings) = defaults.with(&overrides);
             let [Warning(said)] = &warnings[..] else { panic!("{name}: {warnings:?}") };
             assert!(said.contains("causes no deletion"), "{said}");
-            // What is described is what holds.
+            // DescribeConfigs reports the value that applies.
             let row = Kind::Topic.find(name).unwrap();
             assert_eq!(
                 effective(name, &overrides, &broker),
@@ -501,7 +225,7 @@ mod tests {
             config
         };
         let config = with("cleanup.policy");
-        assert!(!config.delete && !config.compact);
+        assert!(!config.cleanup_policy.delete && !config.cleanup_policy.compact);
         assert_eq!(with("retention.ms").retention_ms, -1);
         assert_eq!(with("retention.bytes").retention_bytes, -1);
         assert_eq!(with("delete.retention.ms").delete_retention_ms, i64::MAX);
@@ -509,6 +233,6 @@ mod tests {
         assert_eq!(with("max.compaction.lag.ms").max_compaction_lag_ms, i64::MAX);
         assert_eq!(with("min.cleanable.dirty.ratio").min_cleanable_dirty_ratio, 1.0);
         assert_eq!(with("segment.ms").segment_ms, i64::MAX);
-        assert!(!with("unclean.leader.election.enable").unclean_leader_election);
+        assert!(!with("unclean.leader.election.enable").unclean_leader_election_enable);
     }
 }

@@ -369,16 +369,16 @@ fn a_dedicated_controller_does_not_compare_the_brokers_thread_counts_with_its_ow
 proptest! {
     #[test]
     fn no_file_and_no_dynamic_setting_panics(
-        row in 0..400_usize,
+        row in 0..ottla_config::Kind::Broker.keys().count(),
         value in "[ -~]{0,20}|-?[0-9]{1,20}|[A-Z]{1,4}://[a-z]{0,3}:[0-9]{1,5}",
     ) {
-        let row = ottla_config::Kind::Broker.keys().nth(row % 382).unwrap();
+        let row = ottla_config::Kind::Broker.keys().nth(row).unwrap();
         let base = load("").unwrap();
         let _ = load(&format!("{}={value}", row.name));
         let one = settings(&[(row.name, value.as_str())]);
         let (config, _) = base.with_dynamic(one.clone(), one.clone());
         let _ = ottla_config::describe_broker(&config);
-        let defaults = ottla_config::TopicConfig::defaults(&config);
+        let defaults = ottla_config::TopicSettings::defaults(&config);
         let _ = defaults.with(&one);
         let _ = ottla_config::GroupConfig::new(&one, &config);
     }
