@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use ottla_config::{
-    BrokerConfig, ClientMetricsConfig, GroupConfig, Kind, PACKAGED, Settings, TopicConfig,
+    BrokerConfig, ClientMetricsConfig, GroupConfig, Kind, PACKAGED, Settings, TopicSettings,
     describe_broker, parse_override, properties, refuse_unsafe, validate_group, validate_topic,
 };
 use ottla_security::jaas::Section;
@@ -54,7 +54,7 @@ pub fn config(data: &[u8]) {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     let (dynamic, _) = broker.with_dynamic(settings.clone(), settings.clone());
     let _ = describe_broker(&dynamic);
-    let _ = TopicConfig::defaults(&dynamic).with(&settings);
+    let _ = TopicSettings::defaults(&dynamic).with(&settings);
     let _ = validate_topic(&settings, &broker);
     let _ = validate_group(&settings, &broker);
     let _ = GroupConfig::new(&settings, &broker);

@@ -49,10 +49,10 @@ impl ReplicaManager {
 
     /// Whether the topic lists the local replica in `side`'s `*.replication.throttled.replicas`.
     pub fn is_throttled(&self, side: Side, partition: &Partition) -> bool {
-        let topic = partition.topic_config();
+        let topic = partition.topic_settings();
         let replicas = match side {
-            Side::Leader => &topic.leader_throttled,
-            Side::Follower => &topic.follower_throttled,
+            Side::Leader => &topic.leader_replication_throttled_replicas,
+            Side::Follower => &topic.follower_replication_throttled_replicas,
         };
         replicas.contains((partition.name.index.0, self.cache.node_id().0))
     }

@@ -53,15 +53,15 @@ impl Log {
         batch: &Unverified,
         wall: Timestamp,
     ) -> Option<VerificationGuard> {
-        let config = &self.config;
-        if !config.verify_transactions && !batch.implicit {
+        let settings = &self.settings;
+        if !settings.verify_transactions && !batch.implicit {
             return None;
         }
-        self.producers.verify(batch, wall, config.producers_max)
+        self.producers.verify(batch, wall, settings.producers_max)
     }
 
     fn is_verified(&self, header: &BatchHeader, guard: Option<VerificationGuard>) -> bool {
-        let is_exempt = guard.is_none() && !self.config.verify_transactions;
+        let is_exempt = guard.is_none() && !self.settings.verify_transactions;
         is_exempt || self.producers.is_verified(header.producer_id, guard)
     }
 
@@ -82,7 +82,7 @@ impl Log {
     ) -> Result<Appended, AppendError> {
         let appended = self.append_untracked(batch, guard, leader_epoch, now);
         if matches!(appended, Err(AppendError::Storage(_))) {
-            self.producers.await_retry(batch.header(), now.wall, self.config.producers_max);
+            self.producers.await_retry(batch.header(), now.wall, self.settings.producers_max);
         }
         appended
     }
@@ -261,10 +261,10 @@ impl Log {
 
     /// Like [`Log::maybe_roll`], but first rejects batches that exceed `segment.bytes`.
     fn check_size_and_roll(&mut self, run: &Run, now: Now) -> Result<bool, AppendError> {
-        if run.len > self.config.segment_bytes as usize {
+        if run.len > self.settings.topic.segment_bytes as usize {
             return Err(AppendError::LargerThanSegment {
                 size: run.len,
-                segment_bytes: self.config.segment_bytes,
+                segment_bytes: self.settings.topic.segment_bytes,
             });
         }
         self.maybe_roll(run, now)
@@ -291,7 +291,7 @@ impl Log {
     /// entries to each index.
     fn must_roll(&self, run: &Run, entries: u32, now: Now) -> Result<bool, StorageError> {
         let segment = self.active_segment()?;
-        let config = &self.config;
+        let settings = &self.settings;
         let too_far = run.last_offset.0.saturating_sub(segment.base.0) > i64::from(i32::MAX);
         // Cache the last time index entry now. Opening the file can fail for lack of descriptors,
         // and such a failure must not happen after the batch is written.
@@ -299,7 +299,7 @@ impl Log {
         if segment.size == 0 {
             return Ok(too_far);
         }
-        let full = segment.size as usize + run.len > config.segment_bytes as usize;
+        let full = segment.size as usize + run.len > settings.topic.segment_bytes as usize;
         if full || too_far {
             return Ok(true);
         }
@@ -309,13 +309,14 @@ impl Log {
         } else {
             now.wall.0.saturating_sub(segment.created.0)
         };
-        if waited > config.segment_ms.saturating_sub(config.segment_jitter_ms) {
+        if waited > settings.roll_ms.saturating_sub(settings.roll_jitter_ms) {
             return Ok(true);
         }
         // The time index reserves space for the entry that is added when the segment is rolled.
-        Ok(segment.index.len(&self.loc)?.saturating_add(entries) > config.segment_index_bytes / 8
+        Ok(segment.index.len(&self.loc)?.saturating_add(entries)
+            > settings.topic.segment_index_bytes / 8
             || segment.time_index.len(&self.loc)?.saturating_add(entries)
-                >= config.segment_index_bytes / 12)
+                >= settings.topic.segment_index_bytes / 12)
     }
 
     /// Rolls a new segment at the log end offset, unless the active segment is empty.
@@ -340,7 +341,7 @@ impl Log {
             if active.base == base {
                 return Ok(());
             }
-            active.seal(&self.loc, &self.config)?;
+            active.seal(&self.loc, &self.settings)?;
             active.durable = false; // A segment that was loaded from disk starts out as durable.
         }
         self.discard_pending_abort()?;
@@ -353,7 +354,7 @@ impl Log {
         self.write_snapshot(base)?;
         self.unsynced.dir_entries.change();
         let segment =
-            Segment::create(&self.loc, base, &self.config, now.wall).or_else(|error| {
+            Segment::create(&self.loc, base, &self.settings, now.wall).or_else(|error| {
                 // The roll failed, so delete the new segment's files. The old segment stays active,
                 // and may receive offsets at or above `base`. After a restart, a leftover `.log`
                 // file at `base` would hide those records.
@@ -399,8 +400,10 @@ impl Log {
         payload: &[u8],
         now: Now,
     ) -> Result<(), StorageError> {
-        let indexing =
-            Indexing { since: self.active.since_index, interval: self.config.index_interval_bytes };
+        let indexing = Indexing {
+            since: self.active.since_index,
+            interval: self.settings.topic.index_interval_bytes,
+        };
         self.next_offset = entry.next_offset();
         self.active.since_snapshot = self.active.since_snapshot.saturating_add(entry.size);
         self.active.tail.push(entry.base_offset, entry.last_offset, position);
@@ -432,8 +435,12 @@ impl Log {
         };
         if !header.is_control() {
             self.producers.on_batch(header);
-            let config = &self.config;
-            self.producers.evict_excess(config.producers_max, now.wall, config.producer_expiry_ms);
+            let settings = &self.settings;
+            self.producers.evict_excess(
+                settings.producers_max,
+                now.wall,
+                settings.producer_expiry_ms,
+            );
             return Ok(());
         }
         let Some(marker) = crate::marker::parse_marker(header, payload) else { return Ok(()) };
@@ -504,7 +511,7 @@ impl Log {
     /// Writes the buffered index entries once enough have accumulated. On a full disk they stay
     /// buffered, and no error is returned.
     fn write_indexes(&mut self) -> Result<(), StorageError> {
-        let bytes = self.config.segment_index_bytes;
+        let bytes = self.settings.topic.segment_index_bytes;
         let Some(segment) = self.segments.last_mut() else { return Ok(()) };
         let mut written = Ok(());
         if segment.index.is_buffer_full() {

@@ -1,40 +1,20 @@
 //! The settings of a log, resolved from the topic and broker configuration, like Kafka's
 //! `LogConfig`.
 
+use std::sync::Arc;
+
+use ottla_config::{BrokerConfig, TopicSettings, keys};
 use ottla_protocol::ids::{Now, Offset};
 
-/// The settings of one log. The defaults match Kafka's, except where noted.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LogConfig {
-    /// `segment.bytes`: a segment is rolled before it grows beyond this.
-    pub segment_bytes: u32,
-    /// `segment.ms`: age at which the active segment is rolled.
-    pub segment_ms: i64,
-    /// The jitter that is subtracted from `segment_ms`. The caller picks a random value between 0
-    /// and `segment.jitter.ms`.
-    pub segment_jitter_ms: i64,
-    /// `index.interval.bytes`: the number of appended bytes between two index entries.
-    pub index_interval_bytes: u32,
-    /// `segment.index.bytes`: allocated size of an active segment's index files.
-    pub segment_index_bytes: u32,
-    /// `retention.ms`: the age at which a segment is deleted; -1 is unlimited.
-    pub retention_ms: i64,
-    /// `retention.bytes`: the log size above which old segments are deleted; -1 is unlimited.
-    pub retention_bytes: i64,
-    /// `max.message.bytes`: largest batch a client may append.
-    pub max_message_bytes: u32,
-    /// Whether `cleanup.policy` contains `delete`.
-    pub cleanup_delete: bool,
-    /// Whether `cleanup.policy` contains `compact`.
-    pub cleanup_compact: bool,
-    /// `flush.messages`: the number of unflushed records that triggers a flush.
-    pub flush_messages: i64,
-    /// `flush.ms`: a log with unflushed records is flushed once its last flush is this old.
-    pub flush_ms: i64,
-    /// `file.delete.delay.ms`: the delay between renaming a file to `.deleted` and deleting it.
-    pub file_delete_delay_ms: i64,
-    /// `preallocate`: new segments are created at full size.
-    pub preallocate: bool,
+/// The settings of one log: its topic's settings, values derived from them, and broker-wide limits.
+#[derive(Debug, Clone, PartialEq)]
+pub struct LogSettings {
+    /// The topic's settings, which its partitions share.
+    pub topic: Arc<TopicSettings>,
+    /// The age at which the active segment is rolled.
+    pub roll_ms: i64,
+    /// This log's random part of `segment.jitter.ms`, which is subtracted from `roll_ms`.
+    pub roll_jitter_ms: i64,
     /// The number of appended bytes after which a flush writes a producer snapshot. This bounds how
     /// much of a segment crash recovery scans to rebuild the producer state and indexes.
     pub snapshot_bytes: u32,
@@ -65,28 +45,43 @@ pub struct LocalRetention {
     pub is_copy_disabled: bool,
 }
 
-impl Default for LogConfig {
-    fn default() -> Self {
+impl LogSettings {
+    /// Returns the settings of a broker's replica. `random` selects the roll jitter.
+    #[must_use]
+    pub fn new(topic: Arc<TopicSettings>, broker: &BrokerConfig, random: u64) -> Self {
+        let log = Self::standalone(topic);
+        // A jitter above the interval would roll a segment for every batch.
+        let roll_jitter_ms = match u64::try_from(log.topic.segment_jitter_ms.min(log.roll_ms)) {
+            Ok(bound @ 1..) => i64::try_from(random % bound).unwrap_or(0),
+            _ => 0,
+        };
         Self {
-            segment_bytes: 1 << 30,
-            segment_ms: 604_800_000,
-            segment_jitter_ms: 0,
-            index_interval_bytes: 4096,
-            segment_index_bytes: 10 << 20,
-            retention_ms: 604_800_000,
-            retention_bytes: -1,
-            max_message_bytes: 1_048_588,
-            cleanup_delete: true,
-            cleanup_compact: false,
-            flush_messages: i64::MAX,
-            flush_ms: i64::MAX,
-            file_delete_delay_ms: 60_000,
-            preallocate: false,
+            roll_jitter_ms,
+            producer_expiry_ms: i64::from(broker.get(keys::PRODUCER_ID_EXPIRATION_MS)),
+            verify_transactions: broker.get(keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE),
+            ..log
+        }
+    }
+
+    /// Returns the settings of a log without roll jitter and without a transaction coordinator.
+    #[must_use]
+    pub fn standalone(topic: Arc<TopicSettings>) -> Self {
+        // The active segment is never compacted, so it must roll within `max.compaction.lag.ms` (KIP-354).
+        let lag_ms = topic.max_compaction_lag_ms;
+        let has_deadline = topic.cleanup_policy.compact && lag_ms > 0;
+        Self {
+            roll_ms: if has_deadline { topic.segment_ms.min(lag_ms) } else { topic.segment_ms },
+            roll_jitter_ms: 0,
             snapshot_bytes: 4 << 20,
             producers_max: 50_000,
             producer_expiry_ms: 86_400_000,
             verify_transactions: false,
-            local_retention: None,
+            local_retention: topic.tiering().map(|tiering| LocalRetention {
+                ms: tiering.local_retention_ms,
+                bytes: tiering.local_retention_bytes,
+                is_copy_disabled: tiering.copy_disabled,
+            }),
+            topic,
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::log::Log;
 use crate::renames::NamesWork;
 use crate::unsynced_files::UnsyncedFiles;
 
-/// Background flushes divide [`LogConfig::snapshot_bytes`](crate::LogConfig::snapshot_bytes) by
+/// Background flushes divide [`LogSettings::snapshot_bytes`](crate::LogSettings::snapshot_bytes) by
 /// this number, so they write producer snapshots more often than other flushes do.
 const BACKGROUND_SNAPSHOT_DIVISOR: u32 = 64;
 /// The estimated number of fsyncs to flush one log. A flush syncs the `.log` file, and sometimes
@@ -271,7 +271,7 @@ impl Log {
     /// Writes the buffered index entries if the flush includes a producer snapshot, because
     /// recovery does not rebuild the index entries below a snapshot's offset.
     fn write_indexes_before(&mut self, snapshot: bool) -> Result<(), StorageError> {
-        let bytes = self.config.segment_index_bytes;
+        let bytes = self.settings.topic.segment_index_bytes;
         match self.segments.last_mut().filter(|_| snapshot) {
             Some(active) => {
                 active.time_index.write_buffered(&self.loc, bytes)?;
@@ -370,8 +370,8 @@ impl Log {
             return false;
         }
         let waited = now.monotonic.since(self.unsynced.last_flush).as_millis();
-        unflushed >= self.config.flush_messages
-            || i64::try_from(waited).unwrap_or(i64::MAX) >= self.config.flush_ms
+        unflushed >= self.settings.topic.flush_messages
+            || i64::try_from(waited).unwrap_or(i64::MAX) >= self.settings.topic.flush_ms
     }
 
     /// Closes the log for a graceful shutdown: trims the active segment's files, writes a producer
@@ -421,11 +421,11 @@ impl Log {
     fn trim_active_segment(&mut self) -> Result<Closing, StorageError> {
         self.finish_renames()?;
         self.discard_pending_abort()?;
-        let config = Arc::clone(&self.config);
+        let settings = self.settings.clone();
         let mut indexes = false;
         if let Some(active) = self.segments.last_mut() {
             if active.needs_seal(&self.loc)? {
-                active.seal(&self.loc, &config)?;
+                active.seal(&self.loc, &settings)?;
             } else if self.active.has_partial_write {
                 active.trim_log(&self.loc)?;
             }
@@ -477,7 +477,7 @@ impl Log {
     /// because recovery cannot use snapshots above that point.
     fn snapshot_due(&self, divisor: u32) -> bool {
         let last = self.snapshots.last().copied().unwrap_or(Offset::NONE);
-        self.active.since_snapshot >= (self.config.snapshot_bytes / divisor).max(1)
+        self.active.since_snapshot >= (self.settings.snapshot_bytes / divisor).max(1)
             && last < self.next_offset
             && last <= self.unsynced.checkpointed
     }

@@ -12,6 +12,7 @@ mod append;
 pub mod checkpoint;
 mod clean;
 mod cold;
+mod compat;
 mod config;
 pub mod dirs;
 pub mod disk;
@@ -48,7 +49,8 @@ pub use clean::{
     CleanError, CleanProgress, CleanRules, CleanWork, Cleanable, Cleaning, Installing,
 };
 pub use cold::ColdRead;
-pub use config::{LocalRetention, LogConfig, OpenLog};
+pub use compat::{LogConfig, ProduceRules, validate};
+pub use config::{LocalRetention, OpenLog};
 #[doc(hidden)]
 pub use disk::VolumeId;
 pub use disk::{DirEntry, Disk, DiskFile, OpenMode, Space};
@@ -76,7 +78,9 @@ pub use tiered::{
 };
 pub use truncate::{DeleteWork, Retired};
 pub use txn_index::AbortedTxn;
-pub use validate::{
-    ProduceError, ProduceRules, RejectedRecord, ValidatedBatch, framing_error, is_single_batch,
-    validate, validate_with_record_limit,
+pub use validate::{ProduceError, RejectedRecord, ValidatedBatch, framing_error, is_single_batch};
+#[doc(hidden)]
+pub use {
+    config::LogSettings,
+    validate::{BatchRules, InvalidBatch, validate_batch},
 };

@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicU32;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, ProducerId, Timestamp};
 
 use crate::clean::Swap;
-use crate::config::LogConfig;
+use crate::config::LogSettings;
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::StorageError;
 use crate::location::LogLocation;
@@ -28,7 +28,8 @@ pub struct Log {
     pub(crate) loc: LogLocation,
     /// A copy of `loc` whose reads fail on a page cache miss instead of blocking on the disk.
     pub(crate) cached: LogLocation,
-    pub(crate) config: Arc<LogConfig>,
+    pub(crate) settings: LogSettings,
+    pub(crate) released_config: crate::compat::CachedLogConfig,
     /// The segments, sorted by base offset. Never empty; the last one is the active segment.
     pub(crate) segments: Vec<Segment>,
     pub(crate) log_start: Offset,
@@ -232,7 +233,7 @@ impl Log {
 
     /// Removes the state of producers that have been idle for `producer.id.expiration.ms`.
     pub fn expire_producers(&mut self, wall: Timestamp) {
-        self.producers.expire(wall, self.config.producer_expiry_ms);
+        self.producers.expire(wall, self.settings.producer_expiry_ms);
     }
 
     /// The newest leader epoch.
@@ -298,15 +299,18 @@ impl Log {
 
     /// Returns the log's current settings.
     #[must_use]
-    pub fn config(&self) -> &LogConfig {
-        &self.config
+    #[doc(hidden)]
+    pub fn settings(&self) -> &LogSettings {
+        &self.settings
     }
 
     /// Replaces the log's settings, with effect from the next operation. Disabling tiered storage
     /// raises the log start offset to the local log start offset.
-    pub fn update_config(&mut self, config: impl Into<Arc<LogConfig>>) {
+    #[doc(hidden)]
+    pub fn set_settings(&mut self, settings: LogSettings) {
         let (was_tiered, local_start) = (self.is_tiered(), self.local_log_start_offset());
-        self.config = config.into();
+        self.settings = settings;
+        self.released_config.take();
         if self.is_tiered() != was_tiered {
             self.tier.highest_remote = None;
             self.increase_log_start_offset(local_start);

@@ -536,7 +536,7 @@ impl Producers {
         });
     }
 
-    /// Evicts producers if there are more than `max`, as `LogConfig::producers_max` describes.
+    /// Evicts producers if there are more than `max`, as `LogSettings::producers_max` describes.
     pub(crate) fn evict_excess(&mut self, max: u32, wall: Timestamp, expiry_ms: i64) {
         let max = max as usize;
         if self.states.len() <= max {

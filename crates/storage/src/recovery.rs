@@ -18,7 +18,7 @@ use ottla_protocol::records::BATCH_HEADER_LEN;
 
 use self::gaps::Gaps;
 use self::invalid_tail::InvalidTail;
-use crate::config::{LogConfig, OpenLog};
+use crate::config::{LogSettings, OpenLog};
 use crate::disk::{DirEntry, OpenMode};
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{Context, StorageError};
@@ -86,16 +86,17 @@ impl Log {
     ///
     /// # Errors
     /// An I/O error, or [`StorageError::Corrupt`] for a file that cannot be parsed.
-    pub fn open(
+    #[doc(hidden)]
+    pub fn with_settings(
         disk: impl Into<LogDisk>,
         dir: PathBuf,
-        config: impl Into<Arc<LogConfig>>,
+        settings: LogSettings,
         options: OpenLog,
     ) -> Result<(Self, RecoveryReport), StorageError> {
         let loc = LogLocation::new(disk.into(), dir);
         let (entries, new_dir) = list_or_create(&loc)?;
         let files = Files::classify(&loc, entries, options.clean)?;
-        let mut log = Self::assemble(loc, config.into(), &files, options)?;
+        let mut log = Self::assemble(loc, settings, &files, options)?;
         // After a crash, the directory entries that the previous process created may still be
         // unsynced.
         log.unsynced.new_dir = new_dir || !options.clean;
@@ -146,7 +147,7 @@ impl Log {
 
     fn assemble(
         loc: LogLocation,
-        config: Arc<LogConfig>,
+        settings: LogSettings,
         files: &Files,
         options: OpenLog,
     ) -> Result<Self, StorageError> {
@@ -164,7 +165,8 @@ impl Log {
         Ok(Self {
             cached: loc.cached(),
             loc,
-            config,
+            settings,
+            released_config: <_>::default(),
             segments,
             log_start: options.log_start_offset,
             next_offset: options.log_start_offset,
@@ -199,7 +201,7 @@ impl Log {
             // interrupted a full truncation or `install_remote_state`, so delete these stale files.
             self.remove_tiered_files()?;
         }
-        self.segments.push(Segment::create(&self.loc, start, &self.config, options.now.wall)?);
+        self.segments.push(Segment::create(&self.loc, start, &self.settings, options.now.wall)?);
         self.unsynced.dir_entries.change();
         self.unsynced.flushed = start;
         self.unsynced.cap(start);
@@ -235,20 +237,20 @@ impl Log {
             if found.has_valid_indexes() {
                 continue;
             }
-            let config = Arc::clone(&self.config);
+            let settings = self.settings.clone();
             let active = at + 1 == self.segments.len();
             let Some(segment) = self.segments.get_mut(at) else { continue };
-            segment.index.reset(&self.loc, config.segment_index_bytes)?;
-            segment.time_index.reset(&self.loc, config.segment_index_bytes)?;
+            segment.index.reset(&self.loc, settings.topic.segment_index_bytes)?;
+            segment.time_index.reset(&self.loc, settings.topic.segment_index_bytes)?;
             let size = segment.size;
             let reindexer = Reindexer {
                 loc: &self.loc,
-                interval: config.index_interval_bytes,
+                interval: settings.topic.index_interval_bytes,
                 verify_crc: false,
             };
             reindexer.index(segment, 0, size, &mut ScanSummary::new(segment.base))?;
             if !active {
-                segment.seal(&self.loc, &config)?;
+                segment.seal(&self.loc, &settings)?;
             }
             segment.size = size;
             segment.durable = false;
@@ -305,7 +307,7 @@ impl Log {
         // added.
         let first = self.segment_at(recovery_point.plus(-1));
         let mut from = self.segments.get(first).map_or(recovery_point, |segment| segment.base);
-        let interval = self.config.index_interval_bytes;
+        let interval = self.settings.topic.index_interval_bytes;
         let indexed_to = self.indexes_synced_to(first, recovery_point);
         let checkpointed = self.epochs.entries().to_vec();
         let (mut at, mut gaps) = (first, Gaps::new(self, first, recovery_point));
@@ -348,9 +350,9 @@ impl Log {
             if let Some(why) = invalid {
                 self.truncate_invalid_tail(at, file_size, why, report)?;
             } else if !active {
-                let config = Arc::clone(&self.config);
+                let settings = self.settings.clone();
                 if let Some(segment) = self.segments.get_mut(at) {
-                    segment.seal(&self.loc, &config)?;
+                    segment.seal(&self.loc, &settings)?;
                 }
             }
             at += 1;
@@ -383,7 +385,7 @@ impl Log {
         recovery_point: Offset,
     ) -> Result<bool, StorageError> {
         let known_end = self.segments.get(at + 1).map_or(recovery_point, |next| next.base);
-        let may_be_unused = self.config.preallocate && self.next_offset >= known_end;
+        let may_be_unused = self.settings.topic.preallocate && self.next_offset >= known_end;
         let Some(segment) = self.segments.get(at).filter(|_| may_be_unused) else {
             return Ok(false);
         };

@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use ottla_protocol::ids::{Offset, Timestamp};
 
-use crate::config::LogConfig;
+use crate::config::LogSettings;
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{Context, StorageError};
 use crate::index_file::{IndexFile, OffsetEntry, TimeEntry};
@@ -45,7 +45,7 @@ impl Segment {
     pub(crate) fn create(
         loc: &LogLocation,
         base: Offset,
-        config: &LogConfig,
+        settings: &LogSettings,
         created: Timestamp,
     ) -> Result<Self, StorageError> {
         let mut segment = Self::existing(base, 0, created);
@@ -54,11 +54,11 @@ impl Segment {
         if file.len().context("stat", &path)? > 0 {
             file.set_len(0).context("empty", &path)?;
         }
-        if config.preallocate {
-            file.set_len(u64::from(config.segment_bytes)).context("allocate", &path)?;
+        if settings.topic.preallocate {
+            file.set_len(u64::from(settings.topic.segment_bytes)).context("allocate", &path)?;
         }
-        segment.index = IndexFile::create(loc, base, config.segment_index_bytes)?;
-        segment.time_index = IndexFile::create(loc, base, config.segment_index_bytes)?;
+        segment.index = IndexFile::create(loc, base, settings.topic.segment_index_bytes)?;
+        segment.time_index = IndexFile::create(loc, base, settings.topic.segment_index_bytes)?;
         (segment.durable, segment.snapshot_durable) = (false, false);
         Ok(segment)
     }
@@ -323,11 +323,11 @@ impl Segment {
     pub(crate) fn seal(
         &mut self,
         loc: &LogLocation,
-        config: &LogConfig,
+        settings: &LogSettings,
     ) -> Result<(), StorageError> {
         self.push_largest(loc)?;
-        self.index.trim(loc, config.segment_index_bytes)?;
-        self.time_index.trim(loc, config.segment_index_bytes)?;
+        self.index.trim(loc, settings.topic.segment_index_bytes)?;
+        self.time_index.trim(loc, settings.topic.segment_index_bytes)?;
         self.trim_log(loc)
     }
 

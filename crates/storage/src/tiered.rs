@@ -131,7 +131,7 @@ impl Log {
     /// Whether the log's topic uses remote storage.
     #[must_use]
     pub fn is_tiered(&self) -> bool {
-        self.config.local_retention.is_some()
+        self.settings.local_retention.is_some()
     }
 
     /// Returns the first offset that [`Log::read`] serves. It exceeds the log start offset only in a tiered log.
@@ -297,7 +297,7 @@ impl Log {
         self.unsynced.epochs.change();
         // The directory sync in `write_epochs` also covers the new producer snapshot.
         self.write_epochs()?;
-        match Segment::create(&self.loc, next, &self.config, created) {
+        match Segment::create(&self.loc, next, &self.settings, created) {
             Ok(segment) => self.segments.push(segment),
             Err(error) => {
                 // The `.log` file may exist despite the error. Add the segment to the list, so that

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use ottla_protocol::ids::{Monotonic, Now, Offset, Timestamp};
 
-use crate::config::LogConfig;
+use crate::config::LogSettings;
 use crate::disk::Disk;
 use crate::error::{Context, StorageError};
 use crate::index_file::TimeEntry;
@@ -79,9 +79,9 @@ pub(crate) struct Limits {
 impl Limits {
     /// Returns `retention.ms` and `retention.bytes`. Both are unlimited unless `cleanup.policy`
     /// contains `delete`.
-    pub(crate) const fn total(config: &LogConfig) -> Self {
-        if config.cleanup_delete {
-            Self { ms: config.retention_ms, bytes: config.retention_bytes }
+    pub(crate) fn total(settings: &LogSettings) -> Self {
+        if settings.topic.cleanup_policy.delete {
+            Self { ms: settings.topic.retention_ms, bytes: settings.topic.retention_bytes }
         } else {
             Self { ms: -1, bytes: -1 }
         }
@@ -207,7 +207,7 @@ impl Log {
             self.remove_snapshots()?;
             self.remove_segments()?;
         }
-        self.segments.push(Segment::create(&self.loc, start, &self.config, created)?);
+        self.segments.push(Segment::create(&self.loc, start, &self.settings, created)?);
         self.unsynced.dir_entries.change();
         self.epochs.clear();
         self.unsynced.epochs.change();
@@ -335,9 +335,9 @@ impl Log {
         urgency: Urgency,
     ) -> Result<Option<Retired>, StorageError> {
         self.remove_start_markers()?;
-        let count = match self.config.local_retention {
+        let count = match self.settings.local_retention {
             Some(local) => self.begin_local_retention(local, high_watermark, now, urgency)?,
-            None => self.deletable(Limits::total(&self.config), high_watermark, now)?,
+            None => self.deletable(Limits::total(&self.settings), high_watermark, now)?,
         };
         self.retire_oldest(count, now)
     }
@@ -384,7 +384,7 @@ impl Log {
         }
         let names = NamesWork::new(&self.loc, changes);
         self.retention_renames = Some(names.clone());
-        let due = now.monotonic.plus_millis(self.config.file_delete_delay_ms);
+        let due = now.monotonic.plus_millis(self.settings.topic.file_delete_delay_ms);
         let (disk, renames) = (Arc::clone(&self.loc.disk), Some(names.clone()));
         Ok(Some(Retired { names, files: DeleteWork { disk, names: renames, due, files } }))
     }

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use ottla_config::{CompressionType, TopicSettings};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Now, Offset, Timestamp};
 use ottla_protocol::records::{
@@ -16,41 +17,102 @@ const RECORD_ERRORS_MAX: usize = 100;
 /// First Produce version that may carry zstd (KIP-110).
 const ZSTD_FROM_VERSION: i16 = 7;
 
-/// The topic settings and request version against which a produced batch is validated.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ProduceRules {
-    /// Version of the Produce request.
+/// The topic settings, request version and limits against which a produced batch is validated.
+#[derive(Debug, Clone, Copy)]
+pub struct BatchRules<'a> {
+    /// The topic's settings.
+    pub topic: &'a TopicSettings,
+    /// The version of the Produce request.
     pub version: i16,
-    /// `max.message.bytes`: the largest accepted batch.
-    pub max_message_bytes: u32,
-    /// Whether `cleanup.policy` contains `compact`, in which case every record needs a key.
-    pub compact: bool,
-    /// `message.timestamp.type`: whether records keep their create time or get the log append time.
-    pub timestamp_type: TimestampType,
-    /// `message.timestamp.before.max.ms`: how far a timestamp may lie in the past.
-    pub timestamp_before_max_ms: i64,
-    /// `message.timestamp.after.max.ms`: how far a timestamp may lie in the future.
-    pub timestamp_after_max_ms: i64,
-    /// `compression.type`; `None` keeps the producer's codec.
+    /// The codec that `compression.type` requires; `None` keeps the producer's codec.
     pub compression: Option<Compression>,
-    /// `compression.*.level`; `None` is the codec's default.
+    /// The level of that codec; `None` is its default.
     pub compression_level: Option<i32>,
     /// The maximum decompressed size of a batch's records.
     pub inflated_bytes_max: u64,
+    /// The maximum decompressed size of each record of a compressed batch.
+    pub record_bytes_max: u64,
 }
 
-impl Default for ProduceRules {
-    fn default() -> Self {
+impl<'a> BatchRules<'a> {
+    /// Returns the rules for a Produce request of `version`.
+    #[inline]
+    #[must_use]
+    pub fn new(topic: &'a TopicSettings, version: i16) -> Self {
+        let (compression, compression_level) = match topic.compression_type {
+            CompressionType::Producer => (None, None),
+            CompressionType::Uncompressed => (Some(Compression::None), None),
+            CompressionType::Gzip => (Some(Compression::Gzip), Some(topic.compression_gzip_level)),
+            CompressionType::Snappy => (Some(Compression::Snappy), None),
+            CompressionType::Lz4 => (Some(Compression::Lz4), None),
+            CompressionType::Zstd => (Some(Compression::Zstd), Some(topic.compression_zstd_level)),
+        };
+        let bytes_max = u64::try_from(topic.max_decompressed_message_bytes).unwrap_or(u64::MAX);
         Self {
-            version: 13,
-            max_message_bytes: 1_048_588,
-            compact: false,
-            timestamp_type: TimestampType::CreateTime,
-            timestamp_before_max_ms: i64::MAX,
-            timestamp_after_max_ms: 3_600_000,
-            compression: None,
-            compression_level: None,
-            inflated_bytes_max: 1 << 30,
+            topic,
+            version,
+            compression,
+            compression_level,
+            inflated_bytes_max: bytes_max,
+            record_bytes_max: bytes_max,
+        }
+    }
+
+    /// Returns the timestamp type of stored batches.
+    #[must_use]
+    pub const fn timestamp_type(&self) -> TimestampType {
+        match self.topic.message_timestamp_type {
+            ottla_config::TimestampType::CreateTime => TimestampType::CreateTime,
+            ottla_config::TimestampType::LogAppendTime => TimestampType::LogAppendTime,
+        }
+    }
+}
+
+/// The reason why [`validate_batch`] rejects a batch.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidBatch {
+    /// A reason that the released [`ProduceError`] lists. That type cannot gain variants.
+    #[error(transparent)]
+    Produce(#[from] ProduceError),
+    /// Any other reason, with the error code and the message for the response.
+    #[error("{1}")]
+    Other(ErrorCode, Box<str>),
+}
+
+impl InvalidBatch {
+    /// Returns the Kafka error code for the response.
+    #[must_use]
+    pub const fn code(&self) -> ErrorCode {
+        match self {
+            Self::Produce(error) => error.code(),
+            Self::Other(code, _) => *code,
+        }
+    }
+
+    /// Whether the response includes the log start offset, instead of -1.
+    #[must_use]
+    pub const fn reports_log_start(&self) -> bool {
+        match self {
+            Self::Produce(error) => error.reports_log_start(),
+            Self::Other(..) => true,
+        }
+    }
+
+    /// Returns the error message for the response.
+    #[must_use]
+    pub fn message(&self) -> Option<String> {
+        match self {
+            Self::Produce(error) => error.message(),
+            Self::Other(..) => Some(self.to_string()),
+        }
+    }
+
+    /// Returns the per-record errors for the response.
+    #[must_use]
+    pub fn record_errors(&self) -> &[RejectedRecord] {
+        match self {
+            Self::Produce(error) => error.record_errors(),
+            Self::Other(..) => &[],
         }
     }
 }
@@ -243,31 +305,17 @@ impl ValidatedBatch<'_> {
 /// `ProduceRequest` and `LogValidator`. Ignores an incomplete batch after the first one.
 ///
 /// # Errors
-/// See [`ProduceError`].
-pub fn validate<'a>(
+/// See [`InvalidBatch`].
+pub fn validate_batch<'a>(
     bytes: &'a [u8],
-    rules: &ProduceRules,
+    rules: &BatchRules<'_>,
     now: Now,
-) -> Result<ValidatedBatch<'a>, ProduceError> {
-    validate_with_record_limit(bytes, rules, u64::MAX, now)
-}
-
-/// Like [`validate`], but also limits the decompressed size of each record of a compressed batch.
-///
-/// # Errors
-/// See [`ProduceError`].
-#[doc(hidden)]
-pub fn validate_with_record_limit<'a>(
-    bytes: &'a [u8],
-    rules: &ProduceRules,
-    record_bytes_max: u64,
-    now: Now,
-) -> Result<ValidatedBatch<'a>, ProduceError> {
-    let batch = only_batch(bytes, rules)?;
+) -> Result<ValidatedBatch<'a>, InvalidBatch> {
+    let batch = only_batch(bytes, rules.version)?;
     check_header(&batch, rules)?;
     let limits = WalkLimits { inflated_bytes_max: rules.inflated_bytes_max };
-    let summary =
-        walk_with_record_limit(&batch, &limits, record_bytes_max).map_err(ProduceError::Records)?;
+    let summary = walk_with_record_limit(&batch, &limits, rules.record_bytes_max)
+        .map_err(ProduceError::Records)?;
     check_records(&batch, rules, &summary, now)?;
     let converted = convert(&batch, rules, &summary, &limits)?;
     let (mut header_bytes, payload) = match converted {
@@ -281,7 +329,7 @@ pub fn validate_with_record_limit<'a>(
     };
     let header = batch.header();
     let max_timestamp = own_max_timestamp(header, &summary);
-    match rules.timestamp_type {
+    match rules.timestamp_type() {
         TimestampType::LogAppendTime => {
             header_bytes = patch_log_append_time(&header_bytes, now.wall);
         }
@@ -307,7 +355,7 @@ pub fn is_single_batch(bytes: &[u8], version: i16) -> bool {
 #[doc(hidden)]
 #[must_use]
 pub fn framing_error(bytes: &[u8], version: i16) -> Option<ProduceError> {
-    only_batch(bytes, &ProduceRules { version, ..ProduceRules::default() }).err()
+    only_batch(bytes, version).err()
 }
 
 /// Parses all records of the batch, and checks that none exceeds `record_bytes_max`. The first pass
@@ -334,15 +382,15 @@ fn walk_with_record_limit(
     Ok(summary)
 }
 
-fn only_batch<'a>(bytes: &'a [u8], rules: &ProduceRules) -> Result<BatchView<'a>, ProduceError> {
+fn only_batch(bytes: &[u8], version: i16) -> Result<BatchView<'_>, ProduceError> {
     let bounds = entry_bounds(bytes).map_err(ProduceError::Malformed)?;
     let bounds = bounds.filter(|b| b.size <= bytes.len()).ok_or(ProduceError::NoBatch)?;
     if bounds.magic < 2 {
         return Err(ProduceError::OldMagic(bounds.magic));
     }
     let batch = BatchView::parse(bytes).map_err(ProduceError::Malformed)?;
-    if rules.version < ZSTD_FROM_VERSION && batch.header().compression() == Ok(Compression::Zstd) {
-        return Err(ProduceError::ZstdVersion(rules.version));
+    if version < ZSTD_FROM_VERSION && batch.header().compression() == Ok(Compression::Zstd) {
+        return Err(ProduceError::ZstdVersion(version));
     }
     let rest = bytes.get(bounds.size..).unwrap_or_default();
     match entry_bounds(rest).map_err(ProduceError::Malformed)? {
@@ -351,7 +399,7 @@ fn only_batch<'a>(bytes: &'a [u8], rules: &ProduceRules) -> Result<BatchView<'a>
     }
 }
 
-fn check_header(batch: &BatchView<'_>, rules: &ProduceRules) -> Result<(), ProduceError> {
+fn check_header(batch: &BatchView<'_>, rules: &BatchRules<'_>) -> Result<(), ProduceError> {
     let header = batch.header();
     if header.base_offset != Offset::ZERO {
         return Err(ProduceError::BaseOffset(header.base_offset));
@@ -371,9 +419,9 @@ fn check_header(batch: &BatchView<'_>, rules: &ProduceRules) -> Result<(), Produ
     Ok(())
 }
 
-fn check_size(size: usize, rules: &ProduceRules) -> Result<(), ProduceError> {
-    if size > rules.max_message_bytes as usize {
-        return Err(ProduceError::TooLarge { size, max: rules.max_message_bytes });
+fn check_size(size: usize, rules: &BatchRules<'_>) -> Result<(), ProduceError> {
+    if size > rules.topic.max_message_bytes as usize {
+        return Err(ProduceError::TooLarge { size, max: rules.topic.max_message_bytes });
     }
     Ok(())
 }
@@ -383,7 +431,7 @@ fn check_size(size: usize, rules: &ProduceRules) -> Result<(), ProduceError> {
 /// with INVALID_TIMESTAMP.
 fn check_records(
     batch: &BatchView<'_>,
-    rules: &ProduceRules,
+    rules: &BatchRules<'_>,
     summary: &WalkSummary,
     now: Now,
 ) -> Result<(), ProduceError> {
@@ -393,18 +441,19 @@ fn check_records(
         (header.timestamp_type() == TimestampType::LogAppendTime).then_some(header.max_timestamp);
     let (earliest, latest) =
         fixed.map_or((summary.min_timestamp, summary.max_timestamp), |time| (time, time));
-    let are_times_valid = rules.timestamp_type == TimestampType::LogAppendTime
+    let are_times_valid = rules.timestamp_type() == TimestampType::LogAppendTime
         || (in_range(earliest, rules, now)
             && in_range(latest, rules, now)
             && earliest != Timestamp::NONE);
-    if are_times_valid && !(rules.compact && summary.first_null_key.is_some()) {
+    if are_times_valid && !(rules.topic.cleanup_policy.compact && summary.first_null_key.is_some())
+    {
         return Ok(());
     }
     let (mut rejected, mut has_invalid_time) = (Vec::new(), false);
     let limits = WalkLimits { inflated_bytes_max: rules.inflated_bytes_max };
     let walked = walk_each(batch, &limits, |record| {
         let timestamp = fixed.unwrap_or(record.timestamp);
-        let lacks_key = rules.compact && record.key_len.is_none();
+        let lacks_key = rules.topic.cleanup_policy.compact && record.key_len.is_none();
         let is_time_invalid = !lacks_key && !are_times_valid && !in_range(timestamp, rules, now);
         has_invalid_time |= is_time_invalid;
         if (lacks_key || is_time_invalid) && rejected.len() < RECORD_ERRORS_MAX {
@@ -412,7 +461,9 @@ fn check_records(
                 true => "a compacted topic does not accept records without a key".to_owned(),
                 false => format!(
                     "timestamp {timestamp} is out of range: at most {} ms before and {} ms after {}",
-                    rules.timestamp_before_max_ms, rules.timestamp_after_max_ms, now.wall
+                    rules.topic.message_timestamp_before_max_ms,
+                    rules.topic.message_timestamp_after_max_ms,
+                    now.wall
                 ),
             };
             rejected.push(RejectedRecord { index: record.index, message });
@@ -426,10 +477,10 @@ fn check_records(
     }
 }
 
-fn in_range(timestamp: Timestamp, rules: &ProduceRules, now: Now) -> bool {
+fn in_range(timestamp: Timestamp, rules: &BatchRules<'_>, now: Now) -> bool {
     timestamp == Timestamp::NONE
-        || (now.wall.0.saturating_sub(timestamp.0) <= rules.timestamp_before_max_ms
-            && timestamp.0.saturating_sub(now.wall.0) <= rules.timestamp_after_max_ms)
+        || (now.wall.0.saturating_sub(timestamp.0) <= rules.topic.message_timestamp_before_max_ms
+            && timestamp.0.saturating_sub(now.wall.0) <= rules.topic.message_timestamp_after_max_ms)
 }
 
 /// Re-encodes the batch if the topic requires another codec; `None` if no conversion is needed. As
@@ -437,7 +488,7 @@ fn in_range(timestamp: Timestamp, rules: &ProduceRules, now: Now) -> bool {
 /// compression.
 fn convert(
     batch: &BatchView<'_>,
-    rules: &ProduceRules,
+    rules: &BatchRules<'_>,
     summary: &WalkSummary,
     limits: &WalkLimits,
 ) -> Result<Option<Vec<u8>>, ProduceError> {
@@ -457,7 +508,7 @@ fn convert(
 fn renumber(
     batch: &BatchView<'_>,
     compression: Compression,
-    rules: &ProduceRules,
+    rules: &BatchRules<'_>,
     limits: &WalkLimits,
 ) -> Result<Vec<u8>, BuildError> {
     let header = batch.header();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_config::TopicConfig;
+use ottla_config::TopicSettings;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use ottla_storage::SegmentSummary;
@@ -32,8 +32,8 @@ pub(crate) struct Retention {
 impl Retention {
     pub(crate) const UNLIMITED: Self = Self { ms: -1, bytes: -1 };
 
-    pub(crate) fn of(config: &TopicConfig) -> Self {
-        match config.delete {
+    pub(crate) fn of(config: &TopicSettings) -> Self {
+        match config.cleanup_policy.delete {
             true => Self { ms: config.retention_ms, bytes: config.retention_bytes },
             false => Self::UNLIMITED,
         }

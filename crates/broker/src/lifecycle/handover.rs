@@ -96,7 +96,7 @@ fn successors_needed(replica: Option<&Partition>) -> Option<usize> {
     let Some(replica) = replica.filter(|replica| replica.directory().offline().is_none()) else {
         return Some(1);
     };
-    let min_isr = usize::try_from(replica.topic_config().min_insync_replicas).unwrap_or(1).max(1);
+    let min_isr = usize::try_from(replica.topic_settings().min_insync_replicas).unwrap_or(1).max(1);
     replica.is_stalled().then_some(min_isr)
 }
 

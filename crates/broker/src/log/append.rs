@@ -9,7 +9,7 @@ use ottla_protocol::records::{BatchView, Compression, RecordError};
 use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_runtime::Runtime;
 use ottla_storage::{
-    ProduceError, ProduceRules, ValidatedBatch, VerificationGuard, validate_with_record_limit,
+    BatchRules, InvalidBatch, ProduceError, ValidatedBatch, VerificationGuard, validate_batch,
 };
 
 use super::{LogJob, LogManager, id};
@@ -19,7 +19,7 @@ use super::{LogJob, LogManager, id};
 pub(crate) enum Failure {
     /// The batch failed validation.
     #[error(transparent)]
-    Invalid(ProduceError),
+    Invalid(InvalidBatch),
     /// The partition rejected the append.
     #[error(transparent)]
     Rejected(PartitionError),
@@ -53,7 +53,7 @@ pub(crate) struct Recompression {
 
 impl Recompression {
     /// Returns `None` if the batch keeps its codec, or is malformed.
-    pub(crate) fn of(bytes: &[u8], rules: &ProduceRules) -> Option<Self> {
+    pub(crate) fn of(bytes: &[u8], rules: &BatchRules<'_>) -> Option<Self> {
         let target = rules.compression?;
         let source = BatchView::parse(bytes).ok()?.header().compression().ok()?;
         let weight = match (target, rules.compression_level) {
@@ -69,12 +69,12 @@ impl Recompression {
 
 /// Limits the decompressed size of a batch to the node's request memory, since the cleaner and ListOffsets must
 /// hold a whole record. An explicit `max.decompressed.message.bytes`, which limits each record, can raise that.
-fn within_memory(rules: &ProduceRules, runtime: &dyn Runtime) -> ProduceRules {
+fn within_memory<'a>(rules: &BatchRules<'a>, runtime: &dyn Runtime) -> BatchRules<'a> {
     /// Kafka's default of `max.decompressed.message.bytes`.
     const DEFAULT: u64 = i32::MAX as u64 - 8;
     let explicit = if rules.inflated_bytes_max == DEFAULT { 0 } else { rules.inflated_bytes_max };
-    let fits = (runtime.memory().request_bytes() as u64).max(rules.max_message_bytes.into());
-    ProduceRules { inflated_bytes_max: fits.min(DEFAULT).max(explicit), ..*rules }
+    let fits = (runtime.memory().request_bytes() as u64).max(rules.topic.max_message_bytes.into());
+    BatchRules { inflated_bytes_max: fits.min(DEFAULT).max(explicit), ..*rules }
 }
 
 impl LogManager {
@@ -82,27 +82,31 @@ impl LogManager {
         &self,
         validator: &mut BatchValidator,
         bytes: &'a [u8],
-        rules: &ProduceRules,
+        partition: &Partition,
+        version: i16,
         now: Now,
-    ) -> Result<ValidatedBatch<'a>, ProduceError> {
-        let record_bytes_max = rules.inflated_bytes_max;
-        let validate =
-            |rules: &ProduceRules| validate_with_record_limit(bytes, rules, record_bytes_max, now);
-        let rules = &within_memory(rules, &*self.ctx.runtime);
+    ) -> Result<ValidatedBatch<'a>, InvalidBatch> {
+        let topic = partition.topic_settings();
+        let rules = &within_memory(&BatchRules::new(&topic, version), &*self.ctx.runtime);
         let remaining = INLINE_INFLATED_BYTES_MAX.saturating_sub(validator.inflated_bytes);
         let weight = Recompression::of(bytes, rules).map_or(1, |conversion| conversion.weight);
         if remaining / weight >= bytes.len() as u64 {
             let inflated_bytes_max = rules.inflated_bytes_max.min(remaining / weight);
-            let result = validate(&ProduceRules { inflated_bytes_max, ..*rules });
+            let result = validate_batch(bytes, &BatchRules { inflated_bytes_max, ..*rules }, now);
             // The decompressed size of a rejected batch is unknown, so it uses up the remaining budget.
             validator.inflated_bytes +=
                 result.as_ref().map_or(remaining, |batch| batch.inflated_bytes() * weight);
-            if !matches!(result, Err(ProduceError::Records(RecordError::InflatedTooLarge { .. }))) {
+            if !matches!(
+                result,
+                Err(InvalidBatch::Produce(ProduceError::Records(
+                    RecordError::InflatedTooLarge { .. }
+                )))
+            ) {
                 return result;
             }
         }
-        let mut result = Err(ProduceError::NoBatch);
-        self.ctx.runtime.run_blocking(&mut || result = validate(rules));
+        let mut result = Err(ProduceError::NoBatch.into());
+        self.ctx.runtime.run_blocking(&mut || result = validate_batch(bytes, rules, now));
         result
     }
 
@@ -116,8 +120,8 @@ impl LogManager {
         guard: Option<VerificationGuard>,
         now: Now,
     ) -> Result<AppendOutcome, Failure> {
-        let rules = partition.produce_rules(version);
-        let batch = self.validate(validator, bytes, &rules, now).map_err(Failure::Invalid)?;
+        let batch =
+            self.validate(validator, bytes, partition, version, now).map_err(Failure::Invalid)?;
         let outcome = self.append_in_order(partition, &batch, guard, now)?;
         self.after_append(partition, bytes.len(), &outcome);
         Ok(outcome)
@@ -151,9 +155,8 @@ impl LogManager {
         condition: AppendCondition,
         now: Now,
     ) -> Result<Option<AppendOutcome>, Failure> {
-        let batch = self
-            .validate(validator, bytes, &partition.produce_rules(version), now)
-            .map_err(Failure::Invalid)?;
+        let batch =
+            self.validate(validator, bytes, partition, version, now).map_err(Failure::Invalid)?;
         let outcome = partition.append_if(condition, &batch, now).map_err(Failure::Rejected)?;
         Ok(outcome.inspect(|outcome| self.after_append(partition, bytes.len(), outcome)))
     }

@@ -8,7 +8,7 @@ mod monitor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_config::{BrokerConfig, TopicConfig, keys};
+use ottla_config::{BrokerConfig, TopicSettings, keys};
 use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::partition::{Partition, PartitionError};
@@ -177,7 +177,7 @@ impl Cleaner {
             Some(current)
                 if worker >= threads(config)
                     || current.buffer_bytes > self.buffer_share(config)
-                    || !current.partition.topic_config().compact
+                    || !current.partition.topic_settings().cleanup_policy.compact
                     || self.moves.has(id(&current.partition)) =>
             {
                 current.work.abandon();
@@ -286,7 +286,8 @@ impl Cleaner {
     /// Reserves the dirtiest log that is due, and starts compacting it.
     fn start_compaction(&self, worker: usize, config: &BrokerConfig) {
         let buffer_bytes = self.buffer_share(config);
-        let rules = |partition: &Partition| rules(&partition.topic_config(), config, buffer_bytes);
+        let rules =
+            |partition: &Partition| rules(&partition.topic_settings(), config, buffer_bytes);
         for partition in self.due_logs(rules, threads(config)) {
             let name = log_name(&partition);
             let mut state = self.state.lock();
@@ -321,9 +322,8 @@ impl Cleaner {
     ) -> Vec<Arc<Partition>> {
         let (monitor, now) = (&self.monitor, self.ctx.runtime.now());
         let (mut due, mut backlogs, mut has_work) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
-        for partition in
-            self.ctx.partitions.all().into_iter().filter(|it| it.topic_config().compact)
-        {
+        let partitions = self.ctx.partitions.all().into_iter();
+        for partition in partitions.filter(|it| it.topic_settings().cleanup_policy.compact) {
             let log = id(&partition);
             if self.state.lock().is_reserved(&log_name(&partition)) {
                 has_work.insert(log, true);
@@ -437,7 +437,7 @@ fn threads(config: &BrokerConfig) -> usize {
     }
 }
 
-fn rules(topic: &TopicConfig, config: &BrokerConfig, buffer_bytes: u64) -> CleanRules {
+fn rules(topic: &TopicSettings, config: &BrokerConfig, buffer_bytes: u64) -> CleanRules {
     CleanRules {
         min_dirty_ratio: topic.min_cleanable_dirty_ratio,
         min_lag_ms: topic.min_compaction_lag_ms,

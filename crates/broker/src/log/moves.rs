@@ -176,7 +176,7 @@ impl Moves {
 
     fn resume_move(&self, partition: &Arc<Partition>, target: &Arc<Directory>, dir_name: &str) {
         tracing::info!(partition = %partition.name, to = %target.path.display(), "resuming the replica move");
-        if partition.topic_config().compact {
+        if partition.topic_settings().cleanup_policy.compact {
             // If the move had failed, compaction may have removed tombstones and transaction markers
             // for records that the future log already has.
             let name = &partition.name;

@@ -82,7 +82,10 @@ impl Repairer {
         let Some(stored) = &*stored else { return false };
         match stored.get(&(topic.to_owned(), index)).copied() {
             Some(PENDING) => false,
-            found => found == entry(log) || !(was_shutdown_clean || log.config().cleanup_compact),
+            found => {
+                found == entry(log)
+                    || !(was_shutdown_clean || log.settings().topic.cleanup_policy.compact)
+            }
         }
     }
 
@@ -146,7 +149,7 @@ impl Repairer {
         marked.retain(|partition| {
             partition.with_replica(|log, _| log.needs_repair()).unwrap_or(false)
         });
-        marked.sort_by_cached_key(|partition| !partition.topic_config().compact);
+        marked.sort_by_cached_key(|partition| !partition.topic_settings().cleanup_policy.compact);
         Pass { remaining: marked.iter().map(|partition| id(partition)).collect(), segment: None }
     }
 

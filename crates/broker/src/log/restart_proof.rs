@@ -20,7 +20,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use ottla_config::TopicConfig;
+use ottla_config::TopicSettings;
 use ottla_locks::{Mutex, MutexGuard};
 use ottla_metadata::{
     DamagedReplicas, Image, LeaderRecovery, PartitionImage, SyncedTopics, TopicImage,
@@ -168,7 +168,7 @@ impl RestartProof {
                 continue;
             };
             let replica = self.replicas(topic).flatten().next();
-            if replica.is_some_and(|it| it.topic_config().flush_messages == 1)
+            if replica.is_some_and(|it| it.topic_settings().flush_messages == 1)
                 && ![&state.listed, &state.unlisting, &state.unlisted]
                     .iter()
                     .any(|ids| ids.contains(&id))
@@ -181,7 +181,7 @@ impl RestartProof {
 
     /// Returns the configuration for a topic's replicas: `config`, but with `flush.messages=1` for as long as
     /// the files may list the topic.
-    pub(super) fn constrain(&self, topic: Uuid, config: &Arc<TopicConfig>) -> Arc<TopicConfig> {
+    pub(super) fn constrain(&self, topic: Uuid, config: &Arc<TopicSettings>) -> Arc<TopicSettings> {
         if config.flush_messages != 1 {
             let mut state = self.state.lock();
             state.pending.remove(&topic);
@@ -189,7 +189,7 @@ impl RestartProof {
             if state.listed.remove(&topic) || state.unlisting.contains(&topic) {
                 state.unlisting.insert(topic);
                 self.schedule(&mut state, 0);
-                let mut synced = TopicConfig::clone(config);
+                let mut synced = TopicSettings::clone(config);
                 synced.flush_messages = 1;
                 return Arc::new(synced);
             }

@@ -86,7 +86,7 @@ impl Retention {
     pub(super) fn run(&self, partition: &Arc<Partition>) {
         // Local retention of a log that is being copied never advances the log start offset.
         if self.is_held.get().is_some_and(|is_held| is_held(partition.name.topic_id))
-            && partition.topic_config().tiering().is_none_or(|tiering| tiering.copy_disabled)
+            && partition.topic_settings().tiering().is_none_or(|tiering| tiering.copy_disabled)
         {
             return self.queue_retention(partition, HOLD_WAIT_MS);
         }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_config::TopicConfig;
+use ottla_config::TopicSettings;
 use ottla_metadata::Image;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
@@ -19,7 +19,7 @@ use super::{DirectoryWork, LogManager, topic_config};
 pub struct OpenTask {
     topic_id: Uuid,
     index: PartitionIndex,
-    config: Arc<TopicConfig>,
+    config: Arc<TopicSettings>,
 }
 
 impl std::fmt::Debug for OpenTask {
@@ -131,7 +131,7 @@ impl LogManager {
             let local =
                 topic.partitions().filter(|(_, p)| p.replicas.contains(&self.ctx.cache.node_id()));
             let config =
-                Arc::new(topic_config::config(&image, &self.ctx.cache.config(), &topic.name));
+                Arc::new(topic_config::resolve(&image, &self.ctx.cache.config(), &topic.name));
             local.map(move |(index, _)| {
                 let config = Arc::clone(&config);
                 OpenTask { topic_id: topic.id, index, config }

@@ -28,5 +28,6 @@ mod rejected_batches;
 mod security;
 mod share;
 mod standalone_quorum;
+mod topic_settings;
 mod transactions;
 mod troubles;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use ottla_config::{
     BrokerLayer, Change, Kind, Operation, REMOTE_STORAGE_ID, SCHEMA_TOPICS_IN_USE, Settings,
-    TopicConfig, enables_tiering,
+    TopicSettings, enables_tiering,
 };
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
@@ -236,7 +236,7 @@ fn check_default_policy(
             env.config.broker.with_dynamic(cluster, after)
         }
     };
-    if !TopicConfig::defaults(&broker).compact {
+    if !TopicSettings::defaults(&broker).cleanup_policy.compact {
         return Ok(());
     }
     let inheriting = env.image.configs().find(|(other, overrides)| {

@@ -278,7 +278,7 @@ impl Log {
     fn end_swap(&mut self, now: Now) -> Installing {
         self.loc.set_swapping(None);
         let files = self.swap.take().map(|swap| swap.replaced).unwrap_or_default();
-        let due = now.monotonic.plus_millis(self.config.file_delete_delay_ms);
+        let due = now.monotonic.plus_millis(self.settings.topic.file_delete_delay_ms);
         let disk = Arc::clone(&self.loc.disk);
         Installing::Done(DeleteWork { disk, names: None, due, files })
     }

@@ -10,7 +10,7 @@ use super::work::{CleanWork, Settings, Snapshot, Source};
 use crate::error::StorageError;
 use crate::log::Log;
 
-/// The compaction settings that are not part of [`LogConfig`](crate::LogConfig).
+/// The thresholds and the memory budget of one compaction pass.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CleanRules {
     /// `min.cleanable.dirty.ratio`: a log is compacted once its dirty ratio exceeds this.
@@ -183,13 +183,13 @@ impl Log {
             .producers
             .iter()
             .filter_map(|state| Some((state.producer_id, state.last_batch()?.last_offset)));
-        let config = &self.config;
+        let settings = &self.settings;
         Ok(CleanWork::new(
             self.loc.clone(),
             Settings {
-                segment_bytes: config.segment_bytes,
-                index_bytes: config.segment_index_bytes,
-                index_interval: config.index_interval_bytes,
+                segment_bytes: settings.topic.segment_bytes,
+                index_bytes: settings.topic.segment_index_bytes,
+                index_interval: settings.topic.index_interval_bytes,
                 now: now.wall,
                 horizon: now.wall.0.checked_add(rules.delete_retention_ms.max(0)).map(Timestamp),
                 buffer_bytes: rules.buffer_bytes,

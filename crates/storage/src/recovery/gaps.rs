@@ -26,7 +26,7 @@ pub(super) struct Gaps {
 
 impl Gaps {
     pub(super) fn new(log: &Log, first: usize, recovery_point: Offset) -> Self {
-        Self { first, recovery_point, was_compacted: log.config.cleanup_compact }
+        Self { first, recovery_point, was_compacted: log.settings.topic.cleanup_policy.compact }
     }
 
     /// Returns a reason to truncate if the next segment overlaps the just-recovered segment `at`,
@@ -40,7 +40,7 @@ impl Gaps {
     ) -> Result<Option<String>, StorageError> {
         let Some([segment, next]) = log.segments.get(at..at + 2) else { return Ok(None) };
         let gap = log.next_offset..next.base;
-        if gap.start > gap.end && !log.config.cleanup_compact {
+        if gap.start > gap.end && !log.settings.topic.cleanup_policy.compact {
             return Ok(Some(format!(
                 "the records up to offset {} overlap the next segment at offset {}",
                 gap.start, gap.end

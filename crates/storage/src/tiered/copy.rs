@@ -114,7 +114,7 @@ impl Log {
         let history = ProducerHistory {
             snapshots: earlier.filter(|offset| (first..next).contains(offset)).collect(),
             segments: self.segment_summaries().take(at + 1).collect(),
-            producers_max: self.config.producers_max,
+            producers_max: self.settings.producers_max,
         };
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(next);

@@ -44,7 +44,7 @@ impl Log {
         high_watermark: Offset,
         now: Now,
     ) -> Result<Option<RetentionWait>, StorageError> {
-        let Some(local) = self.config.local_retention else { return Ok(None) };
+        let Some(local) = self.settings.local_retention else { return Ok(None) };
         let count = self.expendable(self.deletable(self.limits(local), high_watermark, now)?);
         let last = count.checked_sub(1).and_then(|at| self.segments.get(at));
         if let (Some(last), Some(first)) = (last, self.segments.get(count)) {
@@ -86,7 +86,7 @@ impl Log {
     /// A segment cannot be read.
     #[doc(hidden)]
     pub fn retained_start(&self, high_watermark: Offset, now: Now) -> Result<Offset, StorageError> {
-        let mut limits = Limits::total(&self.config);
+        let mut limits = Limits::total(&self.settings);
         if self.local_log_start_offset() > self.log_start {
             // The remote records may have later timestamps than the local ones.
             limits.ms = -1;
@@ -101,7 +101,7 @@ impl Log {
     #[doc(hidden)]
     #[must_use]
     pub fn has_expired_segment(&self, high_watermark: Offset, now: Now) -> bool {
-        self.deletable(Limits::total(&self.config), high_watermark, now)
+        self.deletable(Limits::total(&self.settings), high_watermark, now)
             .is_ok_and(|count| count > 0)
     }
 
@@ -115,7 +115,7 @@ impl Log {
         high_watermark: Offset,
         now: Now,
     ) -> Result<Offset, StorageError> {
-        let Some(local) = self.config.local_retention else { return Ok(Offset::ZERO) };
+        let Some(local) = self.settings.local_retention else { return Ok(Offset::ZERO) };
         let expired = self.deletable(self.limits(local), high_watermark, now)?;
         let first = self.segments.get(expired).or(self.segments.last());
         Ok(first.map_or(Offset::ZERO, |first| first.base))
@@ -169,7 +169,7 @@ impl Log {
     /// applies instead (KIP-950).
     fn limits(&self, local: LocalRetention) -> Limits {
         if local.is_copy_disabled {
-            Limits::total(&self.config)
+            Limits::total(&self.settings)
         } else {
             Limits { ms: local.ms, bytes: local.bytes }
         }

@@ -4,12 +4,13 @@
 use std::path::Path;
 
 use crate::common::*;
+use ottla_config::TopicSettings;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{BatchOptions, BatchView, Compression, TimestampType, crc32c};
 use ottla_storage::{
-    AbortedTxn, AppendError, Appended, Disk, Log, LogConfig, ProduceRules, StorageError, TxnEnd,
-    TxnMarker, Unverified, VerificationGuard, validate,
+    AbortedTxn, AppendError, Appended, BatchRules, Disk, Log, LogConfig, ProduceRules,
+    StorageError, TxnEnd, TxnMarker, Unverified, VerificationGuard, validate, validate_batch,
 };
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
@@ -755,9 +756,11 @@ fn compressing_a_batch_renumbers_its_offset_deltas() {
 #[test]
 fn the_record_limit_applies_to_each_record_of_a_compressed_batch() {
     let options = BatchOptions { compression: Compression::Gzip, ..BatchOptions::default() };
-    let (bytes, rules) = (build(options, 0, &["value", "value"]), ProduceRules::default());
-    let accepts =
-        |limit| ottla_storage::validate_with_record_limit(&bytes, &rules, limit, at(0)).is_ok();
+    let (bytes, topic) = (build(options, 0, &["value", "value"]), TopicSettings::default());
+    let accepts = |record_bytes_max| {
+        let rules = BatchRules { record_bytes_max, ..BatchRules::new(&topic, 13) };
+        validate_batch(&bytes, &rules, at(0)).is_ok()
+    };
     assert_eq!([11, 12, 1000].map(accepts), [false, true, true]);
 }
 

@@ -15,6 +15,7 @@ mod compact_crash;
 mod compact_model;
 mod compact_rules;
 mod compact_swap;
+mod compat;
 mod crash;
 mod crash_recovery;
 mod dirs;

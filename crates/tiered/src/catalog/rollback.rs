@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{TopicConfig, enables_tiering};
+use ottla_config::{TopicSettings, enables_tiering};
 use ottla_metadata::{Image, RecoveryHistory};
 use ottla_protocol::ids::{Offset, Timestamp};
 
@@ -114,7 +114,7 @@ pub(super) fn is_rolled_back(stored: &Topics, image: &Image, log: &dyn MetadataL
 }
 
 /// Returns the settings that make `config` retain at least `wanted`.
-pub(super) fn extension(config: &TopicConfig, wanted: Retention) -> Vec<(&'static str, i64)> {
+pub(super) fn extension(config: &TopicSettings, wanted: Retention) -> Vec<(&'static str, i64)> {
     let (now, mut settings) = (Retention::of(config), Vec::new());
     for (total, local, wanted, now) in [
         ("retention.ms", "local.retention.ms", wanted.ms, now.ms),

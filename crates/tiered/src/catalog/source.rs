@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_config::keys::{self, Kind};
 use ottla_config::{
-    BrokerConfig, REMOTE_STORAGE_ID as STORE_ID, RestoreState, Settings, TopicConfig,
+    BrokerConfig, REMOTE_STORAGE_ID as STORE_ID, RestoreState, Settings, TopicSettings,
     describe_topic, enables_tiering, may_be_tiered,
 };
 use ottla_metadata::{ConfigResource, Image, PastRecovery, RemoteTombstone, TopicImage};
@@ -112,7 +112,7 @@ impl Source for CatalogSource {
     fn lost_retention(&self, topic_id: &str, lost: &Suspension) -> Option<LostRetention> {
         let (broker, image) = (self.cache.config(), self.cache.image());
         let (topic, defaults) =
-            (image.topic_by_id(topic_id.parse().ok()?)?, TopicConfig::defaults(&broker));
+            (image.topic_by_id(topic_id.parse().ok()?)?, TopicSettings::defaults(&broker));
         let overrides = image.config(&ConfigResource::topic(&topic.name)).cloned();
         let (current, _) = defaults.clone().with(&overrides.unwrap_or_default());
         let wanted =
@@ -125,7 +125,8 @@ impl Source for CatalogSource {
         // A replica applies a change after the image has it.
         let replicas =
             topic.partitions().filter_map(|(index, _)| self.partitions.get(topic.id, index.0));
-        let configs = replicas.map(|it| it.topic_config()).chain([Arc::new(current)]);
+        let configs =
+            replicas.map(|it| Arc::clone(&it.topic_settings())).chain([Arc::new(current)]);
         let settings: BTreeMap<_, _> =
             configs.flat_map(|it| rollback::extension(&it, wanted)).collect();
         (!settings.is_empty()).then(|| LostRetention { topic: topic.name.to_string(), settings })

@@ -176,7 +176,7 @@ impl RemoteLogManager {
         leader_epoch: LeaderEpoch,
         remote: &RemoteLog,
     ) -> Result<Option<Candidate>, String> {
-        let tiering = partition.topic_config().tiering().filter(|tiering| !tiering.copy_disabled);
+        let tiering = partition.topic_settings().tiering().filter(|tiering| !tiering.copy_disabled);
         let Some(tiering) = tiering else { return Ok(None) };
         let select = |log: &Log, offsets| next_segment(log, offsets, remote);
         let as_follower = |log: &Log, offsets| {

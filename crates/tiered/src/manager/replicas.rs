@@ -51,7 +51,7 @@ impl RemoteLogManager {
     pub(super) fn refresh_replicas(&self) {
         let (mut current, mut changed) = (BTreeMap::new(), Vec::new());
         let (image, all) = (self.deps.cache.image(), self.deps.partitions.all());
-        let tiered = all.iter().filter(|partition| partition.topic_config().tiering().is_some());
+        let tiered = all.iter().filter(|partition| partition.topic_settings().tiering().is_some());
         let metadata_topic = image.topic(REMOTE_LOG_METADATA_TOPIC).map(|topic| topic.id);
         self.evidence.lock().observe(&image, self.deps.runtime.monotonic());
         self.track_outages(&image);
@@ -262,7 +262,7 @@ impl RemoteLogManager {
             is_held = !expired.unwrap_or(false);
         }
         let limits =
-            if is_held { Retention::UNLIMITED } else { Retention::of(&partition.topic_config()) };
+            if is_held { Retention::UNLIMITED } else { Retention::of(&partition.topic_settings()) };
         let mut plan = retention::plan(&remote, leader, limits, now.wall);
         let found = self.presence.lock().found(key);
         plan.keep_unreplaced(&listed, &leader.lineage, |it| found.contains_key(&it.id));

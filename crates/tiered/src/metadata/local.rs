@@ -7,7 +7,7 @@ use ottla_protocol::ids::Offset;
 use ottla_protocol::records::batches;
 use ottla_replication::ReplicaJob;
 use ottla_replication::partition::{Isolation, Partition, PartitionError, Read};
-use ottla_storage::validate;
+use ottla_storage::{BatchRules, validate_batch};
 
 use super::consumer::Need;
 use super::driver::{MetadataPartition, Run};
@@ -107,8 +107,9 @@ fn append(run: &Run<'_>, replica: &Arc<Partition>, batch: &[u8]) -> Result<(), A
         reason: error.to_string(),
     };
     replica.check_in_sync().map_err(rejected)?;
-    let rules = replica.produce_rules(PRODUCE_VERSION);
-    let batch = validate(batch, &rules, run.now)
+    let topic = replica.topic_settings();
+    let rules = BatchRules::new(&topic, PRODUCE_VERSION);
+    let batch = validate_batch(batch, &rules, run.now)
         .map_err(|error| AppendFailure { code: error.code(), reason: error.to_string() })?;
     if replica.append(&batch, None, run.now).map_err(rejected)?.flush {
         run.metadata.deps.flushes.submit(ReplicaJob::Flush(Arc::clone(replica)));

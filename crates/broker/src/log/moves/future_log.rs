@@ -43,9 +43,9 @@ impl FutureLog {
             clean: false,
             now: ctx.runtime.now(),
         };
-        let config = partition.log_config();
+        let config = partition.log_settings();
         // Recovered records need no sync here: the whole future log is synced before the switch.
-        let opened = Log::open(ctx.log_disk.clone(), path.clone(), config, options);
+        let opened = Log::with_settings(ctx.log_disk.clone(), path.clone(), config, options);
         let (mut log, _) = opened.inspect_err(|error| {
             if error.is_fatal() {
                 self.target.take_offline(&error.to_string());
@@ -171,7 +171,7 @@ pub(super) fn copy_tail(future: &mut Log, current: &Log, now: Now) -> MoveResult
 fn follow_tiering(partition: &Partition, future: &mut Log, now: Now) -> MoveResult<bool> {
     let restart = partition.with_replica(|source, offsets| {
         if future.is_tiered() != source.is_tiered() {
-            future.update_config(source.config().clone());
+            future.set_settings(source.settings().clone());
         }
         let has_gap = future.log_end_offset() < source.local_log_start_offset()
             || future.log_start_offset() > offsets.log_start;

@@ -143,7 +143,7 @@ impl Moves {
             }
             self.ctx.disk().rename(&from, &to)?;
             log.moved_to(&to, current.flushed_offset());
-            log.update_config(current.config().clone());
+            log.set_settings(current.settings().clone());
             log.copy_epochs_from(current);
             if let Some(highest) = current.highest_remote_offset() {
                 log.set_highest_remote_offset(highest);

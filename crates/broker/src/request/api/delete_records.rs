@@ -115,7 +115,8 @@ fn delete(ctx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Del
     let partition = ctx.partition(topic, index)?;
     let (offsets, deletable) = partition
         .with_log(None, |log, offsets| {
-            (offsets, log.config().cleanup_delete || !log.config().cleanup_compact)
+            let policy = log.settings().topic.cleanup_policy;
+            (offsets, policy.delete || !policy.compact)
         })
         .map_err(|error| ErrorCode::from(&error))?;
     if !deletable {

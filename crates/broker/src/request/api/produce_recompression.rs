@@ -4,6 +4,7 @@ use ottla_protocol::Records;
 use ottla_protocol::messages::ProduceRequest;
 use ottla_protocol::messages::produce_request::TopicProduceData;
 use ottla_protocol::records::Compression;
+use ottla_storage::BatchRules;
 
 use crate::log::append::Recompression;
 use crate::request::admission::AdmissionTicket;
@@ -29,7 +30,8 @@ fn estimate_nanos(ctx: &Context<'_>, topic: &TopicProduceData) -> Option<u64> {
     let id = if topic.name.is_empty() { topic.topic_id } else { ctx.image.topic(&topic.name)?.id };
     let partition =
         topic.partition_data.iter().find_map(|data| ctx.partitions.get(id, data.index))?;
-    let rules = partition.produce_rules(ctx.version());
+    let settings = partition.topic_settings();
+    let rules = BatchRules::new(&settings, ctx.version());
     let estimates = topic.partition_data.iter().filter_map(|data| {
         let bytes = data.records.as_ref().and_then(Records::as_bytes)?;
         let Recompression { weight, source } = Recompression::of(bytes, &rules)?;

@@ -76,8 +76,8 @@ impl SharePartitionManager {
             source.creation = Some(self.create_dead_letter_topic(&name));
             return Err(WriteError::Retriable(format!("topic {name} does not exist yet")));
         };
-        let settings = topic_config::config(&image, &config, &name);
-        if !settings.takes_dead_letters {
+        let settings = topic_config::resolve(&image, &config, &name);
+        if !settings.errors_deadletterqueue_group_enable {
             return Err(WriteError::Permanent(format!(
                 "topic {name} is not enabled as a dead-letter topic; set \
                  errors.deadletterqueue.group.enable=true on it"
@@ -91,11 +91,11 @@ impl SharePartitionManager {
             led.ok_or_else(|| WriteError::Retriable(format!("{name}-{} has no leader", index.0)))?;
         isr.sort_unstable();
         let bytes = |limit: i32| usize::try_from(limit).unwrap_or(0);
-        let batch_bytes_max = bytes(settings.max_message_bytes.min(settings.segment_bytes));
+        let batch_bytes_max = settings.max_message_bytes.min(settings.segment_bytes) as usize;
         let target = Target {
             partition: TopicPartition { topic: name.into(), partition: index.0 },
             copy_records: group.share_dead_letter_copies,
-            is_compacted: settings.compact,
+            is_compacted: settings.cleanup_policy.compact,
             batch_bytes_max,
             record_bytes_max: batch_bytes_max.min(bytes(settings.max_decompressed_message_bytes)),
         };

@@ -112,7 +112,7 @@ impl Simulation {
 impl<'a> Sample<'a> {
     fn new(machine: &'a Machine, replica: &'a Partition, now: u64) -> Option<Self> {
         let (wall, lag_ms) =
-            (machine.clock(now).wall, replica.topic_config().max_compaction_lag_ms);
+            (machine.clock(now).wall, replica.topic_settings().max_compaction_lag_ms);
         let sample = replica.with_replica(|log, offsets| {
             let end_of_older = |age_ms: i64| {
                 if !(0..(now / MILLISECOND) as i64).contains(&age_ms) {
@@ -127,7 +127,7 @@ impl<'a> Sample<'a> {
                 replica,
                 segments: log.segment_summaries().collect(),
                 last_stable: offsets.last_stable,
-                expired_end: end_of_older(log.config().retention_ms),
+                expired_end: end_of_older(log.settings().topic.retention_ms),
                 overdue_end: end_of_older(lag_ms),
             }
         });
@@ -149,22 +149,24 @@ impl<'a> Sample<'a> {
 
     /// Adds the expired segments of a log without tiered storage.
     fn retention(&self, add: &mut impl FnMut(Operation, String)) {
-        let config = self.replica.log_config();
+        let config = self.replica.log_settings();
         let mut rest: i64 = self.segments.iter().map(|segment| i64::from(segment.size_bytes)).sum();
         for segment in self
             .stable_segments()
-            .filter(|_| config.cleanup_delete && config.local_retention.is_none())
+            .filter(|_| config.topic.cleanup_policy.delete && config.local_retention.is_none())
         {
             rest -= i64::from(segment.size_bytes);
-            if (0..=rest).contains(&config.retention_bytes) || segment.next <= self.expired_end {
+            if (0..=rest).contains(&config.topic.retention_bytes)
+                || segment.next <= self.expired_end
+            {
                 add(Operation::Retention, self.describe(segment.base));
             }
         }
     }
 
     fn compaction(&self, add: &mut impl FnMut(Operation, String)) {
-        let config = self.replica.topic_config();
-        if !config.compact {
+        let config = self.replica.topic_settings();
+        if !config.cleanup_policy.compact {
             return;
         }
         let first_dirty = self.cleaner_offset().unwrap_or(Offset::ZERO);
