@@ -14,8 +14,7 @@ use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::Directory;
 use ottla_rpc::{
-    Address, CallError, ControllerClient, ControllerReply, ForwardedClient, RequestPurpose,
-    Transport, broker_address,
+    Address, CallError, ControllerReply, ForwardedClient, RequestPurpose, Transport, broker_address,
 };
 use ottla_runtime::wait::{Promise, Waiter};
 use ottla_security::{Ask, Operation, Resource};
@@ -162,14 +161,14 @@ impl Broker {
     #[doc(hidden)]
     pub fn create_topics(&self, topics: Vec<CreatableTopic>) -> Arc<Promise<ControllerReply>> {
         let request = CreateTopicsRequest { topics, ..Default::default() };
-        self.quorum.submit_command(self.env().now(), ControllerCommand::CreateTopics(request))
+        self.quorum.route_command(self.env().now(), ControllerCommand::CreateTopics(request))
     }
 
     /// Sets a dynamic default for all brokers, as this node.
     #[doc(hidden)]
     pub fn set_cluster_config(&self, name: &str, value: &str) -> Arc<Promise<ControllerReply>> {
         self.quorum
-            .submit_command(self.env().now(), ControllerCommand::set_cluster_config(name, value))
+            .route_command(self.env().now(), ControllerCommand::set_cluster_config(name, value))
     }
 
     /// Returns the largest lag of a local follower behind its leader's high watermark, in records.

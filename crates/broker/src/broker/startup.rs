@@ -148,7 +148,7 @@ impl Broker {
         let deps = LogManagerDeps {
             runtime: runtime.clone(),
             cache: cache.clone(),
-            controller: quorum.clone(),
+            controller: quorum.client(),
             partitions: partitions.clone(),
             flush_listener: coordinators.clone(),
             health: health.clone(),
@@ -172,7 +172,7 @@ impl Broker {
             runtime.clone(),
             cache.clone(),
             runtime.peers(&cache, &liveness),
-            quorum.clone(),
+            quorum.client(),
             logs.clone(),
             partitions.clone(),
         );
@@ -181,7 +181,7 @@ impl Broker {
             runtime: runtime.clone(),
             cache: cache.clone(),
             peers: runtime.peers(&cache, &liveness),
-            controller: quorum.clone(),
+            controller: quorum.client(),
             partitions: partitions.clone(),
             logs: logs.clone(),
             remote: tiered.manager.as_ref().map(|manager| Arc::clone(manager.reader())),

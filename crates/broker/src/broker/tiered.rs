@@ -55,7 +55,7 @@ impl TieredStorage {
             flushes: runtime.clone(),
             cache: cache.clone(),
             peers,
-            controller: quorum.clone(),
+            controller: quorum.client(),
             partitions: partitions.clone(),
             disk: disk.clone(),
             snapshot_directory: PathBuf::from(broker_config.metadata_log_dir()),
@@ -77,7 +77,7 @@ impl TieredStorage {
         let manager = RemoteLogManager::new(RemoteDeps {
             runtime,
             cache: cache.clone(),
-            controller: quorum.clone(),
+            controller: quorum.client(),
             partitions: partitions.clone(),
             logs: logs.retention.clone(),
             metadata: metadata.clone(),

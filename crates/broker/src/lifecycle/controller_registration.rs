@@ -7,7 +7,7 @@ use ottla_locks::Mutex;
 use ottla_metadata::ControllerCommand;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_protocol::messages::ControllerRegistrationRequest;
-use ottla_rpc::{ControllerReply, ControllerClient};
+use ottla_rpc::ControllerReply;
 use ottla_runtime::wait::Promise;
 
 use super::{NodeLifecycle, tick_waiter};
@@ -65,7 +65,8 @@ impl ControllerRegistration {
     ) -> Option<Arc<Promise<ControllerReply>>> {
         let is_supported = node.cache.image().metadata_version().has_controller_registration();
         is_supported.then(|| {
-            node.quorum.submit_command(now, ControllerCommand::ControllerRegistration(self.request.clone()))
+            node.quorum
+                .route_command(now, ControllerCommand::ControllerRegistration(self.request.clone()))
         })
     }
 }

@@ -13,7 +13,7 @@ use ottla_protocol::ids::{BrokerId, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::alter_partition_request::{BrokerState, PartitionData};
 use ottla_replication::partition::Partition;
 use ottla_replication::{LocalLogs, alter_partition_command, alter_partition_errors};
-use ottla_rpc::{ControllerReply, ControllerClient};
+use ottla_rpc::ControllerReply;
 use ottla_runtime::LogLimit;
 use ottla_runtime::wait::Promise;
 
@@ -43,8 +43,9 @@ impl Handover {
         if let Some(result) = self.in_flight.as_ref().and_then(|sent| sent.take(&tick_waiter(node)))
         {
             self.in_flight = None;
-            self.is_unsupported =
-                alter_partition_errors(&result).values().any(|error| *error == ErrorCode::InvalidRequest);
+            self.is_unsupported = alter_partition_errors(&result)
+                .values()
+                .any(|error| *error == ErrorCode::InvalidRequest);
         }
         let directories = node.logs.directories();
         let is_stalled =
@@ -85,7 +86,7 @@ impl Handover {
             );
         }
         self.in_flight =
-            Some(node.quorum.submit_command(now, alter_partition_command(&node.cache, proposals)));
+            Some(node.quorum.route_command(now, alter_partition_command(&node.cache, proposals)));
     }
 }
 

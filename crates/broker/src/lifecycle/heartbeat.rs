@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use ottla_config::keys;
 use ottla_locks::Mutex;
-use ottla_metadata::{ControllerCommand, MetadataEnd, ControllerResponse, StorageReport};
+use ottla_metadata::{ControllerCommand, ControllerResponse, MetadataEnd, StorageReport};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest};
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::is_directory_id;
-use ottla_rpc::{ControllerReply, ControllerClient};
+use ottla_rpc::ControllerReply;
 use ottla_runtime::Runtime;
 use ottla_runtime::wait::{Promise, WaitList, Waiter, Wake, lock_and_wake};
 
@@ -203,7 +203,7 @@ impl State {
             if now.monotonic < self.next_at {
                 return None;
             }
-            self.in_flight = Some(node.quorum.submit_command(now, build_command(self)));
+            self.in_flight = Some(node.quorum.route_command(now, build_command(self)));
         }
         let response = self.in_flight.as_ref()?.take(&tick_waiter(node))?;
         self.in_flight = None;
@@ -261,7 +261,7 @@ impl State {
         if is_outdated && now.monotonic >= self.directories_at {
             self.directories_at =
                 now.monotonic.plus(node.cache.duration(keys::BROKER_HEARTBEAT_INTERVAL_MS));
-            drop(node.quorum.submit_command(now, self.registration_command(node)));
+            drop(node.quorum.route_command(now, self.registration_command(node)));
             node.logs.assignments.assign_directories(&image, image.topics());
         }
     }

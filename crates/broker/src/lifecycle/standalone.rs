@@ -3,7 +3,7 @@
 use ottla_config::keys;
 use ottla_metadata::{ControllerCommand, ControllerResponse};
 use ottla_protocol::ErrorCode;
-use ottla_rpc::{ControllerReply, ControllerClient};
+use ottla_rpc::ControllerReply;
 
 use super::NodeLifecycle;
 
@@ -20,7 +20,9 @@ impl NodeLifecycle {
             self.controller.as_ref().and_then(|controller| controller.send(self, now));
         if let Some(broker) = &self.broker {
             let command = ControllerCommand::BrokerRegistration(broker.registration());
-            let ControllerResponse::BrokerRegistration(response) = self.run_command(command, commit)? else {
+            let ControllerResponse::BrokerRegistration(response) =
+                self.run_command(command, commit)?
+            else {
                 return Err(ErrorCode::UnknownServerError);
             };
             check_error_code(response.error_code)?;
@@ -44,7 +46,9 @@ impl NodeLifecycle {
         }
         let heartbeat = ControllerCommand::BrokerHeartbeat(self.heartbeat_request());
         let result = match self.run_command(heartbeat, commit) {
-            Ok(ControllerResponse::BrokerHeartbeat(response)) => check_error_code(response.error_code),
+            Ok(ControllerResponse::BrokerHeartbeat(response)) => {
+                check_error_code(response.error_code)
+            }
             other => other.and(Err(ErrorCode::UnknownServerError)),
         };
         // Ignore NOT_CONTROLLER: the node became the only voter during startup and does not lead yet. A later
@@ -68,7 +72,9 @@ impl NodeLifecycle {
             let mut request = self.heartbeat_request();
             request.want_shut_down = true;
             match self.run_command(ControllerCommand::BrokerHeartbeat(request), commit) {
-                Ok(ControllerResponse::BrokerHeartbeat(response)) if response.should_shut_down => return,
+                Ok(ControllerResponse::BrokerHeartbeat(response)) if response.should_shut_down => {
+                    return;
+                }
                 Ok(ControllerResponse::BrokerHeartbeat(response)) if response.error_code == 0 => {}
                 Ok(other) => {
                     return tracing::warn!(
@@ -86,7 +92,7 @@ impl NodeLifecycle {
     }
 
     fn run_command(&self, command: ControllerCommand, commit: Commit<'_>) -> ControllerReply {
-        let promise = self.quorum.submit_command(self.runtime.now(), command);
+        let promise = self.quorum.route_command(self.runtime.now(), command);
         commit();
         promise.try_take().unwrap_or(Err(ErrorCode::RequestTimedOut))
     }

@@ -2,19 +2,53 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::{ControllerCommand, CommandContext, Image, MetadataEnd, MutationQuota, Random};
+use ottla_metadata::{
+    CommandContext, ControllerCommand, Image, MetadataEnd, MutationQuota, Random,
+};
 use ottla_protocol::ids::{BrokerId, Now, Offset};
 use ottla_protocol::messages::BrokerRegistrationRequest;
-use ottla_rpc::{BrokerLiveness, ControllerReply, ControllerChannel, Probe};
+use ottla_rpc::{
+    BrokerLiveness, CommandResult, ControllerChannel, ControllerClient, ControllerReply, Probe,
+    released_promise,
+};
 use ottla_runtime::Runtime;
 use ottla_runtime::wait::Promise;
 use ottla_security::principal::ANONYMOUS;
 
 use super::MetadataQuorum;
 
+/// The other components' access to the controller.
+struct QuorumClient(Arc<MetadataQuorum>);
+
+impl ControllerClient for QuorumClient {
+    fn submit_command(
+        &self,
+        now: Now,
+        command: ControllerCommand,
+    ) -> Arc<Promise<ControllerReply>> {
+        self.0.route_command(now, command)
+    }
+
+    fn send_command(
+        &self,
+        now: Now,
+        command: ottla_metadata::Command,
+    ) -> Arc<Promise<CommandResult>> {
+        released_promise(&self.submit_command(now, command.into()))
+    }
+}
+
 impl MetadataQuorum {
+    pub(crate) fn client(self: &Arc<Self>) -> Arc<dyn ControllerClient> {
+        Arc::new(QuorumClient(Arc::clone(self)))
+    }
+
     /// Submits one of this node's own commands to the active controller, on this node or another.
-    pub(crate) fn route_command(&self, now: Now, command: ControllerCommand) -> Arc<Promise<ControllerReply>> {
+    pub(crate) fn route_command(
+        &self,
+        now: Now,
+        command: ControllerCommand,
+    ) -> Arc<Promise<ControllerReply>> {
         match self.is_alone() {
             true => self.submit_locally(now, command),
             false => self.channel.submit_command(&command, now),
@@ -30,7 +64,11 @@ impl MetadataQuorum {
     }
 
     /// Submits a command that comes from this node, not from a client, to the local controller.
-    pub(crate) fn submit_locally(&self, now: Now, command: ControllerCommand) -> Arc<Promise<ControllerReply>> {
+    pub(crate) fn submit_locally(
+        &self,
+        now: Now,
+        command: ControllerCommand,
+    ) -> Arc<Promise<ControllerReply>> {
         self.submit_as(now, ANONYMOUS, "", None, command)
     }
 

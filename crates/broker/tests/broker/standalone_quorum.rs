@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_broker::Env;
 use ottla_broker::quorum::{MetadataQuorum, OpenQuorum, static_voters};
-use ottla_metadata::{ControllerCommand, CommandContext, SplitMix64};
+use ottla_metadata::{Command, CommandContext, SplitMix64};
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::AlterClientQuotasRequest;
 use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -29,7 +29,7 @@ fn open(node: &Node, disk: &MemDisk) -> MetadataQuorum {
     MetadataQuorum::open(open, &config, node.world.now()).unwrap()
 }
 
-fn commit(node: &Node, quorum: &MetadataQuorum, command: ControllerCommand) {
+fn commit(node: &Node, quorum: &MetadataQuorum, command: Command) {
     let before = quorum.image().provenance().offset;
     let mut context = CommandContext {
         now: node.world.now(),
@@ -45,19 +45,19 @@ fn commit(node: &Node, quorum: &MetadataQuorum, command: ControllerCommand) {
     assert!(quorum.image().provenance().offset > before);
 }
 
-fn set_quota(rate: u32) -> ControllerCommand {
+fn set_quota(rate: u32) -> Command {
     let entity =
         vec![EntityData { entity_type: "user".into(), entity_name: None, ..<_>::default() }];
     let op = OpData { key: "producer_byte_rate".into(), value: rate.into(), ..<_>::default() };
     let entries = vec![EntryData { entity, ops: vec![op], ..<_>::default() }];
-    ControllerCommand::AlterClientQuotas(AlterClientQuotasRequest { entries, ..<_>::default() })
+    Command::AlterClientQuotas(AlterClientQuotasRequest { entries, ..<_>::default() })
 }
 
 #[test]
 fn commands_complete_and_survive_a_power_failure() {
     let (node, disk) = (Node::open(&formatted(), &[]).unwrap(), formatted());
     let quorum = open(&node, &disk);
-    commit(&node, &quorum, ControllerCommand::Activate);
+    commit(&node, &quorum, Command::Activate);
     commit(&node, &quorum, set_quota(1000));
     let recovered = open(&node, &disk.crash_drop_all());
     assert!(recovered.image().provenance().offset > quorum.image().provenance().offset);
@@ -81,6 +81,6 @@ fn commands_need_no_activation_and_lead_to_snapshots() {
 fn commands_complete_through_the_controller_client() {
     let node = Node::open(&formatted(), &[]).unwrap();
     let quorum = open(&node, &formatted());
-    let promise = quorum.submit_command(node.world.now(), set_quota(1000));
+    let promise = quorum.send_command(node.world.now(), set_quota(1000));
     promise.try_take().expect("the command completes").unwrap();
 }
