@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::support::process::NodeProcess;
-use crate::support::{Done, OTTLA, run_command, scratch, until};
+use crate::support::{Done, OTTLA, run_command, scratch};
 use serde_json::{Value, json};
 
 const AUTHORIZER: &str =
