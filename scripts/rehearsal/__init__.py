@@ -1,0 +1,1 @@
+"""Rehearses the changes that a new Kafka release requires."""
