@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytestring::ByteString;
 use ottla_net::client::{Client, ClientError, ClientOptions};
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::{DecodeError, EncodeError, ApiRequest};
+use ottla_protocol::codec::{ApiRequest, DecodeError, EncodeError};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, FindCoordinatorRequest};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_protocol::codec::{Message, ApiRequest, decode_prefix, encode_to_bytes};
+use ottla_protocol::codec::{ApiRequest, Message, decode_prefix, encode_to_bytes};
 use ottla_protocol::messages::consumer_protocol_assignment::TopicPartition as AssignedTopic;
 use ottla_protocol::messages::consumer_protocol_subscription::TopicPartition as OwnedTopic;
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
-use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Now;
+use ottla_protocol::{ErrorCode, Errors};
 
 use crate::commit::Committer;
 use crate::timers::{Timer, Timers};
@@ -140,7 +140,10 @@ impl Rejection {
     }
 
     fn unknown_member(group: &str, id: &str) -> Self {
-        Self::new(ErrorCode::UnknownMemberId, format!("Member {id} is not a member of group {group}."))
+        Self::new(
+            ErrorCode::UnknownMemberId,
+            format!("Member {id} is not a member of group {group}."),
+        )
     }
 
     pub(crate) fn group_limit() -> Self {

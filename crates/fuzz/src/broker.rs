@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use ottla_broker::request::api::APIS;
-use ottla_protocol::codec::{Message, ApiRequest, encode_to_bytes};
+use ottla_protocol::codec::{ApiRequest, Message, encode_to_bytes};
 use ottla_protocol::messages::*;
 use ottla_protocol::{ApiKeys, ByteString, Records};
 use ottla_testkit::MemDisk;

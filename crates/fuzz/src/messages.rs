@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use ottla_protocol::log_record::{
-    GroupRecordKey, GroupRecordValue, ShareRecordKey, ShareRecordValue,
-    TransactionRecordKey, TransactionRecordValue, key_type,
+    GroupRecordKey, GroupRecordValue, ShareRecordKey, ShareRecordValue, TransactionRecordKey,
+    TransactionRecordValue, key_type,
 };
 use ottla_protocol::{ApiKeys, MetadataMessage};
 

@@ -79,7 +79,7 @@ impl Loader {
                 before,
             ) => {
                 self.before = before;
-                return Err(ReplayError::MisplacedMarker(crate::record::record.name()));
+                return Err(ReplayError::MisplacedMarker(record.name()));
             }
             (_, before) => {
                 self.before = before;

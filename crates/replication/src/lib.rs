@@ -19,15 +19,15 @@ mod partitions;
 mod throttle;
 
 pub use compat::{FetchFound, FetchWish, FitReplica, IsrWish, ReplicaJob};
+pub use compat::{alter_partition, partition_errors};
 pub use fetch_delay::Followers;
 pub use fetch_session::{FetchPlan, Fetcher, FollowerStep, PartitionKey};
 use fetch_session::{FetchPosition, PartitionResponse};
 pub use follower_fetch::{Fetched, RemoteBoundary, RemoteLogs};
 use isr::IsrProposal;
-pub use compat::{alter_partition, partition_errors};
+pub use isr::{FollowerFetch, IsrMember, Leader, LeaderState};
 #[doc(hidden)]
 pub use isr::{alter_partition_command, alter_partition_errors};
-pub use isr::{FollowerFetch, IsrMember, Leader, LeaderState};
 pub use manager::{LocalLogs, ReplicaManager, STALLED_FETCH_BYTES};
 pub use pace::Pace;
 pub use partitions::Partitions;

@@ -121,7 +121,8 @@ const TOPICS_MAX: usize = 2000;
 /// Renders the throughput of the broker and of each topic.
 fn traffic(page: &mut Page, broker: &Broker) {
     let metrics = &broker.metrics;
-    let requests = |api| metrics.request_counts().find(|(key, _)| *key == api).map_or(0, |found| found.1);
+    let requests =
+        |api| metrics.request_counts().find(|(key, _)| *key == api).map_or(0, |found| found.1);
     let mut topics: Vec<_> = broker.partitions.counts_by_topic().into_iter().collect();
     topics.retain(|(_, counts)| *counts != TopicCounts::default());
     // Topics that were only polled must not displace those with records.

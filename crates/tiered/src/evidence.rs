@@ -131,7 +131,7 @@ mod tests {
         }
         if let Some(suffix) = tombstone {
             image
-                .apply(&set(4, "", "ottla.remote.storage.tombstones", format!("{ID}{suffix}")))
+                .replay(&set(4, "", "ottla.remote.storage.tombstones", format!("{ID}{suffix}")))
                 .unwrap();
         }
         Arc::new(image)

@@ -9,10 +9,10 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use ottla_config::REMOTE_STORAGE_ID as KEY;
 use ottla_locks::Mutex;
-use ottla_metadata::{ControllerCommand, ConfigResource, ControllerResponse};
+use ottla_metadata::{ConfigResource, ControllerCommand, ControllerResponse};
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_protocol::{ErrorCode, Uuid};
-use ottla_rpc::{ControllerReply, ControllerClient};
+use ottla_rpc::{ControllerClient, ControllerReply};
 use ottla_runtime::{MetadataCache, Scheduler};
 
 use crate::layout::cluster::{self, IDENTITY, Identity};

@@ -41,7 +41,8 @@ pub(crate) fn levels(
     }
     for (name, level) in requested {
         let feature = features::find(name).ok_or_else(|| {
-            let known: Vec<_> = features::SUPPORTED_FEATURES.iter().map(|feature| feature.name).collect();
+            let known: Vec<_> =
+                features::SUPPORTED_FEATURES.iter().map(|feature| feature.name).collect();
             format!("unknown --feature {name}; supported features are {}", known.join(", "))
         })?;
         let range = feature.min..=feature.max;

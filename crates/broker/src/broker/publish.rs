@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use ottla_config::keys;
-use ottla_metadata::{MetadataDelta, Image, PartitionImage};
+use ottla_metadata::{Image, MetadataDelta, PartitionImage};
 use ottla_protocol::ids::BrokerId;
 
 use crate::Broker;

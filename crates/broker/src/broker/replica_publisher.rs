@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_locks::Mutex;
-use ottla_metadata::{MetadataDelta, Image, PartitionImage, TopicImage};
+use ottla_metadata::{Image, MetadataDelta, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_replication::partition::{Partition, RemovalReason};

@@ -62,7 +62,11 @@ pub trait Handler: 'static {
     }
 
     /// Builds the response for a client that lacks the cluster permission; `None` closes the connection.
-    fn refused(_ctx: &Context<'_>, _request: &Self::Request, error: ErrorCode) -> Option<ResponseOf<Self>> {
+    fn refused(
+        _ctx: &Context<'_>,
+        _request: &Self::Request,
+        error: ErrorCode,
+    ) -> Option<ResponseOf<Self>> {
         let mut response = ResponseOf::<Self>::default();
         response.fail(error.code(), Some(NOT_AUTHORIZED)).then_some(response)
     }

@@ -16,7 +16,11 @@ impl ControllerClient for MetadataQuorum {
         released_promise(&self.submit_command(now, command.into()))
     }
 
-    fn submit_command(&self, now: Now, command: ControllerCommand) -> Arc<Promise<ControllerReply>> {
+    fn submit_command(
+        &self,
+        now: Now,
+        command: ControllerCommand,
+    ) -> Arc<Promise<ControllerReply>> {
         self.activate_if_standalone(&command, now);
         let promise = self.route_command(now, command);
         self.run_jobs_if_standalone(now);

@@ -70,7 +70,10 @@ impl MetadataQuorum {
 
     /// Activates a standalone controller before its first command. A broker does that at startup.
     pub(super) fn activate_if_standalone(&self, next: &ControllerCommand, now: Now) {
-        if self.standalone().is_some() && *next != ControllerCommand::Activate && self.needs_activation() {
+        if self.standalone().is_some()
+            && *next != ControllerCommand::Activate
+            && self.needs_activation()
+        {
             drop(self.submit_locally(now, ControllerCommand::Activate));
             self.run_jobs_if_standalone(now);
         }

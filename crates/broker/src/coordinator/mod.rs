@@ -26,7 +26,7 @@ pub(crate) mod transaction_rpc;
 use std::sync::Arc;
 
 use ottla_coordinator::{ShareKey, partition_for};
-use ottla_metadata::{MetadataDelta, Image};
+use ottla_metadata::{Image, MetadataDelta};
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
 use ottla_replication::Partitions;
 use ottla_replication::partition::{Directory, Partition};

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use ottla_locks::Mutex;
-use ottla_metadata::{Image, ControllerResponse, RestoredTopic};
+use ottla_metadata::{ControllerResponse, Image, RestoredTopic};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::ProducerId;
 use ottla_rpc::ControllerReply;

@@ -70,12 +70,13 @@ impl NodeLifecycle {
             security_protocol: listener.protocol.id(),
             ..request::Listener::default()
         });
-        let features = ottla_metadata::features::SUPPORTED_FEATURES.iter().map(|feature| request::Feature {
-            name: feature.name.into(),
-            min_supported_version: feature.min,
-            max_supported_version: feature.max,
-            ..request::Feature::default()
-        });
+        let features =
+            ottla_metadata::features::SUPPORTED_FEATURES.iter().map(|feature| request::Feature {
+                name: feature.name.into(),
+                min_supported_version: feature.min,
+                max_supported_version: feature.max,
+                ..request::Feature::default()
+            });
         ControllerRegistrationRequest {
             controller_id: self.cache.node_id().0,
             incarnation_id: self.runtime.random_uuid(),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_locks::Mutex;
-use ottla_metadata::{ControllerCommand, Image, ControllerResponse, TopicImage};
+use ottla_metadata::{ControllerCommand, ControllerResponse, Image, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::AssignReplicasToDirsRequest;

@@ -134,7 +134,9 @@ fn opening_a_partition_creates_its_log_and_reports_its_directory() {
 
     let image = deps.cache.image();
     logs.assignments.assign_directories(&image, image.topics());
-    let (ControllerCommand::AssignReplicasToDirs(request), _) = only(deps.controller.take_commands()) else {
+    let (ControllerCommand::AssignReplicasToDirs(request), _) =
+        only(deps.controller.take_commands())
+    else {
         panic!("expected AssignReplicasToDirs");
     };
     let directory = only(request.directories);

@@ -127,7 +127,13 @@ impl Metrics {
     }
 
     /// Records a request's total time and its time in the handler. `follower` marks a follower's Fetch.
-    pub(crate) fn record_latency(&self, key: ApiKeys, follower: bool, total_us: u64, local_us: u64) {
+    pub(crate) fn record_latency(
+        &self,
+        key: ApiKeys,
+        follower: bool,
+        total_us: u64,
+        local_us: u64,
+    ) {
         let slot = match key {
             ApiKeys::Fetch => self.fetches.get(usize::from(follower)),
             key => self.latencies.get(key),

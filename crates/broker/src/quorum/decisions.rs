@@ -1,8 +1,8 @@
 //! Logs the controller's fencing, ISR changes and elections with their reasons.
 
 use ottla_metadata::{
-    ControllerCommand, CommandContext, Controller, DiskCondition, DiskReport, Image, LeaderRecovery,
-    PartitionImage, VersionedMessage,
+    CommandContext, Controller, ControllerCommand, DiskCondition, DiskReport, Image,
+    LeaderRecovery, PartitionImage, VersionedMessage,
 };
 use ottla_protocol::MetadataMessage;
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
@@ -40,7 +40,9 @@ impl Decision {
             ControllerCommand::BrokerHeartbeat(request) if request.want_fence => {
                 format!("broker {} requested to be fenced", request.broker_id)
             }
-            ControllerCommand::BrokerHeartbeat(_) | ControllerCommand::BrokerRegistration(_) if is_single => {
+            ControllerCommand::BrokerHeartbeat(_) | ControllerCommand::BrokerRegistration(_)
+                if is_single =>
+            {
                 return None;
             }
             ControllerCommand::BrokerHeartbeat(request) => {
@@ -76,7 +78,9 @@ impl Decision {
             ControllerCommand::AssignReplicasToDirs(request) => {
                 format!("a log directory of broker {} is offline", request.broker_id)
             }
-            ControllerCommand::AlterPartitionReassignments(_) => "the partition was reassigned".to_owned(),
+            ControllerCommand::AlterPartitionReassignments(_) => {
+                "the partition was reassigned".to_owned()
+            }
             ControllerCommand::ElectLeaders(request) => {
                 let kind = if request.election_type == 0 { "a preferred" } else { "an unclean" };
                 let origin = if context.client_host.is_empty() {

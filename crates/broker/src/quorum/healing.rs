@@ -1,6 +1,6 @@
 //! Runs the active controller's self-healing steps, and logs what they do.
 
-use ottla_metadata::{PlanningMode, ControllerResult, ControllerResponse};
+use ottla_metadata::{ControllerResponse, ControllerResult, PlanningMode};
 use ottla_protocol::ids::Now;
 use ottla_runtime::wait::Promise;
 
@@ -14,11 +14,17 @@ impl MetadataQuorum {
         if !is_writable || state.raft.active_epoch().is_none() {
             return;
         }
-        let Some(mut step) = state.controller.step_healing(now, PlanningMode::Deferred) else { return };
+        let Some(mut step) = state.controller.step_healing(now, PlanningMode::Deferred) else {
+            return;
+        };
         if step.records.is_empty() {
             drop(state);
         } else {
-            let outcome = ControllerResult { records: step.records, atomic: true, response: ControllerResponse::Done };
+            let outcome = ControllerResult {
+                records: step.records,
+                atomic: true,
+                response: ControllerResponse::Done,
+            };
             if !self.append_outcome(state, outcome, &Promise::new(), now) {
                 step.events.clear();
             }

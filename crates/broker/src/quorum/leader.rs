@@ -14,7 +14,9 @@ use ottla_runtime::wait::{Promise, Waiter};
 use ottla_storage::{LogSlice, OpenMode, ReadError};
 
 use super::drive::Effects;
-use super::{ControllerReply, MetadataQuorum, PendingBatch, QuorumError, QuorumJob, State, snapshot};
+use super::{
+    ControllerReply, MetadataQuorum, PendingBatch, QuorumError, QuorumJob, State, snapshot,
+};
 
 /// The stage that a voter change must reach before its request gets a response.
 #[derive(Debug, Clone, Copy)]

@@ -50,7 +50,8 @@ use ottla_config::BrokerConfig;
 use ottla_locks::Mutex;
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, EncodedBatch, write_batches};
 use ottla_metadata::{
-    ControllerCommand, CommandContext, Controller, Image, ControllerResult, Provenance, ControllerResponse, VersionedMessage,
+    CommandContext, Controller, ControllerCommand, ControllerResponse, ControllerResult, Image,
+    Provenance, VersionedMessage,
 };
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_protocol::messages::{BeginTransactionRecord, EndTransactionRecord};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_config::keys;
 use ottla_metadata::features::KRAFT_VERSION;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::{Message, ApiRequest};
+use ottla_protocol::codec::{ApiRequest, Message};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch};
 use ottla_protocol::messages::{
     AddRaftVoterRequest, ApiVersionsRequest, ApiVersionsResponse, BeginQuorumEpochRequest,

@@ -56,12 +56,14 @@ impl Context<'_> {
         }
         let (finish, audit_context) = (self.creation_callback(&own), self.audit_context());
         let request = CreateTopicsRequest { topics: own, ..Default::default() };
-        self.submit_unaudited(ControllerCommand::CreateTopics(request)).on_complete(move |result| {
-            finish(result);
-            if let Ok(response) = result {
-                audit::report(response, &audit_context, reason);
-            }
-        });
+        self.submit_unaudited(ControllerCommand::CreateTopics(request)).on_complete(
+            move |result| {
+                finish(result);
+                if let Ok(response) = result {
+                    audit::report(response, &audit_context, reason);
+                }
+            },
+        );
     }
 
     /// Sends CreateTopics in an Envelope, so that the controller authorizes, throttles and audits the
@@ -74,7 +76,8 @@ impl Context<'_> {
                 .and_then(|frame| forward::envelope(self, frame.bytes.slice(4..)));
         let Ok(envelope) = envelope else { return finish(&Err(ErrorCode::InvalidRequest)) };
         let deadline = self.now.monotonic.plus(FORWARD_TIMEOUT);
-        let promise = self.quorum.channel().forward_request(self.request.row.api, envelope, deadline);
+        let promise =
+            self.quorum.channel().forward_request(self.request.row.api, envelope, deadline);
         promise.on_complete(move |result| finish(&result.clone().and_then(decode)));
     }
 

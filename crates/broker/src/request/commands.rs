@@ -35,7 +35,10 @@ impl Context<'_> {
     }
 
     /// Submits a command without an audit event.
-    pub(super) fn submit_unaudited(&self, command: ControllerCommand) -> Arc<Promise<ControllerReply>> {
+    pub(super) fn submit_unaudited(
+        &self,
+        command: ControllerCommand,
+    ) -> Arc<Promise<ControllerReply>> {
         if !self.is_for_local_controller() {
             return self.quorum.channel().submit_command(&command, self.now);
         }

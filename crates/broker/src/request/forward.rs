@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ottla_protocol::codec::{EncodeError, ApiRequest};
+use ottla_protocol::codec::{ApiRequest, EncodeError};
 use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};

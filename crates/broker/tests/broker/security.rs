@@ -7,12 +7,12 @@ mod tokens;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_broker::request::api::{Rule, APIS, row};
+use ottla_broker::request::api::{APIS, Rule, row};
 use ottla_broker::security::{Machine, Sasl};
 use ottla_broker::{Listener, ListenerKind};
 use ottla_config::BrokerConfig;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::{Message, ApiRequest};
+use ottla_protocol::codec::{ApiRequest, Message};
 use ottla_protocol::messages as m;
 use ottla_security::sasl::client::{Client as SaslClient, Credentials};
 use ottla_security::sasl::{Hash, Mechanism};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, Kind, Type, Valid, refuse_unsafe};
-use ottla_protocol::codec::{Records, ApiRequest};
+use ottla_protocol::codec::{ApiRequest, Records};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::Timestamp;
 use ottla_protocol::messages as m;

@@ -131,7 +131,9 @@ impl State {
                 reply!(CreateTopicsResponse, |one| add(&mut one.topics).num_partitions = 1)
             }
             ApiKeys::ListOffsets => reply!(ListOffsetsResponse, topics.name, partitions, |_| ()),
-            ApiKeys::DeleteRecords => reply!(DeleteRecordsResponse, topics.name, partitions, |_| ()),
+            ApiKeys::DeleteRecords => {
+                reply!(DeleteRecordsResponse, topics.name, partitions, |_| ())
+            }
             ApiKeys::DescribeProducers => {
                 reply!(DescribeProducersResponse, topics.name, partitions, |_| ())
             }

@@ -22,7 +22,7 @@ use ottla_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupMemberMetadataValue, ConsumerProtocolAssignment,
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use ottla_protocol::{ErrorCode, Uuid};
+use ottla_protocol::{Errors, Uuid};
 
 use super::heartbeat::{Heartbeat, partitions};
 use super::{Assigned, ConsumerGroup, MemberAssignment, MemberState, Partitions, records};
@@ -63,7 +63,7 @@ impl GroupCoordinatorShard {
             Err(error) => {
                 out.records.clear();
                 let member_id =
-                    if error == ErrorCode::MemberIdRequired { id } else { &ByteString::new() };
+                    if error == Errors::MemberIdRequired { id } else { &ByteString::new() };
                 join_error(error, member_id)
             }
         };
@@ -77,9 +77,9 @@ impl GroupCoordinatorShard {
         id: &ByteString,
         ctx: &CommandContext,
         records: &mut Vec<LogRecord>,
-    ) -> Result<JoinGroupResponse, ErrorCode> {
-        let group = self.consumers.get(&request.group_id).ok_or(ErrorCode::UnknownMemberId)?;
-        let inconsistent = ErrorCode::InconsistentGroupProtocol;
+    ) -> Result<JoinGroupResponse, Errors> {
+        let group = self.consumers.get(&request.group_id).ok_or(Errors::UnknownMemberId)?;
+        let inconsistent = Errors::InconsistentGroupProtocol;
         let config = &self.config.consumer;
         // An existing classic-protocol member may rejoin even if the migration policy has been
         // disabled since it joined.
@@ -88,7 +88,7 @@ impl GroupCoordinatorShard {
             return Err(inconsistent);
         }
         if !group.has_capacity_for(id, request.group_instance_id.as_ref(), config.size_max) {
-            return Err(ErrorCode::GroupMaxSizeReached);
+            return Err(Errors::GroupMaxSizeReached);
         }
         let first = request.protocols.first().ok_or(inconsistent)?;
         if request.protocol_type != CONSUMER || !group.shares_protocol(request) {
@@ -97,7 +97,7 @@ impl GroupCoordinatorShard {
         let is_dynamic = request.group_instance_id.is_none();
         let is_new = request.member_id.is_empty();
         if is_new && is_dynamic && ctx.api_version >= MEMBER_ID_REQUIRED_FROM {
-            return Err(ErrorCode::MemberIdRequired);
+            return Err(Errors::MemberIdRequired);
         }
         if !is_new {
             group
@@ -165,11 +165,11 @@ impl GroupCoordinatorShard {
                 if request.protocol_type.as_ref().is_some_and(|kind| *kind != CONSUMER)
                     || (request.protocol_name.is_some() && request.protocol_name != name)
                 {
-                    return Err(ErrorCode::InconsistentGroupProtocol);
+                    return Err(Errors::InconsistentGroupProtocol);
                 }
                 if member.epoch < group.epochs.assignment && member.state != MemberState::Unrevoked
                 {
-                    return Err(ErrorCode::RebalanceInProgress);
+                    return Err(Errors::RebalanceInProgress);
                 }
                 let assignment =
                     encode_assignment(&self.topics.image(), metadata, &member.assigned);
@@ -197,7 +197,7 @@ impl GroupCoordinatorShard {
         &mut self,
         request: &HeartbeatRequest,
         now: Now,
-    ) -> ErrorCode {
+    ) -> Errors {
         let (group_id, id) = (&request.group_id, &request.member_id);
         let instance = request.group_instance_id.as_ref();
         let found = self.classic_member(group_id, id, instance, request.generation_id);
@@ -216,11 +216,11 @@ impl GroupCoordinatorShard {
         };
         self.timers.renew_session(group_id, id, session_ms.into(), now);
         if !must_rejoin {
-            return ErrorCode::None;
+            return Errors::None;
         }
         let deadline = now.monotonic.plus_millis(rebalance_ms.into());
         self.timers.set_if_absent(revocation(group_id, id), deadline);
-        ErrorCode::RebalanceInProgress
+        Errors::RebalanceInProgress
     }
 
     /// Handles a LeaveGroup for a consumer group. It can remove members of either protocol.
@@ -240,12 +240,12 @@ impl GroupCoordinatorShard {
                 Some(Some(known)) if member.member_id.is_empty() || *known == member.member_id => {
                     Ok(known)
                 }
-                Some(Some(_)) => Err(ErrorCode::FencedInstanceId),
-                Some(None) => Err(ErrorCode::UnknownMemberId),
+                Some(Some(_)) => Err(Errors::FencedInstanceId),
+                Some(None) => Err(Errors::UnknownMemberId),
                 None if group.members.contains_key(&member.member_id) => Ok(&member.member_id),
-                None => Err(ErrorCode::UnknownMemberId),
+                None => Err(Errors::UnknownMemberId),
             };
-            responses.push(leave_result(member, known.err().unwrap_or(ErrorCode::None)));
+            responses.push(leave_result(member, known.err().unwrap_or(Errors::None)));
             removed.extend(known.ok().filter(|id| !removed.contains(id)));
         }
         if !removed.is_empty() {
@@ -324,15 +324,15 @@ impl GroupCoordinatorShard {
         id: &ByteString,
         instance: Option<&ByteString>,
         generation: i32,
-    ) -> Result<(&ConsumerGroup, &MemberAssignment, &ClassicMemberMetadata), ErrorCode> {
-        let group = self.consumers.get(group_id).ok_or(ErrorCode::UnknownMemberId)?;
+    ) -> Result<(&ConsumerGroup, &MemberAssignment, &ClassicMemberMetadata), Errors> {
+        let group = self.consumers.get(group_id).ok_or(Errors::UnknownMemberId)?;
         group.check_instance(id, instance).map_err(|rejection| rejection.0)?;
         let classic = group.members.get(id).and_then(|m| m.classic_member_metadata.as_ref());
         let (Some(classic), Some(current)) = (classic, group.current.get(id)) else {
-            return Err(ErrorCode::UnknownMemberId);
+            return Err(Errors::UnknownMemberId);
         };
         if current.epoch != generation {
-            return Err(ErrorCode::IllegalGeneration);
+            return Err(Errors::IllegalGeneration);
         }
         Ok((group, current, classic))
     }

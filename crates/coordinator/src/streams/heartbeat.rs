@@ -84,7 +84,7 @@ impl GroupCoordinatorShard {
                 // Accept a request to shut down the application even from an unknown member that
                 // leaves. A member with a fatal error may have been fenced before it sent the
                 // request.
-                if error == ErrorCode::UnknownMemberId
+                if error == ErrorCode::UnknownMemberId.into()
                     && request.member_epoch < JOIN_EPOCH
                     && let Some(group) = self.streams.get_mut(&request.group_id)
                 {

@@ -348,7 +348,10 @@ impl Cluster {
             }
         }
         let task = self.call(|cluster| {
-            let step = cluster.controller.step_healing(now).unwrap_or_default();
+            let step = cluster
+                .controller
+                .step_healing(now, ottla_metadata::PlanningMode::Deferred)
+                .unwrap_or_default();
             (step.records, step.planning)
         });
         if let Some(task) = task {

@@ -67,8 +67,7 @@ fn elect_all(
     for topic in env.image.topics() {
         let one = |(index, _): (PartitionIndex, &PartitionImage)| {
             let elected = elect(env, Some(topic), index.0, kind);
-            let needed =
-                !matches!(&elected, Err(error) if error.code == ErrorCode::ElectionNotNeeded);
+            let needed = !matches!(&elected, Err(error) if error.code == ErrorCode::ElectionNotNeeded.into());
             needed.then(|| partition_result(index.0, elected, records))
         };
         let partition_result: Vec<_> = topic.partitions().filter_map(one).collect();

@@ -203,7 +203,7 @@ fn enable_elr(
     let cluster = ConfigResource::default_broker();
     if env.image.config_value(&cluster, KEY).is_none() {
         let value = env.config.min_insync_replicas.to_string();
-        records.push(cluster.to_record(KEY, Some(&value)));
+        records.push(cluster.config_record(KEY, Some(&value)));
     }
     let of_one_broker = |resource: &&ConfigResource| {
         resource.kind == ConfigResource::BROKER && !resource.name.is_empty()

@@ -269,7 +269,7 @@ fn an_idle_controller_writes_no_op_records() {
     assert_eq!(cluster.controller.due_commands(cluster.now()), []);
     cluster.millis = 500;
     assert_eq!(cluster.controller.due_commands(cluster.now()), [ControllerCommand::NoOp]);
-    assert_eq!(record_name(&cluster.records(ControllerCommand::NoOp)[0].record), "NoOpRecord");
+    assert_eq!(cluster.records(ControllerCommand::NoOp)[0].record.name(), "NoOpRecord");
     assert_eq!(cluster.controller.next_deadline(), Monotonic(1_000_000));
 }
 

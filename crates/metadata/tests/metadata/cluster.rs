@@ -341,7 +341,7 @@ fn a_leader_whose_partition_epoch_has_drifted_agrees_with_the_controller_after_o
         let response = m::AlterPartitionResponse::try_from(response).unwrap();
         assert_eq!(response.topics[0].partitions[0].error_code, code);
         for record in &records {
-            leaders_image.apply(&record.record).unwrap();
+            leaders_image.replay(&record.record).unwrap();
         }
         assert_eq!(leaders_image.partition(id, P0), Some(cluster.partition()));
         assert_eq!(

@@ -175,7 +175,7 @@ fn an_inconsistent_record_is_an_error_and_changes_nothing() {
     ];
     for record in &inconsistent {
         let mut changed = image.clone();
-        assert!(changed.apply(record).is_err(), "{record:?}");
+        assert!(changed.replay(record).is_err(), "{record:?}");
         assert_eq!(changed, image, "{record:?}");
     }
 }

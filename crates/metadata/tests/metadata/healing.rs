@@ -407,7 +407,7 @@ fn throttles_are_released_after_a_client_deletes_the_stored_state() {
     // AlterConfigs deletes every setting that the request omits.
     let keys = ["ottla.self.healing.enable", "ottla.self.healing.state"];
     let cluster_wide = ConfigResource::new(ConfigResource::BROKER, "");
-    healing.cluster.append(&keys.map(|key| cluster_wide.to_record(key, None)));
+    healing.cluster.append(&keys.map(|key| cluster_wide.config_record(key, None)));
     healing.wait(2);
     assert_eq!((healing.adding(), healing.throttles()), (Vec::new(), Vec::new()));
 }

@@ -208,7 +208,7 @@ fn the_active_controllers_own_dynamic_config_decides_unclean_elections() {
         cluster.create("t", &[&[3, 2]]);
         cluster.append(&[
             ConfigResource::default_broker().config_record(KEY, Some(cluster_wide)),
-            ConfigResource::broker(BrokerId(1)).to_record(KEY, Some(own)),
+            ConfigResource::broker(BrokerId(1)).config_record(KEY, Some(own)),
         ]);
         propose(&mut cluster, &[3]);
         cluster.send_heartbeat(3, true, false);

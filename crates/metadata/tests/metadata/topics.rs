@@ -48,7 +48,7 @@ fn creating_a_topic_writes_topic_config_and_partition_records() {
     };
     let requested = CreatableTopic { configs: vec![config], ..topic("a.b", 3, 1) };
     let (records, response) = cluster.run(create(vec![requested]));
-    let names: Vec<_> = records.iter().map(|r| ottla_metadata::r.record.name()).collect();
+    let names: Vec<_> = records.iter().map(|r| r.record.name()).collect();
     assert_eq!(
         names,
         ["TopicRecord", "ConfigRecord", "PartitionRecord", "PartitionRecord", "PartitionRecord"]

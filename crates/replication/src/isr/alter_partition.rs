@@ -124,8 +124,9 @@ impl Proposals {
         }
         if !state.undecided.is_empty() {
             let proposals = state.undecided.iter().map(|(id, data)| (id.0, data.clone()));
-            let response =
-                manager.controller.submit_command(now, alter_partition_command(&manager.cache, proposals));
+            let response = manager
+                .controller
+                .submit_command(now, alter_partition_command(&manager.cache, proposals));
             let runtime = Arc::clone(&manager.runtime);
             response.on_complete(move |_| runtime.schedule(runtime.monotonic()));
             state.in_flight = Some(response);

@@ -114,7 +114,9 @@ impl Fixture {
 }
 
 fn alter_partition(command: ControllerCommand) -> AlterPartitionRequest {
-    let ControllerCommand::AlterPartition(request) = command else { panic!("expected AlterPartition") };
+    let ControllerCommand::AlterPartition(request) = command else {
+        panic!("expected AlterPartition")
+    };
     request
 }
 

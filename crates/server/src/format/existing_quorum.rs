@@ -166,7 +166,11 @@ async fn describe(security: Arc<PeerSecurity>, server: Server) -> Option<QuorumV
     })
 }
 
-async fn send<R: ApiRequest>(client: &mut Client, version: i16, request: &R) -> Option<R::Response> {
+async fn send<R: ApiRequest>(
+    client: &mut Client,
+    version: i16,
+    request: &R,
+) -> Option<R::Response> {
     let frame = encode_request(version, 0, None, request).ok()?.bytes;
     // Skip the size prefix, which the client adds itself.
     let response = client.request(frame.get(4..)?).await.ok()?;

@@ -106,7 +106,11 @@ impl Context<'_> {
     }
 
     /// Decodes a response. A malformed one is a violation.
-    pub(crate) fn decode<R: ApiRequest>(&mut self, frame: Bytes, version: i16) -> Option<R::Response> {
+    pub(crate) fn decode<R: ApiRequest>(
+        &mut self,
+        frame: Bytes,
+        version: i16,
+    ) -> Option<R::Response> {
         match decode_response::<R>(frame, version) {
             Ok((_, response)) => Some(response),
             Err(error) => {
@@ -166,7 +170,12 @@ impl Connections {
     }
 
     /// Sends a request and returns its correlation id.
-    pub(crate) fn send<R: ApiRequest>(&mut self, cx: &mut Context<'_>, version: i16, body: &R) -> i32 {
+    pub(crate) fn send<R: ApiRequest>(
+        &mut self,
+        cx: &mut Context<'_>,
+        version: i16,
+        body: &R,
+    ) -> i32 {
         self.send_with(cx, version, body, true)
     }
 

@@ -234,7 +234,9 @@ impl Network {
     /// Whether `node` imitates Kafka 3.9 and `frame` is a Vote too new for it, so it closes the connection.
     pub(crate) fn is_unknown_to(&self, node: NodeId, frame: &[u8]) -> bool {
         let newest = VoteRequest::VERSIONS.end().to_be_bytes();
-        self.legacy_voters.contains(&node) && api_of(frame) == ApiKeys::Vote && frame[2..4] == newest
+        self.legacy_voters.contains(&node)
+            && api_of(frame) == ApiKeys::Vote
+            && frame[2..4] == newest
     }
 
     /// The travel time of a packet. It is never zero, so that time passes in every exchange.

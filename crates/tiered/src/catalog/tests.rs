@@ -317,7 +317,9 @@ fn only_own_topics_and_portable_settings_are_described() {
         let topic = TopicRecord { name: name.into(), topic_id, ..Default::default() };
         image.replay(&MetadataMessage::Topic(topic)).unwrap();
         for (key, value) in settings(overrides) {
-            image.replay(&ConfigResource::topic(name).config_record(&key, Some(&value)).record).unwrap();
+            image
+                .replay(&ConfigResource::topic(name).config_record(&key, Some(&value)).record)
+                .unwrap();
         }
     }
     let (config, _) = BrokerConfig::load(None, &[("log.retention.bytes", "9")]).unwrap();

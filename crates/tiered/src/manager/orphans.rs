@@ -129,7 +129,10 @@ impl RemoteLogManager {
         };
         let then =
             self.callback(move |this, next_id| this.queue_image_check(listed, next_id, deadline));
-        let promise = self.deps.controller.submit_command(now, ControllerCommand::AllocateProducerIds(request));
+        let promise = self
+            .deps
+            .controller
+            .submit_command(now, ControllerCommand::AllocateProducerIds(request));
         promise.on_complete(move |result| then(next_producer_id(result)));
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_config::{REMOTE_LOG_METADATA_TOPIC, keys};
-use ottla_metadata::{ControllerCommand, ConfigResource, Image};
+use ottla_metadata::{ConfigResource, ControllerCommand, Image};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::AllocateProducerIdsRequest;

@@ -39,7 +39,7 @@ use ottla_locks::{Mutex, RwLock};
 use ottla_metadata::ControllerCommand;
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
 use ottla_replication::{PartitionKey, Partitions, ReplicaJob};
-use ottla_rpc::{ControllerReply, ControllerClient, PeerClient, Sender};
+use ottla_rpc::{ControllerClient, ControllerReply, PeerClient, Sender};
 use ottla_runtime::wait::{Waiter, Wake};
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::Disk;
@@ -347,7 +347,11 @@ impl RemoteLogMetadata {
     }
 
     /// Sends a command to the controller, and posts the message that `to_message` makes of the result.
-    fn submit_command(&self, command: ControllerCommand, to_message: fn(&ControllerReply) -> Message) {
+    fn submit_command(
+        &self,
+        command: ControllerCommand,
+        to_message: fn(&ControllerReply) -> Message,
+    ) {
         let handle = self.handle.clone();
         let promise = self.deps.controller.submit_command(self.deps.runtime.now(), command);
         promise.on_complete(move |result| {

@@ -310,7 +310,8 @@ pub(super) fn write_error(reason: &str) -> String {
 
 /// Returns the block of producer ids in the controller's response.
 pub(super) fn allocated_ids(result: &ControllerReply) -> Result<Range<i64>, ErrorCode> {
-    let ControllerResponse::AllocateProducerIds(block) = result.as_ref().map_err(|error| *error)? else {
+    let ControllerResponse::AllocateProducerIds(block) = result.as_ref().map_err(|error| *error)?
+    else {
         return Err(ErrorCode::UnknownServerError);
     };
     let (start, len) = (block.producer_id_start, i64::from(block.producer_id_len));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_config::{MetadataTopicConfig, REMOTE_LOG_METADATA_TOPIC};
-use ottla_metadata::{ControllerCommand, Image, ControllerResponse, TopicImage};
+use ottla_metadata::{ControllerCommand, ControllerResponse, Image, TopicImage};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};

@@ -107,7 +107,8 @@ fn wanted(options: &Options, change: Change) -> Outcome<BTreeMap<String, i16>> {
         }
         let version = version(release)?;
         levels.insert(METADATA_VERSION.to_owned(), version.0);
-        let others = features::SUPPORTED_FEATURES.iter().filter(|feature| feature.name != METADATA_VERSION);
+        let others =
+            features::SUPPORTED_FEATURES.iter().filter(|feature| feature.name != METADATA_VERSION);
         let others = others.map(|f| (f.name.to_owned(), level_of(f.name, version)));
         // As in Kafka, an upgrade leaves a feature alone that the release does not enable.
         levels.extend(others.filter(|(_, level)| change != Change::Upgrade || *level > 0));

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use ottla_protocol::MetadataMessage;
 use ottla_protocol::codec::{Element, Inspect, Inspector, Message, decode_prefix};
 use ottla_protocol::log_record::{
-    GroupRecordKey, GroupRecordValue, RecordError, ShareRecordKey,
-    ShareRecordValue, TransactionRecordKey, TransactionRecordValue, key_type,
+    GroupRecordKey, GroupRecordValue, RecordError, ShareRecordKey, ShareRecordValue,
+    TransactionRecordKey, TransactionRecordValue, key_type,
 };
 use ottla_protocol::messages::{
     EndTxnMarker, KRaftVersionRecord, LeaderChangeMessage, SnapshotFooterRecord,

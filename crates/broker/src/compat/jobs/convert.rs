@@ -18,9 +18,11 @@ impl From<BrokerJob> for Job {
             Work::Quorum(QuorumJob::FlushMetadata) => Self::FlushMetadata,
             Work::Quorum(QuorumJob::SnapshotMetadata) => Self::SnapshotMetadata,
             Work::Quorum(QuorumJob::PublishMetadata) => Self::PublishMetadata,
-            Work::Quorum(QuorumJob::ChangeVoters(change, until, promise)) => {
-                Self::ChangeVoters(change, until, ottla_rpc::completing(promise, ottla_metadata::Response::into))
-            }
+            Work::Quorum(QuorumJob::ChangeVoters(change, until, promise)) => Self::ChangeVoters(
+                change,
+                until,
+                ottla_rpc::completing(promise, ottla_metadata::Response::into),
+            ),
             Work::Quorum(QuorumJob::FollowMetadata(followed)) => Self::FollowMetadata(followed),
             Work::Quorum(QuorumJob::Delete(work)) => Self::Delete(work),
             Work::Quorum(QuorumJob::StepRaft(step)) => Self::StepQuorum(Step(StepKind::Raft(step))),
@@ -57,8 +59,11 @@ impl From<Job> for BrokerJob {
             Job::SnapshotMetadata => QuorumJob::SnapshotMetadata.into(),
             Job::PublishMetadata => QuorumJob::PublishMetadata.into(),
             Job::ChangeVoters(change, until, promise) => {
-                let promise = ottla_rpc::completing(promise, ottla_metadata::ControllerResponse::into_released);
-QuorumJob::ChangeVoters(change, until, promise).into()
+                let promise = ottla_rpc::completing(
+                    promise,
+                    ottla_metadata::ControllerResponse::into_released,
+                );
+                QuorumJob::ChangeVoters(change, until, promise).into()
             }
             Job::FollowMetadata(followed) => QuorumJob::FollowMetadata(followed).into(),
             Job::Delete(work) => QuorumJob::Delete(work).into(),

@@ -80,10 +80,14 @@ impl RequestedChanges {
                 let id = request.controller_id;
                 vec![Part::whole(CONTROLLER, id, format!("controller {id} unregistered"))]
             }
-            ControllerCommand::CreateAcls(request) => request.creations.iter().enumerate().map(acl).collect(),
+            ControllerCommand::CreateAcls(request) => {
+                request.creations.iter().enumerate().map(acl).collect()
+            }
             ControllerCommand::DeleteAcls(_) => vec![Part::whole("acl", "", String::new())],
             ControllerCommand::AlterPartitionReassignments(request) => reassignments(request),
-            ControllerCommand::ElectLeaders(_) => vec![Part::whole("cluster", CLUSTER_NAME, String::new())],
+            ControllerCommand::ElectLeaders(_) => {
+                vec![Part::whole("cluster", CLUSTER_NAME, String::new())]
+            }
             ControllerCommand::CreateDelegationToken(_) => token(""),
             // Do not name the token: these requests identify it by its HMAC, which is its password.
             ControllerCommand::RenewDelegationToken(_) => token("delegation token renewed"),

@@ -107,7 +107,9 @@ fn first_error(mut codes: impl Iterator<Item = i16>) -> i16 {
 /// follows the word "created" in a new topic's log line.
 pub(crate) fn report(response: &ControllerResponse, audit_context: &AuditContext, reason: &str) {
     match response {
-        ControllerResponse::CreateTopics(response) => created_topics(response, audit_context, reason),
+        ControllerResponse::CreateTopics(response) => {
+            created_topics(response, audit_context, reason)
+        }
         ControllerResponse::DeleteTopics(response) => deleted_topics(response, audit_context),
         ControllerResponse::DeleteAcls(response) => deleted_acls(response, audit_context),
         ControllerResponse::ElectLeaders(response) => elections(response, audit_context),

@@ -6,7 +6,7 @@ use ottla_protocol::messages::api_versions_response::{
 use ottla_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use ottla_protocol::{ApiKeys, ErrorCode};
 
-use super::{ApiHandler, Reply, Row, Rule, APIS, error_response};
+use super::{APIS, ApiHandler, Reply, Row, Rule, error_response};
 use crate::request::context::Context;
 
 pub(super) struct ApiVersions;

@@ -16,7 +16,7 @@ use ottla_protocol::{ApiKeys, ErrorCode};
 use ottla_runtime::wait::Promise;
 
 use super::{
-    ErasedReply, ErasedWait, ApiHandler, Operation, Reply, Rule, Wait, error_response, wait_until,
+    ApiHandler, ErasedReply, ErasedWait, Operation, Reply, Rule, Wait, error_response, wait_until,
 };
 use crate::broker::jobs::NodeJob;
 use crate::clients::ConnectionInfo;
@@ -155,7 +155,9 @@ fn unwrap_request(
     let Routed { request, body, .. } = routed.map_err(|error| {
         tracing::debug!("rejected a forwarded request: {error}");
         match error {
-            RouteError::UnknownApi { key, .. } if ApiKeys::from_key(key).and_then(super::find).is_some() => {
+            RouteError::UnknownApi { key, .. }
+                if ApiKeys::from_key(key).and_then(super::find).is_some() =>
+            {
                 ErrorCode::InvalidRequest
             }
             RouteError::UnsupportedVersion { row, .. } if !row.forwarded => {

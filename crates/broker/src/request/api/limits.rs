@@ -1,7 +1,7 @@
 //! Limits on the size of one request. They bound the memory and the time that its handler needs.
 
 use ottla_protocol::ApiKeys;
-use ottla_protocol::codec::{DecodeError, Decoder, ApiRequest};
+use ottla_protocol::codec::{ApiRequest, DecodeError, Decoder};
 
 use super::{Row, Throttle};
 use crate::clients::listener::ListenerKind;

@@ -109,7 +109,7 @@ mod write_txn_markers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use ottla_protocol::codec::{DecodeError, Decoder, Message, ApiRequest};
+use ottla_protocol::codec::{ApiRequest, DecodeError, Decoder, Message};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::{ApiKey, ApiKeys, ErrorCode, Errors, frame};
 pub use ottla_security::Operation;
@@ -626,13 +626,10 @@ pub(super) fn encode<R: Message>(ctx: &Context<'_>, response: &R) -> Result<Resp
     let encoded =
         frame::response_frame(request.row.api, request.version, request.correlation_id, response)
             .map_err(|error| {
-                let name = request.row.name();
-                tracing::error!(
-                    "failed to encode the {name} v{} response: {error}",
-                    request.version
-                );
-                format!("failed to encode the response: {error}")
-            })?;
+            let name = request.row.name();
+            tracing::error!("failed to encode the {name} v{} response: {error}", request.version);
+            format!("failed to encode the response: {error}")
+        })?;
     let mut attached: Vec<Option<_>> = ctx.take_attached().into_iter().map(Some).collect();
     let mut parts = Vec::with_capacity(encoded.splices.len() * 2 + 1);
     let mut bytes = encoded.bytes;

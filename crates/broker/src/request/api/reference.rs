@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::{Rule, APIS, Throttle};
+use super::{APIS, Rule, Throttle};
 use crate::clients::listener::ListenerKind;
 
 const HEAD: &str = "# APIs

@@ -100,7 +100,9 @@ impl KraftUpgrade {
                 (Step::WriteVoters, _) => {
                     (Step::WriteFeatures, ctx.command(self.request.clone().into()))
                 }
-                (Step::WriteFeatures, ControllerResponse::UpdateFeatures(response)) => return Some(response),
+                (Step::WriteFeatures, ControllerResponse::UpdateFeatures(response)) => {
+                    return Some(response);
+                }
                 _ => return Some(self.failure(ErrorCode::UnknownServerError)),
             };
         }

@@ -124,7 +124,8 @@ impl SharePartitionManager {
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
         let now = self.deps.runtime.now();
-        let promise = self.deps.controller.submit_command(now, ControllerCommand::CreateTopics(request));
+        let promise =
+            self.deps.controller.submit_command(now, ControllerCommand::CreateTopics(request));
         let outcome = Arc::clone(&creation);
         promise.on_complete(move |result| drop(outcome.set(creation_error(result))));
         creation

@@ -174,7 +174,12 @@ impl Cluster {
         selected.map(|(_, connection)| connection.calls.len()).sum()
     }
 
-    pub(crate) fn call<R: ApiRequest>(&mut self, node: i32, version: i16, request: &R) -> R::Response {
+    pub(crate) fn call<R: ApiRequest>(
+        &mut self,
+        node: i32,
+        version: i16,
+        request: &R,
+    ) -> R::Response {
         self.receive(self.send(node, version, request))
     }
 

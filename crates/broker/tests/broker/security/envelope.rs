@@ -36,8 +36,8 @@ fn log_in(node: &Node, user: &str) -> Client {
     client
 }
 
-fn frame<R: Request>() -> Bytes {
-    let version = *row(R::KEY.key()).unwrap().versions.end();
+fn frame<R: ApiRequest>() -> Bytes {
+    let version = *row(R::API.key()).unwrap().versions.end();
     encode_request(version, 1, None, &R::default()).unwrap().bytes.slice(4..)
 }
 

@@ -162,12 +162,19 @@ fn a_schema_that_grows_when_parsed_is_rejected_and_a_wide_one_is_not() {
         let protobuf = format!("syntax = \"proto3\"; package {namespace}; message M {{ {} }}", fields.join("\n"));
         [json!({"schemaType": "PROTOBUF", "schema": protobuf}), json!({"schema": avro.to_string()})]
     });
-    let node = small_node("growing-schema", &[&registry(schemas.concat())]);
+    // This package name is valid, but each field's resolved type repeats it.
+    let (package, mut schemas) = ("n".repeat(1000), schemas.concat());
+    let fields: Vec<_> = (1..10_000).map(|n| format!("M f{n} = {n};")).collect();
+    let protobuf =
+        format!("syntax = \"proto3\"; package {package}; message M {{ {} }}", fields.join("\n"));
+    schemas.push(json!({"schemaType": "PROTOBUF", "schema": protobuf}));
+    let node = small_node("growing-schema", &[&registry(schemas)]);
     for (record, want) in [
         (&[0, 0, 0, 0, 1, 0][..], r#""encoding":"protobuf""#),
         (&[0, 0, 0, 0, 2], r#""encoding":"avro""#),
         (&[0, 0, 0, 0, 3, 0], "expected a name"),
         (&[0, 0, 0, 0, 4], "longer than 4096 bytes"),
+        (&[0, 0, 0, 0, 5, 0], "more than 32 MiB of memory"),
     ] {
         produce(&node, record, Vec::new());
         let response = node.get(&format!("{RECORDS}?from=offset:{}", record[4]), "");
