@@ -156,7 +156,7 @@ impl Connection {
 
     /// The highest version of `R`, up to `max`, that both sides support.
     pub fn version<R: ApiRequest>(&self, max: i16) -> Outcome<i16> {
-        self.version_of(R::API, max)
+        self.version_of(R::API, max.min(*R::VERSIONS.end()))
     }
 
     fn version_of(&self, key: ApiKeys, max: i16) -> Outcome<i16> {

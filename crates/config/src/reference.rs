@@ -9,7 +9,7 @@ use crate::quota::QuotaEntity;
 const HEAD: &str = "# Configuration reference
 
 Generated from `crates/config/src/keys`. Do not edit this page; run
-`OTTLA_BLESS=1 cargo test -p ottla-config`.
+`make docs`.
 
 *Update mode* shows how a broker key can be changed:
 

@@ -144,7 +144,8 @@ impl PeerConnection {
 
 /// Extracts the inner response from an Envelope response.
 pub(crate) fn open_envelope(response: Bytes) -> Outcome<Bytes> {
-    let version = *<EnvelopeRequest as ottla_protocol::codec::Message>::VERSIONS.end();
+    // The version in which `ottla_rpc` encodes every Envelope.
+    let version = 0;
     let (_, envelope) = decode_response::<EnvelopeRequest>(response, version)
         .map_err(|error| Failure::Failed(error.to_string()))?;
     if envelope.error_code != 0 {

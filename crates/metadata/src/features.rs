@@ -213,7 +213,11 @@ mod tests {
         {
             assert_eq!(MetadataVersion::from_name(name), Some(MetadataVersion(level)), "{name}");
         }
-        assert_eq!(MetadataVersion::from_name("4.5-IV0"), None, "unstable");
+        assert_eq!(
+            MetadataVersion::from_name(MetadataVersion(MetadataVersion::LATEST.0 + 1).name()),
+            None,
+            "unstable"
+        );
         assert_eq!(MetadataVersion::from_name(""), None);
         assert_eq!(MetadataVersion(34).name(), "4.5-IV0");
         assert_eq!(MetadataVersion(99).name(), "unknown");

@@ -4,7 +4,7 @@
 //! Every node holds an immutable [`Image`], to which a [`Loader`] applies the log. [`batch`] and
 //! [`snapshot`] encode the metadata, and [`bootstrap`] builds a new cluster's first records.
 //!
-//! The [`Controller`] turns each [`ControllerCommand`] into an [`ControllerResult`], and its metadata changes only by
+//! The [`Controller`] turns each [`ControllerCommand`] into a [`ControllerResult`], and its metadata changes only by
 //! replay. It validates topic [`names`] and [`features`], chooses the [`placement`] of replicas,
 //! and detects frozen and isolated brokers through [`fast_failover`].
 

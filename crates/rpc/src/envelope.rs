@@ -5,12 +5,15 @@ use std::net::IpAddr;
 use bytes::{BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::{EncodeError, Message, encode_to_bytes};
+use ottla_protocol::codec::{EncodeError, encode_to_bytes};
 use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{DefaultPrincipalData, EnvelopeRequest};
 
 use crate::client::encode;
+
+/// The version of Envelope and of its principal data that every node reads.
+const ENVELOPE_VERSION: i16 = 0;
 
 /// The client on whose behalf a request is forwarded.
 #[derive(Debug, Clone)]
@@ -36,7 +39,7 @@ impl ForwardedClient {
             token_authenticated: self.is_by_token,
             ..DefaultPrincipalData::default()
         };
-        let version = *DefaultPrincipalData::VERSIONS.end();
+        let version = ENVELOPE_VERSION;
         let mut serialized = BytesMut::new();
         serialized.put_i16(version);
         serialized.extend_from_slice(&encode_to_bytes(&principal, version)?);
@@ -50,13 +53,13 @@ impl ForwardedClient {
             client_host_address: address,
             ..EnvelopeRequest::default()
         };
-        encode(sender, *EnvelopeRequest::VERSIONS.end(), &envelope)
+        encode(sender, ENVELOPE_VERSION, &envelope)
     }
 }
 
 /// Returns the response inside an Envelope response.
 pub(crate) fn unwrap_response(response: Bytes) -> Result<Bytes, ErrorCode> {
-    let decoded = decode_response::<EnvelopeRequest>(response, *EnvelopeRequest::VERSIONS.end());
+    let decoded = decode_response::<EnvelopeRequest>(response, ENVELOPE_VERSION);
     let (_, envelope) = decoded.map_err(|error| {
         tracing::warn!("failed to decode the controller's response: {error}");
         ErrorCode::UnknownServerError

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use ottla_protocol::codec::{Message, Request};
-use ottla_protocol::{ApiKey, ApiKeys, ErrorCode};
+use ottla_protocol::{ApiKey, ErrorCode};
 
 use crate::Context;
 use crate::observability::metrics::Metrics;
@@ -27,18 +27,11 @@ pub fn row(key: i16) -> Option<&'static Row> {
     TABLE.iter().find(|row| row.api.key() == key)
 }
 
-/// The value of `Row::key`. No released item returns the row of a later API, so any key serves for it.
-pub(crate) const fn released_key(api: ApiKeys) -> ApiKey {
-    match ApiKey::from_key(api.key()) {
-        Some(key) => key,
-        None => ApiKey::LeaderAndIsr,
-    }
-}
-
 impl Metrics {
     /// Returns the number of started requests for every API of [`TABLE`].
+    #[expect(deprecated, reason = "returns the released key")]
     pub fn requests(&self) -> impl Iterator<Item = (ApiKey, u64)> {
-        TABLE.iter().map(move |row| (released_key(row.api), self.request_count(row.api)))
+        TABLE.iter().map(move |row| (row.key, self.request_count(row.api)))
     }
 }
 

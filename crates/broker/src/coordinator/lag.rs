@@ -120,10 +120,13 @@ pub(crate) fn read_tag(fields: &UnknownTaggedFields) -> Option<impl Iterator<Ite
     Some(field.data.as_chunks::<8>().0.iter().map(|bytes| i64::from_be_bytes(*bytes)))
 }
 
-pub(crate) fn write_tag(numbers: impl Iterator<Item = i64>) -> UnknownTaggedFields {
+pub(crate) fn write_tag(
+    mut fields: UnknownTaggedFields,
+    numbers: impl Iterator<Item = i64>,
+) -> UnknownTaggedFields {
     let mut data = BytesMut::new();
     numbers.for_each(|number| data.put_i64(number));
-    let mut fields = UnknownTaggedFields::default();
+    fields.clear();
     fields.push(UnknownTaggedField { tag: RECORD_TIMES, data: data.freeze() });
     fields
 }
@@ -246,7 +249,10 @@ impl Lookup {
                 partition_index: index.0,
                 current_leader_epoch: -1,
                 timestamp: if is_latest { LATEST } else { EARLIEST },
-                unknown_tagged_fields: write_tag(offsets.iter().copied().filter(|_| is_latest)),
+                unknown_tagged_fields: write_tag(
+                    <_>::default(),
+                    offsets.iter().copied().filter(|_| is_latest),
+                ),
             };
             match topics.last_mut().filter(|last| *last.name == *topic.name) {
                 Some(last) => last.partitions.push(partition),

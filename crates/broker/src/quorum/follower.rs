@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::keys;
-use ottla_protocol::codec::Message;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Now, Offset};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use ottla_protocol::messages::fetch_response::PartitionData;
@@ -424,7 +423,7 @@ fn fetch_snapshot(quorum: &MetadataQuorum, download: Download) {
         }],
         ..FetchSnapshotRequest::default()
     };
-    let version = *FetchSnapshotRequest::VERSIONS.end();
+    let version = quorum.cache.image().metadata_version().request_version::<FetchSnapshotRequest>();
     let (number, to) = (download.number, download.from.clone());
     let timeout = quorum.request_timeout().max(TIMEOUT_MARGIN);
     let on_response = move |quorum: &MetadataQuorum, response: Result<_, _>| {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_config::keys;
 use ottla_metadata::features::KRAFT_VERSION;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::{ApiRequest, Message};
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch};
 use ottla_protocol::messages::{
     AddRaftVoterRequest, ApiVersionsRequest, ApiVersionsResponse, BeginQuorumEpochRequest,
@@ -32,6 +32,8 @@ const TOPIC: &str = "__cluster_metadata";
 const IN_FLIGHT_MAX: usize = 4;
 /// The first version of ApiVersions that lists `kraft.version`, whose minimum level is 0.
 const API_VERSIONS_VERSION: i16 = 4;
+/// The first version of Vote with pre-votes.
+const PRE_VOTE_VERSION: i16 = 2;
 
 /// A request to another voter. It counts as in flight until this value is dropped.
 struct Sent {
@@ -176,7 +178,7 @@ impl MetadataQuorum {
     /// a granted pre-vote only after a period without a leader, so that a healthy leader is not deposed.
     fn send_pre_vote(&self, sent: Arc<Sent>, request: &VoteRequest, epoch: LeaderEpoch) {
         let has_pre_votes = self.cache.image().metadata_version().has_pre_votes();
-        let (to, version) = (sent.address.clone(), *VoteRequest::VERSIONS.end());
+        let (to, version) = (sent.address.clone(), PRE_VOTE_VERSION);
         let on_response = move |quorum: &Self, response: Result<VoteResponse, CallError>| {
             let code = response.as_ref().map(|response| response.error_code);
             quorum.record_contact(sent.address.clone(), code);
@@ -393,6 +395,7 @@ fn supported_kraft_versions(
 
 #[cfg(test)]
 mod tests {
+    use ottla_protocol::codec::Message;
     use ottla_protocol::Uuid;
     use ottla_protocol::frame::encode_request;
 

@@ -257,7 +257,8 @@ fn add_timestamps(
                 };
                 let time = |offset: &i64| times.get((*topic_id, PartitionIndex(index)), *offset);
                 let found = offsets.iter().map(|offset| time(offset).map_or(-1, |time| time.0));
-                result.unknown_tagged_fields = write_tag(found);
+                result.unknown_tagged_fields =
+                    write_tag(std::mem::take(&mut result.unknown_tagged_fields), found);
             }
         }
         Some(std::mem::take(&mut response))

@@ -325,7 +325,11 @@ impl Row {
     const fn new<R: ApiRequest>(versions: RangeInclusive<i16>, rule: Rule, run: Run) -> Self {
         Self {
             api: R::API,
-            key: crate::compat::apis::released_key(R::API),
+            key: match ApiKey::from_key(R::API.key()) {
+                Some(key) => key,
+                // No released item returns the row of a later API, so any key serves.
+                None => ApiKey::LeaderAndIsr,
+            },
             advertised_min: *versions.start(),
             versions,
             rule,
