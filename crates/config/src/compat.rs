@@ -1,9 +1,13 @@
 //! The released form of [`TopicSettings`]. It cannot gain fields, so a new setting needs no change here.
 
+use std::sync::LazyLock;
+
 use crate::{
     BrokerConfig, CleanupPolicy, CompressionType, RestoreState, Settings, ThrottledReplicas,
     Tiering, TimestampType, TopicSettings, Warning,
 };
+
+static DEFAULTS: LazyLock<TopicSettings> = LazyLock::new(TopicSettings::default);
 
 /// Effective configuration of a topic. Times are in milliseconds, sizes in bytes; the rows of
 /// [`crate::Kind::Topic`] say what each field means.
@@ -94,13 +98,13 @@ impl TopicConfig {
 
     /// Applies a topic's overrides, and returns a warning for each invalid one.
     pub fn with(&self, overrides: &Settings) -> (Self, Vec<Warning>) {
-        let (settings, warnings) = self.to_settings(&TopicSettings::default()).with(overrides);
+        let (settings, warnings) = self.to_settings(&DEFAULTS).with(overrides);
         (Self::from_settings(&settings), warnings)
     }
 
     /// The topic's tiered storage settings; `None` unless it has `remote.storage.enable` and is not compacted.
     pub fn tiering(&self) -> Option<Tiering> {
-        self.to_settings(&TopicSettings::default()).tiering()
+        self.to_settings(&DEFAULTS).tiering()
     }
 
     /// Makes [`Self::tiering`] return `None`.

@@ -254,8 +254,11 @@ mod tests {
 
     /// Omits the settings that Ottla declares and Kafka 4.4 lacks.
     fn in_kafka_4_4(kind: Kind, entries: &[Entry]) -> impl Iterator<Item = &Entry> {
-        let facts = crate::keys::tests::facts(kind);
-        entries.iter().filter(move |e| facts.contains_key(&e.name) || kind.find(&e.name).is_none())
+        use crate::keys::tests::{facts, is_addition};
+        let facts = facts(kind);
+        entries.iter().filter(move |e| {
+            facts.contains_key(&e.name) || !kind.find(&e.name).is_some_and(is_addition)
+        })
     }
 
     fn assert_as_kafka(kind: Kind, entries: &[Entry], kafka: &str) {

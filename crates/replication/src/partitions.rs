@@ -87,7 +87,7 @@ impl Partitions {
         by_topic.remove(&topic_id).into_iter().flatten().flatten().collect()
     }
 
-    /// TopicCounts the replicas in a log directory.
+    /// Counts the replicas in a log directory.
     #[must_use]
     pub fn count_in(&self, directory: Uuid) -> usize {
         let by_topic = self.by_topic.read();

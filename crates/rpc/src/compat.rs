@@ -41,6 +41,7 @@ pub fn completing<T: Clone + 'static, U: Send + 'static>(
     convert: fn(T) -> U,
 ) -> Arc<Promise<Result<T, ErrorCode>>> {
     let promise = Promise::<Result<T, _>>::new();
+    // Completing under the source promise's lock is safe: no waiter or callback of `target` holds the source.
     promise.on_complete(move |result| target.complete(result.clone().map(convert)));
     promise
 }
@@ -79,6 +80,18 @@ mod tests {
         fn send_command(&self, _: Now, command: Command) -> Arc<Promise<CommandResult>> {
             assert_eq!(command, CreateTopicsRequest::default().into());
             Arc::clone(&self.0)
+        }
+    }
+
+    #[test]
+    fn completing_passes_on_a_converted_value_or_an_error() {
+        let error = ErrorCode::RequestTimedOut;
+        for (result, expected) in [(Ok(7_i32), Ok(7_i64)), (Err(error), Err(error))] {
+            let target = Promise::new();
+            let source = completing::<i32, i64>(Arc::clone(&target), i64::from);
+            assert_eq!(target.try_take(), None);
+            source.complete(result);
+            assert_eq!(target.try_take(), Some(expected));
         }
     }
 

@@ -4,13 +4,13 @@
 use std::borrow::Cow;
 
 use ottla_config::{CompressionType, TopicSettings};
-use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Now, Offset, Timestamp};
 use ottla_protocol::records::{
     BATCH_HEADER_LEN, BatchBuilder, BatchError, BatchHeader, BatchOptions, BatchView, BuildError,
     Compression, RecordError, TimestampType, WalkLimits, WalkSummary, check_record_sizes,
     entry_bounds, patch_log_append_time, patch_max_timestamp, recompress, records, walk, walk_each,
 };
+use ottla_protocol::{ErrorCode, Errors};
 
 /// The maximum number of record errors in a response. Each takes about a hundred bytes.
 const RECORD_ERRORS_MAX: usize = 100;
@@ -76,15 +76,15 @@ pub enum InvalidBatch {
     Produce(#[from] ProduceError),
     /// Any other reason, with the error code and the message for the response.
     #[error("{1}")]
-    Other(ErrorCode, Box<str>),
+    Other(Errors, Box<str>),
 }
 
 impl InvalidBatch {
     /// Returns the Kafka error code for the response.
     #[must_use]
-    pub const fn code(&self) -> ErrorCode {
+    pub fn code(&self) -> Errors {
         match self {
-            Self::Produce(error) => error.code(),
+            Self::Produce(error) => error.code().into(),
             Self::Other(code, _) => *code,
         }
     }

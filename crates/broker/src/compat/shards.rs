@@ -58,6 +58,7 @@ macro_rules! released_methods {
             ) -> Arc<Promise<$Response>> {
                 let promise = Promise::new();
                 let released = Arc::clone(&promise);
+                // Completing under the source promise's lock is safe: only the shard holds the source.
                 ctx.submit_to(self.coordinators.$coordinator(), index, command.into_live())
                     .on_complete(move |live| promise.complete($Response::from_live(live.clone())));
                 released

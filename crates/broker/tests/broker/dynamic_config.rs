@@ -401,6 +401,7 @@ fn is_later_topic_setting(name: &str) -> bool {
     Kind::Topic
         .keys()
         .filter(|row| row.name == name || row.synonyms.contains(&name))
+        .filter(|row| row.name.starts_with("ottla.") || row.doc.contains(". Since Kafka "))
         .any(|row| !kafka.contains(&format!("\"{}\":", row.name)))
 }
 

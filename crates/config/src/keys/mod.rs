@@ -144,12 +144,25 @@ pub(crate) mod tests {
         json["configs"].as_object().unwrap().clone()
     }
 
+    /// Whether the row declares that Kafka 4.4 lacks it, by its name or with "Since Kafka 4.5." in its text.
+    pub(crate) fn is_addition(row: &KeyDef) -> bool {
+        row.name.starts_with("ottla.") || row.doc.contains(". Since Kafka ")
+    }
+
     #[test]
-    fn the_tables_have_every_key_of_kafka_4_4_and_no_key_twice() {
+    fn the_tables_hold_exactly_kafkas_keys_and_ours() {
         for kind in Kind::ALL {
             let names: BTreeSet<&str> = kind.keys().map(|row| row.name).collect();
             assert_eq!(names.len(), kind.keys().count(), "{kind:?} has a key twice");
-            for name in facts(kind).keys() {
+            let facts = facts(kind);
+            for row in kind.keys() {
+                assert!(
+                    facts.contains_key(row.name) || is_addition(row),
+                    "Kafka 4.4 lacks {}: start its name with `ottla.`, or end its text with `Since Kafka X.Y.`",
+                    row.name
+                );
+            }
+            for name in facts.keys() {
                 assert!(names.contains(name.as_str()), "{kind:?} lacks {name}");
             }
         }

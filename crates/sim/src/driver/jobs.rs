@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_broker::jobs::{BrokerJob, JobSequence};
-use ottla_broker::observability::health::{Cause, HealthIssue};
+use ottla_broker::observability::health::HealthIssue;
 
 use super::Simulation;
 use super::lifecycle::Task;
@@ -65,7 +65,8 @@ impl Simulation {
             // Faults make reads fail, but none changes the bytes of a recovered log.
             let mut issues = process.broker.health_issues().into_iter();
             let is_false = |issue: &HealthIssue| {
-                issue.cause == Cause::CorruptBatch && !issue.sentence.contains("failed to read it")
+                matches!(issue.cause_name(), "corrupt-batch" | "stale-metadata" | "unopened-log")
+                    && !issue.sentence.contains("failed to read it")
             };
             if let Some(issue) = issues.find(is_false) {
                 self.model.violate(ViolationKind::RecordCorrupt.with(issue.sentence));

@@ -108,9 +108,12 @@ fn append(run: &Run<'_>, replica: &Arc<Partition>, batch: &[u8]) -> Result<(), A
     };
     replica.check_in_sync().map_err(rejected)?;
     let topic = replica.topic_settings();
-    let rules = BatchRules::new(&topic, PRODUCE_VERSION);
-    let batch = validate_batch(batch, &rules, run.now)
-        .map_err(|error| AppendFailure { code: error.code(), reason: error.to_string() })?;
+    let rules =
+        BatchRules { record_bytes_max: u64::MAX, ..BatchRules::new(&topic, PRODUCE_VERSION) };
+    let batch = validate_batch(batch, &rules, run.now).map_err(|error| AppendFailure {
+        code: ErrorCode::from_code(error.code().code()).unwrap_or(ErrorCode::InvalidRecord),
+        reason: error.to_string(),
+    })?;
     if replica.append(&batch, None, run.now).map_err(rejected)?.flush {
         run.metadata.deps.flushes.submit(ReplicaJob::Flush(Arc::clone(replica)));
     }
