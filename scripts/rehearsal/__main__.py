@@ -54,9 +54,7 @@ def check_released_entries(copy: Path) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="scripts/rehearsal/run", description=__doc__)
-    parser.add_argument("--check", action="store_true", help="only check that the patches apply")
-    options = parser.parse_args()
+    argparse.ArgumentParser(prog="scripts/rehearsal/run", description=__doc__).parse_args()
     # The copy must not replace the binaries of the real build.
     build = ROOT / ".build" / "rehearsal"
     os.environ["CARGO_TARGET_DIR"] = os.environ["CARGO_BUILD_BUILD_DIR"] = str(build)
@@ -64,8 +62,6 @@ def main() -> None:
         copy = Path(directory)
         copy_sources(copy)
         summaries = [apply(patch, copy) for patch in PATCHES]
-        if options.check:
-            return
         run(copy, "git", "add", "--all")
         wire.check(cargo.binary(copy))
         run(copy, "make", "record-interfaces", "check")

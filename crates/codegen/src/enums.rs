@@ -7,6 +7,8 @@ use std::fmt::Write as _;
 
 use super::schema::{Kind, Message};
 
+const ALLOW_LONG: &str = r#"#[allow(clippy::too_many_lines, reason = "one arm per API")]"#;
+
 /// The names of a released enum and of its successor.
 #[derive(Debug, Clone, Copy)]
 pub struct Names<'a> {
@@ -53,6 +55,7 @@ impl ApiKeys {{
 /// The API with this number.
 #[must_use]
 #[inline]
+{ALLOW_LONG}
 pub const fn from_key(key: i16) -> Option<Self> {{
 match key {{
 {by_key}_ => None,
@@ -85,12 +88,14 @@ pub enum ApiKey {{
 impl ApiKey {{
 /// The same API among all APIs.
 #[must_use]
+{ALLOW_LONG}
 pub const fn api(self) -> ApiKeys {{
 match self {{
 {up}}} }}
 
 /// The API with this number.
 #[must_use]
+{ALLOW_LONG}
 pub const fn from_key(key: i16) -> Option<Self> {{
 match key {{
 {down}_ => None,

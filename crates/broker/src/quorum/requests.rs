@@ -395,8 +395,8 @@ fn supported_kraft_versions(
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::codec::Message;
     use ottla_protocol::Uuid;
+    use ottla_protocol::codec::Message;
     use ottla_protocol::frame::encode_request;
 
     use super::*;
