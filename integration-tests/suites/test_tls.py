@@ -250,7 +250,7 @@ def test_new_keys_come_into_force_while_clients_work(files, node):
     # What cannot be used leaves the keys in force, and is told.
     good = (files.path / "server.p12").read_bytes()
     (files.path / "server.p12").write_bytes(good[:500])
-    works(troubles)
+    works(lambda: troubles(node))
     assert "server.p12" in troubles(node)[0]
     files.sign("server", "somebody.else")
     works(lambda: "ssl.allow.dn.changes" in "".join(troubles(node)))
