@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use ottla_config::{AlterError, ConfigError};
 use ottla_protocol::codec::{DecodeError, EncodeError};
 use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::Now;
@@ -49,6 +50,19 @@ impl ApiError {
 impl From<QuotaExceeded> for ApiError {
     fn from(error: QuotaExceeded) -> Self {
         Self::new(ErrorCode::ThrottlingQuotaExceeded, error.to_string())
+    }
+}
+
+impl From<ConfigError> for ApiError {
+    fn from(error: ConfigError) -> Self {
+        Self::new(ErrorCode::InvalidConfig, error.to_string())
+    }
+}
+
+impl From<AlterError> for ApiError {
+    fn from(error: AlterError) -> Self {
+        let code = ErrorCode::from_code(error.code()).unwrap_or(ErrorCode::InvalidRequest);
+        Self::new(code, error.to_string())
     }
 }
 
