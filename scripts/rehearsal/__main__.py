@@ -6,7 +6,6 @@ import re
 import shutil
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 from stability import cargo, listing
@@ -26,6 +25,8 @@ def run(directory: Path, *command: str | Path) -> None:
 
 def copy_sources(copy: Path) -> None:
     """Copies the working tree without its ignored files into a new repository."""
+    if copy.exists():
+        shutil.rmtree(copy)
     listed = subprocess.check_output(["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"], cwd=ROOT, text=True)
     for name in listed.split("\0"):
         if (ROOT / name).is_file() or (ROOT / name).is_symlink():
@@ -55,18 +56,17 @@ def check_released_entries(copy: Path) -> None:
 
 def main() -> None:
     argparse.ArgumentParser(prog="scripts/rehearsal/run", description=__doc__).parse_args()
+    scratch = ROOT / ".build" / "rehearsal"
     # The copy must not replace the binaries of the real build.
-    build = ROOT / ".build" / "rehearsal"
-    os.environ["CARGO_TARGET_DIR"] = os.environ["CARGO_BUILD_BUILD_DIR"] = str(build)
-    with tempfile.TemporaryDirectory(prefix="rehearsal-") as directory:
-        copy = Path(directory)
-        copy_sources(copy)
-        summaries = [apply(patch, copy) for patch in PATCHES]
-        run(copy, "git", "add", "--all")
-        wire.check(cargo.binary(copy))
-        run(copy, "make", "record-interfaces", "check")
-        check_released_entries(copy)
-    print("\n".join([*summaries, f"The rehearsal passed. {build} holds its build, and is safe to delete."]))
+    os.environ["CARGO_TARGET_DIR"] = os.environ["CARGO_BUILD_BUILD_DIR"] = str(scratch / "target")
+    copy = scratch / "source"
+    copy_sources(copy)
+    summaries = [apply(patch, copy) for patch in PATCHES]
+    run(copy, "git", "add", "--all")
+    wire.check(cargo.binary(copy))
+    run(copy, "make", "record-interfaces", "check")
+    check_released_entries(copy)
+    print("\n".join([*summaries, f"The rehearsal passed. {scratch} holds the copy and its build, and is safe to delete."]))
 
 
 if __name__ == "__main__":
