@@ -97,7 +97,8 @@ fn open(
         port: listener.server.port,
     });
     let nonce = u128::from_be_bytes(random_uuid().0) as u64;
-    StoppedNode::read(disk, dirs, config, endpoints.collect(), nonce).map_err(start_error)
+    StoppedNode::read_with_nonce(disk, dirs, config, endpoints.collect(), nonce)
+        .map_err(start_error)
 }
 
 fn start_error(error: RecoveryError) -> StartError {

@@ -5,10 +5,14 @@ use std::sync::Arc;
 use ottla_config::BrokerConfig;
 use ottla_metadata::{Command, CommandContext, ControllerCommand};
 use ottla_protocol::ids::Now;
+use ottla_raft::Endpoint;
 use ottla_rpc::{CommandResult, ControllerClient, ControllerReply, released_promise};
 use ottla_runtime::wait::{Promise, Waiter};
+use ottla_storage::Disk;
+use ottla_storage::dirs::LogDirs;
 
 use crate::Broker;
+use crate::quorum::recovery::{RecoveryError, StoppedNode};
 use crate::quorum::{LogFetch, LogRead, MetadataQuorum, OpenQuorum, QuorumError};
 
 impl ControllerClient for MetadataQuorum {
@@ -93,5 +97,17 @@ impl MetadataQuorum {
     #[deprecated(note = "use `step_down`")]
     pub fn resign(&self, _broker: &Broker) {
         self.step_down();
+    }
+}
+
+impl StoppedNode {
+    #[doc(hidden)]
+    pub fn read(
+        disk: Arc<dyn Disk>,
+        dirs: LogDirs,
+        config: &BrokerConfig,
+        endpoints: Vec<Endpoint>,
+    ) -> Result<Self, RecoveryError> {
+        Self::read_with_nonce(disk, dirs, config, endpoints, 0)
     }
 }

@@ -197,7 +197,13 @@ impl Simulation {
         let port = Address::controller(id).port();
         let endpoint =
             Endpoint { listener: "CONTROLLER".to_owned(), host: "localhost".to_owned(), port };
-        StoppedNode::read(disk, dirs, &self.topology.config(self.profile, id), vec![endpoint], 0)
+        StoppedNode::read_with_nonce(
+            disk,
+            dirs,
+            &self.topology.config(self.profile, id),
+            vec![endpoint],
+            0,
+        )
     }
 
     fn add_producer(&mut self) {

@@ -23,7 +23,7 @@ pub struct Replay {
 
 /// The topic that receives segments.
 #[derive(Debug, Clone, Copy)]
-pub struct Attachment<'a> {
+pub struct TargetTopic<'a> {
     /// The topic's name.
     pub name: &'a str,
     /// The topic's id. With another id than that of the segments, the topic only borrows them.
@@ -76,7 +76,7 @@ impl Replay {
     }
 }
 
-impl Attachment<'_> {
+impl TargetTopic<'_> {
     /// Returns the metadata of a restored log, the head first.
     pub fn restored(&self, chain: &Chain<'_>) -> impl Iterator<Item = RemoteSegment> {
         chain.segments.iter().filter_map(|examined| {

@@ -111,7 +111,12 @@ impl Expected {
 
 impl<'a> Chain<'a> {
     /// Plans a partition's log. `head` is one of `examined`.
-    pub fn plan(mut examined: Vec<Examined<'a>>, head: Option<Head>, expected: &Expected) -> Self {
+    pub fn plan(
+        mut examined: Vec<Examined<'a>>,
+        head: Option<Head>,
+        expected: impl std::borrow::Borrow<Expected>,
+    ) -> Self {
+        let expected = expected.borrow();
         examined.sort_by_key(|it| it.stored.start);
         let survey = Survey::new(&examined, head.as_ref(), expected);
         let mut findings = Findings::default();

@@ -5,7 +5,7 @@
 //! - [`Examined`], [`Contents`]: the checks of one segment's objects.
 //! - [`Histories`], [`Digest`]: the segments that contradict each other.
 //! - [`Chain`]: the segments that form a partition's log, and what that log lacks.
-//! - [`Attachment`], [`Replay`]: the records that `__remote_log_metadata` needs, and those that it has.
+//! - [`TargetTopic`], [`Replay`]: the records that `__remote_log_metadata` needs, and those that it has.
 //! - [`LivePartition`]: compares the store with a partition that a cluster serves.
 
 mod attach;
@@ -20,7 +20,8 @@ mod live;
 #[cfg(test)]
 mod tests;
 
-pub use attach::{Attachment, Replay};
+pub use crate::compat::Attachment;
+pub use attach::{Replay, TargetTopic};
 pub use catalog::{Catalog, TopicRecord, TopicStatus};
 pub use chain::{Chain, Expected, Findings, Head, head_candidates, rank};
 pub use digest::{Digest, DigestScan, IndexedSegment};

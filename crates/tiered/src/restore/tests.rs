@@ -15,8 +15,8 @@ use crate::layout::{Layout, SegmentFlags};
 use crate::{Lineage, MetadataEvent, RemoteSegment, SegmentState};
 
 const TOPIC_ID: Uuid = Uuid([7; 16]);
-const OWNER: Attachment<'_> =
-    Attachment { name: "t", topic_id: TOPIC_ID, prefix: None, kept_until: None };
+const OWNER: TargetTopic<'_> =
+    TargetTopic { name: "t", topic_id: TOPIC_ID, prefix: None, kept_until: None };
 
 /// A store with the segments of one partition.
 #[derive(Default)]
@@ -254,7 +254,7 @@ fn a_borrowed_segment_has_its_own_id_and_the_original_keys() {
     let store = Store::of("lim lim");
     let chain = store.plan(&[(0, 0)], &Expected::default());
     let drill =
-        Attachment { name: "drill", topic_id: Uuid([9; 16]), prefix: Some("old/"), ..OWNER };
+        TargetTopic { name: "drill", topic_id: Uuid([9; 16]), prefix: Some("old/"), ..OWNER };
     for (borrowed, owned) in drill.restored(&chain).zip(OWNER.restored(&chain)) {
         assert_ne!(borrowed.id, owned.id);
         assert_eq!(keys(&borrowed)[0], format!("old/{}", keys(&owned)[0]));

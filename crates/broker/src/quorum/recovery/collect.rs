@@ -40,7 +40,7 @@ impl StoppedNode {
     ///
     /// # Errors
     /// A directory or the metadata log is unreadable.
-    pub fn read(
+    pub fn read_with_nonce(
         disk: Arc<dyn Disk>,
         dirs: LogDirs,
         config: &BrokerConfig,

@@ -58,7 +58,7 @@ impl Cluster {
             cluster_id: None,
         };
         let dirs = LogDirs::open(disk.clone(), &open, &mut || directory_of(id)).unwrap();
-        StoppedNode::read(disk, dirs, &config, endpoints(id), 0).unwrap()
+        StoppedNode::read_with_nonce(disk, dirs, &config, endpoints(id), 0).unwrap()
     }
 
     fn reports(&self, ids: &[i32]) -> Vec<Report> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_config::RestoreState;
-use ottla_tiered::restore::Attachment;
+use ottla_tiered::restore::TargetTopic;
 
 use super::super::wait_for;
 use super::plan::Plan;
@@ -29,13 +29,13 @@ pub(super) async fn run(
         ownership::take(restore, cluster, plan.source.id).await?;
     }
     // The metadata precedes the topic, so that the first segment that a leader learns of is the head.
-    let attachment = Attachment {
+    let target_topic = TargetTopic {
         name,
         topic_id: plan.definition.restored.id,
         prefix: restore.brokers.explicit_prefix(bucket),
         kept_until: ownership::delay_end(args),
     };
-    let segments = plan.chains.iter().flat_map(|chain| attachment.restored(chain));
+    let segments = plan.chains.iter().flat_map(|chain| target_topic.restored(chain));
     restore
         .metadata
         .append(cluster, segments.map(|it| restore.metadata.replay.missing_events(it)))

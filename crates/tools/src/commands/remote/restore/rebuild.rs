@@ -2,7 +2,7 @@
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_tiered::layout::Layout;
-use ottla_tiered::restore::{Attachment, LivePartition, TopicRecord};
+use ottla_tiered::restore::{LivePartition, TargetTopic, TopicRecord};
 
 use super::super::bucket::Bucket;
 use super::super::scan::Scan;
@@ -35,7 +35,7 @@ pub(super) async fn run(
         false => topics::await_metadata(restore, cluster).await?,
     }
     let (scan, replay) = (Scan::new(bucket, topic.id, args.verify), &restore.metadata.replay);
-    let attachment = Attachment {
+    let target_topic = TargetTopic {
         name: &topic.name,
         topic_id: topic.id,
         prefix: restore.brokers.explicit_prefix(bucket),
@@ -61,7 +61,7 @@ pub(super) async fn run(
             ..PartitionReport::default()
         });
         if !args.dry_run {
-            let segments = forgotten.into_iter().filter_map(|it| attachment.recovered(it));
+            let segments = forgotten.into_iter().filter_map(|it| target_topic.recovered(it));
             restore.metadata.append(cluster, segments.map(|it| replay.missing_events(it))).await?;
         }
     }
