@@ -167,7 +167,9 @@ def test_two_histories_with_equal_epochs_are_a_conflict(name: str) -> None:
         served = remote.read(topic)
         await_catalog(store, topic)
         remote.run(old, "verify")
-        report = remote.restore(node, "--all", "--allow-incomplete", state="skipped", code=1, error="within the offsets 40 to 49")
+        report = remote.restore(node, "--all", "--allow-incomplete", state="skipped", code=1, error="conflict in partition 0")
+        # If the second history took more than three seconds, the catalog already shows the conflict.
+        assert re.search("within the offsets 40 to 49|offsets 70 to 79. as copied", report["problems"][0])
         [older] = re.findall(r"--history (\S+) \(up to offset 79", report["problems"][0])
         for history, records in ((older, discarded), ("latest", served[:60])):
             remote.restore(node, "--all", "--history", history, state="read-only")
