@@ -15,7 +15,7 @@ unit-slow:      ## the tests that `unit` reports as ignored, among them the shor
 	NEXTEST_PROFILE=slow scripts/test/unit --workspace -- --ignored
 
 system:         ## the integration suites that `conformance` leaves out
-	integration-tests/run --tier system
+	integration-tests/run --tier system --jobs 3
 
 integration:    ## the suites of `conformance` and `system`, on one node
 	integration-tests/run
