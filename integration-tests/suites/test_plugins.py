@@ -81,3 +81,8 @@ def test_sigterm_tears_down_the_fixtures(tmp_path):
     process.communicate()
     assert process.returncode == pytest.ExitCode.INTERRUPTED
     assert not Path(tmp_path, "running").exists()
+
+
+def test_the_wrapper_leaves_no_temporary_file(tmp_path):
+    subprocess.run([HOME / "run", "--version"], env={**os.environ, "TMPDIR": str(tmp_path)}, check=True)
+    assert not list(tmp_path.iterdir())
