@@ -22,6 +22,8 @@ from harness.waiting import until
 pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("minio"), pytest.mark.timeout(600)]
 
 FENCE = ("--fence-running-cluster", CLUSTER_ID)
+# The catalog says nothing about segments that are younger than this.
+DESCRIPTION_LAG_SECONDS = 3
 
 
 def attempt(node: Broker, *words: object) -> subprocess.CompletedProcess[str]:
@@ -148,8 +150,13 @@ def test_all_topics_come_from_one_cluster() -> None:
         assert remote.restore(node, "--all", "--source-cluster", clusters["own"], state="read-only")["topic"] == "own"
 
 
-@pytest.mark.parametrize("name", ["plain", "compressed"])
-def test_two_histories_with_equal_epochs_are_a_conflict(name: str) -> None:
+# The catalog reveals a second history that is shorter than the first. Only the records reveal a longer one.
+@pytest.mark.parametrize(("name", "copied", "evidence"), [
+    pytest.param("plain", 90, "within the offsets 40 to 49", id="plain"),
+    pytest.param("compressed", 90, "within the offsets 40 to 49", id="compressed"),
+    pytest.param("shorter", 60, "offsets 70 to 79) as copied", id="shorter"),
+])
+def test_two_histories_with_equal_epochs_are_a_conflict(name: str, copied: int, evidence: str) -> None:
     settings = {"rsm.config.compression.enabled": name == "compressed"}
     with source(f"forked-{name}", settings) as (old, store, topic), single(f"chosen-{name}", located(store)) as node:
         old.stop()
@@ -163,22 +170,22 @@ def test_two_histories_with_equal_epochs_are_a_conflict(name: str) -> None:
         old.start()
         write_singly(topic, 2)
         remote.restore(old, "--all", state="skipped", code=1, error="other records than the leader")
-        write_singly(topic, 18)
+        time.sleep(DESCRIPTION_LAG_SECONDS)
+        write_singly(topic, copied - 42)
         served = remote.read(topic)
         await_catalog(store, topic)
         remote.run(old, "verify")
         report = remote.restore(node, "--all", "--allow-incomplete", state="skipped", code=1, error="conflict in partition 0")
-        # If the second history took more than three seconds, the catalog already shows the conflict.
-        assert re.search("within the offsets 40 to 49|offsets 70 to 79. as copied", report["problems"][0])
+        assert evidence in report["problems"][0]
         [older] = re.findall(r"--history (\S+) \(up to offset 79", report["problems"][0])
-        for history, records in ((older, discarded), ("latest", served[:60])):
+        for history, records in ((older, discarded), ("latest", served[:copied])):
             remote.restore(node, "--all", "--history", history, state="read-only")
             assert remote.read(remote.moved(topic, [node])) == records, history
         old.stop()
         for path in [*old.data.glob("remote-log-metadata-*"), *old.data.glob("__remote_log_metadata-*/0*")]:
             path.unlink()
         old.start()
-        remote.run(old, "verify", code=1, error="no segment for the offsets 0 to 59")
+        remote.run(old, "verify", code=1, error=f"no segment for the offsets 0 to {copied - 1}")
         remote.restore(old, "--all", state="skipped", code=1, error="--history latest")
         remote.restore(old, "--all", "--history", "latest", state="rebuilt")
         assert remote.read(topic) == served
