@@ -37,6 +37,7 @@ pub struct LogSlice {
     /// the high watermark.
     pub is_last: bool,
     continues: bool,
+    trimmed_bytes: u32,
     tail: Option<Arc<TailBytes>>,
     truncations: Arc<AtomicU32>,
     truncations_seen: u32,
@@ -50,6 +51,14 @@ impl LogSlice {
     #[must_use]
     pub const fn continues(&self) -> bool {
         self.continues
+    }
+
+    /// The bytes of an incomplete last batch that [`LogReader::read_trimmed`] removed. Kafka sends
+    /// them, so they count towards a fetch's size limits.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn trimmed_bytes(&self) -> u32 {
+        self.trimmed_bytes
     }
 
     /// Whether the log has not been truncated since the slice was created. Check this after reading
@@ -96,6 +105,8 @@ struct ReadRequest {
     max_bytes: u32,
     upper_bound: Offset,
     at_least_one_batch: bool,
+    /// Whether to omit an incomplete batch after the first one.
+    trims: bool,
 }
 
 /// A read-only view of a log, with either blocking or non-blocking I/O.
@@ -177,6 +188,28 @@ impl LogReader<'_> {
         upper_bound: Offset,
         at_least_one_batch: bool,
     ) -> Result<LogSlice, ReadError> {
+        self.resolve(ReadRequest { from, max_bytes, upper_bound, at_least_one_batch, trims: false })
+    }
+
+    /// Like [`LogReader::read`], but omits an incomplete batch after the first one, which a client
+    /// would discard and fetch again. The search for that batch uses only the page cache. If it
+    /// fails, the slice stays untrimmed.
+    ///
+    /// # Errors
+    /// See [`LogReader::read`].
+    #[doc(hidden)]
+    pub fn read_trimmed(
+        &self,
+        from: Offset,
+        max_bytes: u32,
+        upper_bound: Offset,
+        at_least_one_batch: bool,
+    ) -> Result<LogSlice, ReadError> {
+        self.resolve(ReadRequest { from, max_bytes, upper_bound, at_least_one_batch, trims: true })
+    }
+
+    fn resolve(&self, request: ReadRequest) -> Result<LogSlice, ReadError> {
+        let ReadRequest { from, upper_bound, .. } = request;
         let log_start = self.log.local_log_start_offset();
         if from < log_start || from > self.log.next_offset {
             return Err(ReadError::OutOfRange {
@@ -186,7 +219,7 @@ impl LogReader<'_> {
             });
         }
         let upper_bound = upper_bound.min(self.log.next_offset);
-        let request = ReadRequest { from, max_bytes, upper_bound, at_least_one_batch };
+        let request = ReadRequest { upper_bound, ..request };
         let mut at = self.log.segment_at(from);
         while let Some(segment) = self.log.segments.get(at).filter(|_| from < upper_bound) {
             let last = at + 1 == self.log.segments.len();
@@ -250,6 +283,15 @@ impl LogReader<'_> {
         slice.first_batch_incomplete = slice.len < first_len;
         slice.is_last = last && slice.len == end - position;
         slice.continues = !last && end == segment.size;
+        let limit = position + slice.len;
+        if request.trims && first_end < limit && limit < end {
+            let boundary = match recent {
+                Some(_) => self.log.active.tail.batch_start(limit),
+                None => segment.batch_start(&self.log.cached, position..first_end, limit),
+            };
+            slice.trimmed_bytes = boundary.map_or(0, |boundary| limit - boundary.max(first_end));
+            slice.len -= slice.trimmed_bytes;
+        }
         if last {
             slice.tail = self.log.active.tail.bytes(&self.loc.tail_cache, segment.size - position);
         }
@@ -300,6 +342,7 @@ impl LogReader<'_> {
             first_batch_incomplete: false,
             is_last: false,
             continues: false,
+            trimmed_bytes: 0,
             tail: None,
             truncations: Arc::clone(&self.log.truncations),
             truncations_seen: self.log.truncations.load(Ordering::Acquire),
@@ -360,7 +403,8 @@ impl LogReader<'_> {
     /// the first batch after the slice that has an offset index entry; `None` if there is no such
     /// batch.
     fn end_of(&self, slice: &LogSlice, segment: &Segment) -> Result<Option<Offset>, StorageError> {
-        let end = slice.position + u64::from(slice.len);
+        // With the trimmed bytes, the result does not depend on whether trimming succeeded.
+        let end = slice.position + u64::from(slice.len) + u64::from(slice.trimmed_bytes);
         let slot =
             segment.index.partition_point(self.loc, |entry| u64::from(entry.position) < end)?;
         match segment.index.get(self.loc, slot)? {

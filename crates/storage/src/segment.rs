@@ -1,5 +1,6 @@
 //! A `.log` file with its indexes, like Kafka's `LogSegment`. The files are opened on first use.
 
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::UNIX_EPOCH;
 
@@ -160,6 +161,33 @@ impl Segment {
                 Step::Invalid(what) => return Ok(Found::Invalid(what)),
             }
         }
+    }
+
+    /// Returns the start of the batch that contains the byte at `limit`, for a read that begins with
+    /// the batch at `first`. Returns `None` after an I/O error, a stale index entry or a corrupt
+    /// header: only a read that needs that batch should fail.
+    pub(crate) fn batch_start(
+        &self,
+        loc: &LogLocation,
+        first: Range<u32>,
+        limit: u32,
+    ) -> Option<u32> {
+        let hint = self.index.last_where(loc, |entry| entry.position <= limit).ok()?;
+        let mut hint = hint.filter(|hint| (first.end..=limit).contains(&hint.position));
+        let start = hint.map_or(first.start, |hint| hint.position);
+        let file = self.file(loc).ok()?;
+        let mut scanner = Scanner::new(file.as_ref(), start, self.size, SEEK_CHUNK);
+        let mut next = None;
+        while let Step::Entry { position, entry } = scanner.step().ok()?
+            && hint.take().is_none_or(|hint| hint.offset == entry.last_offset)
+            && entry.offset_error(self.base, next.unwrap_or(self.base)).is_none()
+        {
+            if position + entry.size > limit {
+                return Some(position);
+            }
+            next = Some(entry.next_offset());
+        }
+        None
     }
 
     /// Returns the base offset of the batch that the index entry points to. Returns `None` if the

@@ -71,6 +71,13 @@ impl Tail {
         Some(Arc::clone(bytes))
     }
 
+    /// Returns the start of the cached batch that contains the byte at `position`.
+    pub(crate) fn batch_start(&self, position: u32) -> Option<u32> {
+        let ring = self.ring.as_ref()?;
+        let starts = ring.batches.iter().take(ring.pushed).map(|batch| batch.position);
+        starts.filter(|start| *start <= position).max()
+    }
+
     /// Returns the first batch that ends at or after `offset`, if the cached positions cover that
     /// offset. `end` is the size of the active segment.
     pub(crate) fn find(&self, offset: Offset, end: u32) -> Option<TailBatch> {

@@ -406,8 +406,13 @@ impl SharedPartition {
         };
         let Some((mut found, transactions)) = outcome else { return Ok((None, None)) };
         if let Some(missing) = request.missing_bytes {
-            let can_grow = matches!(&found, Batches::Local(slice) if !slice.continues());
-            missing.set(if can_grow { missing.get().saturating_sub(found.bytes()) } else { 0 });
+            missing.set(match &found {
+                Batches::Local(slice) if !slice.continues() => {
+                    missing.get().saturating_sub(slice.len + slice.trimmed_bytes())
+                }
+                // Waiting cannot make this read longer.
+                Batches::Local(_) | Batches::Remote(_) => 0,
+            });
             return Ok((None, None));
         }
         // Only records beyond the in-flight window are certain to be available.

@@ -20,6 +20,7 @@ mod descriptors;
 mod durability;
 mod dynamic_config;
 mod fetch;
+mod fetch_boundaries;
 mod groups;
 mod moves;
 mod quorum_disks;

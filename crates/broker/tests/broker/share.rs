@@ -387,6 +387,14 @@ fn only_the_first_batch_of_a_share_fetch_may_exceed_max_bytes() {
 }
 
 #[test]
+fn a_share_fetch_counts_an_incomplete_batch_towards_min_bytes() {
+    let (node, mut request) = backlog(&formatted(), 4);
+    request.topics[0].partitions.truncate(1);
+    (request.min_bytes, request.max_bytes, request.max_wait_ms) = (1000, 1000, 30_000);
+    assert_eq!(partitions_with_records(&node.connect().call(&node, 1, &request)), [0]);
+}
+
+#[test]
 fn the_reads_of_a_share_fetch_do_not_grow_with_the_backlog() {
     let disk = formatted();
     let (node, request) = backlog(&disk, 300);

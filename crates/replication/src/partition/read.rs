@@ -130,7 +130,7 @@ impl Partition {
         }
         let reader = if read.waits { state.log.reader() } else { state.log.cached_reader() };
         let result = reader
-            .read(read.offset, read.bytes_max, upper_bound, read.at_least_one_batch)
+            .read_trimmed(read.offset, read.bytes_max, upper_bound, read.at_least_one_batch)
             .and_then(|slice| {
                 // The Java consumer fails on records that lack a whole first batch (KIP-74).
                 if slice.len == 0 || slice.first_batch_incomplete {

@@ -29,4 +29,5 @@ mod producer_state;
 mod repair;
 mod scrub;
 mod segment_limits;
+mod trimmed_reads;
 mod txn_index;
