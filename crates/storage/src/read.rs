@@ -263,7 +263,7 @@ impl LogReader<'_> {
             if last { self.log.active.tail.find(request.from, segment.size) } else { None };
         let (position, first_end, base) = match recent {
             Some(recent) => (recent.position, recent.end, recent.base_offset),
-            None => match segment.find(self.loc, request.from)? {
+            None => match segment.find_for_read(self.loc, request.from)? {
                 Some((position, entry)) => (position, position + entry.size, entry.base_offset),
                 None => return Ok(None),
             },

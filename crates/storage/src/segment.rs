@@ -12,6 +12,7 @@ use crate::error::{Context, StorageError};
 use crate::index_file::{IndexFile, OffsetEntry, TimeEntry};
 use crate::location::{LogLocation, ext};
 use crate::open_files::LazyFile;
+use crate::read_ends::ReadEnds;
 use crate::scan::{Entry, SEEK_CHUNK, Scanner, Step};
 
 /// One segment of a log.
@@ -33,6 +34,7 @@ pub(crate) struct Segment {
     /// The number of bytes at the start of the `.log` file that may still contain empty batches
     /// that clients cannot parse. See [`crate::repair`].
     pub(crate) unrepaired_bytes: u32,
+    pub(crate) read_ends: ReadEnds,
     log: LazyFile,
     largest: OnceLock<TimeEntry>,
     /// The largest timestamp of the batches after the last offset index entry. It is set only if
@@ -76,6 +78,7 @@ impl Segment {
             durable: true,
             snapshot_durable: true,
             unrepaired_bytes: 0,
+            read_ends: ReadEnds::new(),
             log: LazyFile::new(),
             largest: OnceLock::new(),
             tail_largest: None,
@@ -137,6 +140,21 @@ impl Segment {
         }
     }
 
+    /// Like [`Self::find`], but skips the index if a recent read ended at `target`.
+    pub(crate) fn find_for_read(
+        &self,
+        loc: &LogLocation,
+        target: Offset,
+    ) -> Result<Option<(u32, Entry)>, StorageError> {
+        if let Some(start) = self.read_ends.position(target)
+            && let Found::At(position, entry) = self.find_from(loc, start, target)?
+            && entry.base_offset == target
+        {
+            return Ok(Some((position, entry)));
+        }
+        self.find(loc, target)
+    }
+
     fn find_from(
         &self,
         loc: &LogLocation,
@@ -183,6 +201,10 @@ impl Segment {
             && entry.offset_error(self.base, next.unwrap_or(self.base)).is_none()
         {
             if position + entry.size > limit {
+                // The CRC does not cover the base offset, so the index or the previous batch must confirm it.
+                if next.is_none_or(|next| next == entry.base_offset) {
+                    self.read_ends.push(entry.base_offset, position);
+                }
                 return Some(position);
             }
             next = Some(entry.next_offset());

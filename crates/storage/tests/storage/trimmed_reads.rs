@@ -84,3 +84,31 @@ fn a_slice_stays_untrimmed_if_its_boundary_is_uncached_or_corrupt() {
         assert_eq!((slice.len, slice.trimmed_bytes()), (100, 0), "{case}");
     }
 }
+
+#[test]
+fn sequential_readers_find_their_next_batch_without_the_index() {
+    let (disk, log) = even_log(50);
+    read(&log, 0, 100);
+    read(&log, 10, 100);
+    disk.evict("*.index");
+    let positions = [1, 11, 12].map(|from| {
+        log.cached_reader()
+            .read(Offset(from), 1, Offset(50), true)
+            .ok()
+            .map(|it| it.position as u32)
+    });
+    assert_eq!(positions, [Some(BATCH_BYTES), Some(11 * BATCH_BYTES), None]);
+}
+
+#[test]
+fn a_truncation_discards_the_ends_of_earlier_reads() {
+    let (disk, mut log) = even_log(50);
+    let old_end = read(&log, 0, 5 * BATCH_BYTES + 1).len;
+    log.truncate_to(Offset(1)).unwrap();
+    for _ in 0..30 {
+        append(&mut log, &batch(0, &[&"v".repeat(1000)])).unwrap();
+    }
+    // The position is now inside a record's value, which may look like the old batch.
+    overwrite(&disk, &segment_path(0), old_end, &placed(5, "v"));
+    assert!(read(&log, 5, 1).position > 4000);
+}
