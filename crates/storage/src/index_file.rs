@@ -6,6 +6,7 @@
 //! rebuilds the index after the last entry that it can verify.
 
 use std::io::IoSlice;
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use ottla_protocol::ids::{Offset, Timestamp};
@@ -17,6 +18,9 @@ use crate::open_files::LazyFile;
 
 /// The number of buffered index entries that triggers a write.
 const BUFFERED_ENTRIES: usize = 32;
+
+/// A search reads its remaining entries with one call once they fit into this many bytes.
+const SEARCH_BLOCK_BYTES: u32 = 4096;
 
 /// An entry of the offset index or the time index.
 pub(crate) trait Entry: Copy {
@@ -283,9 +287,19 @@ impl<E: Entry> IndexFile<E> {
             return Ok(written + u32::try_from(buffered).unwrap_or(0));
         }
         let (mut low, mut high) = (0, written);
+        let mut block = None;
         while low < high {
+            if block.is_none() && high - low <= SEARCH_BLOCK_BYTES / E::SIZE {
+                block = Some((low, self.read_slots(loc, low..high)?));
+            }
             let middle = low + (high - low) / 2;
-            if self.get(loc, middle)?.is_some_and(&before) {
+            let entry = match &block {
+                Some((first, bytes)) => bytes
+                    .get(((middle - first) * E::SIZE) as usize..)
+                    .and_then(|bytes| E::decode(bytes, self.base)),
+                None => self.get(loc, middle)?,
+            };
+            if entry.is_some_and(&before) {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -306,10 +320,7 @@ impl<E: Entry> IndexFile<E> {
 
     /// Reads all entries in the index file, so that recovery can validate them.
     pub(crate) fn read_all(&self, loc: &LogLocation) -> Result<Vec<E>, StorageError> {
-        let len = self.written(loc)? as usize * E::SIZE as usize;
-        let path = loc.path(self.base, E::EXT);
-        let mut bytes = vec![0; len];
-        self.handle(loc)?.read_at(&mut bytes, 0).context("read", &path)?;
+        let bytes = self.read_slots(loc, 0..self.written(loc)?)?;
         Ok(bytes
             .chunks_exact(E::SIZE as usize)
             .map_while(|chunk| E::decode(chunk, self.base))
@@ -330,6 +341,15 @@ impl<E: Entry> IndexFile<E> {
     /// Closes the file until it is needed again.
     pub(crate) fn release(&mut self) {
         self.file = LazyFile::new();
+    }
+
+    /// Reads the encoded entries in `slots`; fewer if the file ends before them.
+    fn read_slots(&self, loc: &LogLocation, slots: Range<u32>) -> Result<Vec<u8>, StorageError> {
+        let mut bytes = vec![0; slots.len() * E::SIZE as usize];
+        let position = u64::from(slots.start) * u64::from(E::SIZE);
+        let read = self.handle(loc)?.read_at(&mut bytes, position);
+        bytes.truncate(read.at("read", || loc.path(self.base, E::EXT))?);
+        Ok(bytes)
     }
 
     fn written(&self, loc: &LogLocation) -> Result<u32, StorageError> {

@@ -6,7 +6,7 @@ use std::path::Path;
 use ottla_protocol::ids::Offset;
 use ottla_protocol::records::entries;
 use ottla_storage::{Disk, Log, LogConfig, LogSlice, OpenMode};
-use ottla_testkit::{MemDisk, Rng};
+use ottla_testkit::{MemDisk, OpKind, Rng};
 
 use crate::common::*;
 
@@ -111,4 +111,15 @@ fn a_truncation_discards_the_ends_of_earlier_reads() {
     // The position is now inside a record's value, which may look like the old batch.
     overwrite(&disk, &segment_path(0), old_end, &placed(5, "v"));
     assert!(read(&log, 5, 1).position > 4000);
+}
+
+#[test]
+fn a_search_in_a_large_index_takes_few_reads() {
+    let (disk, log) = even_log(1100);
+    for from in (0..1100).step_by(7) {
+        let before = disk.count(OpKind::Read);
+        assert_eq!(read(&log, from.into(), 1).position, u64::from(from * BATCH_BYTES));
+        let reads = disk.count(OpKind::Read) - before;
+        assert!(reads <= 5, "{reads} reads at {from}");
+    }
 }
