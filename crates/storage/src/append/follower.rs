@@ -146,11 +146,12 @@ impl Log {
     /// Appends the batches in `records` with one write. Only the first batch may be an abort
     /// marker, because a marker's transaction index entry must be written before the marker.
     fn append_replicated(&mut self, records: &[u8], now: Now) -> Result<(), AppendError> {
-        if let Some((Entry { header: Some(header), .. }, payload)) = parsed(records).next() {
-            self.prewrite_abort_entry(&header, payload)?;
+        let mut batches = parsed(records).peekable();
+        if let Some((Entry { header: Some(header), .. }, payload)) = batches.peek() {
+            self.prewrite_abort_entry(header, payload)?;
         }
         let mut position = self.write(&[IoSlice::new(records)], records.len())?;
-        for (entry, payload) in parsed(records) {
+        for (entry, payload) in batches {
             self.apply_batch(position, &entry, payload, now)?;
             position += entry.size;
         }
@@ -170,10 +171,11 @@ fn parsed(records: &[u8]) -> impl Iterator<Item = (Entry, &[u8])> {
 /// Returns the number of bytes in `records` before the next abort marker. The first batch is always
 /// included, even if it is an abort marker.
 fn len_until_abort(records: &[u8]) -> usize {
-    let mut len = 0;
-    for (entry, payload) in parsed(records) {
+    let Some(Ok(first)) = entries(records).next() else { return 0 };
+    let mut len = first.len();
+    for (entry, payload) in parsed(records.get(len..).unwrap_or_default()) {
         let marker = entry.header.and_then(|header| parse_marker(&header, payload));
-        if len > 0 && marker.is_some_and(|marker| marker.end == TxnEnd::Abort) {
+        if marker.is_some_and(|marker| marker.end == TxnEnd::Abort) {
             break;
         }
         len += entry.size as usize;
