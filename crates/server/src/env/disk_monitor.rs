@@ -1,5 +1,6 @@
 //! Tracks the disk operations in progress in one log directory, so that the broker can detect a hung disk.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -12,12 +13,27 @@ const WRITEBACK_BYTES_PER_SECOND_MIN: u64 = 10 << 20;
 /// most of a large file long before the sync.
 const WRITEBACK_SECONDS_MAX: u64 = 30;
 
+/// The number of lists for reads and writes. Threads use different ones, so that appends to different
+/// partitions rarely share a lock.
+const SHARDS: usize = 16;
+
+static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    static SHARD: usize = NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % SHARDS;
+}
+
 /// The times by which the operations in progress should have returned. Holds at most one entry per thread.
 #[derive(Debug, Default)]
 pub(crate) struct DiskMonitor {
     syncs: Mutex<Vec<Instant>>,
-    others: Mutex<Vec<Instant>>,
+    others: [Shard; SHARDS],
 }
+
+/// A list in its own cache line.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Shard(Mutex<Vec<Instant>>);
 
 /// A guard that registers a disk operation as in progress until it is dropped.
 pub(crate) struct Operation<'a> {
@@ -27,7 +43,9 @@ pub(crate) struct Operation<'a> {
 
 impl DiskMonitor {
     pub(crate) fn begin(&self) -> Operation<'_> {
-        Operation::new(&self.others, Instant::now())
+        #[allow(clippy::indexing_slicing, reason = "`SHARD` is below `SHARDS`")]
+        let shard = SHARD.with(|shard| &self.others[*shard]);
+        Operation::new(&shard.0, Instant::now())
     }
 
     pub(crate) fn begin_sync(&self, dirty_bytes: u64) -> Operation<'_> {
@@ -41,7 +59,7 @@ impl DiskMonitor {
     }
 
     pub(crate) fn stall_without_syncs(&self, now: Instant) -> Duration {
-        overdue(&self.others, now)
+        self.others.iter().map(|shard| overdue(&shard.0, now)).max().unwrap_or_default()
     }
 }
 
@@ -68,6 +86,18 @@ impl Drop for Operation<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_operation_of_any_thread_counts() {
+        let monitor = DiskMonitor::default();
+        for _ in 0..=SHARDS {
+            let write = std::thread::scope(|scope| scope.spawn(|| monitor.begin()).join().unwrap());
+            let now = write.due + Duration::from_secs(1);
+            assert_eq!(monitor.stall(now), Duration::from_secs(1));
+            drop(write);
+            assert_eq!(monitor.stall(now), Duration::ZERO);
+        }
+    }
 
     #[test]
     fn the_most_overdue_operation_counts_and_a_large_sync_gets_more_time() {
