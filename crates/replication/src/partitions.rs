@@ -106,6 +106,17 @@ impl Partitions {
         self.matching(|partition| partition.directory().id == directory)
     }
 
+    /// Returns a snapshot of the replicas that match, sorted by topic id and index. `matches` must take no lock.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn matching(&self, matches: impl Fn(&Partition) -> bool) -> Vec<Arc<Partition>> {
+        let by_topic = self.by_topic.read();
+        let mut topics: Vec<_> = by_topic.iter().collect();
+        topics.sort_unstable_by_key(|(id, _)| **id);
+        let all = topics.into_iter().flat_map(|(_, by_index)| by_index).flatten();
+        all.filter(|partition| matches(partition)).cloned().collect()
+    }
+
     /// Returns each topic's counts. They include replicas that have left, so they never decrease.
     #[doc(hidden)]
     #[must_use]
@@ -132,15 +143,6 @@ impl Partitions {
             .entry(name.topic_id)
             .or_insert_with(|| (name.topic.clone(), TopicCounts::default()));
         add(sums, counts(partition));
-    }
-
-    fn matching(&self, matches: impl Fn(&Partition) -> bool) -> Vec<Arc<Partition>> {
-        let by_topic = self.by_topic.read();
-        let found = by_topic.values().flatten().flatten().filter(|partition| matches(partition));
-        let mut all: Vec<_> = found.cloned().collect();
-        drop(by_topic);
-        all.sort_by_key(|partition| (partition.name.topic_id, partition.name.index));
-        all
     }
 }
 

@@ -322,8 +322,9 @@ impl Cleaner {
     ) -> Vec<Arc<Partition>> {
         let (monitor, now) = (&self.monitor, self.ctx.runtime.now());
         let (mut due, mut backlogs, mut has_work) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
-        let partitions = self.ctx.partitions.all().into_iter();
-        for partition in partitions.filter(|it| it.topic_settings().cleanup_policy.compact) {
+        for partition in
+            self.ctx.partitions.matching(|it| it.topic_settings().cleanup_policy.compact)
+        {
             let log = id(&partition);
             if self.state.lock().is_reserved(&log_name(&partition)) {
                 has_work.insert(log, true);

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use ottla_config::TopicConfig;
 use ottla_fixtures::fake::{BROKER_EPOCH, Deps, LOCAL, SentRequest, TOPIC_ID, image, only, topic};
 use ottla_metadata::ControllerCommand;
-use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages::fetch_request::FetchPartition;
 use ottla_protocol::messages::fetch_response::{
     EpochEndOffset, FetchableTopicResponse, PartitionData,
 };
 use ottla_protocol::messages::{AlterPartitionRequest, FetchRequest, FetchResponse};
-use ottla_protocol::{ErrorCode, Records};
-use ottla_replication::partition::{Directory, Partition, Unsynced};
-use ottla_replication::{LocalLogs, ReplicaJob, ReplicaManager};
+use ottla_protocol::{ErrorCode, Records, Uuid};
+use ottla_replication::partition::{Directory, Partition, PartitionName, Unsynced};
+use ottla_replication::{LocalLogs, Partitions, ReplicaJob, ReplicaManager};
 use ottla_runtime::Runtime;
 use ottla_storage::{Log, LogConfig, OpenLog};
 use ottla_testkit::MemDisk;
@@ -193,6 +193,25 @@ fn a_high_watermark_that_a_follower_advances_is_checkpointed() {
     deps.follower_fetch(&partition, 3, Offset(1));
     assert_eq!(partition.high_watermark(), Offset(1));
     assert!(directory.changed.has_high_watermarks());
+}
+
+#[test]
+fn a_snapshot_of_the_replicas_is_sorted_by_topic_id_and_index() {
+    let Fixture { deps, partition, .. } = Fixture::new();
+    let (partitions, zero, now) = (Partitions::default(), Offset::ZERO, deps.runtime.now());
+    let of_topic = |id| [0, 2].map(|index| (Uuid([id; 16]), PartitionIndex(index)));
+    let ids: Vec<_> = (1..9).flat_map(of_topic).collect();
+    for &(topic_id, index) in ids.iter().rev() {
+        let options = OpenLog { recovery_point: zero, log_start_offset: zero, clean: false, now };
+        let name = PartitionName { topic: "orders".into(), topic_id, index };
+        let (disk, directory) = (Arc::new(MemDisk::with_dirs(&["/data"])), partition.directory());
+        let path = directory.path.join(name.to_string());
+        let (log, _) = Log::open(disk, path, LogConfig::default(), options).unwrap();
+        let config = Arc::clone(&partition.topic_config());
+        partitions.insert(Arc::new(Partition::new(name, directory, log, config)));
+    }
+    let all = partitions.all().into_iter().map(|it| (it.name.topic_id, it.name.index));
+    assert_eq!(all.collect::<Vec<_>>(), ids);
 }
 
 #[test]
