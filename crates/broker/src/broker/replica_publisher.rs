@@ -8,7 +8,7 @@ use ottla_metadata::{Image, MetadataDelta, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_replication::partition::{Partition, RemovalReason};
-use ottla_replication::{Partitions, ReplicaManager};
+use ottla_replication::{LocalLogs, Partitions, ReplicaManager};
 use ottla_runtime::{MetadataCache, Runtime};
 
 use crate::coordinator::Coordinators;
@@ -124,8 +124,12 @@ impl ReplicaPublisher {
 
     /// Raises a health issue for each log that is newer than the metadata.
     pub(super) fn report_stale_metadata(&self, health: &HealthIssues) {
-        let ahead = self.partitions.all().into_iter().filter(|it| it.is_ahead_of_metadata());
-        let messages = ahead.map(|partition| {
+        // Every health report runs this check, so a healthy node must not visit its replicas.
+        if !self.logs.directories().iter().any(|directory| directory.had_log_ahead()) {
+            return;
+        }
+        let ahead = self.partitions.matching(Partition::is_ahead_of_metadata);
+        let messages = ahead.iter().map(|partition| {
             let name = partition.name.to_string();
             let message = format!(
                 "{name} accepts no records: its log has a higher leader epoch than the metadata; \

@@ -34,6 +34,8 @@ pub struct Directory {
     on_failure: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// Whether shutdown stopped waiting before every log was synced.
     unclean: AtomicBool,
+    /// Never cleared, so that it also covers a log that has moved to another directory.
+    pub(super) had_log_ahead: AtomicBool,
     /// Partitions whose last flush failed for lack of disk space or file descriptors.
     deferred_flushes: Mutex<BTreeSet<PartitionId>>,
     /// Partitions that await a background flush, each listed once.
@@ -162,6 +164,7 @@ impl Directory {
             offline: OnceLock::new(),
             on_failure: OnceLock::new(),
             unclean: AtomicBool::new(false),
+            had_log_ahead: AtomicBool::new(false),
             deferred_flushes: Mutex::default(),
             unsynced: Mutex::default(),
             unreported_log_starts: Mutex::default(),
@@ -236,6 +239,12 @@ impl Directory {
     #[must_use]
     pub fn offline(&self) -> Option<&str> {
         self.offline.get().map(String::as_str)
+    }
+
+    /// Whether a log here has had a higher leader epoch than the metadata since startup.
+    #[doc(hidden)]
+    pub fn had_log_ahead(&self) -> bool {
+        self.had_log_ahead.load(Ordering::Acquire)
     }
 
     /// Prevents a clean shutdown marker, so that the next start recovers the logs.

@@ -58,6 +58,7 @@ impl Partition {
                 state.leader_epoch = leader_epoch;
                 self.is_ahead_of_metadata.store(state.epoch_ahead().is_some(), Ordering::Relaxed);
                 if let Some(latest) = state.epoch_ahead() {
+                    self.directory().had_log_ahead.store(true, Ordering::Release);
                     tracing::error!(
                         partition = %self.name,
                         "rejecting writes: the log has leader epoch {latest}, but the metadata only \

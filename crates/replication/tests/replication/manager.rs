@@ -215,6 +215,21 @@ fn a_snapshot_of_the_replicas_is_sorted_by_topic_id_and_index() {
 }
 
 #[test]
+fn a_directory_remembers_that_a_log_was_ahead_of_the_metadata() {
+    let Fixture { deps, partition, .. } = Fixture::with_lagging_follower();
+    let mut state = deps.cache.image().partition(TOPIC_ID, partition.name.index).unwrap().clone();
+    let mut lead_in = |epoch| {
+        state.leader_epoch = LeaderEpoch(epoch);
+        partition.apply_metadata(&state, &deps.cache, deps.runtime.now());
+        (partition.is_ahead_of_metadata(), partition.directory().had_log_ahead())
+    };
+    assert_eq!(lead_in(5), (false, false));
+    deps.append(&partition);
+    assert_eq!(lead_in(3), (true, true));
+    assert_eq!(lead_in(6), (false, true));
+}
+
+#[test]
 fn below_min_isr_only_the_leader_reports_not_enough_replicas() {
     let Fixture { deps, partition, .. } = Fixture::new();
     let config = TopicConfig { min_insync_replicas: 2, ..(*partition.topic_config()).clone() };
