@@ -29,6 +29,9 @@ impl Greeter {
         let others = brokers::others(broker);
         let named = others.iter().filter(|peer| may_move(&peer.address.host));
         let due = self.due(named.map(|peer| (peer.id, peer.epoch)), Instant::now());
+        if due.is_empty() {
+            return;
+        }
         let reached = brokers::query(broker, due);
         for ((id, _), since) in &mut self.pending {
             since.take_if(|_| reached.contains_key(id));
