@@ -1,10 +1,11 @@
 //! Kafka's 128-bit ids: topic ids, directory ids, incarnation ids, member ids.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
 /// A 128-bit id, written as 22 characters of URL-safe base64 without padding, as Kafka does.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Uuid(pub [u8; 16]);
 
 /// Text that is not 22 characters of URL-safe base64.
@@ -48,6 +49,21 @@ impl Uuid {
             *b0 &= 0x7f;
         }
         Self(bytes)
+    }
+}
+
+/// Ids have the order of their bytes. Comparing them as integers avoids a call to `memcmp`.
+impl Ord for Uuid {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        u128::from_be_bytes(self.0).cmp(&u128::from_be_bytes(other.0))
+    }
+}
+
+impl PartialOrd for Uuid {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
@@ -100,6 +116,16 @@ mod tests {
         assert_eq!(id.to_string(), "AiTeuvKeRnmqODwOKfhf8w");
         assert!("AiTeuvKeRnmqODwOKfhf8".parse::<Uuid>().is_err());
         assert!("AiTeuvKeRnmqODwOKfhf8=".parse::<Uuid>().is_err());
+    }
+
+    #[test]
+    fn ids_have_the_order_of_their_bytes() {
+        let ids = || (0..128).map(|bit: u32| Uuid::from_u128(1 << bit));
+        for a in ids() {
+            for b in ids() {
+                assert_eq!(a.cmp(&b), a.0.cmp(&b.0), "{a} and {b}");
+            }
+        }
     }
 
     #[test]
