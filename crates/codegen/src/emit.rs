@@ -340,7 +340,7 @@ fn read(d: &mut Decoder, version: i16, _: bool, _: &'static str) -> Result<Self,
     fn read_tags(&self, out: &mut String) {
         let known = self.tagged();
         if known.is_empty() {
-            return line(out, "m.unknown_tagged_fields = d.unknown_tags()?;");
+            return line(out, "d.keep_tags(&mut m.unknown_tagged_fields)?;");
         }
         line(
             out,
@@ -438,8 +438,7 @@ fn read(d: &mut Decoder, version: i16, _: bool, _: &'static str) -> Result<Self,
         }
         let mut tags = String::new();
         if known.is_empty() {
-            line(&mut tags, "e.tag_count(0, &self.unknown_tagged_fields);");
-            line(&mut tags, "e.unknown_tags(&self.unknown_tagged_fields, 0..=u32::MAX);");
+            line(&mut tags, "e.kept_tags(&self.unknown_tagged_fields);");
         } else {
             self.write_known_tags(&mut tags, &known);
         }

@@ -44,9 +44,9 @@ impl ReceivedRequest {
     pub fn parse(frame: Bytes) -> Result<Self, FrameError> {
         let mut body = Decoder::new(frame);
         body.set_message(RequestHeader::NAME);
-        let mut peek = body.clone();
-        let number = peek.i16("RequestApiKey")?;
-        let version = peek.i16("RequestApiVersion")?;
+        let number = body.i16("RequestApiKey")?;
+        let version = body.i16("RequestApiVersion")?;
+        body.rewind();
         let key = ApiKeys::from_key(number).ok_or(FrameError::UnknownApiKey(number))?;
         body.limit_items(HEADER_TAGS_MAX);
         let header = RequestHeader::decode(&mut body, key.request_header_version(version))?;

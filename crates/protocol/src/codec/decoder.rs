@@ -125,6 +125,7 @@ impl Decoder {
     ///
     /// # Errors
     /// Too few bytes are left.
+    #[inline]
     pub fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], DecodeError> {
         match self.window().first_chunk::<N>() {
             Some(bytes) => {
@@ -142,6 +143,17 @@ impl Decoder {
     /// # Errors
     /// Too few bytes are left, or it does not end within five bytes.
     pub fn uvarint(&mut self, field: &'static str) -> Result<u32, DecodeError> {
+        match self.window().first() {
+            Some(&byte) if byte < 0x80 => {
+                self.position += 1;
+                Ok(u32::from(byte))
+            }
+            _ => self.long_uvarint(field),
+        }
+    }
+
+    #[inline(never)]
+    fn long_uvarint(&mut self, field: &'static str) -> Result<u32, DecodeError> {
         let mut value = 0;
         for shift in [0, 7, 14, 21, 28] {
             let [byte] = self.array(field)?;
@@ -180,6 +192,9 @@ impl Decoder {
         let length =
             if flexible { self.compact_length(field)? } else { self.i16(field)?.try_into().ok() };
         let Some(length) = length else { return Ok(None) };
+        if length == 0 {
+            return Ok(Some(ByteString::new()));
+        }
         if length > MAX_STRING {
             return Err(self.error(field, DecodeErrorKind::StringTooLong { length }));
         }
@@ -221,13 +236,10 @@ impl Decoder {
         flexible: bool,
         field: &'static str,
     ) -> Result<Option<Vec<T>>, DecodeError> {
-        let Some(count) = self.length(flexible, field)? else { return Ok(None) };
-        let element = T::MIN_SIZE.max(1);
+        let Some(count) = self.begin_array(flexible, T::MIN_SIZE.max(1), field)? else {
+            return Ok(None);
+        };
         let left = self.remaining();
-        if count > left / element {
-            return Err(self.error(field, DecodeErrorKind::ArrayTooLong { count, element, left }));
-        }
-        self.count_items(count, field)?;
         let mut items = Vec::new();
         for read in 0..count {
             if items.len() == items.capacity() {
@@ -349,6 +361,7 @@ impl Decoder {
     ///
     /// # Errors
     /// They are malformed.
+    #[inline(never)]
     pub fn unknown_tags(&mut self) -> Result<UnknownTaggedFields, DecodeError> {
         let mut unknown = UnknownTaggedFields::default();
         for _ in 0..self.uvarint(TAGS)? {
@@ -357,6 +370,20 @@ impl Decoder {
             self.end_tag(tag)?;
         }
         Ok(unknown)
+    }
+
+    /// Reads [`Decoder::unknown_tags`] into `unknown`, which must be empty. Most structs have none.
+    #[inline(never)]
+    pub(crate) fn keep_tags(
+        &mut self,
+        unknown: &mut UnknownTaggedFields,
+    ) -> Result<(), DecodeError> {
+        if let [0, ..] = self.window() {
+            self.position += 1;
+        } else {
+            *unknown = self.unknown_tags()?;
+        }
+        Ok(())
     }
 
     /// Makes sure that nothing follows.
@@ -368,6 +395,29 @@ impl Decoder {
             0 => Ok(()),
             left => Err(self.error("(end)", DecodeErrorKind::TrailingBytes { left })),
         }
+    }
+
+    /// Returns to the start of the frame.
+    pub(crate) fn rewind(&mut self) {
+        self.position = 0;
+    }
+
+    /// Reads and checks the length of an array whose elements take at least `element` bytes each. The
+    /// hundreds of element types share this code.
+    #[inline(never)]
+    fn begin_array(
+        &mut self,
+        flexible: bool,
+        element: usize,
+        field: &'static str,
+    ) -> Result<Option<usize>, DecodeError> {
+        let Some(count) = self.length(flexible, field)? else { return Ok(None) };
+        let left = self.remaining();
+        if count.saturating_mul(element) > left {
+            return Err(self.error(field, DecodeErrorKind::ArrayTooLong { count, element, left }));
+        }
+        self.count_items(count, field)?;
+        Ok(Some(count))
     }
 
     /// Array and byte lengths; negative (plain) or 0 (compact) is null, as in Kafka.
@@ -412,6 +462,7 @@ impl Decoder {
         }
     }
 
+    #[inline]
     fn window(&self) -> &[u8] {
         self.frame.get(self.position..self.end).unwrap_or_default()
     }

@@ -43,6 +43,7 @@ macro_rules! plain {
             impl Element for $type {
                 const MIN_SIZE: usize = $size;
 
+                #[inline]
                 fn read(
                     $d: &mut Decoder,
                     _: i16,
@@ -53,6 +54,7 @@ macro_rules! plain {
                     $read
                 }
 
+                #[inline]
                 fn write(
                     &self,
                     $e: &mut Encoder,

@@ -1,5 +1,6 @@
-//! Writing a message: a counting pass, then one write into memory of exactly that size.
+//! Writing a message into memory of exactly its size.
 
+use std::cell::Cell;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
@@ -8,32 +9,39 @@ use super::element::Element;
 use super::error::{EncodeError, EncodeErrorKind, MAX_STRING};
 use super::types::{Encoded, Records, Splice, UnknownTaggedFields};
 
-/// Counts the bytes of a message, or writes them.
+/// The longest message that takes one pass. Copying it costs less than encoding it again.
+const SCRATCH_BYTES: usize = 4096;
+
+thread_local! {
+    /// The buffer of the first pass.
+    static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+/// Writes the bytes of a message that fit in its buffer, and counts the others.
 ///
-/// Each message's `encode` runs twice, so that it needs no separate size function. The counting pass
-/// remembers the size of every tagged field in order (they stand in front of the content), the
-/// writing pass takes them from there.
+/// The first pass writes to a small scratch buffer. If the message fits, the result is a copy of it.
+/// Otherwise that pass has measured the message, and a second one writes to a buffer of exactly that
+/// size. Messages therefore need no size function.
 #[derive(Debug, Default)]
 pub struct Encoder {
-    /// Written bytes; stays empty while counting.
+    /// The written bytes, valid only while `overflow` is 0. The buffer never grows.
     buffer: Vec<u8>,
-    writing: bool,
-    /// Counted bytes, external ones included.
-    counted: usize,
-    /// The external bytes among `counted`.
+    /// The number of bytes that did not fit in `buffer`.
+    overflow: usize,
+    /// The number of bytes in external records.
     external: usize,
-    tag_sizes: Vec<u32>,
-    next_tag: usize,
     splices: Vec<Splice>,
     message: &'static str,
     version: i16,
 }
 
-/// A tagged field being counted; see [`Encoder::begin_tag`].
+/// A tagged field being written; see [`Encoder::begin_tag`].
 #[derive(Debug)]
 pub struct OpenTag {
-    slot: usize,
-    start: usize,
+    /// Where the content starts in the buffer.
+    position: usize,
+    size_before: usize,
+    splices_before: usize,
 }
 
 macro_rules! integers {
@@ -48,10 +56,13 @@ macro_rules! integers {
 }
 
 impl Encoder {
-    /// Runs `write` twice, to count and to write.
+    /// Runs `write` once, or twice for a long message.
     ///
     /// # Errors
-    /// Those of `write`, which may only fail while counting.
+    /// Those of `write`.
+    ///
+    /// # Panics
+    /// The two runs of `write` produce different numbers of bytes.
     pub fn run(
         write: &dyn Fn(&mut Self) -> Result<(), EncodeError>,
     ) -> Result<Encoded, EncodeError> {
@@ -72,19 +83,43 @@ impl Encoder {
         framed: bool,
         write: &dyn Fn(&mut Self) -> Result<(), EncodeError>,
     ) -> Result<Encoded, EncodeError> {
-        let mut e = Self::default();
-        write(&mut e)?;
-        let size = i32::try_from(e.counted)
-            .map_err(|_| e.error("(size)", EncodeErrorKind::TooLong(e.counted)))?;
-        let prefix = if framed { size_of::<i32>() } else { 0 };
-        e.buffer.reserve_exact(e.counted - e.external + prefix);
-        e.writing = true;
-        if framed {
-            e.i32(size);
+        // The scratch buffer is missing on first use, after an error, in a nested call and at thread exit.
+        let mut e =
+            Self { buffer: SCRATCH.try_with(Cell::take).unwrap_or_default(), ..Self::default() };
+        e.buffer.reserve_exact(SCRATCH_BYTES);
+        e.pass(framed, write)?;
+        let length = e.buffer.len() + e.overflow;
+        let mut scratch = std::mem::replace(&mut e.buffer, Vec::with_capacity(length));
+        if e.overflow == 0 {
+            e.buffer.extend_from_slice(&scratch);
+        } else {
+            (e.overflow, e.external) = (0, 0);
+            e.splices.clear();
+            e.pass(framed, write)?;
+            assert_eq!(e.buffer.len() + e.overflow, length, "{}", e.message);
         }
-        write(&mut e)?;
-        debug_assert_eq!(e.buffer.len(), e.counted - e.external + prefix, "{}", e.message);
+        scratch.clear();
+        let _ = SCRATCH.try_with(|slot| slot.set(scratch));
         Ok(Encoded { bytes: Bytes::from(e.buffer), splices: e.splices })
+    }
+
+    fn pass(
+        &mut self,
+        framed: bool,
+        write: &dyn Fn(&mut Self) -> Result<(), EncodeError>,
+    ) -> Result<(), EncodeError> {
+        if framed {
+            self.i32(0);
+        }
+        let prefix = self.size();
+        write(self)?;
+        let size = self.size() - prefix;
+        let size = i32::try_from(size)
+            .map_err(|_| self.error("(size)", EncodeErrorKind::TooLong(size)))?;
+        if framed && let Some(prefix) = self.buffer.first_chunk_mut::<4>() {
+            *prefix = size.to_be_bytes();
+        }
+        Ok(())
     }
 
     /// Names the message and version in errors from here on.
@@ -118,20 +153,21 @@ impl Encoder {
 
     /// Writes bytes as they are.
     pub fn raw(&mut self, bytes: &[u8]) {
-        if self.writing {
+        if bytes.len() <= self.buffer.capacity() - self.buffer.len() {
             self.buffer.extend_from_slice(bytes);
         } else {
-            self.counted += bytes.len();
+            self.overflow += bytes.len();
         }
     }
 
     /// Writes an unsigned variable-length integer (KIP-482).
+    #[inline(never)]
     pub fn uvarint(&mut self, mut value: u32) {
         while value >= 0x80 {
-            self.u8(value as u8 | 0x80);
+            self.byte(value as u8 | 0x80);
             value >>= 7;
         }
-        self.u8(value as u8);
+        self.byte(value as u8);
     }
 
     /// Writes a string.
@@ -204,11 +240,9 @@ impl Encoder {
             Records::Bytes(ref bytes) => self.bytes(flexible, bytes, field),
             Records::External { token, len } => {
                 self.length(flexible, len as usize, field)?;
-                if self.writing {
+                self.external += len as usize;
+                if self.overflow == 0 {
                     self.splices.push(Splice { position: self.buffer.len(), token, len });
-                } else {
-                    self.counted += len as usize;
-                    self.external += len as usize;
                 }
                 Ok(())
             }
@@ -241,25 +275,27 @@ impl Encoder {
     /// Starts a tagged field that is going to be written.
     pub fn begin_tag(&mut self, tag: u32) -> OpenTag {
         self.uvarint(tag);
-        let slot = if self.writing { self.next_tag } else { self.tag_sizes.len() };
-        if self.writing {
-            self.next_tag += 1;
-            self.uvarint(self.tag_sizes.get(slot).copied().unwrap_or_default());
-        } else {
-            self.tag_sizes.push(0);
+        OpenTag {
+            position: self.buffer.len(),
+            size_before: self.size(),
+            splices_before: self.splices.len(),
         }
-        OpenTag { slot, start: self.counted }
     }
 
-    /// Ends a tagged field.
+    /// Ends a tagged field: inserts the size in front of the content.
+    #[inline(never)]
     pub fn end_tag(&mut self, open: &OpenTag) {
-        if !self.writing {
-            // Above 4 GiB the whole message is refused for its size anyway.
-            let size = (self.counted - open.start) as u32;
-            if let Some(slot) = self.tag_sizes.get_mut(open.slot) {
-                *slot = size;
+        let end = self.buffer.len();
+        // Above 4 GiB the whole message is rejected for its size anyway.
+        self.uvarint((self.size() - open.size_before) as u32);
+        let width = self.buffer.len() - end;
+        if self.overflow == 0
+            && let Some(field) = self.buffer.get_mut(open.position..)
+        {
+            field.rotate_right(width);
+            for splice in self.splices.iter_mut().skip(open.splices_before) {
+                splice.position += width;
             }
-            self.uvarint(size);
         }
     }
 
@@ -270,11 +306,40 @@ impl Encoder {
 
     /// Writes the kept unknown tagged fields whose tags are among `tags`: tags ascend on the wire, so
     /// known and unknown ones take turns.
+    #[inline]
     pub fn unknown_tags(&mut self, unknown: &UnknownTaggedFields, tags: RangeInclusive<u32>) {
+        if !unknown.is_empty() {
+            self.write_unknown_tags(unknown, tags);
+        }
+    }
+
+    /// Writes the tagged fields of a struct that has none of its own, with their number.
+    #[inline(never)]
+    pub(crate) fn kept_tags(&mut self, unknown: &UnknownTaggedFields) {
+        self.tag_count(0, unknown);
+        self.unknown_tags(unknown, 0..=u32::MAX);
+    }
+
+    #[cold]
+    fn write_unknown_tags(&mut self, unknown: &UnknownTaggedFields, tags: RangeInclusive<u32>) {
         for field in unknown.as_slice().iter().filter(|field| tags.contains(&field.tag)) {
             self.uvarint(field.tag);
             self.uvarint(field.data.len() as u32);
             self.raw(&field.data);
+        }
+    }
+
+    /// The bytes on the wire so far.
+    fn size(&self) -> usize {
+        self.buffer.len() + self.overflow + self.external
+    }
+
+    #[inline]
+    fn byte(&mut self, byte: u8) {
+        if self.buffer.len() < self.buffer.capacity() {
+            self.buffer.push(byte);
+        } else {
+            self.overflow += 1;
         }
     }
 

@@ -122,6 +122,7 @@ pub fn encode_to_bytes<M: Message>(message: &M, version: i16) -> Result<Bytes, E
     Ok(encoded.bytes)
 }
 
+#[inline]
 fn check_version(versions: &RangeInclusive<i16>, version: i16) -> Result<(), (i16, i16)> {
     if versions.contains(&version) { Ok(()) } else { Err((*versions.start(), *versions.end())) }
 }

@@ -123,12 +123,14 @@ pub struct UnknownTaggedField {
 impl UnknownTaggedFields {
     /// The fields, in the order in which they came.
     #[must_use]
+    #[inline]
     pub fn as_slice(&self) -> &[UnknownTaggedField] {
         self.unknown.as_ref().map_or(&[], |fields| fields.as_slice())
     }
 
     /// Whether there are none.
     #[must_use]
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.as_slice().is_empty()
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ottla_protocol::codec::{
-    self, DecodeErrorKind, EncodeErrorKind, Encoded, Splice, UnknownTaggedField,
+    self, DecodeErrorKind, EncodeErrorKind, Encoded, Encoder, Splice, UnknownTaggedField,
     UnknownTaggedFields,
 };
 use ottla_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
@@ -184,6 +184,71 @@ fn external_records_count_in_every_length_and_leave_splices() {
     }
     let error = codec::encode_to_bytes(&response(vec![external(1, 2)]), 16).unwrap_err();
     assert_eq!(error.kind, EncodeErrorKind::ExternalRecords(1));
+}
+
+#[test]
+fn nested_tagged_fields_and_splices_are_right_at_every_length() {
+    let tagged = |tag: u8, content: &[u8]| {
+        let size = Encoder::run(&|e| {
+            e.uvarint(content.len() as u32);
+            Ok(())
+        });
+        [&[tag][..], &size.unwrap().bytes[..], content].concat()
+    };
+    let records = Records::External { token: 0, len: 2 };
+    // The ranges cross the widths of a size, and the end of the scratch buffer.
+    for length in (0..140).chain(4060..4110).chain(16_370..16_390) {
+        let content: Vec<u8> = (0..length).map(|i: usize| i as u8).collect();
+        let encoded = Encoder::run_framed(&|e| {
+            e.records(true, &records, "Before")?;
+            let outer = e.begin_tag(1);
+            let inner = e.begin_tag(2);
+            e.raw(&content);
+            e.records(true, &records, "Inside")?;
+            e.end_tag(&inner);
+            e.end_tag(&outer);
+            e.records(true, &records, "After")
+        })
+        .unwrap();
+        let spliced = &b"\x03rr"[..];
+        let field = tagged(1, &tagged(2, &[&content[..], spliced].concat()));
+        let size = (field.len() as u32 + 6).to_be_bytes();
+        assert_eq!(
+            joined(&encoded),
+            [&size[..], spliced, &field[..], spliced].concat(),
+            "{length}"
+        );
+        let memory = Vec::from(encoded.bytes);
+        assert_eq!(memory.capacity(), memory.len(), "{length}");
+    }
+}
+
+#[test]
+fn a_short_message_takes_one_pass_and_no_bytes_of_another() {
+    let failed = Encoder::run(&|e| {
+        e.u8(9);
+        e.allow_null(false, "Field")
+    });
+    assert!(failed.is_err());
+    let passes = std::cell::Cell::new(0);
+    let encoded = Encoder::run(&|e| {
+        passes.set(passes.get() + 1);
+        e.u8(1);
+        codec::encode(&produce(), 9)?;
+        e.u8(2);
+        Ok(())
+    });
+    assert_eq!(encoded.unwrap().bytes[..], [1, 2]);
+    assert_eq!(passes.get(), 1);
+}
+
+#[test]
+fn the_size_limit_of_a_frame_excludes_its_prefix() {
+    let frame = |len: u32| {
+        Encoder::run_framed(&|e| e.records(false, &Records::External { token: 0, len }, "Records"))
+    };
+    assert_eq!(frame((1 << 31) - 5).unwrap().bytes[..4], i32::MAX.to_be_bytes());
+    assert_eq!(frame((1 << 31) - 4).unwrap_err().kind, EncodeErrorKind::TooLong(1 << 31));
 }
 
 /// The bytes with `r` for every external byte.
