@@ -23,6 +23,7 @@ use crate::log_limit::LogLimit;
 use crate::metrics::{NetMetrics, add};
 use crate::outbox::{Outbox, Written};
 use crate::task;
+use crate::transfer_time::TransferTime;
 use crate::transport::Transport;
 use crate::wake::Waker;
 
@@ -49,6 +50,11 @@ const UNREAD_HARD_FACTOR: usize = 4;
 
 /// The seconds that a client may hold memory while it is short.
 const PRESSURE_SECONDS: u64 = 5;
+/// The interval at which a client that holds memory is checked. One socket buffer of 100 KiB per check earns about
+/// as much time as the check counts, however late the broker is.
+const PRESSURE_INTERVAL: Duration = Duration::from_millis(100);
+/// An incomplete frame is checked this many times within [`Settings::frame_stall`].
+const FRAME_CHECKS: u32 = 30;
 
 /// Each MiB that a client has transferred extends its time by one second.
 const fn time_under_pressure(seconds: u64, transferred: usize) -> Duration {
@@ -91,17 +97,18 @@ pub(crate) struct Driver {
     /// Parts of the response being taken; empty between calls.
     taken: VecDeque<Part>,
     timer: Option<Pin<Box<Sleep>>>,
-    last_active: Instant,
+    /// The end of the last poll that transferred bytes; `None` during that poll.
+    last_active: Option<Instant>,
     /// Since when the client accepts nothing of what is in the outbox.
     blocked_since: Option<Instant>,
     /// Its share of [`Shared::unread`].
     unread: usize,
-    /// Since when that share has been large, and the bytes sent since then.
-    large_since: Option<(Instant, usize)>,
-    /// Since when the client has been sending a frame that holds a part of the request budget.
-    receiving_since: Option<Instant>,
-    /// When the frame that has begun must be complete.
-    frame_deadline: Option<(Instant, Duration)>,
+    /// For how long that share has been large, and the bytes sent in that time.
+    large_unread: Option<(TransferTime, usize)>,
+    /// For how long the client has been sending a frame that holds a part of the request budget.
+    receiving: Option<TransferTime>,
+    /// The time that the incomplete frame has taken, and the time that it may take.
+    frame_time: Option<(TransferTime, Duration)>,
     /// The connection is owed the poll that ends a burst.
     is_in_burst: bool,
     ended: bool,
@@ -148,12 +155,12 @@ impl Driver {
             outbox: Outbox::default(),
             taken: VecDeque::new(),
             timer: None,
-            last_active: Instant::now(),
+            last_active: None,
             blocked_since: None,
             unread: 0,
-            large_since: None,
-            receiving_since: None,
-            frame_deadline: None,
+            large_unread: None,
+            receiving: None,
+            frame_time: None,
             is_in_burst: false,
             ended: false,
             info,
@@ -171,14 +178,14 @@ impl Driver {
         let metrics = &self.shared.metrics;
         if received > 0 {
             add(&metrics.bytes_in, received);
-            self.last_active = now;
+            self.last_active = None;
         }
         if written.bytes > 0 {
             add(&metrics.bytes_out, written.bytes);
-            if let Some((_, sent)) = &mut self.large_since {
+            if let Some((_, sent)) = &mut self.large_unread {
                 *sent = sent.saturating_add(written.bytes);
             }
-            self.last_active = now;
+            self.last_active = None;
             self.blocked_since = None;
         }
         if written.cold_reads > 0 {
@@ -289,7 +296,7 @@ impl Driver {
             match self.inbox.next(min..=max, budget, free, cx)? {
                 Next::Frame(frame) => {
                     add(&self.shared.metrics.frames_in, 1);
-                    (self.frame_deadline, self.receiving_since) = (None, None);
+                    (self.frame_time, self.receiving) = (None, None);
                     if self.inbox.has_another() {
                         self.is_in_burst = true;
                         self.connection.begin_burst();
@@ -316,37 +323,65 @@ impl Driver {
         }
     }
 
-    /// Closes a slow client that holds memory which others wait for. Returns when to check again.
-    fn check_pressure(
+    /// Closes a client that is slow to read large responses while memory is short. Returns when to check again.
+    fn check_response_pressure(&mut self, now: Instant) -> Result<Option<Instant>, CloseReason> {
+        if self.unread < LARGE_UNREAD_BYTES {
+            self.large_unread = None;
+            return Ok(None);
+        }
+        let (time, sent) = self.large_unread.get_or_insert_default();
+        let taken = time.check(now, *sent, PRESSURE_INTERVAL);
+        let all = self.shared.unread.load(Ordering::Relaxed);
+        let max = self.shared.settings.unread_bytes_max;
+        let others = all.saturating_sub(self.unread);
+        let is_critical = others > max.saturating_mul(UNREAD_HARD_FACTOR);
+        let seconds = if is_critical { 1 } else { PRESSURE_SECONDS };
+        if all > max && taken >= time_under_pressure(seconds, *sent) {
+            return Err(CloseReason::WriteStalled(taken));
+        }
+        Ok(Some(now + PRESSURE_INTERVAL))
+    }
+
+    /// Closes a slow sender that holds memory which others wait for. Returns when to check again.
+    fn check_request_pressure(
         &mut self,
         waits: Waits,
         now: Instant,
     ) -> Result<Option<Instant>, CloseReason> {
-        let (shared, again) = (&self.shared, now + Duration::from_secs(1));
-        let is_large = self.unread >= LARGE_UNREAD_BYTES;
-        self.large_since = is_large.then(|| self.large_since.unwrap_or((now, 0)));
-        if let Some((since, sent)) = self.large_since {
-            let (all, max) =
-                (shared.unread.load(Ordering::Relaxed), shared.settings.unread_bytes_max);
-            let others = all.saturating_sub(self.unread);
-            let is_critical = others > max.saturating_mul(UNREAD_HARD_FACTOR);
-            let seconds = if is_critical { 1 } else { PRESSURE_SECONDS };
-            if all > max && now >= since + time_under_pressure(seconds, sent) {
-                return Err(CloseReason::WriteStalled(now - since));
-            }
-            return Ok(Some(again));
-        }
         let is_receiving = self.inbox.has_share() && !self.inbox.is_waiting();
-        self.receiving_since = is_receiving.then(|| self.receiving_since.unwrap_or(now));
-        let (Some(since), Some((len, got))) = (self.receiving_since, self.inbox.unfinished())
-        else {
+        let Some((len, got)) = self.inbox.unfinished().filter(|_| is_receiving) else {
+            self.receiving = None;
             return Ok(None);
         };
+        let time = self.receiving.get_or_insert_default();
+        let taken = time.check(now, got, PRESSURE_INTERVAL);
+        if waits != Waits::Bytes {
+            time.pause();
+            return Ok(None);
+        }
         let after = time_under_pressure(PRESSURE_SECONDS, got);
-        if waits == Waits::Bytes && now >= since + after && shared.budget.is_exhausted() {
+        if taken >= after && self.shared.budget.is_exhausted() {
             return Err(CloseReason::FrameStalled { len, got, after });
         }
-        Ok(Some(again.max(since + after)))
+        Ok(Some(now + PRESSURE_INTERVAL))
+    }
+
+    /// Closes a client that does not complete a frame or a TLS record in time. Returns when to check again.
+    fn check_frame(&mut self, waits: Waits, now: Instant) -> Result<Option<Instant>, CloseReason> {
+        let record = Some((0, self.transport.unfinished())).filter(|(_, got)| *got > 0);
+        let Some((len, got)) = self.inbox.unfinished().or(record).filter(|_| waits == Waits::Bytes)
+        else {
+            self.frame_time = None;
+            return Ok(None);
+        };
+        let settings = &self.shared.settings;
+        let interval = (settings.frame_stall / FRAME_CHECKS).max(TIMER_MIN);
+        let new = || (TransferTime::default(), settings.frame_time(len));
+        let (time, after) = self.frame_time.get_or_insert_with(new);
+        if time.check(now, got, interval) >= *after {
+            return Err(CloseReason::FrameStalled { len, got, after: *after });
+        }
+        Ok(Some(now + interval))
     }
 
     /// Returns the next deadline, or the reason to close the connection now.
@@ -362,10 +397,18 @@ impl Driver {
             Waits::Bytes | Waits::Us => 0,
         };
         self.shared.count_unread(&mut self.unread, unread);
-        let pressure = self.check_pressure(waits, now)?;
-        let settings = &self.shared.settings;
-        let mut next = self.connection.deadline().into_iter().chain(pressure).min();
+        let mut next = self.connection.deadline();
         let mut at_the_latest = |at: Instant| next = Some(next.map_or(at, |next| next.min(at)));
+        if let Some(at) = self.check_response_pressure(now)? {
+            at_the_latest(at);
+        }
+        if let Some(at) = self.check_request_pressure(waits, now)? {
+            at_the_latest(at);
+        }
+        if let Some(at) = self.check_frame(waits, now)? {
+            at_the_latest(at);
+        }
+        let settings = &self.shared.settings;
         self.blocked_since = (waits == Waits::Room).then(|| self.blocked_since.unwrap_or(now));
         if let Some(since) = self.blocked_since {
             let too_much = self.shared.unread.load(Ordering::Relaxed) > settings.unread_bytes_max;
@@ -377,25 +420,11 @@ impl Driver {
                 at_the_latest(now + settings.write_stall);
             }
         }
-        let record = Some((0, self.transport.unfinished())).filter(|(_, got)| *got > 0);
-        match self.inbox.unfinished().or(record).filter(|_| waits == Waits::Bytes) {
-            Some((len, got)) => {
-                let new = || {
-                    let allowed = settings.frame_time(len);
-                    (now + allowed, allowed)
-                };
-                let (at, after) = *self.frame_deadline.get_or_insert_with(new);
-                if now >= at {
-                    return Err(CloseReason::FrameStalled { len, got, after });
-                }
-                at_the_latest(at);
-            }
-            None => self.frame_deadline = None,
-        }
+        let last_active = *self.last_active.get_or_insert(now);
         let is_idle = self.ended || (waits == Waits::Bytes && self.connection.deadline().is_none());
         // An idle timeout that overflows the clock never expires.
         if let Some(idle) = settings.idle.filter(|_| is_idle || waits == Waits::Room)
-            && let Some(at) = self.last_active.checked_add(idle)
+            && let Some(at) = last_active.checked_add(idle)
         {
             if now >= at {
                 return Err(CloseReason::Idle(idle));
@@ -476,10 +505,12 @@ impl Future for Driver {
             this.connection.poll(now);
         }
         let worked = this.work(cx, now);
-        if let Some(delay) = timer.end(Instant::now(), this.shared.metrics.event_loop_delays()) {
+        // The work may have blocked, and that time is not the client's.
+        let end = Instant::now();
+        if let Some(delay) = timer.end(end, this.shared.metrics.event_loop_delays()) {
             tracing::debug!(peer = %this.info.peer, ?delay, "a connection delayed the event loop");
         }
-        match worked.and_then(|waits| this.check_deadlines(waits, now)) {
+        match worked.and_then(|waits| this.check_deadlines(waits, end)) {
             Ok(next) => {
                 this.arm(cx, next, now);
                 Poll::Pending

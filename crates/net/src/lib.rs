@@ -43,6 +43,7 @@ mod task;
 #[cfg(test)]
 mod task_tests;
 mod tls;
+mod transfer_time;
 mod transport;
 mod wake;
 

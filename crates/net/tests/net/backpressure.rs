@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::support::*;
 use ottla_net::{MemoryBudget, Settings};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Socket buffers small enough that a client that does not read is noticed soon.
 fn small_buffers() -> Settings {
@@ -223,5 +223,46 @@ async fn large_unread_responses_are_dropped_while_memory_is_short() {
     // One has a second, because the other exceeds the hard limit. Then the other has five.
     for closed in [1, 2] {
         assert!(log.wait_closed(closed).await.iter().all(|reason| reason.contains("did not read")));
+    }
+}
+
+/// The server shares the test's only thread, so a blocking sleep denies it the CPU.
+#[tokio::test]
+async fn a_server_that_is_not_scheduled_disconnects_no_healthy_client() {
+    let short_deadline = Settings {
+        frame_stall: Duration::from_secs(5),
+        frame_bytes_per_s_min: 1 << 30,
+        ..Settings::default()
+    };
+    let frame = framed(&vec![1; 1 << 20]);
+    let mut senders = Vec::new();
+    for (settings, budget) in [(Settings::default(), 1 << 20), (short_deadline, 64 << 20)] {
+        let (running, log) = start_scripted(settings, MemoryBudget::for_clients(budget), |c| {
+            c.on_frame = |c, _| c.answer(b"done");
+        });
+        let mut sender = connect(running.address).await;
+        send(&mut sender, &frame[..1000]).await;
+        until(|| running.metrics.read().bytes_in == 1000).await;
+        senders.push((sender, running, log));
+    }
+    let (echo, echo_log) = start_echo(Settings { unread_bytes_max: 0, ..small_buffers() });
+    let mut reader = connect(echo.address).await;
+    send(&mut reader, &framed(&vec![7; 4 << 20])).await;
+    until(|| echo.metrics.read().bytes_out > 0).await;
+    for (sender, ..) in &mut senders {
+        send(sender, &frame[1000..2000]).await;
+    }
+    let mut unread = 4 + (4 << 20) - reader.try_read(&mut vec![0; 512 << 10]).unwrap_or(0);
+
+    std::thread::sleep(Duration::from_millis(5100));
+
+    unread -= reader.read(&mut vec![0; 512 << 10]).await.unwrap();
+    until(|| senders.iter().all(|(_, running, _)| running.metrics.read().bytes_in == 2000)).await;
+    let logs = senders.iter().map(|(.., log)| log).chain([&echo_log]);
+    assert_eq!(logs.flat_map(|log| log.closed.lock().clone()).collect::<Vec<_>>(), [""; 0]);
+    reader.read_exact(&mut vec![0; unread]).await.unwrap();
+    for (sender, ..) in &mut senders {
+        send(sender, &frame[2000..]).await;
+        assert_eq!(receive(sender).await, "done");
     }
 }
