@@ -1,6 +1,6 @@
 //! The task of one connection: reads frames, hands them over, writes responses, keeps deadlines.
 //!
-//! It is one future polled by hand rather than an async function: its memory is the struct below,
+//! It is a state machine polled by hand rather than an async function: its memory is the struct below,
 //! and every source of progress (socket, waker, timer, memory, disk) wakes the same task.
 
 use std::collections::VecDeque;
@@ -19,6 +19,7 @@ use crate::delay::PollTimer;
 use crate::inbox::{Inbox, Next};
 use crate::limits::Slot;
 use crate::listener::Settings;
+use crate::load::Stopwatch;
 use crate::log_limit::LogLimit;
 use crate::metrics::{NetMetrics, add};
 use crate::outbox::{Outbox, Written};
@@ -86,7 +87,7 @@ impl Shared {
     }
 }
 
-/// The future of one connection; it ends when the connection is to be closed.
+/// The network state of one connection, which its [`task::Task`] polls.
 pub(crate) struct Driver {
     transport: Transport,
     connection: Box<dyn Connection>,
@@ -97,6 +98,8 @@ pub(crate) struct Driver {
     /// Parts of the response being taken; empty between calls.
     taken: VecDeque<Part>,
     timer: Option<Pin<Box<Sleep>>>,
+    /// The end of the last poll.
+    last_poll: Option<Instant>,
     /// The end of the last poll that transferred bytes; `None` during that poll.
     last_active: Option<Instant>,
     /// Since when the client accepts nothing of what is in the outbox.
@@ -155,6 +158,7 @@ impl Driver {
             outbox: Outbox::default(),
             taken: VecDeque::new(),
             timer: None,
+            last_poll: None,
             last_active: None,
             blocked_since: None,
             unread: 0,
@@ -166,6 +170,38 @@ impl Driver {
             info,
             reason: None,
             _slot: slot,
+        }
+    }
+
+    /// Does all that is possible now. `Ready` means that the connection is closed.
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, stopwatch: &mut Stopwatch) -> Poll<()> {
+        let mut now = stopwatch.lap_start();
+        if let Some(last_poll) = self.last_poll {
+            // Another thread may have polled the connection since this one read the clock.
+            now = now.max(last_poll);
+        }
+        let timer = PollTimer::start(now);
+        self.waker.register(cx.waker());
+        let due = self.connection.deadline().is_some_and(|deadline| deadline <= now);
+        if self.waker.take() || due {
+            self.connection.poll(now);
+        }
+        let worked = self.work(cx, now);
+        // The work may have blocked, and that time is not the client's.
+        let end = stopwatch.end_lap();
+        self.last_poll = Some(end);
+        if let Some(delay) = timer.end(end, self.shared.metrics.event_loop_delays()) {
+            tracing::debug!(peer = %self.info.peer, ?delay, "a connection delayed the event loop");
+        }
+        match worked.and_then(|waits| self.check_deadlines(waits, end)) {
+            Ok(next) => {
+                self.arm(cx, next, now);
+                Poll::Pending
+            }
+            Err(reason) => {
+                self.finish(reason);
+                Poll::Ready(())
+            }
         }
     }
 
@@ -489,37 +525,6 @@ impl Driver {
         self.log(&reason);
         self.transport.close();
         self.reason = Some(reason);
-    }
-}
-
-impl Future for Driver {
-    type Output = ();
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let this = self.get_mut();
-        let now = Instant::now();
-        let timer = PollTimer::start(now);
-        this.waker.register(cx.waker());
-        let due = this.connection.deadline().is_some_and(|deadline| deadline <= now);
-        if this.waker.take() || due {
-            this.connection.poll(now);
-        }
-        let worked = this.work(cx, now);
-        // The work may have blocked, and that time is not the client's.
-        let end = Instant::now();
-        if let Some(delay) = timer.end(end, this.shared.metrics.event_loop_delays()) {
-            tracing::debug!(peer = %this.info.peer, ?delay, "a connection delayed the event loop");
-        }
-        match worked.and_then(|waits| this.check_deadlines(waits, end)) {
-            Ok(next) => {
-                this.arm(cx, next, now);
-                Poll::Pending
-            }
-            Err(reason) => {
-                this.finish(reason);
-                Poll::Ready(())
-            }
-        }
     }
 }
 

@@ -15,10 +15,11 @@ thread_local! {
     static LOAD: Cell<Option<Load>> = const { Cell::new(None) };
 }
 
-/// Times the polls that one task makes.
+/// Times the polls that one task makes. The end of one poll is the start of the next, so each costs one clock read.
 pub(crate) struct Stopwatch {
     started: Instant,
     lap: Instant,
+    lap_was_short: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -38,15 +39,26 @@ pub(crate) fn is_busy() -> bool {
 impl Stopwatch {
     pub(crate) fn start() -> Self {
         let now = Instant::now();
-        Self { started: now, lap: now }
+        Self { started: now, lap: now, lap_was_short: true }
     }
 
-    /// Ends the time of one poll.
-    pub(crate) fn lap_was_short(&mut self) -> bool {
+    /// When the current poll began.
+    pub(crate) fn lap_start(&self) -> Instant {
+        self.lap
+    }
+
+    /// Ends the time of one poll, and returns the current time.
+    pub(crate) fn end_lap(&mut self) -> Instant {
         let began = std::mem::replace(&mut self.lap, Instant::now());
         let took = self.lap - began;
         LOAD.set(Some(LOAD.get().unwrap_or(Load::new(began)).with_poll(took, self.lap)));
-        took <= POLL_MAX
+        self.lap_was_short = took <= POLL_MAX;
+        self.lap
+    }
+
+    /// Whether others may queue behind the connection whose poll has just ended.
+    pub(crate) fn lap_was_short(&self) -> bool {
+        self.lap_was_short
     }
 
     /// Whether another connection of the queue may be polled.

@@ -61,9 +61,12 @@ impl PendingConnection {
         let connection = acceptor.accept(&info, waker.clone());
         info.certificate = None;
         add(&shared.metrics.accepted, 1);
-        let driver =
+        let mut driver =
             Driver::new(Transport::new(stream, tls), waker, connection, info, shared, slot);
-        Task::new(driver, tokio::runtime::Handle::current().id())
+        Task::new(
+            move |cx, stopwatch| driver.poll(cx, stopwatch),
+            tokio::runtime::Handle::current().id(),
+        )
     }
 
     async fn handshake(

@@ -33,7 +33,7 @@ thread_local! {
     static CURRENT: RefCell<Weak<Shared>> = RefCell::default();
 }
 
-type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
+type Work = Box<dyn FnMut(&mut Context<'_>, &mut Stopwatch) -> Poll<()> + Send>;
 
 /// The future that the runtime is given for a connection. Dropping it ends the connection.
 pub(crate) struct Task(Arc<Shared>);
@@ -64,12 +64,13 @@ struct State {
 }
 
 impl Task {
-    /// A task for `work`, to be spawned on `runtime`.
+    /// A task for `work`, to be spawned on `runtime`. Each call of `work` is one poll, which ends a lap of the
+    /// stopwatch. All polls get the same waker, whichever task makes them.
     pub(crate) fn new(
-        work: impl Future<Output = ()> + Send + 'static,
+        work: impl FnMut(&mut Context<'_>, &mut Stopwatch) -> Poll<()> + Send + 'static,
         runtime: runtime::Id,
     ) -> Self {
-        let state = State { work: Some(Box::pin(work)), is_woken: true, ..State::default() };
+        let state = State { work: Some(Box::new(work)), is_woken: true, ..State::default() };
         Self(Arc::new(Shared { runtime, state: Mutex::new(state) }))
     }
 }
@@ -208,11 +209,14 @@ impl Shared {
         state.is_woken = false;
         drop(state);
         let waker = Waker::from(Arc::clone(self));
-        let poll = move || {
-            work.as_mut().poll(&mut Context::from_waker(&waker)).is_pending().then_some(work)
-        };
+        let poll =
+            || work(&mut Context::from_waker(&waker), stopwatch).is_pending().then_some(work);
         // A panic drops this connection alone, not the one whose task polls it.
         let mut work = catch_unwind(AssertUnwindSafe(poll)).ok().flatten();
+        if work.is_none() {
+            // Dropping the connection took time too.
+            stopwatch.end_lap();
+        }
         let is_light = stopwatch.lap_was_short();
         let mut state = self.state.lock();
         state.is_done |= work.is_none();

@@ -1,11 +1,13 @@
 //! Tests `run_blocking`, which needs a real runtime and so is not in `tests/wake_model.rs`.
 
 use std::sync::mpsc;
+use std::task::Context;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
+use crate::load::Stopwatch;
 use crate::task::{Task, run_blocking};
 
 /// Connections queue only after a short poll, which a busy machine does not guarantee.
@@ -20,10 +22,15 @@ impl FakeConnection {
     fn spawn(runtime: &Runtime) -> Self {
         let (sender, mut requests) = unbounded_channel();
         let connection = Self(sender);
-        let work = async move {
+        let mut serve = Box::pin(async move {
             while let Some(request) = requests.recv().await {
                 request();
             }
+        });
+        let work = move |cx: &mut Context<'_>, stopwatch: &mut Stopwatch| {
+            let polled = serve.as_mut().poll(cx);
+            stopwatch.end_lap();
+            polled
         };
         runtime.spawn(Task::new(work, runtime.handle().id()));
         assert!(connection.responds());

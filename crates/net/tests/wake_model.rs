@@ -1,7 +1,6 @@
 //! The waker and the task of a connection, model-checked: every interleaving of tasks and those who wake them.
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
-use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -26,7 +25,9 @@ mod load {
             Self
         }
 
-        pub(crate) fn lap_was_short(&mut self) -> bool {
+        pub(crate) fn end_lap(&mut self) {}
+
+        pub(crate) fn lap_was_short(&self) -> bool {
             true
         }
 
@@ -151,11 +152,11 @@ impl Spawned {
     fn with(id: tokio::runtime::Id, then: fn(u32) -> Poll<()>) -> Self {
         let mailbox = Arc::new(Mailbox::default());
         let own = Arc::clone(&mailbox);
-        let work = poll_fn(move |cx| {
+        let work = move |cx: &mut Context<'_>, _: &mut load::Stopwatch| {
             own.waker.get_or_init(|| cx.waker().clone());
             own.seen.store(*own.sent.lock(), Ordering::Relaxed);
             then(own.seen())
-        });
+        };
         let runtime = Arc::new(Runtime(AtomicBool::new(true)));
         let mut spawned = Self { task: task::Task::new(work, id), runtime, mailbox };
         spawned.run();
