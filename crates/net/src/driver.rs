@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use tokio::task::coop::unconstrained;
 use tokio::time::Sleep;
 
 use crate::budget::MemoryBudget;
@@ -97,6 +98,10 @@ pub(crate) struct Driver {
     outbox: Outbox,
     /// Parts of the response being taken; empty between calls.
     taken: VecDeque<Part>,
+    /// Whether the connection got a frame or a poll since it last had no response.
+    may_respond: bool,
+    /// [`Connection::deadline`] at the end of the last poll.
+    deadline: Option<Instant>,
     timer: Option<Pin<Box<Sleep>>>,
     /// The end of the last poll.
     last_poll: Option<Instant>,
@@ -157,6 +162,8 @@ impl Driver {
             inbox: Inbox::default(),
             outbox: Outbox::default(),
             taken: VecDeque::new(),
+            may_respond: true,
+            deadline: None,
             timer: None,
             last_poll: None,
             last_active: None,
@@ -179,12 +186,14 @@ impl Driver {
         if let Some(last_poll) = self.last_poll {
             // Another thread may have polled the connection since this one read the clock.
             now = now.max(last_poll);
+        } else {
+            // The task's waker never changes.
+            self.waker.register(cx.waker());
+            self.deadline = self.connection.deadline();
         }
         let timer = PollTimer::start(now);
-        self.waker.register(cx.waker());
-        let due = self.connection.deadline().is_some_and(|deadline| deadline <= now);
-        if self.waker.take() || due {
-            self.connection.poll(now);
+        if self.waker.take() || self.deadline.is_some_and(|deadline| deadline <= now) {
+            self.poll_connection(now);
         }
         let worked = self.work(cx, now);
         // The work may have blocked, and that time is not the client's.
@@ -203,6 +212,11 @@ impl Driver {
                 Poll::Ready(())
             }
         }
+    }
+
+    fn poll_connection(&mut self, now: Instant) {
+        self.connection.poll(now);
+        self.may_respond = true;
     }
 
     /// Reads, handles and writes until blocked, and updates the counters.
@@ -300,7 +314,7 @@ impl Driver {
             if !std::mem::take(&mut self.is_in_burst) {
                 return stopped;
             }
-            self.connection.poll(now);
+            self.poll_connection(now);
             stopped?;
         }
     }
@@ -338,6 +352,7 @@ impl Driver {
                         self.connection.begin_burst();
                     }
                     self.connection.frame(frame, now);
+                    self.may_respond = true;
                 }
                 Next::NeedBytes => return Ok(Stopped::NeedBytes),
                 Next::NeedBudget => {
@@ -350,7 +365,11 @@ impl Driver {
 
     fn collect(&mut self) {
         let mut count = 0;
-        while !self.outbox.is_full() && self.connection.take_response(&mut self.taken) {
+        while self.may_respond && !self.outbox.is_full() {
+            if !self.connection.take_response(&mut self.taken) {
+                self.may_respond = false;
+                break;
+            }
             self.outbox.push(&mut self.taken, self.transport.tls.is_none());
             count += 1;
         }
@@ -433,7 +452,8 @@ impl Driver {
             Waits::Bytes | Waits::Us => 0,
         };
         self.shared.count_unread(&mut self.unread, unread);
-        let mut next = self.connection.deadline();
+        self.deadline = self.connection.deadline();
+        let mut next = self.deadline;
         let mut at_the_latest = |at: Instant| next = Some(next.map_or(at, |next| next.min(at)));
         if let Some(at) = self.check_response_pressure(now)? {
             at_the_latest(at);
@@ -457,7 +477,7 @@ impl Driver {
             }
         }
         let last_active = *self.last_active.get_or_insert(now);
-        let is_idle = self.ended || (waits == Waits::Bytes && self.connection.deadline().is_none());
+        let is_idle = self.ended || (waits == Waits::Bytes && self.deadline.is_none());
         // An idle timeout that overflows the clock never expires.
         if let Some(idle) = settings.idle.filter(|_| is_idle || waits == Waits::Room)
             && let Some(at) = last_active.checked_add(idle)
@@ -473,20 +493,22 @@ impl Driver {
     /// Sets the timer to wake the task no later than `next`.
     fn arm(&mut self, cx: &mut Context<'_>, next: Option<Instant>, now: Instant) {
         let Some(next) = next else { return };
-        let next = tokio::time::Instant::from_std(next.max(now + TIMER_MIN));
+        let earliest = now + TIMER_MIN;
+        let next = next.max(earliest);
         let timer = match &mut self.timer {
             Some(timer) => {
                 // A timer that fires too early is cheaper than one that is moved at every request. One that is
                 // about to is moved: setting it anew afterwards would cost a system call.
-                let at = timer.deadline();
-                if at > next || at.into_std() < now + TIMER_MIN || timer.is_elapsed() {
-                    timer.as_mut().reset(next);
+                if (earliest..=next).contains(&timer.deadline().into_std()) && !timer.is_elapsed() {
+                    return;
                 }
+                timer.as_mut().reset(next.into());
                 timer
             }
-            None => self.timer.insert(Box::pin(tokio::time::sleep_until(next))),
+            None => self.timer.insert(Box::pin(tokio::time::sleep_until(next.into()))),
         };
-        if timer.as_mut().poll(cx).is_ready() {
+        // This is the timer's only poll, so it must register the waker even if Tokio wants the task to yield.
+        if Pin::new(&mut unconstrained(timer.as_mut())).poll(cx).is_ready() {
             cx.waker().wake_by_ref();
         }
     }

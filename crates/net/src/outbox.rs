@@ -113,11 +113,14 @@ impl Outbox {
         if let Some(tls) = &mut transport.tls {
             return self.poll_write_tls(cx, stream, tls, quota, written);
         }
+        if self.parts.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
         let files = self.parts.iter().filter(|part| matches!(part, Part::File(_))).take(2).count();
         if files > 1 && !self.started {
             self.corked = ottla_platform::set_cork(stream.as_fd(), true).is_ok();
         }
-        self.started = !self.parts.is_empty();
+        self.started = true;
         let result = self.poll_parts(cx, stream, quota, written);
         // Also when the client must be waited for: what fills no packet would be held back for
         // 200 ms, and the client may need it to make room.

@@ -236,3 +236,34 @@ fn no_wake_is_lost_while_another_thread_runs_or_aborts_the_head_of_the_queue() {
         });
     }
 }
+
+#[test]
+fn a_waker_that_is_registered_once_loses_no_wake() {
+    let id = runtime_id();
+    loom::model(move || {
+        let (waker, mailbox) = (Waker::detached(), Arc::new(Mailbox::default()));
+        let (own_waker, own, mut is_first) = (waker.clone(), Arc::clone(&mailbox), true);
+        let work = move |cx: &mut Context<'_>, _: &mut load::Stopwatch| {
+            if std::mem::take(&mut is_first) {
+                own_waker.register(cx.waker());
+            }
+            if own_waker.take() {
+                own.seen.store(*own.sent.lock(), Ordering::Relaxed);
+            }
+            Poll::Pending
+        };
+        let runtime = Arc::new(Runtime(AtomicBool::new(true)));
+        let task = task::Task::new(work, id);
+        let mut spawned = Spawned { task, runtime, mailbox: Arc::clone(&mailbox) };
+        spawned.run();
+        waker.wake();
+        let other = thread::spawn(move || {
+            *mailbox.sent.lock() += 1;
+            waker.wake();
+        });
+        spawned.run();
+        other.join().unwrap();
+        while spawned.run().is_some() {}
+        assert_eq!(spawned.mailbox.seen(), 1);
+    });
+}

@@ -285,3 +285,22 @@ async fn a_panic_ends_one_connection_and_is_counted() {
     until(|| running.server.connections() == 1).await;
     assert_eq!(running.metrics.read().panics, 1);
 }
+
+#[tokio::test]
+async fn a_deadline_fires_although_its_poll_used_up_the_cooperative_budget() {
+    let settings = Settings { idle: None, ..Settings::default() };
+    let (running, _) = start_scripted(settings, MemoryBudget::unlimited(), |c| {
+        c.on_frame = |c, now| {
+            c.deadline = Some(now + Duration::from_millis(20));
+            let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+            while std::pin::pin!(tokio::task::coop::consume_budget()).poll(&mut cx).is_ready() {}
+        };
+        c.on_poll = |c, _| {
+            c.deadline = None;
+            c.answer(b"due");
+        };
+    });
+    let mut client = connect(running.address).await;
+    send(&mut client, &framed(b"wait")).await;
+    assert_eq!(receive(&mut client).await, "due");
+}
