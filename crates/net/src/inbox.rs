@@ -2,8 +2,10 @@
 //!
 //! Small frames are cut out of a shared read buffer without a copy, several per system call. A
 //! large frame gets a buffer of its own that the socket is read into directly; at most [`HEAD`]
-//! bytes of it are copied from the buffer its size came in. An idle connection holds no buffer.
+//! bytes of it are copied from the buffer its size came in. An idle connection holds no buffer:
+//! it leaves a small one to its thread, for the next connection that reads.
 
+use std::cell::Cell;
 use std::io;
 use std::ops::RangeInclusive;
 use std::task::{Context, Poll, ready};
@@ -29,6 +31,11 @@ const HEAD: usize = 512;
 pub(crate) const GROW_FROM: usize = 2 << 20;
 const _: () = assert!(READ_BYTES_MAX <= FIRST_SHARE);
 const _: () = assert!(HEAD < READ_BYTES_MIN && READ_BYTES_MAX < GROW_FROM);
+
+thread_local! {
+    /// An empty buffer of [`READ_BYTES_MIN`]. It is reused only if all frames that were cut from it are gone.
+    static SPARE: Cell<Option<BytesMut>> = const { Cell::new(None) };
+}
 
 /// The receiving half of a connection.
 #[derive(Default)]
@@ -130,20 +137,34 @@ impl Inbox {
         cx: &mut Context<'_>,
         transport: &mut Transport,
     ) -> Poll<io::Result<usize>> {
-        if self.buf.capacity() == 0 {
+        let read = self.poll_read(cx, transport);
+        if read.is_pending() && self.unfinished().is_none() {
+            self.release();
+        }
+        read
+    }
+
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut Transport,
+    ) -> Poll<io::Result<usize>> {
+        if self.buf.is_empty() {
             ready!(transport.poll_read_ready(cx))?;
         }
         let limit = self.make_room();
-        let read = read_into(&mut self.buf, limit, |room| transport.poll_read(cx, room));
-        match read {
-            Poll::Pending if self.frame.is_none() && self.buf.is_empty() => {
-                self.buf = BytesMut::new();
-                self.allocated = 0;
-            }
-            Poll::Ready(Ok(count)) => self.adapt(count, limit),
-            _ => {}
+        let count = ready!(read_into(&mut self.buf, limit, |room| transport.poll_read(cx, room)))?;
+        self.adapt(count, limit);
+        Poll::Ready(Ok(count))
+    }
+
+    /// Gives up the buffer, which is empty.
+    fn release(&mut self) {
+        match std::mem::take(&mut self.allocated) {
+            0 => {}
+            READ_BYTES_MIN => SPARE.set(Some(std::mem::take(&mut self.buf))),
+            _ => self.buf = BytesMut::new(),
         }
-        read
     }
 
     /// Begins a frame if its size has arrived.
@@ -212,7 +233,7 @@ impl Inbox {
             return;
         }
         let size = (self.buf.len() + more).max(READ_BYTES_MIN);
-        let mut fresh = BytesMut::with_capacity(size);
+        let mut fresh = empty_buffer(size);
         fresh.extend_from_slice(&self.buf);
         self.allocated = size;
         self.buf = fresh;
@@ -229,6 +250,17 @@ impl Inbox {
             self.read_bytes = (self.read_bytes / 2).max(READ_BYTES_MIN);
         }
     }
+}
+
+/// Returns a buffer of `size` bytes that no frame shares.
+fn empty_buffer(size: usize) -> BytesMut {
+    if size == READ_BYTES_MIN
+        && let Some(mut spare) = SPARE.take()
+        && spare.try_reclaim(size)
+    {
+        return spare;
+    }
+    BytesMut::with_capacity(size)
 }
 
 /// Appends what `read` gives to `buf`, at most `limit` bytes.
@@ -250,4 +282,31 @@ pub(crate) fn read_into(
     // only counts bytes as filled that were initialized; that `read` did not replace it was checked.
     unsafe { buf.set_len(have + count) };
     Poll::Ready(Ok(count))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the only frame of a connection, which then goes idle.
+    fn receive(body: &[u8]) -> Bytes {
+        let mut inbox = Inbox::default();
+        assert_eq!(inbox.make_room(), READ_BYTES_MIN);
+        inbox.buf.extend_from_slice(body);
+        let frame = inbox.buf.split().freeze();
+        inbox.release();
+        assert_eq!(inbox.buf.capacity(), 0);
+        frame
+    }
+
+    #[test]
+    fn the_next_connection_reuses_a_buffer_only_after_its_frames_are_gone() {
+        let address = receive(b"dropped").as_ptr();
+        let parked = receive(b"parked");
+        assert_eq!(parked.as_ptr(), address);
+        assert!(!parked.is_unique(), "the thread keeps the buffer");
+        assert_eq!(receive(b"next"), "next");
+        assert_eq!(parked, "parked");
+        assert!(parked.is_unique(), "only the frame keeps the buffer");
+    }
 }
