@@ -2,6 +2,7 @@
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -27,7 +29,7 @@ const SMALL_FRAMES_MAX: u32 = 64;
 pub struct ClientOptions {
     /// Time for the connection to be made.
     pub connect_timeout: Duration,
-    /// Time for one send, and for one response.
+    /// Time for one send, and for one response. [`Duration::MAX`] sets no timer.
     pub request_timeout: Duration,
     /// The largest response accepted, in bytes.
     pub response_bytes_max: u32,
@@ -237,7 +239,7 @@ impl Client {
                 Stream::Tls(stream) => write_all(stream, &size, frame).await,
             }
         };
-        let sent = timeout(after, send).await;
+        let sent = within(after, pin!(send)).await;
         self.checked(sent, after)
     }
 
@@ -254,7 +256,7 @@ impl Client {
                 Stream::Tls(stream) => read_frame(stream, max, self.buffer.as_mut()).await,
             }
         };
-        let read = timeout(after, receive).await;
+        let read = within(after, pin!(receive)).await;
         self.checked(read, after)?.map_err(|size| self.bad_size(size.into(), max))
     }
 
@@ -264,7 +266,7 @@ impl Client {
 
     fn checked<T>(
         &self,
-        result: Result<io::Result<T>, tokio::time::error::Elapsed>,
+        result: Result<io::Result<T>, Elapsed>,
         after: Duration,
     ) -> Result<T, ClientError> {
         let address = || self.address.clone();
@@ -274,6 +276,11 @@ impl Client {
             Err(_) => Err(ClientError::Timeout { address: address(), after }),
         }
     }
+}
+
+/// Like [`timeout`], but without a timer if there is no limit.
+async fn within<F: Future>(limit: Duration, work: Pin<&mut F>) -> Result<F::Output, Elapsed> {
+    if limit == Duration::MAX { Ok(work.await) } else { timeout(limit, work).await }
 }
 
 /// The certificate has to be that of `host`, unless the configuration says otherwise.

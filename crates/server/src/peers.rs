@@ -5,10 +5,12 @@ mod dns;
 mod oauth;
 mod probe;
 pub(crate) mod security;
+mod timer;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io::ErrorKind;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -26,12 +28,16 @@ use tokio::sync::mpsc;
 use self::dns::DnsCache;
 use self::probe::{Prober, is_silent, is_unreachable};
 use self::security::{AuthenticationError, CredentialCache, PeerSecurity};
+use self::timer::ConnectionTimer;
 use crate::fail_stop::FailStop;
 use crate::job_queues::enable_inline_replication;
 use crate::security::tls::TlsKeys;
 
 /// How long an idle connection stays open.
 const IDLE_MAX: Duration = Duration::from_mins(1);
+
+/// The limit on a request's timeout, which keeps its deadline from overflowing.
+const TIMEOUT_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// How often a connection in use checks that its host name still leads to its peer.
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -69,7 +75,7 @@ pub(crate) struct RaftTraffic {
 #[derive(Default)]
 struct State {
     runtimes: BTreeMap<IoThread, Runtime>,
-    connections: BTreeMap<(TrafficClass, Address, Channel), mpsc::UnboundedSender<Queued>>,
+    connections: BTreeMap<(TrafficClass, Channel), BTreeMap<Address, CallQueue>>,
     is_stopped: bool,
 }
 
@@ -100,6 +106,8 @@ impl IoThread {
         }
     }
 }
+
+type CallQueue = mpsc::UnboundedSender<Queued>;
 
 /// A call, and when it was queued.
 struct Queued {
@@ -135,9 +143,10 @@ impl Peers {
         if state.is_stopped || self.fail_stop.has_ended() {
             return;
         }
-        let key = (call.line, call.to.clone(), call.channel);
+        let route @ (line, channel) = (call.line, call.channel);
+        let connection = state.connections.get(&route).and_then(|all| all.get(&call.to));
         let call = Queued { call, since: Instant::now() };
-        let call = match state.connections.get(&key) {
+        let call = match connection {
             Some(connection) => match connection.send(call) {
                 Ok(()) => return,
                 // The connection's task has ended after the idle timeout, so open a new connection.
@@ -146,7 +155,7 @@ impl Peers {
             None => call,
         };
         let State { runtimes, connections, .. } = &mut *state;
-        let thread = IoThread::of(key.0, key.2);
+        let thread = IoThread::of(line, channel);
         let has_other = !runtimes.is_empty();
         if let Entry::Vacant(vacant) = runtimes.entry(thread) {
             match start(thread) {
@@ -162,13 +171,14 @@ impl Peers {
         let Some(runtime) = runtimes.get(&thread).or_else(|| runtimes.values().next()) else {
             return;
         };
-        connections.retain(|_, connection| !connection.is_closed());
+        connections.values_mut().for_each(|all| all.retain(|_, queue| !queue.is_closed()));
+        let to = call.call.to.clone();
         let (sender, calls) = mpsc::unbounded_channel();
         let _ = sender.send(call);
         let connection = PeerConnection {
-            line: key.0,
-            only_connects: key.0.only_connects(key.2),
-            to: key.1.clone(),
+            line,
+            only_connects: line.only_connects(channel),
+            to: to.clone(),
             keys: Arc::clone(&self.keys),
             dns: Arc::clone(&self.dns),
             prober: Arc::clone(&self.prober),
@@ -182,7 +192,7 @@ impl Peers {
             failed_connects: 0,
         };
         runtime.spawn(connection.serve(calls, Weak::clone(broker)));
-        connections.insert(key, sender);
+        connections.entry(route).or_default().insert(to, sender);
     }
 
     /// Opens a TCP connection to each address, and reports for each whether the attempt timed out.
@@ -264,11 +274,16 @@ struct PeerConnection {
 }
 
 impl PeerConnection {
+    /// Sends the calls in order. A follower's callback appends the records and queues the next fetch, so this
+    /// loop then waits only for the socket.
     async fn serve(mut self, mut calls: mpsc::UnboundedReceiver<Queued>, broker: Weak<Broker>) {
-        while let Some(Queued { call, since }) =
-            next(&mut calls, tokio::time::sleep(IDLE_MAX)).await
-        {
-            let response = self.request_queued(&broker, &call.frame, call.timeout, since).await;
+        let mut timer = ConnectionTimer::new();
+        loop {
+            // This block runs only if the queue is empty.
+            let idle = async { timer.sleep_until(Instant::now() + IDLE_MAX).await };
+            let Some(Queued { call, since }) = next(&mut calls, idle).await else { return };
+            let response =
+                self.request_queued(&broker, &call.frame, call.timeout, since, &mut timer).await;
             let Some(broker) = broker.upgrade() else { return };
             call.complete(&broker, response);
         }
@@ -282,11 +297,13 @@ impl PeerConnection {
         frame: &Bytes,
         timeout: Duration,
         queued_at: Instant,
+        timer: &mut ConnectionTimer,
     ) -> Result<Bytes, CallError> {
         let progress = self.last_response.filter(|_| !self.line.expires_in_queue());
-        let mut response = None;
-        if progress.map_or(queued_at, |at| at.max(queued_at)).elapsed() < timeout {
-            response = tokio::time::timeout(timeout, self.request(broker, frame)).await.ok();
+        let (mut response, now) = (None, Instant::now());
+        if now - progress.map_or(queued_at, |at| at.max(queued_at)) < timeout {
+            let deadline = now + timeout.min(TIMEOUT_MAX);
+            response = timer.timeout_at(deadline, pin!(self.request(broker, frame, now))).await;
             if matches!(response, Some(Ok(_))) {
                 self.last_response = Some(Instant::now());
             } else if let Some(client) = self.client.take() {
@@ -301,11 +318,16 @@ impl PeerConnection {
 
     /// Sends a request. If an existing connection fails, as after a restart of the other node, and the
     /// request is safe to repeat, retries at once on a new connection, so that the caller need not back off.
-    async fn request(&mut self, broker: &Weak<Broker>, frame: &Bytes) -> Result<Bytes, CallError> {
+    async fn request(
+        &mut self,
+        broker: &Weak<Broker>,
+        frame: &Bytes,
+        now: Instant,
+    ) -> Result<Bytes, CallError> {
         if self.only_connects {
-            return self.prober.probe(&self.dns, &self.to).await.map(|()| Bytes::new());
+            return Box::pin(self.prober.probe(&self.dns, &self.to)).await.map(|()| Bytes::new());
         }
-        if self.reauthenticate_at.is_some_and(|at| at <= Instant::now()) || self.has_peer_moved() {
+        if self.reauthenticate_at.is_some_and(|at| at <= now) || self.has_peer_moved(now) {
             self.client = None;
         }
         let is_retriable = self.client.is_some()
@@ -324,11 +346,11 @@ impl PeerConnection {
 
     /// Whether the host name no longer leads to the connection's peer. That peer may be another node, which
     /// has taken over the address and would reject the requests forever.
-    fn has_peer_moved(&mut self) -> bool {
-        if self.address_checked.elapsed() < ADDRESS_CHECK_INTERVAL {
+    fn has_peer_moved(&mut self, now: Instant) -> bool {
+        if now - self.address_checked < ADDRESS_CHECK_INTERVAL {
             return false;
         }
-        self.address_checked = Instant::now();
+        self.address_checked = now;
         let (host, peer) = (&self.to.host, self.client.as_ref().and_then(Client::peer_address));
         let Some(peer) = peer.filter(|peer| self.dns.has_moved(host, *peer)) else { return false };
         tracing::info!("{host} no longer resolves to {}; reconnecting", peer.ip());
@@ -343,7 +365,8 @@ impl PeerConnection {
         let client = match &mut self.client {
             Some(client) => client,
             None => {
-                let connected = self.connect(broker).await?;
+                // The box keeps the handshakes' large state out of every request's future.
+                let connected = Box::pin(self.connect(broker)).await?;
                 self.client.insert(connected)
             }
         };
@@ -505,12 +528,14 @@ mod tests {
         let long_ago = Instant::now().checked_sub(timeout).unwrap();
         for (line, waits) in [(TrafficClass::Transactions, true), (TrafficClass::Console, false)] {
             let mut connection = echo_connection(line).await;
+            let mut timer = ConnectionTimer::new();
             for (queued_at, is_sent) in
                 [(long_ago, false), (Instant::now(), true), (long_ago, waits)]
             {
                 connection.client = None;
-                let response =
-                    connection.request_queued(&Weak::new(), &frame, timeout, queued_at).await;
+                let response = connection
+                    .request_queued(&Weak::new(), &frame, timeout, queued_at, &mut timer)
+                    .await;
                 assert_eq!(response.is_ok(), is_sent, "{line:?}: {response:?}");
             }
         }
@@ -523,7 +548,7 @@ mod tests {
             let mut connection = echo_connection(line).await;
             let frame = Bytes::from_static(&[0, 0, 0, 2, 1, 2]);
             for succeeds in [true, succeeds] {
-                let response = connection.request(&Weak::new(), &frame).await;
+                let response = connection.request(&Weak::new(), &frame, Instant::now()).await;
                 assert_eq!(response.is_ok(), succeeds, "{line:?}: {response:?}");
             }
         }
