@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use bytestring::ByteString;
 use ottla_protocol::codec::{ApiRequest, EncodeError, Request};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::BrokerId;
@@ -100,6 +101,7 @@ pub struct PeerClient<C> {
     transport: Arc<dyn Transport<C>>,
     cache: Arc<MetadataCache>,
     liveness: Arc<BrokerLiveness>,
+    client_id: ByteString,
 }
 
 impl<C> PeerClient<C> {
@@ -109,7 +111,7 @@ impl<C> PeerClient<C> {
         cache: Arc<MetadataCache>,
         liveness: Arc<BrokerLiveness>,
     ) -> Self {
-        Self { transport, cache, liveness }
+        Self { client_id: client_id(cache.node_id()), transport, cache, liveness }
     }
 }
 
@@ -129,8 +131,8 @@ pub trait Sender: Sized + 'static {
         then: impl FnOnce(&Self, Result<R::Response, CallError>) + Send + 'static,
     ) {
         let peers = self.peers();
-        let frame = match encode(peers.cache.node_id(), version, request) {
-            Ok(frame) => frame,
+        let frame = match encode_request(version, 0, Some(&peers.client_id), request) {
+            Ok(encoded) => encoded.bytes,
             Err(error) => {
                 tracing::error!("failed to encode the {} request: {error}", R::NAME);
                 return then(self, Err(CallError::NoAnswer(error.to_string())));
@@ -193,13 +195,18 @@ pub fn broker_address(cache: &MetadataCache, id: BrokerId) -> Option<Address> {
     Some(Address { host: listener.host.clone(), port: listener.port })
 }
 
-/// Encodes a request with its size prefix. As in Kafka, the client id is the node id.
+/// As in Kafka, the client id is the node id.
+fn client_id(node: BrokerId) -> ByteString {
+    node.to_string().into()
+}
+
+/// Encodes a request with its size prefix.
 pub(crate) fn encode<R: ApiRequest>(
     node: BrokerId,
     version: i16,
     request: &R,
 ) -> Result<Bytes, EncodeError> {
-    encode_request(version, 0, Some(&node.to_string().into()), request).map(|encoded| encoded.bytes)
+    encode_request(version, 0, Some(&client_id(node)), request).map(|encoded| encoded.bytes)
 }
 
 fn decode<R: ApiRequest>(

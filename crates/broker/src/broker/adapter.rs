@@ -38,14 +38,14 @@ pub struct Call {
     pub frame: Bytes,
     /// The time limit for the response, including the time to connect.
     pub timeout: Duration,
-    then: OnResponse<Broker>,
+    then: Callback,
 }
 
 impl Call {
     /// Passes the response frame (without its size prefix) or the error to the component that sent the
     /// request. The component may append to logs, so call this on a thread that may block.
     pub fn complete(self, broker: &Broker, response: Result<Bytes, CallError>) {
-        (self.then)(broker, response);
+        self.then.run(broker, response);
     }
 }
 
@@ -156,34 +156,51 @@ impl<C: Component> Transport<C> for EnvAdapter {
         timeout: Duration,
         then: OnResponse<C>,
     ) {
-        let then = Box::new(move |broker: &Broker, response| then(C::of(broker), response));
+        let then = C::callback(then);
         self.env.send(Call { to, line: route.class, channel: route.channel, frame, timeout, then });
     }
 }
 
 /// A component that receives responses. It is looked up when the response arrives, so a pending [`Call`]
 /// keeps no component alive.
-pub(super) trait Component: 'static {
-    fn of(broker: &Broker) -> &Self;
+pub(super) trait Component: Sized + 'static {
+    fn callback(then: OnResponse<Self>) -> Callback;
 }
 
 macro_rules! components {
-    ($($component:ty = |$broker:ident| $lookup:expr;)*) => {
+    ($($variant:ident($component:ty) = |$broker:ident| $lookup:expr;)*) => {
+        /// The response callback of any component.
+        pub(super) enum Callback {
+            $($variant(OnResponse<$component>),)*
+        }
+
+        impl Callback {
+            fn run(self, broker: &Broker, response: Result<Bytes, CallError>) {
+                match self {
+                    $(Self::$variant(then) => {
+                        let $broker = broker;
+                        let component: &$component = $lookup;
+                        then(component, response);
+                    })*
+                }
+            }
+        }
+
         $(impl Component for $component {
-            fn of($broker: &Broker) -> &Self {
-                $lookup
+            fn callback(then: OnResponse<Self>) -> Callback {
+                Callback::$variant(then)
             }
         })*
     };
 }
 
 components! {
-    MetadataQuorum = |broker| &broker.quorum;
-    ControllerChannel = |broker| broker.quorum.channel();
-    BrokerLiveness = |broker| &broker.liveness;
-    ReplicaManager = |broker| &broker.replicas;
-    Coordinators = |broker| &broker.coordinators;
-    SharePartitionManager = |broker| &broker.shares;
-    RemoteLogMetadata = |broker| &broker.tiered.metadata;
-    () = |_broker| &();
+    Quorum(MetadataQuorum) = |broker| &broker.quorum;
+    Controller(ControllerChannel) = |broker| broker.quorum.channel();
+    Liveness(BrokerLiveness) = |broker| &broker.liveness;
+    Replicas(ReplicaManager) = |broker| &broker.replicas;
+    Coordinators(Coordinators) = |broker| &broker.coordinators;
+    Shares(SharePartitionManager) = |broker| &broker.shares;
+    RemoteMetadata(RemoteLogMetadata) = |broker| &broker.tiered.metadata;
+    Stateless(()) = |_broker| &();
 }
