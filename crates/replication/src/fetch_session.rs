@@ -93,6 +93,17 @@ struct PartitionState {
     served: u64,
 }
 
+impl PartitionState {
+    /// Updates the partition's membership in `lagging`, after its fetch offset or the high watermark changed.
+    fn track_lag(&self, key: PartitionKey, lagging: &mut BTreeSet<PartitionKey>) {
+        if self.position.offset < self.high_watermark {
+            lagging.insert(key);
+        } else {
+            lagging.remove(&key);
+        }
+    }
+}
+
 /// The fetch state of the partitions that this broker fetches over one connection to their leader.
 #[derive(Debug)]
 pub struct Fetcher {
@@ -102,6 +113,8 @@ pub struct Fetcher {
     forgotten: BTreeSet<PartitionKey>,
     /// The partitions whose offsets in the last response were discarded as stale.
     discarded: BTreeSet<PartitionKey>,
+    /// The partitions that are, or may be, below the leader's high watermark.
+    lagging: BTreeSet<PartitionKey>,
     /// The number of times that a partition received records.
     appends: u64,
     /// The delayed partitions, ordered by the end of their delay.
@@ -122,6 +135,7 @@ impl Fetcher {
             changed: BTreeSet::new(),
             forgotten: BTreeSet::new(),
             discarded: BTreeSet::new(),
+            lagging: BTreeSet::new(),
             appends: 0,
             delayed: BTreeSet::new(),
             session_id: 0,
@@ -145,6 +159,7 @@ impl Fetcher {
         let (until, high_watermark) = (Monotonic(0), UNKNOWN);
         let state =
             PartitionState { position, sent: None, until, high_watermark, errors: 0, served: 0 };
+        state.track_lag(key, &mut self.lagging);
         self.partitions.insert(key, state);
         self.changed.insert(key);
     }
@@ -153,6 +168,7 @@ impl Fetcher {
     pub fn forget(&mut self, key: PartitionKey) {
         if let Some(state) = self.partitions.remove(&key) {
             self.changed.remove(&key);
+            self.lagging.remove(&key);
             self.delayed.remove(&(state.until, key));
             self.remove_from_session(key);
         }
@@ -180,7 +196,8 @@ impl Fetcher {
             self.begin_session();
         }
         let mut partitions = Vec::with_capacity(self.changed.len());
-        for key in std::mem::take(&mut self.changed) {
+        // Popping keeps the set's allocation for the next response.
+        while let Some(key) = self.changed.pop_first() {
             if let Some(state) = self.partitions.get_mut(&key) {
                 state.sent = Some(state.position);
                 partitions.push((key, state.position));
@@ -193,7 +210,7 @@ impl Fetcher {
         partitions
             .sort_by_cached_key(|(key, _)| self.partitions.get(key).map(|state| state.served));
         self.in_flight = true;
-        let forgotten = std::mem::take(&mut self.forgotten).into_iter().collect();
+        let forgotten = std::iter::from_fn(|| self.forgotten.pop_first()).collect();
         Some(FetchPlan {
             session_id: self.session_id,
             session_epoch: self.session_epoch,
@@ -347,6 +364,7 @@ impl Fetcher {
                 None => {
                     state.errors = 0;
                     state.high_watermark = response.high_watermark;
+                    state.track_lag(key, &mut self.lagging);
                     FollowerStep::Append
                 }
             },
@@ -379,7 +397,10 @@ impl Fetcher {
         }
         if position != state.position {
             state.position = position;
-            self.resend(key);
+            state.track_lag(key, &mut self.lagging);
+            if !self.delayed.contains(&(state.until, key)) {
+                self.changed.insert(key);
+            }
         }
     }
 
@@ -421,14 +442,15 @@ impl Fetcher {
 
     /// Returns the partitions that are, or may be, below the leader's high watermark, except delayed ones.
     pub fn lagging(&self) -> impl Iterator<Item = PartitionKey> {
-        let lagging = self.partitions.iter().filter(|(_, f)| f.position.offset < f.high_watermark);
+        let lagging = self.lagging.iter().filter_map(|key| self.partitions.get_key_value(key));
         lagging.filter(|(key, f)| !self.delayed.contains(&(f.until, **key))).map(|(key, _)| *key)
     }
 
     /// Returns the largest lag of a partition behind its leader's high watermark, where that is known.
     #[must_use]
     pub fn max_lag(&self) -> i64 {
-        let reported = self.partitions.values().filter(|f| f.high_watermark != UNKNOWN);
+        let lagging = self.lagging.iter().filter_map(|key| self.partitions.get(key));
+        let reported = lagging.filter(|f| f.high_watermark != UNKNOWN);
         reported.map(|f| f.high_watermark.0 - f.position.offset.0).max().unwrap_or(0).max(0)
     }
 }

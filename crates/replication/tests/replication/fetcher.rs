@@ -285,3 +285,23 @@ fn throttled_partitions_take_turns_in_a_session_that_another_keeps_open() {
     }
     assert_eq!(served, [0, 1, 2, 0, 1, 2]);
 }
+
+#[test]
+fn a_caught_up_partition_lags_again_after_a_truncation_or_a_higher_high_watermark() {
+    let mut fetcher = fetcher(1);
+    let lag = |fetcher: &Fetcher| (fetcher.lagging().count(), fetcher.max_lag());
+    for (high_watermark, before, offset, after) in
+        [(5, (1, 5), 5, (0, 0)), (7, (1, 2), 7, (0, 0)), (7, (0, 0), 4, (1, 3))]
+    {
+        fetcher.plan(at(0)).unwrap();
+        assert!(fetcher.answered(77, ErrorCode::None, at(0)));
+        let found = FetchFound { high_watermark: Offset(high_watermark), ..FOUND };
+        assert_eq!(fetcher.step(key(0), &found, at(0)), FollowerStep::Append);
+        assert_eq!(lag(&fetcher), before, "before offset {offset}");
+        fetcher.moved(key(0), Offset(offset), LeaderEpoch(3), Offset(0));
+        assert_eq!(lag(&fetcher), after, "at offset {offset}");
+        fetcher.taken_in();
+    }
+    fetcher.forget(key(0));
+    assert_eq!(lag(&fetcher), (0, 0));
+}
