@@ -170,8 +170,9 @@ impl Assignments {
     ) -> bool {
         let key = assignment.key;
         self.claimed.remove(&key);
-        let is_current = self.get(key) == Some(assignment);
-        if let Some(fetcher) = self.fetcher_of(key) {
+        let current = self.get(key);
+        let is_current = current == Some(assignment);
+        if let Some(fetcher) = current.and_then(|it| self.fetchers.get_mut(&it.fetcher)) {
             fetcher.release(key);
             if is_current {
                 update(fetcher);

@@ -12,6 +12,7 @@
 //! Kafka's counterparts are `ReplicaFetcherThread` and `RemoteLeaderEndPoint`.
 
 mod assignment;
+mod config;
 mod fetch_size;
 mod fetcher;
 mod list_offsets;
@@ -24,10 +25,9 @@ pub use response::Fetched;
 pub use truncation::Truncation;
 
 use std::fmt::Display;
-use std::ops::RangeBounds;
 
 use ottla_config::keys;
-use ottla_locks::Mutex;
+use ottla_locks::{Mutex, MutexGuard};
 use ottla_metadata::{Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::codec::ApiRequest;
@@ -40,7 +40,7 @@ use ottla_rpc::{Route, Sender, TrafficClass};
 use ottla_runtime::{LogLimit, MetadataCache};
 
 use self::assignment::{Assignments, FetcherSettings};
-use self::fetch_size::FetchLimits;
+use self::config::FetchConfig;
 use self::fetcher::{FETCHERS_MAX, FetcherGroup, FetcherId, ReplicaFetcher};
 use crate::partition::{FetchPrerequisite, FollowerLog, Partition};
 use crate::{FetchPlan, FetchPosition, PartitionKey, ReplicaManager, ReplicationJob, Side};
@@ -51,13 +51,14 @@ const FETCH_VERSION: i16 = 17;
 /// The replica fetchers.
 pub(crate) struct Fetchers {
     state: Mutex<Assignments>,
+    config: FetchConfig,
     log_limit: LogLimit,
 }
 
 impl Fetchers {
     pub(crate) fn new(cache: &MetadataCache) -> Self {
         let state = Mutex::new(Assignments::new(fetcher_settings(cache)));
-        Self { state, log_limit: LogLimit::default() }
+        Self { state, config: FetchConfig::new(cache), log_limit: LogLimit::default() }
     }
 
     fn with<T>(&self, id: FetcherId, change: impl FnOnce(&mut ReplicaFetcher) -> T) -> Option<T> {
@@ -107,8 +108,7 @@ impl ReplicaManager {
         if let Some(fetcher) = state.fetcher_of(key) {
             fetcher.release(key);
         }
-        drop(state);
-        self.fetch_with(assignment.fetcher);
+        self.fetch_with(state, assignment.fetcher);
     }
 
     /// Applies `num.replica.fetchers` and `flush.messages`, and resumes the throttled partitions.
@@ -225,73 +225,78 @@ impl ReplicaManager {
 
     /// Sends the fetches that are due. Returns the next deadline.
     pub(crate) fn fetch_from_leaders(&self, now: Now) -> Monotonic {
-        self.send_due(.., now.monotonic)
+        let mut state = self.fetchers.state.lock();
+        self.check_directories(&mut state);
+        self.report_log_starts(&mut state);
+        // A session has no deadline while its request is in flight, or if it has nothing to send.
+        let waiting =
+            state.fetchers.iter().filter(|(_, it)| it.session.next_deadline() != Monotonic::NEVER);
+        let waiting: Vec<_> = waiting.map(|(id, _)| *id).collect();
+        drop(state);
+        let send = |id| self.send_if_due(self.fetchers.state.lock(), id, now.monotonic);
+        waiting.into_iter().map(send).min().unwrap_or(Monotonic::NEVER)
     }
 
     /// Sends one fetcher's request if it is due, or else sets the timer for it.
-    fn fetch_with(&self, id: FetcherId) {
-        let next = self.send_due(id..=id, self.runtime.monotonic());
+    fn fetch_with(&self, state: MutexGuard<'_, Assignments>, id: FetcherId) {
+        let next = self.send_if_due(state, id, self.runtime.monotonic());
         if next != Monotonic::NEVER {
             self.runtime.schedule(next);
         }
     }
 
-    fn send_due(&self, ids: impl RangeBounds<FetcherId>, now: Monotonic) -> Monotonic {
-        let (mut requests, mut jobs, mut next) = (Vec::new(), Vec::new(), Monotonic::NEVER);
-        let mut state = self.fetchers.state.lock();
+    /// Plans a fetcher's request, unlocks `state`, and sends the request. Returns the fetcher's next deadline.
+    fn send_if_due(
+        &self,
+        mut state: MutexGuard<'_, Assignments>,
+        id: FetcherId,
+        now: Monotonic,
+    ) -> Monotonic {
         self.check_directories(&mut state);
         self.report_log_starts(&mut state);
         let Assignments { fetchers, followed, claimed, truncating, unopened, rebuilds, .. } =
             &mut *state;
-        for (id, fetcher) in fetchers.range_mut(ids) {
-            let plan = fetcher.plan(now, |key| {
-                if claimed.contains(&key) || truncating.contains(&key) {
-                    return true;
-                }
-                let Some(local) = self.partitions.get(key.topic_id, key.index.0) else {
-                    return false;
-                };
-                let Some(prerequisite) = local.fetch_prerequisite() else { return false };
-                jobs.extend(match prerequisite {
-                    FetchPrerequisite::Flush => {
-                        local.request_flush().then_some(ReplicationJob::Flush(local))
-                    }
-                    FetchPrerequisite::Truncation(end) => followed.get(&key).map(|followed| {
-                        truncating.insert(key);
-                        ReplicationJob::Truncate(Truncation::up_to(end, followed.assignment, local))
-                    }),
-                });
-                true
-            });
-            if let Some(plan) = plan {
-                let mut request = self.build_request(fetcher, &plan, !unopened.is_empty(), now);
-                if rebuilds
-                    .iter()
-                    .any(|(key, it)| it.is_running && fetcher.session.position(*key).is_some())
-                {
-                    request.max_wait_ms = request.max_wait_ms.min(remote_state::REBUILD_WAIT_MS);
-                }
-                requests.push((*id, request));
+        let Some(fetcher) = fetchers.get_mut(&id) else { return Monotonic::NEVER };
+        let mut jobs = Vec::new();
+        let plan = fetcher.plan(now, |key| {
+            if claimed.contains(&key) || truncating.contains(&key) {
+                return true;
             }
-            next = next.min(fetcher.next_deadline());
-        }
+            let Some(local) = self.partitions.get(key.topic_id, key.index.0) else {
+                return false;
+            };
+            let Some(prerequisite) = local.fetch_prerequisite() else { return false };
+            jobs.extend(match prerequisite {
+                FetchPrerequisite::Flush => {
+                    local.request_flush().then_some(ReplicationJob::Flush(local))
+                }
+                FetchPrerequisite::Truncation(end) => followed.get(&key).map(|followed| {
+                    truncating.insert(key);
+                    ReplicationJob::Truncate(Truncation::up_to(end, followed.assignment, local))
+                }),
+            });
+            true
+        });
+        let request = plan.map(|plan| {
+            let mut request = self.build_request(fetcher, &plan, !unopened.is_empty(), now);
+            if rebuilds
+                .iter()
+                .any(|(key, it)| it.is_running && fetcher.session.position(*key).is_some())
+            {
+                request.max_wait_ms = request.max_wait_ms.min(remote_state::REBUILD_WAIT_MS);
+            }
+            request
+        });
+        let next = fetcher.next_deadline();
         drop(state);
         jobs.into_iter().for_each(|job| self.runtime.submit(job));
-        for (id, request) in requests {
+        if let Some(request) = request {
             self.send_to_leader(id, FETCH_VERSION, &request, move |manager, response| {
-                let fetched = Fetched::new(id, response, manager.runtime.monotonic());
+                let fetched = Fetched::new(id, response, manager.runtime.now());
                 manager.runtime.submit(ReplicationJob::Replicate(fetched));
             });
         }
         next
-    }
-
-    fn fetch_limits(&self) -> FetchLimits {
-        let config = self.cache.config();
-        FetchLimits {
-            partition_bytes: config.get(keys::REPLICA_FETCH_MAX_BYTES).max(1),
-            response_bytes: config.get(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES),
-        }
     }
 
     fn build_request(
@@ -301,7 +306,8 @@ impl ReplicaManager {
         any_unopened: bool,
         now: Monotonic,
     ) -> FetchRequest {
-        let (config, limits) = (self.cache.config(), self.fetch_limits());
+        let FetchConfig { limits, is_size_fixed, min_bytes, max_wait_ms, .. } =
+            self.fetchers.config;
         let any_stalled =
             any_unopened || self.logs.directories().iter().any(|d| d.is_stalled_for_syncs());
         let bytes_max = |key: PartitionKey| {
@@ -311,7 +317,7 @@ impl ReplicaManager {
             }
             let share = fetcher.size.share(key);
             let is_enlarged = share > limits.partition_bytes
-                && !config.is_set("replica.fetch.max.bytes")
+                && !is_size_fixed
                 && local().is_some_and(|local| !self.may_be_throttled(&local));
             if is_enlarged { share } else { limits.partition_bytes }
         };
@@ -321,8 +327,8 @@ impl ReplicaManager {
                 replica_epoch: self.cache.epoch(),
                 ..ReplicaState::default()
             },
-            max_wait_ms: fetcher.wait_ms(now, config.get(keys::REPLICA_FETCH_WAIT_MAX_MS)),
-            min_bytes: config.get(keys::REPLICA_FETCH_MIN_BYTES),
+            max_wait_ms: fetcher.wait_ms(now, max_wait_ms),
+            min_bytes,
             max_bytes: limits.response_bytes,
             session_id: plan.session_id,
             session_epoch: plan.session_epoch,
@@ -348,7 +354,7 @@ impl ReplicaManager {
         request: &R,
         then: impl FnOnce(&Self, Option<R::Response>) + Send + 'static,
     ) {
-        let timeout = self.cache.duration(keys::REPLICA_SOCKET_TIMEOUT_MS);
+        let timeout = self.fetchers.config.timeout;
         let route = Route { class: TrafficClass::Replicas, channel: id.channel() };
         self.call_broker(route, id.group.leader, version, request, timeout, then);
     }

@@ -29,7 +29,7 @@ enum Work {
     /// The request got no response.
     Failure,
     /// A response and the time of its arrival.
-    Response(Box<FetchResponse>, Monotonic),
+    Response(FetchResponse, Now),
     /// The truncations and appends of a response that may wait for an fsync.
     Syncing(Vec<Change>),
 }
@@ -44,8 +44,8 @@ struct Change {
 }
 
 impl Fetched {
-    pub(super) fn new(fetcher: FetcherId, response: Option<FetchResponse>, now: Monotonic) -> Self {
-        let work = response.map_or(Work::Failure, |response| Work::Response(response.into(), now));
+    pub(super) fn new(fetcher: FetcherId, response: Option<FetchResponse>, now: Now) -> Self {
+        let work = response.map_or(Work::Failure, |response| Work::Response(response, now));
         Self { fetcher, work }
     }
 
@@ -79,22 +79,29 @@ impl ReplicaManager {
     /// Appends or truncates as a fetch response requires, then sends the fetcher's next request.
     pub fn replicate(&self, fetched: Fetched) {
         let Fetched { fetcher, work } = fetched;
-        let now = self.runtime.now();
+        let mut is_applied = false;
         match work {
-            Work::Failure => _ = self.fetchers.with(fetcher, |f| f.on_failure(now.monotonic)),
+            Work::Failure => {
+                self.fetchers.with(fetcher, |f| f.on_failure(self.runtime.monotonic()));
+            }
             Work::Response(response, received) => {
-                if self.accept_response(fetcher, &response, received) {
-                    self.apply_response(fetcher, *response, now);
+                is_applied = self.accept_response(fetcher, &response, received.monotonic);
+                if is_applied {
+                    self.apply_response(fetcher, response, received);
                 }
             }
-            Work::Syncing(changes) => self.apply_syncing(&changes, now),
+            Work::Syncing(changes) => self.apply_syncing(&changes, self.runtime.now()),
         }
-        self.fetch_with(fetcher);
+        let mut state = self.fetchers.state.lock();
+        if is_applied && let Some(fetcher) = state.fetchers.get_mut(&fetcher) {
+            fetcher.session.on_processed();
+        }
+        self.fetch_with(state, fetcher);
     }
 
     /// Updates the fetcher's session and measurements. Returns whether the response must be applied.
     fn accept_response(&self, id: FetcherId, response: &FetchResponse, at: Monotonic) -> bool {
-        let limits = self.fetch_limits();
+        let limits = self.fetchers.config.limits;
         let large = usize::try_from(limits.partition_bytes / 2).unwrap_or(0).max(1);
         let lagging = partitions(response).filter(|(_, data)| records(data).len() >= large);
         let lagging: BTreeSet<_> = lagging.map(|(key, _)| key).collect();
@@ -142,7 +149,6 @@ impl ReplicaManager {
             let until = now.monotonic.plus(pause);
             self.fetchers.throttle(id, until, |key| self.should_throttle(&image, key));
         }
-        self.fetchers.with(id, |fetcher| fetcher.session.on_processed());
     }
 
     fn apply_syncing(&self, changes: &[Change], now: Now) {
@@ -213,7 +219,8 @@ impl ReplicaManager {
             }
             FollowerStep::Nothing => return None,
         };
-        state.claim(assignment).then_some(Change { assignment, partition, diverging, data })
+        // The assignment is current, because `state` has stayed locked.
+        state.claimed.insert(key).then_some(Change { assignment, partition, diverging, data })
     }
 
     fn apply_change(&self, change: &Change, now: Now) -> Result<FollowerLog, PartitionError> {

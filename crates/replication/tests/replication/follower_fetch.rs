@@ -377,6 +377,22 @@ fn a_dynamic_number_of_fetchers_applies_after_a_restart() {
 }
 
 #[test]
+fn the_settings_that_fetchers_read_once_cannot_change_at_runtime() {
+    let follower = Follower::new(1, &[]);
+    for name in [
+        "replica.fetch.max.bytes",
+        "replica.fetch.response.max.bytes",
+        "replica.fetch.min.bytes",
+        "replica.fetch.wait.max.ms",
+        "replica.socket.timeout.ms",
+    ] {
+        let dynamic = || [(name.to_owned(), "1000".to_owned())].into();
+        let (config, _) = follower.deps.cache.static_config().with_dynamic(dynamic(), dynamic());
+        assert!(!config.is_set(name), "{name}");
+    }
+}
+
+#[test]
 fn each_fsync_is_acknowledged_when_it_ends_and_not_before() {
     let mut follower = Follower::new(3, &[]);
     (0..2).for_each(|index| follower.sync_every_append(index));
