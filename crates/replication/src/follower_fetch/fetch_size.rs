@@ -16,7 +16,10 @@ const ROUND_TRIP_MIN: Duration = Duration::from_millis(2);
 #[derive(Debug, Default)]
 pub(super) struct FetchSize {
     /// The partitions that got at least half of `replica.fetch.max.bytes` in the last response.
-    lagging: BTreeSet<PartitionKey>,
+    large: BTreeSet<PartitionKey>,
+    /// The partitions that got fewer bytes, directly after a large response. They still count as lagging: a
+    /// response ends before a batch that does not fit, so a lagging partition can get one short response.
+    short: BTreeSet<PartitionKey>,
     budget_bytes: i32,
 }
 
@@ -28,16 +31,26 @@ pub(super) struct FetchLimits {
 }
 
 impl FetchSize {
-    /// Adapts the budget to a response that took `elapsed`.
+    /// Adapts the budget to a response that took `elapsed`. `sizes` has the bytes of records per partition.
     pub(super) fn on_response(
         &mut self,
-        lagging: BTreeSet<PartitionKey>,
+        sizes: impl Iterator<Item = (PartitionKey, usize)>,
         elapsed: Duration,
         round_trip: Duration,
         limits: FetchLimits,
     ) {
-        self.lagging = lagging;
-        if self.lagging.is_empty() {
+        let half = usize::try_from(limits.partition_bytes / 2).unwrap_or(0);
+        let were_large = std::mem::take(&mut self.large);
+        self.short.clear();
+        for (key, bytes) in sizes.filter(|(_, bytes)| *bytes > 0) {
+            if bytes >= half {
+                self.large.insert(key);
+            } else if were_large.contains(&key) {
+                self.short.insert(key);
+            }
+        }
+        // The duration of a short response says nothing about the bandwidth.
+        if self.large.is_empty() {
             return;
         }
         let budget = self.budget_bytes.max(limits.partition_bytes);
@@ -54,9 +67,9 @@ impl FetchSize {
 
     /// Returns the partition's share of the budget; 0 if it is not lagging.
     pub(super) fn share(&self, key: PartitionKey) -> i32 {
-        if !self.lagging.contains(&key) {
+        if !self.large.contains(&key) && !self.short.contains(&key) {
             return 0;
         }
-        self.budget_bytes / i32::try_from(self.lagging.len()).unwrap_or(i32::MAX)
+        self.budget_bytes / i32::try_from(self.large.len() + self.short.len()).unwrap_or(i32::MAX)
     }
 }

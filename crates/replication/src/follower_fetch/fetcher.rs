@@ -153,17 +153,17 @@ impl ReplicaFetcher {
     }
 
     /// Updates the round-trip time and the fetch sizes from a response that arrived at `received`.
-    /// `lagging` lists the partitions that used at least half of their size limit.
+    /// `sizes` has the bytes of records per partition.
     pub(super) fn on_response(
         &mut self,
         received: Monotonic,
-        lagging: BTreeSet<PartitionKey>,
+        sizes: impl Iterator<Item = (PartitionKey, usize)>,
         limits: FetchLimits,
     ) {
         let elapsed = received.since(self.sent_at);
         let round_trip = self.round_trip.map_or(elapsed, |known| known.min(elapsed));
         self.round_trip = Some(round_trip);
-        self.size.on_response(lagging, elapsed, round_trip, limits);
+        self.size.on_response(sizes, elapsed, round_trip, limits);
     }
 
     /// Handles a request without a response. The next connection may take another route.

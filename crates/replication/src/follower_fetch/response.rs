@@ -5,7 +5,7 @@
 //!
 //! Kafka's counterpart is `AbstractFetcherThread.processFetchRequest`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_config::keys;
@@ -101,13 +101,10 @@ impl ReplicaManager {
 
     /// Updates the fetcher's session and measurements. Returns whether the response must be applied.
     fn accept_response(&self, id: FetcherId, response: &FetchResponse, at: Monotonic) -> bool {
-        let limits = self.fetchers.config.limits;
-        let large = usize::try_from(limits.partition_bytes / 2).unwrap_or(0).max(1);
-        let lagging = partitions(response).filter(|(_, data)| records(data).len() >= large);
-        let lagging: BTreeSet<_> = lagging.map(|(key, _)| key).collect();
+        let sizes = partitions(response).map(|(key, data)| (key, records(data).len()));
         let error = error_code(response.error_code);
         let accepted = self.fetchers.with(id, |fetcher| {
-            fetcher.on_response(at, lagging, limits);
+            fetcher.on_response(at, sizes, self.fetchers.config.limits);
             fetcher.session.on_response(response.session_id, error, at)
         });
         accepted.unwrap_or(false)

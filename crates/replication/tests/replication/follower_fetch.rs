@@ -472,6 +472,18 @@ fn a_lagging_partition_fetches_more_while_a_long_link_has_spare_bandwidth() {
 }
 
 #[test]
+fn a_lagging_partition_keeps_its_fetch_size_after_one_short_response() {
+    let mut follower = Follower::new(1, &[]);
+    follower.round_trip_ms = 80;
+    follower.start();
+    let limits = [MIB / 2, 10, MIB / 2, 10, 10].map(|bytes| {
+        follower.respond(0, vec![follower.record(0, bytes)]);
+        only(only(follower.request(0).topics).partitions).partition_max_bytes
+    });
+    assert_eq!(limits, [2 * MIB, 2 * MIB, 4 * MIB, 4 * MIB, MIB]);
+}
+
+#[test]
 fn a_fetch_keeps_its_size_if_that_is_set_or_throttled_or_the_link_is_short() {
     let set = [("replica.fetch.max.bytes", "1048576")];
     for case in ["set", "short", "leader", "follower"] {
