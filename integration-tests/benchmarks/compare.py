@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.suite import (OUTPUT, BenchmarkError, bystanders, conditions, coordinators, footprint, generator, kbench, load,
+from benchmarks.suite import (OUTPUT, BenchmarkError, bystanders, conditions, coordinators, floor, footprint, generator, kbench, load,
                               machine, setup, sustained)
 from benchmarks.suite.results import KINDS, Results, Section
 from benchmarks.suite.schedule import Plan
@@ -83,6 +83,8 @@ def prepare(sections: list[str]) -> dict[str, str]:
     client, ottla = kbench.build(), setup.ottla()
     if {"three-nodes", "conditions", "sustained"} & set(sections):
         generator.build()
+    if floor.IS_SUPPORTED and {"one-node", "three-nodes"} & set(sections):
+        floor.build()
     if "coordinators" in sections:
         setup.ottla_bench()
     # The brokers inherit the limit. Kafka keeps several files open per partition.

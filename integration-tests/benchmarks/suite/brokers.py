@@ -209,3 +209,16 @@ def running(kinds: Sequence[str], size: int, name: str, settings: Mapping[str, s
             side.start_all()
             print(f"{kind} runs at {side.address} with pids {','.join(map(str, side.pids))}", flush=True)
         yield sides
+
+
+@contextmanager
+def running_binary(binary: str, size: int, name: str, configure: Callable[[Deployment], None] = lambda _: None) -> Iterator[Deployment]:
+    """A running deployment of one of several Ottla binaries."""
+    # The harness runs its tools from this binary.
+    os.environ.setdefault("OTTLA_BIN", binary)
+    with deployment("ottla", size, name) as side:
+        for node in side.nodes:
+            node.binary = binary
+        configure(side)
+        side.start_all()
+        yield side

@@ -5,6 +5,7 @@
  *   produce -n COUNT -d SECONDS [-R]   send until either limit is reached; -R: round robin over the partitions
  *   consume -n COUNT [-i PASSES]       read COUNT records from offset 0, PASSES times
  *   latency -r RATE -d SECONDS         time each record from the send call to the consumer, on one clock
+ *   wait    -n COUNT -d SECONDS        send each record after the previous acknowledgement, and time it until its own
  *   steady  -r RATE                    send until stdin becomes readable; report the longest acknowledgement gap
  *
  * -x sets a librdkafka property of the producer, and -y one of the consumer.
@@ -103,7 +104,8 @@ static rd_kafka_t *new_client(rd_kafka_type_t type, const properties_t *properti
         set(conf, "enable.partition.eof", "true");
     }
     for (int i = 0; i < properties->count; i++) {
-        char *value = properties->entry[i], *name = strsep(&value, "=");
+        char *value = properties->entry[i];
+        const char *name = strsep(&value, "=");
         if (!value) fail("configure the client", "expected name=value");
         set(conf, name, value);
     }
@@ -203,7 +205,7 @@ static void consume(void) {
     double start = now_us();
     for (int pass = 0; pass < passes; pass++) {
         rd_kafka_topic_partition_list_t *list = all_partitions(0);
-        rd_kafka_error_t *error = rd_kafka_seek_partitions(consumer, list, TIMEOUT_MS);
+        const rd_kafka_error_t *error = rd_kafka_seek_partitions(consumer, list, TIMEOUT_MS);
         if (error) fail("seek", rd_kafka_error_string(error));
         rd_kafka_topic_partition_list_destroy(list);
         receive(count, 0);
@@ -233,13 +235,19 @@ static void *record_latencies(void *unused) {
 static void wait_for_records(long total) {
     for (int waited = 0; received < total; waited++) {
         if (waited > TIMEOUT_MS) fail("consume", "timed out before all records arrived");
-        usleep(1000);
+        sleep_until(now_us() + 1000);
     }
 }
 
 static int ascending(const void *left, const void *right) {
     double a = *(const double *)left, b = *(const double *)right;
     return (a > b) - (a < b);
+}
+
+static void print_latencies(double *values, long total) {
+    qsort(values, total, sizeof *values, ascending);
+    printf("{\"records\":%ld,\"p50_ms\":%.3f,\"p99_ms\":%.3f,\"p999_ms\":%.3f}\n", total, values[total / 2] / 1e3,
+           values[total * 99 / 100] / 1e3, values[total * 999 / 1000] / 1e3);
 }
 
 static void latency(void) {
@@ -255,10 +263,26 @@ static void latency(void) {
     wait_for_records(send_all(unmeasured, 0));
     wait_for_start();
     wait_for_records(unmeasured + send_all(measured, 0));
-    double *sorted = latencies + unmeasured;
-    qsort(sorted, measured, sizeof *sorted, ascending);
-    printf("{\"records\":%ld,\"p50_ms\":%.3f,\"p99_ms\":%.3f,\"p999_ms\":%.3f}\n", measured, sorted[measured / 2] / 1e3,
-           sorted[measured * 99 / 100] / 1e3, sorted[measured * 999 / 1000] / 1e3);
+    print_latencies(latencies + unmeasured, measured);
+}
+
+static void round_trips(void) {
+    if (count < 1) fail("measure round trips", "-n is too small");
+    latencies = calloc(count, sizeof *latencies);
+    if (!latencies) fail("measure round trips", "-n is too large");
+    start_producer();
+    wait_for_start();
+    double end = now_us() + seconds * 1e6;
+    do {
+        long index = acked;
+        double sent = now_us();
+        send_one(0, pool + (index % POOL) * size);
+        while (acked == index) {
+            if (!rd_kafka_poll(producer, TIMEOUT_MS)) fail("produce", "timed out waiting for an acknowledgement");
+        }
+        latencies[index] = last_ack - sent;
+    } while (acked < count && last_ack < end);
+    print_latencies(latencies, acked);
 }
 
 static void add(properties_t *properties, char *entry) {
@@ -290,8 +314,9 @@ int main(int argc, char **argv) {
     if (until_input || !strcmp(mode, "produce")) produce();
     else if (!strcmp(mode, "consume")) consume();
     else if (!strcmp(mode, "latency")) latency();
+    else if (!strcmp(mode, "wait")) round_trips();
     else fail("parse the arguments", "unknown mode");
-    while (getchar() != EOF) continue;
+    while (getchar() != EOF) {}
     /* The clients hold no state that needs a graceful close, and their threads are still running. */
     _exit(0);
 }

@@ -1,10 +1,11 @@
 """The sections that produce and consume on one node and on three nodes, mostly with librdkafka."""
 
+import functools
 import time
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 
-from benchmarks.suite import BenchmarkError, brokers, generator, kbench, machine, probe, schedule
+from benchmarks.suite import BenchmarkError, brokers, floor, generator, kbench, machine, probe, schedule
 from benchmarks.suite.brokers import Deployment
 from benchmarks.suite.generator import Traffic
 from benchmarks.suite.results import BACKLOG_MS, CPU, LATENCY, RESOURCES, THROUGHPUT, Sample, Scaling, Section
@@ -16,8 +17,10 @@ CONSUME_PASSES = 2
 LATENCY_RATE, LATENCY_SECONDS = 5000, 2
 FAILOVER_RATE = 1000
 
+Side = Deployment | floor.Floor
 
-def run_client(side: Deployment, client: kbench.Client) -> tuple[dict[str, float], machine.Meter]:
+
+def run_client(side: Side, client: kbench.Client) -> tuple[dict[str, float], machine.Meter]:
     with machine.Meter(side.pids, [client.pid, *side.helpers]) as meter:
         return client.finish(), meter
 
@@ -40,13 +43,15 @@ class Throughput:
     def __str__(self) -> str:
         return self.name
 
-    def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
+    def __call__(self, side: Side, plan: Plan) -> list[Sample]:
         with side.topic(self.partitions) as topic:
             return [sample for _ in range(self.warm_up_repeats if plan.warming_up else 1) for sample in self.run(side, plan, topic)]
 
-    def run(self, side: Deployment, plan: Plan, topic: str) -> list[Sample]:
-        address = side.tls_address if self.tls else side.address
-        security = {"security.protocol": "SSL", "ssl.ca.location": side.certificate} if self.tls else {}
+    def run(self, side: Side, plan: Plan, topic: str) -> list[Sample]:
+        address, security = side.address, {}
+        if self.tls:
+            assert isinstance(side, Deployment)
+            address, security = side.tls_address, {"security.protocol": "SSL", "ssl.ca.location": side.certificate}
         limits = ["-n", int(plan.mib(self.mib) * machine.MIB / self.record_bytes),
                   "-d", WARM_UP_PRODUCE_SECONDS if plan.warming_up else PRODUCE_SECONDS]
         with kbench.start("produce", address, topic, "-p", self.partitions, "-s", self.record_bytes, *limits,
@@ -92,24 +97,47 @@ class Cores:
                 Sample(str(self), "MB/s", THROUGHPUT, 1000 * gigabytes / meter.seconds, meter.noise)]
 
 
+def latency_samples(workload: str, result: dict[str, float], meter: machine.Meter) -> list[Sample]:
+    return [Sample(workload, "CPU µs/record", CPU, 1e6 * meter.cpu / result["records"], meter.noise),
+            Sample(workload, "p50 ms", LATENCY, result["p50_ms"], meter.noise),
+            Sample(workload, "p99 ms", LATENCY, result["p99_ms"], meter.noise, backlog_ms=BACKLOG_MS)]
+
+
 @dataclass
 class Latency:
     """Produces and consumes records at a fixed rate."""
 
     name: str
-    linger_ms: int
+    producer: kbench.Properties
+    rate: int = LATENCY_RATE
 
     def __str__(self) -> str:
         return self.name
 
-    def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
-        with side.topic(1) as topic, kbench.start("latency", side.address, topic, "-r", LATENCY_RATE, "-d", plan.seconds(LATENCY_SECONDS),
-                                                  producer={"linger.ms": self.linger_ms}) as client:
+    def __call__(self, side: Side, plan: Plan) -> list[Sample]:
+        with side.topic(1) as topic:
+            return self.run(side, plan, topic)
+
+    def run(self, side: Side, plan: Plan, topic: str) -> list[Sample]:
+        seconds = plan.seconds(LATENCY_SECONDS)
+        with kbench.start("latency", side.address, topic, "-r", self.rate, "-d", seconds, producer=self.producer) as client:
             machine.touch_memory(plan.mib(32) * len(side.nodes))
-            result, meter = run_client(side, client)
-        return [Sample(self.name, "CPU µs/record", CPU, 1e6 * meter.cpu / result["records"], meter.noise),
-                Sample(self.name, "p50 ms", LATENCY, result["p50_ms"], meter.noise),
-                Sample(self.name, "p99 ms", LATENCY, result["p99_ms"], meter.noise, backlog_ms=BACKLOG_MS)]
+            return latency_samples(self.name, *run_client(side, client))
+
+
+class RoundTrips:
+    """Sends each record as soon as the previous one is acknowledged, so any delay in the broker adds to the latency."""
+
+    MIB, SECONDS = 16, 1
+
+    def __str__(self) -> str:
+        return "A producer that waits for each response"
+
+    def __call__(self, side: Side, plan: Plan) -> list[Sample]:
+        limits = ["-n", int(plan.mib(self.MIB) * 1024), "-d", plan.seconds(self.SECONDS)]
+        with side.topic(1) as topic, kbench.start("wait", side.address, topic, *limits, producer={"linger.ms": 0}) as client:
+            machine.touch_memory(2 * plan.mib(self.MIB) * len(side.nodes))
+            return latency_samples(str(self), *run_client(side, client))
 
 
 @dataclass
@@ -218,7 +246,9 @@ class Failover:
 
 # The short queue drains quickly when the producer reaches its time limit.
 SMALL_BATCHES = {"batch.size": 16_384, "queue.buffering.max.kbytes": 2048}
-LATENCIES = [Latency("Single records, linger.ms=0", 0), Latency("5,000 records/s, linger.ms=5", 5)]
+LONE = Latency("One record per request, 800 records/s", {"linger.ms": 0, "batch.num.messages": 1}, rate=800)
+SINGLE = Latency("Single records, linger.ms=0", {"linger.ms": 0})
+LATENCIES = [SINGLE, Latency("5,000 records/s, linger.ms=5", {"linger.ms": 5})]
 ONE_NODE: list[Workload] = [
     *LATENCIES,
     Throughput("acks=1", 512, producer={"acks": 1}),
@@ -237,8 +267,20 @@ THREE_NODES: list[Workload] = [
     Throughput("16 KiB batches", 64, producer=SMALL_BATCHES),
     LatencyBesideBulk(),
 ]
-ALL_ONE_NODE: list[Workload] = [*ONE_NODE, HighestRate(62_500), Cores(1), Cores(2), MANY_PARTITIONS, Memory()]
-ALL_THREE_NODES: list[Workload] = [*THREE_NODES, HighestRate(25_600), Memory(), Failover()]
+ALL_ONE_NODE: list[Workload] = [*ONE_NODE, LONE, RoundTrips(), HighestRate(62_500), Cores(1), Cores(2), MANY_PARTITIONS, Memory()]
+ALL_THREE_NODES: list[Workload] = [*THREE_NODES, LONE, RoundTrips(), HighestRate(25_600), Memory(), Failover()]
+
+
+def on_floor(size: int, workload: Workload, plan: Plan) -> list[Sample]:
+    """Runs the workload on the floor, if the floor can serve it."""
+    if not floor.IS_SUPPORTED or not isinstance(workload, Latency | RoundTrips | Throughput):
+        return []
+    if isinstance(workload, Throughput) and (workload.tls or workload.partitions > 1):
+        return []
+    side = floor.Floor(size)
+    samples = workload(side, plan)
+    side.settle()
+    return samples
 
 
 def one_node(section: Section, plan: Plan) -> None:
@@ -246,11 +288,11 @@ def one_node(section: Section, plan: Plan) -> None:
     with brokers.running(plan.kinds, 1, "one-node", configure=Deployment.add_tls_listener) as sides:
         schedule.warm_up(section, sides, ONE_NODE, plan, passes=3, seconds=75)
         schedule.warm_up(section, sides, [MANY_PARTITIONS], plan, passes=1, seconds=0)
-        schedule.measure(section, sides, ALL_ONE_NODE, plan)
+        schedule.measure(section, sides, ALL_ONE_NODE, plan, functools.partial(on_floor, 1))
 
 
 def three_nodes(section: Section, plan: Plan) -> None:
     with brokers.running(plan.kinds, 3, "three-nodes") as sides:
         schedule.warm_up(section, sides, THREE_NODES, plan, passes=4, seconds=120)
         # Failover comes last, because it replaces warm JVMs with cold ones.
-        schedule.measure(section, sides, ALL_THREE_NODES, plan)
+        schedule.measure(section, sides, ALL_THREE_NODES, plan, functools.partial(on_floor, 3))

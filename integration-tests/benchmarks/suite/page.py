@@ -18,7 +18,8 @@ HEADLINES = {
                  ("Produce, acks=all", "MB/s"), ("Consume, acks=all", "CPU s/GB"), ("Produce, lz4", "CPU s/GB"),
                  ("Produce, TLS", "CPU s/GB"), ("Highest rate", "records/s")],
     "three-nodes": [("Single records", "CPU µs/record"), ("Produce, 1 MB", "CPU s/GB"), ("Produce, 16 KiB", "CPU s/GB"),
-                    ("Highest rate", "records/s"), ("Memory", "RSS MiB"), ("Failover", "longest gap ms")],
+                    ("One record per request", "CPU µs/record"), ("Highest rate", "records/s"), ("Memory", "RSS MiB"),
+                    ("Failover", "longest gap ms")],
     "conditions": [("Java clients", "CPU µs/record"), ("Produce, 20 ms", "MB/s")],
     "sustained": [("Sustained load", "CPU µs/record")],
     "footprint": [("Startup", "ms"), ("Idle, empty", "RSS MiB")],
@@ -55,7 +56,14 @@ def environment(results: Results) -> str:
 
 def cells(figure: Figure) -> list[str]:
     ratio = figure.objection or ("tie" if figure.is_tie() else ratio_text(figure.ratio())) + " †" * is_noisy(figure)
-    return [metric(figure), *(spread(figure.values[kind]) for kind in KINDS), ratio]
+    to_floor = ratio_text(figure.floor_ratio()) if figure.floor else ""
+    return [metric(figure), *(spread(figure.values[kind]) for kind in KINDS), ratio, to_floor]
+
+
+def figures_table(labels: list[str], rows: list[list[str]]) -> str:
+    """Each row has the labels, and then the `cells` of a figure. The floor's column is omitted if it is empty."""
+    head = [*labels, "Metric", "Ottla", "Kafka", "Ottla / Kafka"] + ["Ottla / floor"] * any(row[-1] for row in rows)
+    return table(head, [row[:len(head)] for row in rows], len(labels) + 1)
 
 
 def section_blocks(section: Section, shown: list[Figure]) -> list[str]:
@@ -70,7 +78,7 @@ def section_blocks(section: Section, shown: list[Figure]) -> list[str]:
         rows.append([figure.workload if figure.workload != previous else "", *cells(figure)])
         previous = figure.workload
     if rows:
-        blocks.append(table(["Workload", "Metric", "Ottla", "Kafka", "Ratio"], rows))
+        blocks.append(figures_table(["Workload"], rows))
     growths = [[scaling.name, f"factor in {scaling.metric}", *(ratio_text(section.growth(scaling, kind)) for kind in KINDS)]
                for scaling in section.scalings if section.growth(scaling, "ottla")]
     return [*blocks, table(["Change", "Metric", "Ottla", "Kafka"], growths)] if growths else blocks
@@ -104,15 +112,14 @@ def headlines(results: Results) -> Results:
 def legend(results: Results) -> str:
     return ("**These figures come from a smoke test and are not measurements.** " * results.smoke +
             f"Ottla at commit {results.versions['Commit']} beside Apache Kafka {results.versions['Apache Kafka']}. Each cell shows the "
-            "median and the range of the rounds. The ratio is Ottla's median divided by Kafka's. Lower is better, except for metrics "
+            "median and the range of the rounds. A ratio divides the medians. Lower is better, except for metrics "
             f"marked ↑. A † marks a figure with a median noise above {NOISY_CORES} cores.")
 
 
 def summary(results: Results) -> str:
     rows = [["" if index else section.title + " (incomplete)" * bool(section.errors), figure.workload, *cells(figure)]
             for section in headlines(results).sections.values() for index, figure in enumerate(section.figures)]
-    return "\n\n".join([legend(results), table(["Section", "Workload", "Metric", "Ottla", "Kafka", "Ratio"], rows, 3),
-                        f"![The ratios of the table]({CHART})"])
+    return "\n\n".join([legend(results), figures_table(["Section", "Workload"], rows), f"![The ratios of the table]({CHART})"])
 
 
 def reference(results: Results) -> str:

@@ -73,6 +73,8 @@ class Figure:
     # The kinds of broker that built a backlog, and the cores of Kafka's JIT compiler in each round.
     overloaded: list[str] = field(default_factory=list)
     compiler_cores: list[float] = field(default_factory=list)
+    # The floor's CPU time in each round, if it can serve the workload.
+    floor: list[float] = field(default_factory=list)
 
     def is_tie(self) -> bool:
         """Whether both brokers sustained the offered rate."""
@@ -82,6 +84,11 @@ class Figure:
         """Ottla's median divided by Kafka's, if both are positive and the comparison is fair."""
         ottla, kafka = (median(self.values[kind] or [0]) for kind in KINDS)
         return ottla / kafka if ottla > 0 and kafka > 0 and not self.objection else None
+
+    def floor_ratio(self) -> float | None:
+        """Ottla's median divided by the floor's. Kafka's state does not affect it."""
+        ottla = self.values["ottla"]
+        return median(ottla) / median(self.floor) if ottla and self.floor and "ottla" not in self.overloaded else None
 
     def shortfall(self) -> str | None:
         """Why Ottla is not ahead; None if it is, or if the figure has no ratio or is a tie."""
@@ -141,6 +148,11 @@ class Section:
                 figure = self.add(kind, sample)
                 figure.objection = OVERLOADED if overloaded else NOT_WARM if is_cold else None
                 figure.overloaded, figure.compiler_cores = overloaded, [round(one.compiler_cores, 3) for one in kafka]
+
+    def add_floor(self, samples: Sequence[Sample]) -> None:
+        for sample in samples:
+            if sample.category == CPU and (figure := self.find(sample.workload, sample.metric)):
+                figure.floor.append(sample.value)
 
     def add(self, kind: str, sample: Sample) -> Figure:
         figure = self.find(sample.workload, sample.metric)

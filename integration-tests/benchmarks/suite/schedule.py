@@ -102,18 +102,23 @@ def run_round(side: Deployment, workload: Workload, plan: Plan) -> Round:
         side.settle()
 
 
-def measure(section: Section, sides: dict[str, Deployment], workloads: Sequence[Workload], plan: Plan) -> None:
+def measure(section: Section, sides: dict[str, Deployment], workloads: Sequence[Workload], plan: Plan,
+            on_floor: Callable[[Workload, Plan], list[Sample]] = lambda *_: []) -> None:
     """Runs each workload on the brokers in turn, until Kafka's CPU time is flat over the last `plan.rounds` rounds.
 
     The earlier rounds count as warm-up. A workload that fails is recorded as an error.
     """
     for workload in plan.select(workloads):
         rounds: dict[str, deque[Round]] = {kind: deque(maxlen=plan.rounds) for kind in plan.kinds}
+        floor: deque[list[Sample]] = deque(maxlen=plan.rounds)
         try:
             for index, kinds in enumerate(plan.turns(EXTRA_ROUNDS_MAX), 1):
                 for kind in kinds:
                     rounds[kind].append(result := run_round(sides[kind], workload, plan))
                     log(f"round {index}, {kind}, compiler {result.compiler_cores:.2f}", result.samples)
+                kind = "the floor"
+                floor.append(on_floor(workload, plan))
+                log(f"round {index}, floor", floor[-1])
                 if index >= plan.rounds and is_flat(rounds.get("kafka", [])):
                     break
         except Exception as error:  # The other workloads still produce results.
@@ -121,3 +126,4 @@ def measure(section: Section, sides: dict[str, Deployment], workloads: Sequence[
             section.errors.append(f"{workload} on {kind}, round {index}: {error}")
         else:
             section.add_rounds(rounds)
+            section.add_floor([sample for samples in floor for sample in samples])
