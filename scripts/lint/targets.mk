@@ -1,8 +1,11 @@
 ##@ Single checks
-.PHONY: lint lint-python lint-java lint-javascript lint-and-rustdoc licenses advisories check-workflows check-macos check-arm64
+.PHONY: lint lint-c lint-python lint-java lint-javascript lint-and-rustdoc licenses advisories check-workflows check-macos check-arm64
 
 lint:           ## formatting, lints, types, crate graph and links
 	scripts/lint/run
+
+lint-c:         ## only Cppcheck
+	scripts/lint/lint-c
 
 lint-python:    ## only ruff and mypy
 	PYTHONPATH=integration-tests python3 scripts/lint/lint_python.py
