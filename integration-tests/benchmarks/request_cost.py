@@ -3,23 +3,28 @@
 Workloads: `single` produces and consumes 5,000 records of 1 KiB per second with linger.ms=0, and counts per record.
 `16k` and `large` produce in batches of 16 KiB and of 1 MB, and count per 16 KiB of records.
 `--calls` adds a round under `strace -c`. That slows the broker, so `single` then sends 500 records per second.
-`--instructions` instead runs `single` at 50 records per second under callgrind, and counts instructions and allocations in user space.
-Its profiles stay in .build/bench/, for callgrind_annotate.
+
+`--instructions` instead runs `single` at 50 records per second under callgrind. It counts instructions, allocations, clock reads and
+calls of `Partition::read`, including those of idle work, and prints their change against suite/counts.json. It also divides the
+instructions into steps by module; an inlined function counts towards its caller. Steps and partition reads need symbols:
+`cargo rustc --release -p ottla --bin ottla -- -C strip=none`. The profiles stay in .build/bench/, for callgrind_annotate; node 1 leads.
 """
 
 import argparse
 import os
-import re
 import signal
 import statistics
 import subprocess
+import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
 
-from benchmarks.suite import OUTPUT, kbench, machine
+from benchmarks.suite import OUTPUT, BenchmarkError, kbench, machine, probe, setup
+from benchmarks.suite.callgraph import Profile
+from benchmarks.suite.counts import Counts
 
 from harness.cluster import Cluster, Node
 
@@ -30,11 +35,11 @@ SECONDS = 3
 
 def used(cluster: Cluster) -> Counter[str]:
     """CPU microseconds and context switches of all threads so far."""
-    total: Counter[str] = Counter()
+    total = Counter({"µs": round(1e6 * machine.cpu_seconds(node.pid for node in cluster.nodes))})
     for thread in (thread for node in cluster.nodes for thread in Path(f"/proc/{node.pid}/task").iterdir()):
-        total["µs"] += int((thread / "schedstat").read_text().split()[0]) // 1000
-        lines = (thread / "status").read_text().splitlines()
-        total["switches"] += sum(int(line.split()[1]) for line in lines if "ctxt_switches" in line)
+        with suppress(FileNotFoundError, ProcessLookupError):  # An idle job thread can exit at any time.
+            lines = (thread / "status").read_text().splitlines()
+            total["switches"] += sum(int(line.split()[1]) for line in lines if "ctxt_switches" in line)
     return total
 
 
@@ -43,7 +48,9 @@ def load(cluster: Cluster, workload: str, tracer: AbstractContextManager[None], 
     """Runs a workload on a new topic, inside `tracer`. Returns the number of records or batches, and the figures for one."""
     topic = f"request-cost-{time.monotonic_ns()}"
     topics = [os.environ["OTTLA_BIN"], "kafka-topics", "--bootstrap-server", cluster.address, "--topic", topic]
-    subprocess.run([*topics, "--create", "--replication-factor", str(len(cluster.nodes))], check=True, stdout=subprocess.DEVNULL)
+    probe.wait_for("all brokers to register", lambda: len(probe.metadata(cluster.nodes[0].address, [])[0]) == len(cluster.nodes))
+    replicas = ":".join(str(node.id) for node in cluster.nodes)
+    subprocess.run([*topics, "--create", "--replica-assignment", replicas], check=True, stdout=subprocess.DEVNULL)
     if workload == "single":
         starting = kbench.start("latency", cluster.address, topic, "-r", rate, "-d", SECONDS,
                                 producer={**kbench.IDEMPOTENT, "linger.ms": 0, **(producer or {})})
@@ -51,7 +58,7 @@ def load(cluster: Cluster, workload: str, tracer: AbstractContextManager[None], 
         starting = kbench.start("produce", cluster.address, topic, "-n", RECORDS,
                                 producer={**kbench.IDEMPOTENT, "batch.size": BATCH_BYTES[workload]})
     with starting as client:
-        machine.touch_memory(RECORDS / 1024 * len(cluster.nodes))
+        machine.touch_memory((2 * rate * SECONDS if workload == "single" else RECORDS) / 1024 * len(cluster.nodes))
         before = used(cluster)
         with tracer:
             result = client.finish()
@@ -102,8 +109,9 @@ def callgrind(cluster: Cluster) -> Iterator[None]:
     send("dump")
 
 
-def instructions(size: int) -> str:
-    """Describes the instructions and allocations per record of the binary OTTLA_BIN."""
+def instructions(size: int) -> Counts:
+    """Profiles the binary OTTLA_BIN."""
+    setup.require("valgrind", "vgdb")
     kbench.build()
     cluster = Cluster(["ottla"] * size, [], {})
     nodes = [ProfiledNode(cluster, node.id, "ottla", node.roles, (node.port, node.controller_port)) for node in cluster.nodes]
@@ -115,10 +123,7 @@ def instructions(size: int) -> str:
                                                                     "max.in.flight": 1})
     finally:
         cluster.remove()
-    profiles = "".join(Path(f"{node.profile}.1").read_text() for node in nodes)
-    executed = sum(map(int, re.findall(r"^totals: (\d+)", profiles, re.MULTILINE)))
-    allocations = sum(map(int, re.findall(r"^cfn=(?:malloc|calloc|realloc)\ncalls=(\d+)", profiles, re.MULTILINE)))
-    return f"instructions {executed / count:,.0f}, allocations {allocations / count:.1f}"
+    return Counts([Profile(Path(f"{node.profile}.1")) for node in nodes], count)
 
 
 def main() -> None:
@@ -129,11 +134,17 @@ def main() -> None:
     parser.add_argument("--of", default="single,16k,large")
     parser.add_argument("--calls", action="store_true")
     parser.add_argument("--instructions", action="store_true")
+    parser.add_argument("--store", metavar="COMMIT", help="with --instructions: store the counts as those of this commit's release build")
     options = parser.parse_args()
+    if options.store and not (options.instructions and len(options.binaries) == 1):
+        parser.error("--store needs --instructions and exactly one binary")
     if options.instructions:
         for binary in options.binaries:
             os.environ["OTTLA_BIN"] = binary
-            print(f"single, {binary}: {instructions(options.nodes)}", flush=True)
+            counts = instructions(options.nodes)
+            print(f"single, {binary}:\n\n{counts.report()}\n", flush=True)
+            if options.store:
+                counts.store(options.store)
         return
     clusters: dict[str, Cluster] = {}
     try:
@@ -157,4 +168,7 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    except BenchmarkError as error:
+        sys.exit(f"error: {error}")
