@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from benchmarks.suite import BenchmarkError, brokers, floor, generator, kbench, machine, probe, schedule
 from benchmarks.suite.brokers import Deployment
+from benchmarks.suite.failover import Failover
 from benchmarks.suite.generator import Traffic
 from benchmarks.suite.results import BACKLOG_MS, CPU, LATENCY, RESOURCES, THROUGHPUT, Sample, Scaling, Section
 from benchmarks.suite.schedule import Plan, Workload
@@ -15,7 +16,6 @@ from benchmarks.suite.schedule import Plan, Workload
 PRODUCE_SECONDS, WARM_UP_PRODUCE_SECONDS = 2, 20
 CONSUME_PASSES = 2
 LATENCY_RATE, LATENCY_SECONDS = 5000, 2
-FAILOVER_RATE = 1000
 
 Side = Deployment | floor.Floor
 
@@ -210,38 +210,6 @@ class Memory:
         with machine.Meter(side.pids) as meter:
             time.sleep(0.1)
         return [Sample(str(self), "RSS MiB", RESOURCES, machine.rss_mib(side.pids), meter.noise)]
-
-
-class Failover:
-    """Kills a partition leader that is not the active controller, and checks that no acknowledged record is missing."""
-
-    def __str__(self) -> str:
-        return "Failover after SIGKILL of the leader"
-
-    def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
-        victim, *survivors = side.controller_last()
-        with side.topic(1, [node.id for node in (victim, *survivors)]) as topic:
-            def partition() -> probe.Partition:
-                return probe.metadata(survivors[0].address, [topic])[1][0]
-
-            if partition().leader != victim.id:
-                raise BenchmarkError(f"failed to place the partition leader on node {victim.id}")
-            try:
-                with kbench.start("steady", side.address, topic, "-r", FAILOVER_RATE, producer=kbench.IDEMPOTENT) as client:
-                    with machine.Meter([node.pid for node in survivors], [client.pid]) as meter:
-                        client.signal()
-                        time.sleep(1)
-                        victim.kill()
-                        probe.wait_for("a new leader", lambda: partition().leader not in (-1, victim.id))
-                        time.sleep(0.5)
-                        result = client.finish()
-                with kbench.start("consume", survivors[0].address, topic, "-n", int(result["records"]) + 1) as client:
-                    client.finish()
-            finally:
-                if not victim.running():
-                    victim.start()
-            probe.wait_for("the restarted node to rejoin the ISR", lambda: len(partition().isr) == len(side.nodes))
-        return [Sample(str(self), "longest gap ms", RESOURCES, result["max_gap_ms"], meter.noise)]
 
 
 # The short queue drains quickly when the producer reaches its time limit.
