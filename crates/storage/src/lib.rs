@@ -27,7 +27,7 @@ mod marker;
 mod open_files;
 mod producers;
 mod read;
-mod read_ends;
+mod read_end;
 mod recovery;
 mod renames;
 mod repair;

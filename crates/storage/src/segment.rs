@@ -12,7 +12,7 @@ use crate::error::{Context, StorageError};
 use crate::index_file::{IndexFile, OffsetEntry, TimeEntry};
 use crate::location::{LogLocation, ext};
 use crate::open_files::LazyFile;
-use crate::read_ends::ReadEnds;
+use crate::read_end::ReadEnd;
 use crate::scan::{Entry, SEEK_CHUNK, Scanner, Step};
 
 /// One segment of a log.
@@ -34,7 +34,7 @@ pub(crate) struct Segment {
     /// The number of bytes at the start of the `.log` file that may still contain empty batches
     /// that clients cannot parse. See [`crate::repair`].
     pub(crate) unrepaired_bytes: u32,
-    pub(crate) read_ends: ReadEnds,
+    pub(crate) read_end: ReadEnd,
     log: LazyFile,
     largest: OnceLock<TimeEntry>,
     /// The largest timestamp of the batches after the last offset index entry. It is set only if
@@ -78,7 +78,7 @@ impl Segment {
             durable: true,
             snapshot_durable: true,
             unrepaired_bytes: 0,
-            read_ends: ReadEnds::new(),
+            read_end: ReadEnd::new(),
             log: LazyFile::new(),
             largest: OnceLock::new(),
             tail_largest: None,
@@ -140,13 +140,13 @@ impl Segment {
         }
     }
 
-    /// Like [`Self::find`], but skips the index if a recent read ended at `target`.
+    /// Like [`Self::find`], but skips the index if the latest read ended at `target`.
     pub(crate) fn find_for_read(
         &self,
         loc: &LogLocation,
         target: Offset,
     ) -> Result<Option<(u32, Entry)>, StorageError> {
-        if let Some(start) = self.read_ends.position(target)
+        if let Some(start) = self.read_end.position(target)
             && let Found::At(position, entry) = self.find_from(loc, start, target)?
             && entry.base_offset == target
         {
@@ -203,7 +203,7 @@ impl Segment {
             if position + entry.size > limit {
                 // The CRC does not cover the base offset, so the index or the previous batch must confirm it.
                 if next.is_none_or(|next| next == entry.base_offset) {
-                    self.read_ends.push(entry.base_offset, position);
+                    self.read_end.set(entry.base_offset, position);
                 }
                 return Some(position);
             }

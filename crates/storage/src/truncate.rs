@@ -16,7 +16,7 @@ use crate::error::{Context, StorageError};
 use crate::index_file::TimeEntry;
 use crate::location::ext;
 use crate::log::{Active, Log};
-use crate::read_ends::ReadEnds;
+use crate::read_end::ReadEnd;
 use crate::renames::{Change, NamesWork, deleted_path};
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::Segment;
@@ -492,7 +492,7 @@ fn truncate_segment(
     let file = segment.file(loc)?;
     file.set_len(u64::from(size)).context("truncate", &path)?;
     segment.size = size;
-    segment.read_ends = ReadEnds::new();
+    segment.read_end = ReadEnd::new();
     segment.unrepaired_bytes = segment.unrepaired_bytes.min(size);
     segment.durable = false;
     file.sync().context("sync", &path)?;

@@ -86,22 +86,17 @@ fn a_slice_stays_untrimmed_if_its_boundary_is_uncached_or_corrupt() {
 }
 
 #[test]
-fn sequential_readers_find_their_next_batch_without_the_index() {
+fn a_sequential_reader_finds_its_next_batch_without_the_index() {
     let (disk, log) = even_log(50);
-    read(&log, 0, 100);
     read(&log, 10, 100);
     disk.evict("*.index");
-    let positions = [1, 11, 12].map(|from| {
-        log.cached_reader()
-            .read(Offset(from), 1, Offset(50), true)
-            .ok()
-            .map(|it| it.position as u32)
-    });
-    assert_eq!(positions, [Some(BATCH_BYTES), Some(11 * BATCH_BYTES), None]);
+    let next = |from| log.cached_reader().read(Offset(from), 1, Offset(50), true);
+    assert_eq!(next(11).unwrap().position, u64::from(11 * BATCH_BYTES));
+    assert!(next(12).is_err(), "any other read needs the index");
 }
 
 #[test]
-fn a_truncation_discards_the_ends_of_earlier_reads() {
+fn a_truncation_discards_the_end_of_the_latest_read() {
     let (disk, mut log) = even_log(50);
     let old_end = read(&log, 0, 5 * BATCH_BYTES + 1).len;
     log.truncate_to(Offset(1)).unwrap();
