@@ -5,7 +5,7 @@ Workloads: `single` produces and consumes 5,000 records of 1 KiB per second with
 `--calls` adds a round under `strace -c`. That slows the broker, so `single` then sends 500 records per second.
 
 `--instructions` instead runs `single` at 50 records per second under callgrind. It counts instructions, allocations, clock reads and
-calls of `Partition::read`, including those of idle work, and prints their change against suite/counts.json. It also divides the
+partition reads (also empty ones), including those of idle work, and prints their change against suite/counts.json. It also divides the
 instructions into steps by module; an inlined function counts towards its caller. Steps and partition reads need symbols:
 `cargo rustc --release -p ottla --bin ottla -- -C strip=none`. The profiles stay in .build/bench/, for callgrind_annotate; node 1 leads.
 """

@@ -46,7 +46,7 @@ class Counts:
             counted = [profile.calls_of(pattern) / self.records for profile in self.profiles]
             return counted if all(counted) else None
 
-        reads = self.profiles[0].calls_of(r"<?ottla_replication::.*\bPartition>?::read") / self.records
+        reads = self.profiles[0].calls_of(r"<?ottla_replication::.*Partition>?::read") / self.records
         return {
             "instructions": [profile.instructions.total() / self.records for profile in self.profiles],
             "allocations": calls("malloc|calloc|realloc|posix_memalign"),
