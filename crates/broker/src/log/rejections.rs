@@ -7,6 +7,7 @@
 //! The state belongs to the node, because a batch can be rejected before its log is open.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_locks::RwLock;
 use ottla_protocol::ErrorCode;
@@ -40,6 +41,8 @@ const TEMPORARY_ERRORS: [ErrorCode; 4] = [
 #[derive(Default)]
 pub(crate) struct Rejections {
     entries: RwLock<BTreeMap<(PartitionId, ProducerId), Rejection>>,
+    /// Spares appends the node-wide lock while there is no entry. Written under that lock.
+    may_have_entries: AtomicBool,
 }
 
 /// One producer's rejected batches for one partition.
@@ -70,6 +73,7 @@ impl Rejections {
             return;
         }
         let mut entries = self.entries.write();
+        self.may_have_entries.store(true, Ordering::Release);
         if entries.len() >= ENTRIES_MAX {
             let mut ages: Vec<_> = entries.iter().map(|(key, entry)| (entry.at, *key)).collect();
             let median = *ages.select_nth_unstable(ENTRIES_MAX / 2).1;
@@ -90,6 +94,7 @@ impl Rejections {
     /// Whether the producer of `batch` may still have to retry a batch for this partition.
     pub(crate) fn has_producer(&self, partition: &Partition, batch: &BatchHeader) -> bool {
         batch.has_producer_id()
+            && self.may_have_entries.load(Ordering::Acquire)
             && self.entries.read().contains_key(&(id(partition), batch.producer_id))
     }
 
@@ -121,7 +126,9 @@ impl Rejections {
 
     /// Drops the entries whose last attempt was at least `expiry_ms` ago.
     pub(super) fn expire(&self, expiry_ms: i64, now: Monotonic) {
-        self.entries.write().retain(|_, entry| now < entry.at.plus_millis(expiry_ms));
+        let mut entries = self.entries.write();
+        entries.retain(|_, entry| now < entry.at.plus_millis(expiry_ms));
+        self.may_have_entries.store(!entries.is_empty(), Ordering::Release);
     }
 }
 
