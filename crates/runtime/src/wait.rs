@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use crate::sync::{AtomicBool, Mutex, Ordering};
 
 /// Notifies a connection that a parked request needs polling. The server wakes a task; the simulation queues
@@ -13,8 +15,8 @@ pub trait Wake: Send + Sync + 'static {
     fn wake(&self);
 }
 
-/// The wake-up handle of a parked request. Each poll of the request creates a new waiter and cancels the
-/// previous one ("spends" it), so that wait lists can drop stale entries.
+/// The wake-up handle of a parked request. It fires at most once. Its owner then renews it, or cancels ("spends")
+/// it, so that wait lists can drop stale entries.
 pub struct Waiter {
     fired: AtomicBool,
     spent: AtomicBool,
@@ -26,6 +28,17 @@ impl Waiter {
     #[must_use]
     pub fn new(wake: Arc<dyn Wake>) -> Arc<Self> {
         Arc::new(Self { fired: AtomicBool::new(false), spent: AtomicBool::new(false), wake })
+    }
+
+    /// Cancels all registrations, and lets the waiter fire again. Allocates only if an event source still holds it.
+    #[doc(hidden)]
+    pub fn renew(self: &mut Arc<Self>) {
+        if let Some(waiter) = Arc::get_mut(self) {
+            (waiter.fired, waiter.spent) = (AtomicBool::new(false), AtomicBool::new(false));
+        } else {
+            self.spend();
+            *self = Self::new(Arc::clone(&self.wake));
+        }
     }
 
     /// Whether the waiter has fired.
@@ -76,7 +89,7 @@ impl WaitList {
 
     /// Moves all waiters into `wakes`, to be delivered after the lock is released.
     pub fn take_into(&mut self, wakes: &mut Wakes) {
-        wakes.0.append(&mut self.waiters);
+        self.waiters.drain(..).for_each(|waiter| wakes.0.push(waiter));
     }
 
     /// Returns the number of waiters, including cancelled ones that have not been purged.
@@ -95,7 +108,7 @@ impl WaitList {
 /// Waiters collected under a lock, to be fired after it is released.
 #[derive(Default)]
 #[must_use = "wakes must be delivered after the lock is released"]
-pub struct Wakes(Vec<Arc<Waiter>>);
+pub struct Wakes(SmallVec<[Arc<Waiter>; 4]>);
 
 impl Wakes {
     /// Whether no waiter was collected.
