@@ -85,6 +85,7 @@ impl Partition {
             }
             state.leader_log_start = Some((leader.leader_epoch, leader.log_start));
             if state.log.increase_log_start_offset(leader.log_start) {
+                state.take_waiters(wakes);
                 self.directory.load().changed.everything();
             }
             let end = state.log.log_end_offset();
@@ -112,15 +113,17 @@ impl Partition {
         earlier: &EpochCache,
         is_remote: impl FnOnce(&Log, Offset, &EpochCache) -> bool,
     ) -> bool {
-        let mut state = self.state.lock();
-        let Some(start) = state.lower_leader_log_start() else { return false };
-        let epochs = state.log.lineage_from(start, earlier);
-        let is_lowered = epochs.is_some_and(|epochs| is_remote(&state.log, start, &epochs))
-            && state.log.lower_log_start_offset(start, earlier);
-        if is_lowered {
-            self.log_start_changed(&state);
-        }
-        is_lowered
+        lock_and_wake(&self.state, |state, wakes| {
+            let Some(start) = state.lower_leader_log_start() else { return false };
+            let epochs = state.log.lineage_from(start, earlier);
+            let is_lowered = epochs.is_some_and(|epochs| is_remote(&state.log, start, &epochs))
+                && state.log.lower_log_start_offset(start, earlier);
+            if is_lowered {
+                self.log_start_changed(state);
+                state.take_waiters(wakes);
+            }
+            is_lowered
+        })
     }
 
     /// Prepares a truncation to the leader's end offset `end` of the diverging `epoch`, or of its whole log.
@@ -241,7 +244,6 @@ impl Partition {
             }
             Ok(state.follower_log())
         })?;
-        lock_and_wake(&self.state, State::take_waiters);
         Ok(is_installed)
     }
 
@@ -251,18 +253,20 @@ impl Partition {
         change: impl FnOnce(&mut State) -> Result<FollowerLog, StorageError>,
     ) -> Result<FollowerLog, PartitionError> {
         self.check_online()?;
-        let mut state = self.state.lock();
-        if state.truncating_to.take().is_some() {
+        lock_and_wake(&self.state, |state, wakes| {
+            if state.truncating_to.take().is_some() {
+                self.directory.load().changed.everything();
+            }
+            state.check_following(leader_epoch)?;
+            let result = change(state);
+            // A truncation that fails on a full disk has still removed the records.
+            let log = state.follower_log();
+            state.high_watermark = state.high_watermark.min(log.end).max(log.start);
+            state.has_unverifiable_tail &= result.is_err();
             self.directory.load().changed.everything();
-        }
-        state.check_following(leader_epoch)?;
-        let result = change(&mut state);
-        // A truncation that fails on a full disk has still removed the records.
-        let log = state.follower_log();
-        state.high_watermark = state.high_watermark.min(log.end).max(log.start);
-        state.has_unverifiable_tail &= result.is_err();
-        self.directory.load().changed.everything();
-        result.map_err(|error| self.storage_failed(&error))
+            state.take_waiters(wakes);
+            result.map_err(|error| self.storage_failed(&error))
+        })
     }
 }
 
