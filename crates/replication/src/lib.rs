@@ -27,12 +27,12 @@ pub use follower_fetch::{Fetched, RemoteBoundary, RemoteLogs};
 use isr::IsrProposal;
 pub use isr::{FollowerFetch, IsrMember, Leader, LeaderState};
 #[doc(hidden)]
-pub use isr::{alter_partition_command, alter_partition_errors};
+pub use isr::{IdleFetches, SessionTime, alter_partition_command, alter_partition_errors};
 pub use manager::{LocalLogs, ReplicaManager, STALLED_FETCH_BYTES};
 pub use pace::Pace;
 pub use partitions::Partitions;
 #[doc(hidden)]
-pub use partitions::TopicCounts;
+pub use partitions::{TopicCounts, TopicReplicas};
 pub use throttle::Side;
 #[doc(hidden)]
 pub use {follower_fetch::Truncation, manager::ReplicationJob};

@@ -119,8 +119,12 @@ impl ReplicaManager {
         }
     }
 
-    /// Sends the ISR changes and follower fetches that are due. Returns the next deadline.
+    /// Sends the ISR changes and follower fetches that are due, and wakes the requests of failed directories.
+    /// Returns the next deadline.
     pub fn tick(&self, now: Now) -> Monotonic {
+        for failed in self.logs.directories().iter().filter(|it| it.changed.take_failure()) {
+            self.partitions.all_in(failed.id).iter().for_each(|it| it.wake_after_failure());
+        }
         self.proposals.tick(self, now).min(self.fetch_from_leaders(now))
     }
 

@@ -1,7 +1,7 @@
 //! The registry of local replicas.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytestring::ByteString;
 use ottla_locks::{Mutex, RwLock};
@@ -11,7 +11,22 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use crate::partition::Partition;
 
-type ByIndex = Vec<Option<Arc<Partition>>>;
+/// The local replicas of one topic, by partition index. The registry replaces it for each change, so a weak
+/// reference to it pins no log, and expires when it is out of date.
+#[derive(Clone, Default)]
+pub struct TopicReplicas(Vec<Option<Arc<Partition>>>);
+
+impl TopicReplicas {
+    /// Returns the local replica of a partition, if there is one.
+    #[must_use]
+    pub fn get(&self, index: i32) -> Option<Arc<Partition>> {
+        self.0.get(usize::try_from(index).ok()?)?.clone()
+    }
+
+    fn iter(self: &Arc<Self>) -> impl Iterator<Item = &Arc<Partition>> {
+        self.0.iter().flatten()
+    }
+}
 
 /// The traffic and requests of a topic, summed over its local replicas.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -36,7 +51,7 @@ pub struct TopicCounts {
 /// The local replicas by topic id and partition index. Requests read it; metadata changes write it.
 #[derive(Default)]
 pub struct Partitions {
-    by_topic: RwLock<hashbrown::HashMap<Uuid, ByIndex, foldhash::fast::FixedState>>,
+    by_topic: RwLock<hashbrown::HashMap<Uuid, Arc<TopicReplicas>, foldhash::fast::FixedState>>,
     /// The counts of the replicas that have left, until their topic is deleted. Locked after `by_topic`.
     retired: Mutex<BTreeMap<Uuid, (ByteString, TopicCounts)>>,
 }
@@ -56,15 +71,21 @@ impl Partitions {
     /// Returns the local replica of a partition, if there is one.
     #[must_use]
     pub fn get(&self, topic_id: Uuid, index: i32) -> Option<Arc<Partition>> {
-        let index = usize::try_from(index).ok()?;
-        self.by_topic.read().get(&topic_id)?.get(index)?.clone()
+        self.by_topic.read().get(&topic_id)?.get(index)
+    }
+
+    /// Returns the local replicas of a topic, for a caller that looks them up repeatedly.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_topic(&self, topic_id: Uuid) -> Weak<TopicReplicas> {
+        self.by_topic.read().get(&topic_id).map(Arc::downgrade).unwrap_or_default()
     }
 
     /// Adds a replica, replacing any with the same topic id and index.
     pub fn insert(&self, partition: Arc<Partition>) {
         let Ok(index) = usize::try_from(partition.name.index.0) else { return };
         let mut by_topic = self.by_topic.write();
-        let partitions = by_topic.entry(partition.name.topic_id).or_default();
+        let partitions = &mut Arc::make_mut(by_topic.entry(partition.name.topic_id).or_default()).0;
         if partitions.len() <= index {
             partitions.resize(index + 1, None);
         }
@@ -77,21 +98,26 @@ impl Partitions {
     pub fn remove(&self, topic_id: Uuid, index: PartitionIndex) -> Option<Arc<Partition>> {
         let index = usize::try_from(index.0).ok()?;
         let mut by_topic = self.by_topic.write();
-        by_topic.get_mut(&topic_id)?.get_mut(index)?.take().inspect(|removed| self.retire(removed))
+        let partitions = &mut Arc::make_mut(by_topic.get_mut(&topic_id)?).0;
+        partitions.get_mut(index)?.take().inspect(|removed| self.retire(removed))
     }
 
     /// Removes and returns all replicas of a topic.
     pub fn remove_topic(&self, topic_id: Uuid) -> Vec<Arc<Partition>> {
         let mut by_topic = self.by_topic.write();
         self.retired.lock().remove(&topic_id);
-        by_topic.remove(&topic_id).into_iter().flatten().flatten().collect()
+        by_topic.remove(&topic_id).iter().flat_map(TopicReplicas::iter).cloned().collect()
     }
 
     /// Counts the replicas in a log directory.
     #[must_use]
     pub fn count_in(&self, directory: Uuid) -> usize {
         let by_topic = self.by_topic.read();
-        by_topic.values().flatten().flatten().filter(|p| p.directory().id == directory).count()
+        by_topic
+            .values()
+            .flat_map(TopicReplicas::iter)
+            .filter(|p| p.directory().id == directory)
+            .count()
     }
 
     /// Returns a snapshot of all replicas, sorted by topic id and index.
@@ -113,7 +139,7 @@ impl Partitions {
         let by_topic = self.by_topic.read();
         let mut topics: Vec<_> = by_topic.iter().collect();
         topics.sort_unstable_by_key(|(id, _)| **id);
-        let all = topics.into_iter().flat_map(|(_, by_index)| by_index).flatten();
+        let all = topics.into_iter().flat_map(|(_, replicas)| replicas.iter());
         all.filter(|partition| matches(partition)).cloned().collect()
     }
 
@@ -125,8 +151,7 @@ impl Partitions {
         let mut topics: BTreeMap<_, _> = self.retired.lock().values().cloned().collect();
         let current: Vec<_> = by_topic
             .values()
-            .flatten()
-            .flatten()
+            .flat_map(TopicReplicas::iter)
             .map(|it| (it.name.topic.clone(), counts(it)))
             .collect();
         drop(by_topic);

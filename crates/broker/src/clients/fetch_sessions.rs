@@ -9,10 +9,10 @@
 
 mod changes;
 
-pub(crate) use changes::{Outcome, Pending};
+pub(crate) use changes::{Outcome, Pending, Reader, Visits};
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytestring::ByteString;
@@ -123,6 +123,25 @@ impl Session {
         session
     }
 
+    /// Accepts an incremental request, unless it has the wrong epoch or identifies topics differently.
+    pub(crate) fn advance_epoch(
+        &mut self,
+        epoch: i32,
+        by_id: bool,
+        now: Monotonic,
+    ) -> Result<(), ErrorCode> {
+        if self.next_epoch != epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        if self.by_id != by_id {
+            return Err(ErrorCode::FetchSessionTopicIdError);
+        }
+        // The epoch wraps to 1, because 0 and -1 are reserved.
+        self.next_epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
+        self.last_used = now;
+        Ok(())
+    }
+
     /// Accounts for added partitions. Returns whether the session holds more than it ever has.
     pub(crate) fn reserve(&mut self) -> bool {
         let has_grown = self.partitions.len() > self.reserved;
@@ -140,9 +159,19 @@ pub struct FetchSessions {
     sessions: Mutex<Sessions>,
 }
 
+/// A session's place in the cache. Unlike the session, which a parked request may hold, it ends with the eviction.
+struct Entry(Arc<Mutex<Session>>);
+
+/// The session that a connection resumed last, which it finds without the cache's lock.
+#[derive(Default)]
+pub(crate) struct LastSession {
+    id: i32,
+    entry: Weak<Entry>,
+}
+
 #[derive(Default)]
 struct Sessions {
-    by_id: BTreeMap<i32, Arc<Mutex<Session>>>,
+    by_id: BTreeMap<i32, Arc<Entry>>,
     /// No session is idle before this time, so a full cache need not be searched for every request.
     idle_at: Monotonic,
 }
@@ -163,8 +192,8 @@ impl Sessions {
     }
 
     fn least_recent(&self, is_candidate: impl Fn(&Session) -> bool) -> Option<(Monotonic, i32)> {
-        let used = self.by_id.iter().filter_map(|(id, session)| {
-            let session = session.lock();
+        let used = self.by_id.iter().filter_map(|(id, entry)| {
+            let session = entry.0.lock();
             is_candidate(&session).then_some((session.last_used, *id))
         });
         used.min()
@@ -198,8 +227,7 @@ impl FetchSessions {
         now: Monotonic,
     ) -> bool {
         loop {
-            let cached: usize =
-                sessions.by_id.values().map(|session| session.lock().reserved).sum();
+            let cached: usize = sessions.by_id.values().map(|entry| entry.0.lock().reserved).sum();
             if cached.saturating_add(more) <= self.partitions_max {
                 return true;
             }
@@ -255,7 +283,7 @@ impl FetchSessions {
             }
         };
         let session = Arc::new(Mutex::new(Session::new(partitions, by_id, is_follower, now)));
-        sessions.by_id.insert(id, Arc::clone(&session));
+        sessions.by_id.insert(id, Arc::new(Entry(Arc::clone(&session))));
         Some((id, session))
     }
 
@@ -275,21 +303,24 @@ impl FetchSessions {
         by_id: bool,
         now: Monotonic,
     ) -> Result<Arc<Mutex<Session>>, ErrorCode> {
-        let session = self.sessions.lock().by_id.get(&id).cloned();
-        let session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        {
-            let mut session = session.lock();
-            if session.next_epoch != epoch {
-                return Err(ErrorCode::InvalidFetchSessionEpoch);
-            }
-            if session.by_id != by_id {
-                return Err(ErrorCode::FetchSessionTopicIdError);
-            }
-            // The epoch wraps to 1, because 0 and -1 are reserved.
-            session.next_epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
-            session.last_used = now;
-        }
+        let session = self.find(id, &mut LastSession::default())?;
+        session.lock().advance_epoch(epoch, by_id, now)?;
         Ok(session)
+    }
+
+    /// Returns a cached session.
+    pub(crate) fn find(
+        &self,
+        id: i32,
+        last: &mut LastSession,
+    ) -> Result<Arc<Mutex<Session>>, ErrorCode> {
+        if let Some(entry) = last.entry.upgrade().filter(|_| last.id == id) {
+            return Ok(Arc::clone(&entry.0));
+        }
+        let sessions = self.sessions.lock();
+        let entry = sessions.by_id.get(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        *last = LastSession { id, entry: Arc::downgrade(entry) };
+        Ok(Arc::clone(&entry.0))
     }
 }
 
@@ -315,6 +346,16 @@ mod tests {
         assert_eq!(resume(2, true), Err(ErrorCode::InvalidFetchSessionEpoch));
         sessions.remove(id);
         assert_eq!(resume(3, true), Err(ErrorCode::FetchSessionIdNotFound));
+    }
+
+    #[test]
+    fn a_connection_does_not_find_a_removed_session_that_a_request_still_holds() {
+        let (sessions, mut last) = (FetchSessions::new(2), LastSession::default());
+        let ids = [7, 8].map(|id| create(&sessions, 0, id).unwrap());
+        let [first, second] = ids.map(|id| sessions.find(id, &mut last).unwrap());
+        assert!(!Arc::ptr_eq(&first, &second));
+        sessions.remove(8);
+        assert_eq!(sessions.find(8, &mut last).err(), Some(ErrorCode::FetchSessionIdNotFound));
     }
 
     #[test]

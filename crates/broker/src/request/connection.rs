@@ -28,6 +28,7 @@ use crate::request::authentication::{Authenticator, Verdict};
 use crate::request::burst::Burst;
 use crate::request::context::{Context, RequestInfo};
 use crate::request::forward::forward;
+use crate::request::resolved::Resolved;
 use crate::request::router::{RouteError, Routed};
 use crate::request::throttle::Usage;
 use crate::request::transaction_watch::TransactionWatch;
@@ -121,6 +122,9 @@ pub struct Connection {
     broker: Arc<Broker>,
     info: ConnectionInfo,
     wake: Arc<dyn Wake>,
+    /// The cancelled waiter of an earlier request, for the next one.
+    spare_waiter: Option<WaiterGuard>,
+    resolved: Mutex<Resolved>,
     in_flight: VecDeque<InFlight>,
     held: Option<Routed>,
     /// The Produce batches collected between [`Connection::begin_burst`] and the next poll.
@@ -157,6 +161,8 @@ impl Connection {
             broker,
             info,
             wake,
+            spare_waiter: None,
+            resolved: Mutex::default(),
             authenticator,
             delayed_rejection: None,
             in_flight: VecDeque::new(),
@@ -271,6 +277,7 @@ impl Connection {
         let delay_ms = authenticator.refusal_delay_ms();
         if let Some(login) = login {
             self.info.principal = login.principal.into();
+            self.resolved = Mutex::default();
             self.info.is_by_token = login.by_token;
             self.info.trail.set_identity(&self.info.principal, &self.client_id);
         }
@@ -363,7 +370,7 @@ impl Connection {
         }
         for index in 0..self.in_flight.len() {
             if let Some(request) = self.in_flight.get_mut(index) {
-                let outcome = request.poll(&self.broker, &self.info, &self.wake, now);
+                let outcome = request.poll(&self.broker, &self.info, &self.resolved, now);
                 let pause_until = request.usage.pause_until;
                 if let Err(reason) = outcome {
                     self.close(reason);
@@ -393,8 +400,12 @@ impl Connection {
                 let may_defer = first.usage.defer_read_until > Monotonic(0)
                     && self.consecutive_fetches >= DEFER_AFTER_FETCHES
                     && self.in_flight.is_empty();
-                self.deferred_read =
-                    may_defer.then_some((first.waiter, first.usage.defer_read_until));
+                if may_defer {
+                    self.deferred_read = Some((first.waiter, first.usage.defer_read_until));
+                } else {
+                    first.waiter.0.spend();
+                    self.spare_waiter = Some(first.waiter);
+                }
                 return Some(response);
             }
         }
@@ -422,20 +433,19 @@ impl Connection {
     /// [`Monotonic::NEVER`] if there is no such time.
     #[must_use]
     pub fn deadline(&self) -> Monotonic {
-        let deadlines = self.in_flight.iter().map(|request| match request.state {
-            State::Parked(ref parked) => parked.deadline,
-            State::Ready(_) => Monotonic::NEVER,
-        });
-        let delayed_rejection = self.delayed_rejection.as_ref().map(|(_, at, _)| *at);
-        let authenticator = self.authenticator.as_ref().map(Authenticator::deadline);
-        let deferred_read = self.deferred_read.as_ref().map(|(_, until)| *until);
-        let others = self
-            .paused_until
-            .into_iter()
-            .chain(delayed_rejection)
-            .chain(authenticator)
-            .chain(deferred_read);
-        deadlines.chain(others).chain(self.stuck_at()).min().unwrap_or(Monotonic::NEVER)
+        let mut deadline = self.paused_until.unwrap_or(Monotonic::NEVER);
+        let mut at_the_latest =
+            |at: Option<Monotonic>| deadline = at.map_or(deadline, |at| at.min(deadline));
+        for request in &self.in_flight {
+            if let State::Parked(parked) = &request.state {
+                at_the_latest(Some(parked.deadline));
+            }
+        }
+        at_the_latest(self.delayed_rejection.as_ref().map(|(_, at, _)| *at));
+        at_the_latest(self.authenticator.as_ref().map(Authenticator::deadline));
+        at_the_latest(self.deferred_read.as_ref().map(|(_, until)| *until));
+        at_the_latest(self.stuck_at());
+        deadline
     }
 
     fn stuck_at(&self) -> Option<Monotonic> {
@@ -503,10 +513,11 @@ impl Connection {
         request.client_id = self.client_id.clone();
         let (components, software) = (self.broker.components(), &self.info.software);
         self.transaction.on_request(&components, software, &request, body.as_ref(), now.monotonic);
-        let waiter = WaiterGuard::new(&self.wake);
+        let mut waiter = self.spare_waiter.take().unwrap_or_else(|| WaiterGuard::new(&self.wake));
+        waiter.0.renew();
         let batches_before = self.batches_in_burst();
         let mut context = Context::new(&self.broker, &self.info, &request, now, &waiter.0);
-        context.burst = self.burst.as_ref();
+        (context.burst, context.resolved) = (self.burst.as_ref(), Some(&self.resolved));
         context.count_request();
         let stays_local = |body: &Decoder| (request.row.stays_local)(&context, body.clone());
         let forwarded = forwarded.filter(|_| !body.as_ref().is_some_and(stays_local));
@@ -534,14 +545,15 @@ impl Connection {
             }
             Ok(ErasedReply::Wait(wait)) => {
                 let deadline = wait.deadline();
+                let is_waiting = wait.is_registered() && deadline > now.monotonic;
                 let state = State::Parked(Parked { wait, deadline });
                 let arrived = now.monotonic;
                 let mut parked = InFlight { request, state, waiter, usage, arrived };
-                if is_in_burst {
+                if is_in_burst || is_waiting {
                     return self.in_flight.push_back(parked);
                 }
                 // Poll once to register the waiter: the event may have happened since the handler ran.
-                match parked.poll_now(&self.broker, &self.info, &self.wake, now) {
+                match parked.poll_now(&self.broker, &self.info, &self.resolved, now) {
                     Ok(()) => {
                         self.pause(parked.usage.pause_until, now);
                         self.in_flight.push_back(parked);
@@ -597,14 +609,14 @@ impl InFlight {
         &mut self,
         broker: &Broker,
         info: &ConnectionInfo,
-        wake: &Arc<dyn Wake>,
+        resolved: &Mutex<Resolved>,
         now: Now,
     ) -> Result<(), String> {
         match &self.state {
             State::Parked(parked)
                 if self.waiter.0.has_fired() || parked.deadline <= now.monotonic =>
             {
-                self.poll_now(broker, info, wake, now)
+                self.poll_now(broker, info, resolved, now)
             }
             _ => Ok(()),
         }
@@ -614,14 +626,15 @@ impl InFlight {
         &mut self,
         broker: &Broker,
         info: &ConnectionInfo,
-        wake: &Arc<dyn Wake>,
+        resolved: &Mutex<Resolved>,
         now: Now,
     ) -> Result<(), String> {
         let State::Parked(parked) = &mut self.state else { return Ok(()) };
         if self.waiter.0.has_fired() {
-            self.waiter = WaiterGuard::new(wake);
+            self.waiter.0.renew();
         }
-        let context = Context::new(broker, info, &self.request, now, &self.waiter.0);
+        let mut context = Context::new(broker, info, &self.request, now, &self.waiter.0);
+        context.resolved = Some(resolved);
         context.usage.set(self.usage);
         let polled = parked.wait.poll(&context, parked.deadline <= now.monotonic);
         self.usage = context.current_usage();

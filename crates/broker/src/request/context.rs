@@ -23,6 +23,7 @@ use crate::clients::telemetry::ClientFacts;
 use crate::request::api::Row;
 use crate::request::burst::Burst;
 use crate::request::connection::Part;
+use crate::request::resolved::Resolved;
 use crate::request::throttle::Usage;
 
 /// A response copies records from the logs' in-memory tail caches until it has this many bytes of them.
@@ -95,6 +96,8 @@ pub struct Context<'a> {
     pub waiter: &'a Arc<Waiter>,
     /// The burst that collects this request's batches, if several frames arrived together.
     pub(super) burst: Option<&'a Arc<Mutex<Burst>>>,
+    /// The connection's earlier lookups; `None` inside an Envelope, which has another principal.
+    pub(super) resolved: Option<&'a Mutex<Resolved>>,
     /// The records that are spliced into the response.
     attached: RefCell<Vec<Part>>,
     /// The bytes of records copied into the response from memory.
@@ -129,6 +132,7 @@ impl<'a> Context<'a> {
             image,
             waiter,
             burst,
+            resolved: None,
             attached,
             cached_bytes,
             began,

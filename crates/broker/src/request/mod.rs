@@ -11,9 +11,10 @@
 //! # Locking
 //!
 //! One task owns each connection, so its state needs no lock. Components lock internally, and a parked
-//! request holds no lock between polls. The layer itself takes two kinds of mutex, never together:
+//! request holds no lock between polls. The layer itself takes three kinds of mutex, in this order:
 //!
 //! - A connection's `burst::Burst`, held while its batches are appended, and so before any partition lock.
+//! - A connection's `resolved::Resolved`, held during one lookup.
 //! - A fetch session, held while Fetch updates it or lists its changed partitions.
 
 mod admission;
@@ -27,6 +28,7 @@ pub(crate) mod connection;
 pub(crate) mod context;
 mod forward;
 mod rejections;
+mod resolved;
 mod router;
 mod throttle;
 mod transaction_watch;

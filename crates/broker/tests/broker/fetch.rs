@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use ottla_protocol::Records;
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::encode_request;
 use ottla_protocol::ids::Timestamp;
@@ -12,9 +11,11 @@ use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::{
-    CreateTopicsRequest, FetchRequest, FetchResponse, ListOffsetsRequest, ProduceRequest,
+    CreateTopicsRequest, DeleteTopicsRequest, FetchRequest, FetchResponse, ListOffsetsRequest,
+    ProduceRequest,
 };
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
+use ottla_protocol::{ErrorCode, Records};
 
 use ottla_broker::Env;
 use ottla_test_node::node::{Client, Node, formatted};
@@ -382,5 +383,74 @@ fn a_fetch_before_version_6_gets_a_retriable_error_for_a_failed_disk() {
     for (version, want) in [(6, KafkaStorageError), (5, NotLeaderOrFollower)] {
         let response = client.call(&node, version, &fetch(&[0]));
         assert_eq!(response.responses[0].partitions[0].error_code, want.code(), "v{version}");
+    }
+}
+
+#[test]
+fn an_idle_session_reads_no_partition() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut consumer = SessionConsumer::start(&node);
+    for _ in 0..5 {
+        consumer.ask(&node, None);
+        node.pass(1000);
+        assert_eq!(consumer.answer(&node), Some(vec![]));
+    }
+    assert!(node.broker.partitions.all().iter().all(|p| p.requests.fetch.get() == 1));
+}
+
+#[test]
+fn an_idle_session_learns_of_a_failed_directory_at_once() {
+    for is_parked in [true, false] {
+        let node = Node::start(&formatted()).unwrap();
+        let mut consumer = SessionConsumer::start(&node);
+        let fail = || node.broker.directories()[0].take_offline("injected");
+        if is_parked {
+            consumer.ask(&node, None);
+            fail();
+            node.broker.tick_data();
+            consumer.client.settle(&node);
+        } else {
+            fail();
+            consumer.ask(&node, None);
+        }
+        let response = consumer.client.answer::<FetchRequest>(11).unwrap();
+        let errors: Vec<_> =
+            response.responses[0].partitions.iter().map(|p| p.error_code).collect();
+        assert_eq!(errors, [ErrorCode::KafkaStorageError.code(); PARTITIONS as usize]);
+    }
+}
+
+#[test]
+fn a_request_on_another_connection_supersedes_a_sessions_parked_one() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut consumer = SessionConsumer::start(&node);
+    consumer.ask(&node, None);
+    let mut old = std::mem::replace(&mut consumer.client, node.connect());
+    consumer.ask(&node, None);
+    produce_to(&node, 3);
+    old.settle(&node);
+    let error = old.answer::<FetchRequest>(11).unwrap().error_code;
+    assert_eq!(error, ErrorCode::InvalidFetchSessionEpoch.code());
+    assert_eq!(consumer.answer(&node), Some(vec![3]));
+}
+
+#[test]
+fn a_connection_pins_no_deleted_replica_and_finds_the_recreated_topic() {
+    let node = Node::start(&formatted()).unwrap();
+    let (mut client, mut admin) = (node.connect(), node.connect());
+    for _ in 0..2 {
+        let id = admin.call(&node, 7, &create()).topics[0].topic_id;
+        let appended = client.call(&node, 9, &produce());
+        assert_eq!(appended.responses[0].partition_responses[0].base_offset, 0);
+        let request = FetchRequest { min_bytes: 1, session_epoch: 0, ..fetch(&[0]) };
+        assert_eq!(found(&client.call(&node, 11, &request)), [0]);
+        let replica = std::sync::Arc::downgrade(&node.broker.partitions.get(id, 0).unwrap());
+        let delete = DeleteTopicsRequest {
+            topic_names: vec!["t".into()],
+            timeout_ms: 1000,
+            ..Default::default()
+        };
+        admin.call(&node, 5, &delete);
+        assert!(replica.upgrade().is_none());
     }
 }

@@ -581,3 +581,29 @@ fn restoring_a_topic_needs_alter_on_the_cluster() {
         m::CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
     assert_eq!(connect(&node, "creator").call(&node, 7, &request).topics[0].error_code, 31);
 }
+
+#[test]
+fn a_changed_acl_applies_to_a_connections_next_produce_and_fetch() {
+    const READ: i8 = 3;
+    const WRITE: i8 = 4;
+    let node = Node::start_with(&formatted(), &SETTINGS).unwrap();
+    connect(&node, "admin").call(&node, 7, &crate::fetch::create());
+    let fetch = m::FetchRequest { max_wait_ms: 0, ..crate::fetch::fetch(&[0]) };
+    let mut client = connect(&node, "alice");
+    let (ok, denied) = (0, ErrorCode::TopicAuthorizationFailed.code());
+    for (rule, want) in [
+        ((WRITE, ALLOW), (ok, denied)),
+        ((WRITE, DENY), (denied, denied)),
+        ((READ, ALLOW), (denied, ok)),
+        ((READ, DENY), (denied, denied)),
+    ] {
+        add_acl(&node, ("alice", "t"), rule);
+        for _ in 0..2 {
+            let produced = client.call(&node, 9, &crate::fetch::produce()).responses.remove(0);
+            let fetched = client.call(&node, 11, &fetch).responses.remove(0);
+            let errors =
+                (produced.partition_responses[0].error_code, fetched.partitions[0].error_code);
+            assert_eq!(errors, want, "after {rule:?}");
+        }
+    }
+}

@@ -89,7 +89,7 @@ impl Partition {
 
     #[doc(hidden)]
     pub fn has_taken(&self, end: Offset) -> Result<bool, PartitionError> {
-        self.satisfies_acks_one(end)
+        self.locked(|locked| locked.satisfies_acks_one(end))
     }
 
     #[doc(hidden)]

@@ -5,9 +5,12 @@
 //! `Partition.maybeIncrementLeaderHW`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::ids::{BrokerId, Monotonic, Offset};
+
+use super::IdleFetches;
 
 /// The committed metadata of a partition that this broker leads.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +38,7 @@ pub struct FollowerFetch {
     pub may_join: bool,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct Progress {
     log_start: Offset,
     pub(super) log_end: Offset,
@@ -44,12 +47,21 @@ pub(super) struct Progress {
     /// nor become ineligible since.
     pub(super) may_join: bool,
     /// The last time at which the follower was caught up with the leader's log end offset.
-    pub(super) caught_up: Option<Monotonic>,
+    caught_up: Option<Monotonic>,
+    /// The follower's fetches that skipped this partition.
+    idle_fetches: Option<Arc<IdleFetches>>,
     pub(super) fetched: Monotonic,
     /// The leader's log end offset at the follower's last fetch.
     leader_end: Offset,
     /// Whether the follower reported that it cannot store records, and min ISR is met without it.
     is_stalled: bool,
+}
+
+impl Progress {
+    /// Returns when an ISR member was last caught up. A session skips no partition for other followers.
+    pub(super) fn member_caught_up(&self) -> Option<Monotonic> {
+        self.caught_up.max(self.idle_fetches.as_ref().map(|fetches| fetches.latest()))
+    }
 }
 
 /// The replicas of a partition as its leader sees them, in one leader epoch.
@@ -124,10 +136,9 @@ impl Leader {
     ) {
         // After a restart or a full disk, a follower may have a large backlog. Producers wait for it only once
         // it has caught up again.
-        let previous = self
-            .followers
-            .get(&from)
-            .filter(|previous| previous.may_join || self.state.isr.contains(&from));
+        let known = self.followers.get_mut(&from);
+        let previous =
+            known.as_deref().filter(|previous| previous.may_join || self.state.isr.contains(&from));
         let caught_up = match previous {
             _ if fetch.offset >= leader_end => Some(now),
             Some(previous) if fetch.offset >= previous.leader_end => {
@@ -141,11 +152,29 @@ impl Leader {
             broker_epoch: fetch.broker_epoch,
             may_join: fetch.may_join,
             caught_up,
+            idle_fetches: None,
             fetched: now,
             leader_end,
             is_stalled: false,
         };
-        self.followers.insert(from, progress);
+        match known {
+            Some(known) => {
+                *known = Progress { idle_fetches: known.idle_fetches.take(), ..progress }
+            }
+            None => drop(self.followers.insert(from, progress)),
+        }
+    }
+
+    /// Takes a follower's idle fetches from the session that its last fetch used.
+    pub(crate) fn track_idle_fetches(&mut self, id: BrokerId, fetches: &Arc<IdleFetches>) {
+        let Some(progress) = self.followers.get_mut(&id) else { return };
+        if progress.idle_fetches.as_ref().is_some_and(|known| Arc::ptr_eq(known, fetches)) {
+            return;
+        }
+        if self.state.isr.contains(&id) {
+            progress.caught_up = progress.member_caught_up();
+        }
+        progress.idle_fetches = Some(Arc::clone(fetches));
     }
 
     /// Records that a follower's last fetch reported a full or hung disk, so it may not join the ISR. An ISR
@@ -189,7 +218,7 @@ impl Leader {
         let in_sync = self.followers.iter().filter(|(id, _)| self.state.isr.contains(id));
         let has_offset = in_sync.filter(|(_, f)| (f.log_start..=f.log_end).contains(&offset));
         let close = has_offset.filter(|(id, _)| is_close(**id));
-        close.max_by_key(|(_, f)| (f.log_end, f.caught_up)).map(|(id, _)| *id)
+        close.max_by_key(|(_, f)| (f.log_end, f.member_caught_up())).map(|(id, _)| *id)
     }
 
     /// Whether the ISR has at least `min_isr` members, or all replicas if there are fewer.

@@ -10,6 +10,7 @@ use ottla_config::keys;
 use ottla_metadata::Image;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, Offset};
 
+use super::leader::Progress;
 use crate::partition::PartitionId;
 use crate::{Leader, ReplicaManager};
 
@@ -53,8 +54,9 @@ impl Leader {
         let me = self.state.me;
         let stays = |id: &BrokerId| {
             let progress = self.followers.get(id);
-            let caught_up =
-                progress.and_then(|f| f.caught_up).map_or(self.since, |at| at.max(self.since));
+            let caught_up = progress
+                .and_then(Progress::member_caught_up)
+                .map_or(self.since, |at| at.max(self.since));
             let is_at_log_end = progress.is_some_and(|f| f.log_end >= leader_end);
             *id == me || is_at_log_end || (!self.is_stalled(*id) && now.since(caught_up) <= lag_max)
         };

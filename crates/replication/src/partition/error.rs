@@ -115,6 +115,12 @@ impl PartitionError {
     }
 }
 
+impl From<PartitionError> for ErrorCode {
+    fn from(error: PartitionError) -> Self {
+        Self::from(&error)
+    }
+}
+
 impl From<&PartitionError> for ErrorCode {
     fn from(error: &PartitionError) -> Self {
         match error {

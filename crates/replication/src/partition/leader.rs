@@ -1,10 +1,55 @@
 //! A replica as leader: runs the follower tracking and the ISR rules of [`Leader`] under the partition lock.
 
+use std::sync::Arc;
+
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_runtime::wait::lock_and_wake;
 
-use super::{Partition, PartitionError, State};
-use crate::{FollowerFetch, IsrProposal, Leader};
+use super::{LockedPartition, Partition, PartitionError, State};
+use crate::{FollowerFetch, IdleFetches, IsrProposal, Leader};
+
+impl LockedPartition<'_> {
+    /// See [`Partition::record_follower_fetch`].
+    ///
+    /// # Errors
+    /// Wrong leader epoch, not leader, or `from` is not a replica.
+    pub fn record_follower_fetch(
+        &mut self,
+        from: BrokerId,
+        fetch: FollowerFetch,
+        leader_epoch: Option<LeaderEpoch>,
+        is_stalled: bool,
+        now: Now,
+    ) -> Result<bool, PartitionError> {
+        let Self { partition, state, wakes } = self;
+        state.check_leader(leader_epoch)?;
+        let (end, min_isr) = (state.log.log_end_offset(), state.min_isr);
+        state.latest_time = state.latest_time.max(now.monotonic);
+        let leader = state.leader.as_mut().filter(|leader| leader.is_replica(from));
+        let leader = leader.ok_or(PartitionError::NotLeader)?;
+        let log_start = leader.log_start_of(from);
+        if fetch.offset <= end {
+            leader.fetched(from, fetch, end, now.monotonic);
+        }
+        if is_stalled {
+            leader.stalled(from, min_isr);
+        }
+        let is_outside_isr = !leader.state().isr.contains(&from);
+        if leader.log_start_of(from) != log_start {
+            // Wake DeleteRecords requests: they wait for the low watermark, which may have moved.
+            state.commit_waiters.take_into(wakes);
+        }
+        partition.advance_high_watermark(state, wakes);
+        Ok(is_outside_isr)
+    }
+
+    /// Counts the later requests of the recorded fetch's session as fetches, while they skip this partition.
+    pub fn track_idle_fetches(&mut self, from: BrokerId, fetches: &Arc<IdleFetches>) {
+        if let Some(leader) = &mut self.state.leader {
+            leader.track_idle_fetches(from, fetches);
+        }
+    }
+}
 
 impl Partition {
     /// Records a follower's fetch and advances the high watermark. `is_stalled` means that the follower
@@ -20,27 +65,8 @@ impl Partition {
         is_stalled: bool,
         now: Now,
     ) -> Result<bool, PartitionError> {
-        self.check_online()?;
-        lock_and_wake(&self.state, |state, wakes| {
-            state.check_leader(leader_epoch)?;
-            let (end, min_isr) = (state.log.log_end_offset(), state.min_isr);
-            state.latest_time = state.latest_time.max(now.monotonic);
-            let leader = state.leader.as_mut().filter(|leader| leader.is_replica(from));
-            let leader = leader.ok_or(PartitionError::NotLeader)?;
-            let log_start = leader.log_start_of(from);
-            if fetch.offset <= end {
-                leader.fetched(from, fetch, end, now.monotonic);
-            }
-            if is_stalled {
-                leader.stalled(from, min_isr);
-            }
-            let is_outside_isr = !leader.state().isr.contains(&from);
-            if leader.log_start_of(from) != log_start {
-                // Wake DeleteRecords requests: they wait for the low watermark, which may have moved.
-                state.commit_waiters.take_into(wakes);
-            }
-            self.advance_high_watermark(state, wakes);
-            Ok(is_outside_isr)
+        self.locked(|locked| {
+            locked.record_follower_fetch(from, fetch, leader_epoch, is_stalled, now)
         })
     }
 

@@ -11,6 +11,7 @@ mod error;
 mod flush;
 mod follower;
 mod leader;
+mod locked;
 mod read;
 mod resume;
 mod role;
@@ -20,6 +21,8 @@ pub use directory::{Directory, DirtyFlags, NodeDirs, PartitionId, Purpose, is_di
 pub use error::{PartitionError, RemovalReason};
 pub use flush::Unsynced;
 pub(crate) use follower::{FetchPrerequisite, FollowerLog, LeaderOffsets};
+#[doc(hidden)]
+pub use locked::LockedPartition;
 pub use read::{Isolation, Read, ReadOutcome};
 
 use std::sync::Arc;
@@ -399,16 +402,14 @@ impl Partition {
         self.state.lock().removed.is_some()
     }
 
-    /// Whether the records below `end` satisfy `acks=1`: they are synced or committed, or need no fsync.
-    ///
-    /// # Errors
-    /// Not leader, directory offline.
-    #[doc(hidden)]
-    pub fn satisfies_acks_one(&self, end: Offset) -> Result<bool, PartitionError> {
-        self.check_online()?;
-        let state = self.state.lock();
-        state.check_leader(None)?;
-        Ok(!state.synced_acks || state.log.flushed_offset() >= end || state.high_watermark >= end)
+    /// Wakes the waiting requests after the directory has failed. If the lock is taken, as by a hung write, they
+    /// wait for their deadlines instead.
+    pub(crate) fn wake_after_failure(&self) {
+        let mut wakes = Wakes::default();
+        if let Some(mut state) = self.state.try_lock() {
+            state.take_waiters(&mut wakes);
+        }
+        wakes.deliver();
     }
 
     /// Checks that the ISR is large enough for a produce with `acks=all`.

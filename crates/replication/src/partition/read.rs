@@ -8,7 +8,7 @@ use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_runtime::wait::lock_and_wake;
 use ottla_storage::{AbortedTxn, ColdRead, Log, LogSlice, ReadError, StorageError};
 
-use super::{Offsets, Partition, PartitionError, State};
+use super::{LockedPartition, Offsets, Partition, PartitionError, State};
 
 /// The isolation level, which sets the upper bound of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,21 +89,13 @@ impl ReadOutcome {
     }
 }
 
-impl Partition {
-    /// Whether the readable records end in a later segment than `from`.
-    #[doc(hidden)]
-    pub fn is_in_older_segment(&self, from: Offset, isolation: Isolation) -> bool {
-        let state = self.state.lock();
-        state.log.spans_segments(from, isolation.upper_bound(&state.offsets()))
-    }
-
+impl LockedPartition<'_> {
     /// Reads from the log.
     ///
     /// # Errors
-    /// Wrong leader epoch, not leader, offset out of range or only in remote storage, directory offline.
+    /// Wrong leader epoch, not leader, offset out of range or only in remote storage.
     pub fn read(&self, read: &Read) -> Result<ReadOutcome, PartitionError> {
-        self.check_online()?;
-        let state = self.state.lock();
+        let state = &*self.state;
         state.check_replica(read.leader_epoch, read.leader_only)?;
         let mut offsets = state.offsets();
         if read.isolation != Isolation::Replica {
@@ -147,8 +139,25 @@ impl Partition {
             Err(ReadError::Storage(StorageError::Cold(cold))) => {
                 Ok(ReadOutcome { cold: Some(cold), ..ReadOutcome::nothing(offsets) })
             }
-            Err(error) => Err(self.read_failed(error)),
+            Err(error) => Err(self.partition.read_failed(error)),
         }
+    }
+}
+
+impl Partition {
+    /// Whether the readable records end in a later segment than `from`.
+    #[doc(hidden)]
+    pub fn is_in_older_segment(&self, from: Offset, isolation: Isolation) -> bool {
+        let state = self.state.lock();
+        state.log.spans_segments(from, isolation.upper_bound(&state.offsets()))
+    }
+
+    /// Reads from the log.
+    ///
+    /// # Errors
+    /// Wrong leader epoch, not leader, offset out of range or only in remote storage, directory offline.
+    pub fn read(&self, read: &Read) -> Result<ReadOutcome, PartitionError> {
+        self.locked(|locked| locked.read(read))
     }
 
     /// Returns true if no load into the page cache is running; the caller must then run
@@ -193,13 +202,7 @@ impl Partition {
     /// Not the leader throughout, directory offline.
     #[doc(hidden)]
     pub fn offsets_if_led_since(&self, epoch: LeaderEpoch) -> Result<Offsets, PartitionError> {
-        self.check_online()?;
-        let state = self.state.lock();
-        state.check_leader(None)?;
-        if epoch < state.first_led_epoch {
-            return Err(PartitionError::NotLeader);
-        }
-        Ok(state.offsets())
+        self.locked(|locked| locked.offsets_if_led_since(epoch))
     }
 
     /// Runs `inspect` on the leader's log under the partition lock, after validating `leader_epoch`.
@@ -239,11 +242,7 @@ impl Partition {
         leader_epoch: Option<LeaderEpoch>,
         epoch: LeaderEpoch,
     ) -> Result<((LeaderEpoch, Offset), Offsets), PartitionError> {
-        self.check_online()?;
-        let state = self.state.lock();
-        state.check_leader(leader_epoch)?;
-        let end = state.log.end_offset_as_leader(epoch, state.leader_epoch);
-        Ok((end, state.offsets()))
+        self.locked(|locked| locked.end_of_epoch((leader_epoch, true), epoch))
     }
 
     /// Runs `inspect` on the log under the partition lock, whatever the replica's role.

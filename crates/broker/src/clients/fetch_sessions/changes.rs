@@ -3,34 +3,50 @@
 //!
 //! A partition is *pending* from the time that the client lists it or its log changes, until a response finds
 //! nothing left to report. Each partition has a waiter of its own, which outlives the requests.
+//!
+//! No timer reads the other partitions. Every change that affects a response must therefore wake the partition's
+//! waiters, or be a part of [`Reader`].
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use indexmap::IndexSet;
 use ottla_locks::Mutex;
-use ottla_protocol::ids::{Monotonic, Offset};
+use ottla_protocol::ids::{BrokerId, Monotonic, Offset};
+use ottla_replication::partition::Isolation;
+use ottla_replication::{IdleFetches, SessionTime};
 use ottla_runtime::wait::{Waiter, Wake};
+use smallvec::SmallVec;
 
 use super::{FetchKey, FetchWant, Session, SessionPartition, Told};
 
-/// The interval at which a request reads every partition. That renews a follower's fetch times, by which the
-/// leader measures its lag, and finds the changes that wake no waiter, such as a failed directory.
-const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
+/// What affects all partitions of a request. If it differs from the previous request's, all become pending.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Reader {
+    /// The connection's id, which stands for its principal and listener.
+    pub(crate) connection: u64,
+    /// The id and broker epoch of an authorized follower.
+    pub(crate) follower: Option<(BrokerId, i64)>,
+    pub(crate) isolation: Isolation,
+    /// The offset of the metadata image. Any metadata may affect any partition, for example through an ACL.
+    pub(crate) image: Offset,
+    pub(crate) offline_directories: usize,
+}
 
 /// The change tracking of one session.
 #[derive(Default)]
 pub(super) struct Changes {
     /// The state of each of [`Session::partitions`], at the same index.
     slots: Vec<Slot>,
-    pending: IndexSet<FetchKey, crate::Hasher>,
-    signal: Arc<Mutex<Signal>>,
+    /// The indexes of the pending slots. It may also have repeated and stale ones, until the next request begins.
+    pending: Vec<usize>,
+    signal: Arc<Signal>,
+    /// Passes a new metadata image on to a follower's parked request.
+    image_waiter: Option<StandingWaiter>,
     /// The highest [`Slot::turn`] assigned so far.
     turn: u64,
     /// The number of the current request.
     request: u64,
-    /// The time of the last sweep, and the offset of the metadata image that it saw.
-    swept: Option<(Monotonic, Offset)>,
+    reader: Option<Reader>,
+    time: SessionTime,
     /// Whether the last response had no records for the replica outside the ISR that has waited longest.
     has_skipped_catch_up: bool,
 }
@@ -38,42 +54,51 @@ pub(super) struct Changes {
 struct Slot {
     /// The position in the read order. A partition moves to the back when it returns records.
     turn: u64,
+    is_pending: bool,
     /// Whether the follower is outside the partition's ISR.
     is_catching_up: bool,
-    /// The number of the last request that read the partition.
-    request: u64,
-    wake: Arc<PartitionWake>,
-    waiter: Option<Arc<Waiter>>,
+    waiter: StandingWaiter,
+    /// `None` for a consumer.
+    idle_fetches: Option<Arc<IdleFetches>>,
 }
 
-/// The state that the partitions' waiters share with the session. Its lock is a leaf.
+/// A waiter that stays registered from one request to the next.
+struct StandingWaiter(Arc<Waiter>);
+
+/// Connects the standing waiters to the session. Its lock is a leaf.
 #[derive(Default)]
-struct Signal {
-    /// The partitions whose waiters have fired. Only a request creates new waiters, and it drains this list.
-    changed: Vec<FetchKey>,
+struct Signal(Mutex<SignalState>);
+
+#[derive(Default)]
+struct SignalState {
+    /// The partitions whose waiters have fired. Only a request renews waiters, and it drains this list.
+    changed: SmallVec<[FetchKey; 1]>,
     parked: Option<Arc<Waiter>>,
 }
 
 struct PartitionWake {
     key: FetchKey,
-    signal: Arc<Mutex<Signal>>,
+    signal: Arc<Signal>,
 }
 
 /// A partition that a request must read.
 pub(crate) struct Pending {
     pub(crate) key: FetchKey,
     pub(crate) partition: SessionPartition,
-    /// Sorts the partitions into read order.
+    /// The partition's index in the session, during this request.
+    pub(crate) slot: usize,
+    /// Sorts the partitions into read order. It is unique, and constant during a request.
     pub(crate) rank: (bool, u64),
-    /// Whether the request has received this partition before.
-    pub(crate) is_repeated: bool,
-    /// A new waiter. The caller must register it with the partition before the read, or else discard it.
+    /// A waiter that the caller must register with the partition when it reads, or else drop.
     pub(crate) waiter: Option<Arc<Waiter>>,
+    pub(crate) idle_fetches: Option<Arc<IdleFetches>>,
 }
 
+pub(crate) type Visits = SmallVec<[Pending; 1]>;
+
 /// The result of one partition in a response.
-pub(crate) struct Outcome<'a> {
-    pub(crate) key: &'a FetchKey,
+pub(crate) struct Outcome {
+    pub(crate) slot: usize,
     pub(crate) want: FetchWant,
     pub(crate) told: Told,
     pub(crate) has_records: bool,
@@ -89,8 +114,8 @@ impl Session {
     /// Adds a partition, or updates its fetch parameters.
     pub(crate) fn update(&mut self, key: FetchKey, fresh: SessionPartition) {
         let changes = &mut self.changes;
-        changes.pending.insert(key.clone());
-        if let Some(known) = self.partitions.get_mut(&key) {
+        if let Some((index, _, known)) = self.partitions.get_full_mut(&key) {
+            changes.mark_pending(index);
             // A follower discards responses from an earlier leader epoch, so resend the high watermark.
             if fresh.want.log_start >= 0 && fresh.want.leader_epoch != known.want.leader_epoch {
                 known.told = Told::NOTHING;
@@ -101,94 +126,127 @@ impl Session {
         changes.turn += 1;
         let wake =
             Arc::new(PartitionWake { key: key.clone(), signal: Arc::clone(&changes.signal) });
-        let turn = changes.turn;
-        changes.slots.push(Slot { turn, is_catching_up: false, request: 0, wake, waiter: None });
+        changes.pending.push(changes.slots.len());
+        changes.slots.push(Slot {
+            turn: changes.turn,
+            is_pending: true,
+            is_catching_up: false,
+            waiter: StandingWaiter(Waiter::new(wake)),
+            idle_fetches: None,
+        });
         self.partitions.insert(key, fresh);
     }
 
-    /// Removes a partition; an unknown one is ignored.
+    /// Removes a partition; an unknown one is ignored. Slots move, so begin a request under the same lock.
     pub(crate) fn forget(&mut self, key: &FetchKey) {
         if let Some((index, ..)) = self.partitions.swap_remove_full(key) {
-            self.changes.slots.swap_remove(index);
-            self.changes.pending.swap_remove(key);
+            let changes = &mut self.changes;
+            changes.slots.swap_remove(index).stop_idle_fetches();
+            // The last slot has moved here, and may be pending.
+            changes.pending.push(index);
         }
     }
 
-    /// Returns the partitions that a new request must read. `image` is the offset of the metadata image: any
-    /// metadata change may affect any partition, for example through an ACL.
-    pub(crate) fn begin_request(&mut self, now: Monotonic, image: Offset) -> Vec<Pending> {
+    /// Returns the waiter of an earlier request that is still parked, on a connection that the client has given up.
+    pub(crate) fn take_parked(&self) -> Option<Arc<Waiter>> {
+        self.changes.signal.0.lock().parked.take()
+    }
+
+    /// Returns the number of a new request, and the partitions that it must read. It supersedes earlier requests.
+    pub(crate) fn begin_request(&mut self, now: Monotonic, reader: Reader) -> (u64, Visits) {
         let changes = &mut self.changes;
         changes.request += 1;
-        if changes.swept.is_none_or(|(at, seen)| seen != image || now.since(at) >= SWEEP_INTERVAL) {
-            changes.swept = Some((now, image));
-            changes.pending.extend(self.partitions.keys().cloned());
+        if changes.reader.replace(reader) != Some(reader) {
+            (0..changes.slots.len()).for_each(|index| changes.mark_pending(index));
         }
-        let mut signal = changes.signal.lock();
-        changes.pending.extend(signal.changed.drain(..));
-        signal.parked = None;
-        drop(signal);
-        let mut keys = std::mem::take(&mut changes.pending);
-        let mut all = Vec::with_capacity(keys.len());
-        keys.retain(|key| self.visit(key).map(|pending| all.push(pending)).is_some());
-        self.changes.pending = keys;
-        all
+        self.mark_changed();
+        let mut pending = std::mem::take(&mut self.changes.pending);
+        pending.retain(|index| self.changes.slots.get(*index).is_some_and(|slot| slot.is_pending));
+        pending.sort_unstable();
+        pending.dedup();
+        let visits = self.visit(&pending);
+        self.changes.pending = pending;
+        self.changes.time.advance(now);
+        (self.changes.request, visits)
     }
 
-    /// Returns the partitions that have changed during the request, and wakes `waiter` at the next change.
-    pub(crate) fn poll_changes(&mut self, waiter: &Arc<Waiter>) -> Vec<Pending> {
-        let changed = {
-            let mut signal = self.changes.signal.lock();
-            signal.parked = Some(Arc::clone(waiter));
-            std::mem::take(&mut signal.changed)
-        };
-        let all: Vec<_> = changed.iter().filter_map(|key| self.visit(key)).collect();
-        self.changes.pending.extend(all.iter().map(|pending| pending.key.clone()));
-        all
+    /// Returns the partitions that have changed since the request last read; `None` if it is superseded.
+    pub(crate) fn take_changes(&mut self, request: u64) -> Option<Visits> {
+        if request != self.changes.request {
+            return None;
+        }
+        let mut changed = self.mark_changed();
+        // A partition that was forgotten and added again may have had two waiters.
+        changed.sort_unstable();
+        changed.dedup();
+        Some(self.visit(&changed))
     }
 
-    /// Wakes `waiter` at the next change. Returns false if a change has not been read yet.
-    pub(crate) fn on_change(&self, waiter: &Arc<Waiter>) -> bool {
-        let mut signal = self.changes.signal.lock();
+    /// Wakes `waiter` at the next change. Returns false if the request has yet to read one, or is superseded.
+    pub(crate) fn on_change(&self, request: u64, waiter: &Arc<Waiter>) -> bool {
+        if request != self.changes.request {
+            return false;
+        }
+        let mut signal = self.changes.signal.0.lock();
         signal.parked = Some(Arc::clone(waiter));
         signal.changed.is_empty()
     }
 
-    /// Drops a waiter that the caller could not register. The partition has an error, so it stays pending.
-    pub(crate) fn discard_waiter(&mut self, key: &FetchKey) {
-        let index = self.partitions.get_index_of(key);
-        if let Some(slot) = index.and_then(|index| self.changes.slots.get_mut(index)) {
-            slot.waiter = None;
-        }
+    /// Returns a waiter for the next metadata image, which counts as a change; `None` if one is registered.
+    pub(crate) fn image_waiter(&mut self) -> Option<Arc<Waiter>> {
+        let Changes { image_waiter, signal, .. } = &mut self.changes;
+        image_waiter
+            .get_or_insert_with(|| StandingWaiter(Waiter::new(signal.clone())))
+            .unregistered()
     }
 
-    fn visit(&mut self, key: &FetchKey) -> Option<Pending> {
-        let (index, _, partition) = self.partitions.get_full(key)?;
-        let Changes { slots, request, has_skipped_catch_up, .. } = &mut self.changes;
-        let slot = slots.get_mut(index)?;
-        let needs_waiter = slot.waiter.as_ref().is_none_or(|waiter| waiter.has_fired());
-        let waiter =
-            needs_waiter.then(|| Arc::clone(slot.waiter.insert(Waiter::new(slot.wake.clone()))));
-        Some(Pending {
-            key: key.clone(),
-            partition: partition.clone(),
-            // Producers wait for ISR members, so those come first, unless they filled the previous response.
-            rank: (slot.is_catching_up && !*has_skipped_catch_up, slot.turn),
-            is_repeated: std::mem::replace(&mut slot.request, *request) == *request,
-            waiter,
-        })
+    /// Makes the partitions whose waiters have fired pending, and returns their indexes.
+    fn mark_changed(&mut self) -> SmallVec<[usize; 2]> {
+        let signal = std::mem::take(&mut *self.changes.signal.0.lock());
+        let indexes = signal.changed.iter().filter_map(|key| self.partitions.get_index_of(key));
+        indexes.inspect(|index| self.changes.mark_pending(*index)).collect()
+    }
+
+    fn visit(&mut self, indexes: &[usize]) -> Visits {
+        let Changes { slots, reader, time, has_skipped_catch_up, .. } = &mut self.changes;
+        let is_follower = reader.is_some_and(|reader| reader.follower.is_some());
+        let mut visits = Visits::with_capacity(indexes.len());
+        for &index in indexes {
+            let Some(((key, partition), slot)) =
+                self.partitions.get_index(index).zip(slots.get_mut(index))
+            else {
+                continue;
+            };
+            if slot.idle_fetches.is_some() != is_follower {
+                slot.idle_fetches = is_follower.then(|| IdleFetches::new(time));
+            }
+            visits.push(Pending {
+                key: key.clone(),
+                partition: partition.clone(),
+                slot: index,
+                // Producers wait for ISR members, so those come first, unless they filled the previous response.
+                rank: (slot.is_catching_up && !*has_skipped_catch_up, slot.turn),
+                waiter: slot.waiter.unregistered(),
+                idle_fetches: slot.idle_fetches.clone(),
+            });
+        }
+        visits
     }
 
     /// Records a response, whose partitions come in read order.
-    pub(crate) fn end_request<'a>(&mut self, outcomes: impl Iterator<Item = Outcome<'a>>) {
+    pub(crate) fn end_request(&mut self, request: u64, outcomes: impl Iterator<Item = Outcome>) {
         let changes = &mut self.changes;
+        if request != changes.request {
+            return;
+        }
         // As in Kafka, a consumer's partitions begin in the order of its request, with the unreadable ones last.
         let is_first = changes.request == 1 && !self.is_follower;
         let mut is_oldest_skipped = None;
         for outcome in outcomes {
-            let Some((index, _, known)) = self.partitions.get_full_mut(outcome.key) else {
+            let Some((_, known)) = self.partitions.get_index_mut(outcome.slot) else {
                 continue;
             };
-            let Some(slot) = changes.slots.get_mut(index) else { continue };
+            let Some(slot) = changes.slots.get_mut(outcome.slot) else { continue };
             known.told = outcome.told;
             slot.is_catching_up = outcome.is_catching_up;
             if outcome.is_catching_up {
@@ -200,31 +258,69 @@ impl Session {
                 slot.turn = changes.turn;
             }
             if !outcome.has_records && outcome.is_settled && outcome.want == known.want {
-                changes.pending.swap_remove(outcome.key);
+                slot.is_pending = false;
+                slot.idle_fetches.iter().for_each(|fetches| fetches.start());
             }
         }
         changes.has_skipped_catch_up = is_oldest_skipped.unwrap_or(false);
     }
 }
 
-impl Wake for PartitionWake {
-    fn wake(&self) {
-        let parked = {
-            let mut signal = self.signal.lock();
-            signal.changed.push(self.key.clone());
-            signal.parked.take()
-        };
+impl Changes {
+    fn mark_pending(&mut self, index: usize) {
+        if let Some(slot) = self.slots.get_mut(index).filter(|slot| !slot.is_pending) {
+            slot.is_pending = true;
+            slot.stop_idle_fetches();
+            self.pending.push(index);
+        }
+    }
+}
+
+impl Slot {
+    fn stop_idle_fetches(&self) {
+        self.idle_fetches.iter().for_each(|fetches| fetches.stop());
+    }
+}
+
+impl StandingWaiter {
+    /// Returns the waiter if it needs a registration: it has fired, or no wait list holds it.
+    fn unregistered(&mut self) -> Option<Arc<Waiter>> {
+        (Arc::strong_count(&self.0) == 1 || self.0.has_fired()).then(|| {
+            self.0.renew();
+            Arc::clone(&self.0)
+        })
+    }
+}
+
+impl Drop for StandingWaiter {
+    fn drop(&mut self) {
+        self.0.spend();
+    }
+}
+
+impl Signal {
+    fn notify(&self, changed: Option<&FetchKey>) {
+        let mut state = self.0.lock();
+        if let Some(key) = changed {
+            state.changed.push(key.clone());
+        }
+        let parked = state.parked.take();
+        drop(state);
         if let Some(waiter) = parked {
             waiter.fire();
         }
     }
 }
 
-impl Drop for Slot {
-    fn drop(&mut self) {
-        if let Some(waiter) = &self.waiter {
-            waiter.spend();
-        }
+impl Wake for Signal {
+    fn wake(&self) {
+        self.notify(None);
+    }
+}
+
+impl Wake for PartitionWake {
+    fn wake(&self) {
+        self.signal.notify(Some(&self.key));
     }
 }
 
@@ -236,25 +332,97 @@ impl std::fmt::Debug for Changes {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
     use ottla_protocol::Uuid;
 
     use super::*;
 
+    const FOLLOWER: Reader = Reader {
+        connection: 1,
+        follower: Some((BrokerId(2), 0)),
+        isolation: Isolation::Replica,
+        image: Offset(0),
+        offline_directories: 0,
+    };
+
     /// Serves one request of a follower that is outside the ISR of the partitions below `live`. Only the first
     /// partition in read order fits in the response; it is returned.
     fn serve(session: &mut Session, live: i32) -> i32 {
-        let mut pending = session.begin_request(Monotonic(0), Offset(0));
+        let (request, mut pending) = session.begin_request(Monotonic(0), FOLLOWER);
         pending.sort_by_key(|pending| pending.rank);
-        session.end_request(pending.iter().enumerate().map(|(at, pending)| Outcome {
-            key: &pending.key,
-            want: pending.partition.want,
-            told: Told::NOTHING,
-            has_records: at == 0,
-            is_unreadable: false,
-            is_settled: false,
-            is_catching_up: pending.key.partition < live,
-        }));
+        session.end_request(
+            request,
+            pending.iter().enumerate().map(|(at, pending)| Outcome {
+                slot: pending.slot,
+                want: pending.partition.want,
+                told: Told::NOTHING,
+                has_records: at == 0,
+                is_unreadable: false,
+                is_settled: false,
+                is_catching_up: pending.key.partition < live,
+            }),
+        );
         pending.first().unwrap().key.partition
+    }
+
+    /// Runs every sequence of four steps on three partitions, with a request after every second step.
+    #[test]
+    fn a_request_reads_exactly_the_changed_partitions_and_counts_as_a_fetch_of_the_others() {
+        let key = |partition| FetchKey { topic_id: Uuid::ZERO, topic: "t".into(), partition };
+        let want = FetchWant {
+            offset: 0,
+            log_start: 0,
+            bytes_max: 1,
+            leader_epoch: 0,
+            last_fetched_epoch: 0,
+        };
+        let fresh = || SessionPartition { topic: None, want, told: Told::NOTHING };
+        for sequence in 0..9_i32.pow(4) {
+            let all = (0..3).map(|index| (key(index), fresh())).collect();
+            let mut session = Session::new(all, false, true, Monotonic(0));
+            let (mut waiters, mut idle) = (BTreeMap::new(), BTreeMap::new());
+            let (mut changed, mut digits) = (BTreeSet::from([0, 1, 2]), sequence);
+            for now in [1, 2, 3].map(Monotonic) {
+                let (request, visits) = session.begin_request(now, FOLLOWER);
+                let mut read: Vec<_> = visits.iter().map(|visit| visit.key.partition).collect();
+                read.sort_unstable();
+                changed.retain(|index| session.partitions.contains_key(&key(*index)));
+                assert_eq!(read, Vec::from_iter(std::mem::take(&mut changed)), "{sequence}");
+                for visit in &visits {
+                    waiters
+                        .extend(visit.waiter.clone().map(|waiter| (visit.key.partition, waiter)));
+                    idle.insert(visit.key.partition, visit.idle_fetches.clone().unwrap());
+                }
+                for (index, fetches) in &idle {
+                    let is_skipped =
+                        session.partitions.contains_key(&key(*index)) && !read.contains(index);
+                    assert_eq!(fetches.latest() == now, is_skipped, "{sequence}");
+                }
+                session.end_request(
+                    request,
+                    visits.into_iter().map(|visit| Outcome {
+                        slot: visit.slot,
+                        want,
+                        told: Told::NOTHING,
+                        has_records: false,
+                        is_unreadable: false,
+                        is_settled: true,
+                        is_catching_up: false,
+                    }),
+                );
+                for _ in 0..2 {
+                    let index = digits % 3;
+                    match digits / 3 % 3 {
+                        0 => session.update(key(index), fresh()),
+                        1 => session.forget(&key(index)),
+                        _ => waiters.remove(&index).iter().for_each(|waiter| waiter.fire()),
+                    }
+                    changed.insert(index);
+                    digits /= 9;
+                }
+            }
+        }
     }
 
     #[test]
@@ -290,18 +458,21 @@ mod tests {
         };
         let mut session = Session::new((0..3).map(entry).collect(), false, true, Monotonic(0));
         let first = [(); 4].map(|()| {
-            let mut pending = session.begin_request(Monotonic(0), Offset(0));
+            let (request, mut pending) = session.begin_request(Monotonic(0), FOLLOWER);
             pending.sort_by_key(|pending| pending.rank);
-            session.end_request(pending.iter().enumerate().map(|(at, pending)| Outcome {
-                key: &pending.key,
-                want,
-                told: Told::NOTHING,
-                // Partition 0 fits only at the front of a response.
-                has_records: at == 0 || pending.key.partition != 0,
-                is_unreadable: false,
-                is_settled: false,
-                is_catching_up: pending.key.partition < 2,
-            }));
+            session.end_request(
+                request,
+                pending.iter().enumerate().map(|(at, pending)| Outcome {
+                    slot: pending.slot,
+                    want,
+                    told: Told::NOTHING,
+                    // Partition 0 fits only at the front of a response.
+                    has_records: at == 0 || pending.key.partition != 0,
+                    is_unreadable: false,
+                    is_settled: false,
+                    is_catching_up: pending.key.partition < 2,
+                }),
+            );
             pending.first().unwrap().key.partition
         });
         assert_eq!(first, [0, 2, 0, 2]);

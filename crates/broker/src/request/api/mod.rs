@@ -196,6 +196,13 @@ pub trait Wait<R>: Send {
     /// Returns the request's timeout, or the time of its next step. Read again after each poll.
     fn deadline(&self) -> Monotonic;
 
+    /// Whether the handler has registered `ctx.waiter` and then found the request incomplete. The first poll then
+    /// waits for a wake or the deadline, too.
+    #[doc(hidden)]
+    fn is_registered(&self) -> bool {
+        false
+    }
+
     /// Whether all later requests, even pipelined ones, must wait because this one has not taken effect yet.
     fn holds_others(&self) -> bool {
         false
@@ -523,6 +530,9 @@ pub(super) trait ErasedWait: Send {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Result<Option<Response>, String>;
     fn deadline(&self) -> Monotonic;
     fn holds_others(&self) -> bool;
+    fn is_registered(&self) -> bool {
+        false
+    }
 }
 
 struct Erased<R>(Box<dyn Wait<R>>);
@@ -549,6 +559,10 @@ impl<R: Message> ErasedWait for Erased<R> {
 
     fn holds_others(&self) -> bool {
         self.0.holds_others()
+    }
+
+    fn is_registered(&self) -> bool {
+        self.0.is_registered()
     }
 }
 

@@ -23,6 +23,7 @@ use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_security::Resource;
 use ottla_storage::{VerificationGuard, framing_error};
+use smallvec::SmallVec;
 
 use super::produce_recompression::recompression_ticket;
 use super::produce_txn::{self, Guards};
@@ -97,8 +98,10 @@ impl ApiHandler for Produce {
             },
         };
         let mut wait = DelayedProduce { acks, state };
-        // Park at once if an append awaits acknowledgement: checking this early would rarely succeed.
-        match wait.state.try_respond(ctx) {
+        if matches!(wait.state, RequestState::InBurst(_)) {
+            return Reply::wait(wait);
+        }
+        match wait.state.poll(ctx, false) {
             Some(response) => wait.reply(response),
             None => Reply::wait(wait),
         }
@@ -217,20 +220,9 @@ impl RequestState {
             response: ProduceResponse { responses, ..ProduceResponse::default() },
             acks_all,
             failed: results.failed,
-            waits: if request.acks == 0 { Vec::new() } else { results.waits },
+            waits: if request.acks == 0 { SmallVec::new() } else { results.waits },
             deadline: ctx.deadline(request.timeout_ms),
         })
-    }
-
-    /// The response, if it is ready without waiting.
-    fn try_respond(&mut self, ctx: &Context<'_>) -> Option<ProduceResponse> {
-        match self {
-            Self::Acknowledging(acknowledge) if acknowledge.waits.is_empty() => {
-                Some(with_leaders(ctx, std::mem::take(&mut acknowledge.response)))
-            }
-            Self::Acknowledging(_) | Self::InBurst(_) => None,
-            Self::Verifying(_) | Self::Queued(_) => self.poll(ctx, false),
-        }
     }
 
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<ProduceResponse> {
@@ -268,6 +260,10 @@ impl Wait<ProduceResponse> for DelayedProduce {
             RequestState::InBurst(_) => Monotonic(0),
             RequestState::Acknowledging(acknowledge) => acknowledge.deadline,
         }
+    }
+
+    fn is_registered(&self) -> bool {
+        matches!(self.state, RequestState::Acknowledging(_))
     }
 
     fn holds_others(&self) -> bool {
@@ -333,7 +329,7 @@ struct Pending {
 #[derive(Default)]
 struct Results {
     failed: bool,
-    waits: Vec<Pending>,
+    waits: SmallVec<[Pending; 1]>,
 }
 
 /// The state of one partition's batch.
@@ -514,17 +510,18 @@ pub(super) fn find(
     index: i32,
 ) -> Result<Arc<Partition>, ErrorCode> {
     let found = if ctx.version() >= BY_ID {
-        let found = ctx.image.topic_by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
-        ctx.check_records(Operation::Write, &found.name)?;
+        ctx.image.topic_by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?
+    } else if let Some(found) = ctx.image.topic(&topic.name) {
         found
     } else {
         ctx.check_records(Operation::Write, &topic.name)?;
-        ctx.image.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)?
+        return Err(ErrorCode::UnknownTopicOrPartition);
     };
+    ctx.check_topic(Operation::Write, found)?;
     if is_internal_topic(&found.name) && *ctx.request.client_id != *ADMIN_CLIENT {
         return Err(ErrorCode::InvalidTopicException);
     }
-    let partition = ctx.partitions.find(found, index)?;
+    let partition = ctx.local_replica(found, index)?;
     match partition.restore_state() {
         None => Ok(partition),
         Some(RestoreState::Pending) => Err(ErrorCode::LeaderNotAvailable),
@@ -631,7 +628,7 @@ struct AckWait {
     acks_all: bool,
     /// Whether any partition's batch was rejected.
     failed: bool,
-    waits: Vec<Pending>,
+    waits: SmallVec<[Pending; 1]>,
     deadline: Monotonic,
 }
 
@@ -639,19 +636,21 @@ impl AckWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<ProduceResponse> {
         let response = &mut self.response;
         self.waits.retain(|wait| {
-            wait.partition.on_commit(ctx.waiter);
-            let done = match self.acks_all {
-                true => {
-                    let offsets = wait.partition.offsets_if_led_since(wait.epoch);
-                    offsets.map(|offsets| offsets.high_watermark >= wait.end)
+            let done = wait.partition.locked(|partition| {
+                let is_done = match self.acks_all {
+                    true => partition.offsets_if_led_since(wait.epoch)?.high_watermark >= wait.end,
+                    false => partition.satisfies_acks_one(wait.end)?,
+                };
+                if !is_done {
+                    partition.on_commit(ctx.waiter);
                 }
-                false => wait.partition.satisfies_acks_one(wait.end),
-            };
+                Ok(is_done)
+            });
             let error = match done {
                 Ok(true) => return false,
                 Ok(_) if expired => ErrorCode::RequestTimedOut,
                 Ok(_) => return true,
-                Err(error) => ErrorCode::from(&error),
+                Err(error) => error,
             };
             let (topic, position) = wait.at;
             let topic = response.responses.get_mut(topic);

@@ -27,9 +27,12 @@ pub(super) fn recompression_ticket(
 }
 
 fn estimate_nanos(ctx: &Context<'_>, topic: &TopicProduceData) -> Option<u64> {
-    let id = if topic.name.is_empty() { topic.topic_id } else { ctx.image.topic(&topic.name)?.id };
+    let found = match &*topic.name {
+        "" => ctx.image.topic_by_id(topic.topic_id),
+        name => ctx.image.topic(name),
+    }?;
     let partition =
-        topic.partition_data.iter().find_map(|data| ctx.partitions.get(id, data.index))?;
+        topic.partition_data.iter().find_map(|data| ctx.local_replica(found, data.index).ok())?;
     let settings = partition.topic_settings();
     let rules = BatchRules::new(&settings, ctx.version());
     let estimates = topic.partition_data.iter().filter_map(|data| {

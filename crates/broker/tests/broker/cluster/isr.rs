@@ -1,4 +1,4 @@
-//! Followers outside the ISR, as their leader sees them.
+//! Joining and idle followers.
 
 use super::*;
 
@@ -77,4 +77,40 @@ fn a_follower_that_learns_of_its_replica_before_the_leader_gets_a_retriable_erro
     cluster.create("t", &[1]);
     let error = fetch_as_follower(&mut cluster, 0, -1).error_code;
     assert_eq!(error, ErrorCode::UnknownLeaderEpoch.code());
+}
+
+#[test]
+fn the_lag_of_an_idle_follower_counts_from_its_last_fetch() {
+    // `replica.lag.time.max.ms` is 30 s, and the leader checks the ISR every 15 s.
+    for (silent_ms, want) in [(5000, vec![1, 2]), (31_000, vec![1])] {
+        let mut cluster = Cluster::start(2);
+        cluster.create("t", &[1, 2]);
+        assert_eq!(cluster.produce(1, "t", "x"), Some((0, 0)));
+        cluster.run_for(5000);
+        let reads = cluster.replica(1, "t").requests.fetch.get();
+        cluster.run_for(40_000);
+        assert_eq!(cluster.replica(1, "t").requests.fetch.get(), reads);
+        cluster.holds =
+            |from, call| from == 2 && is_api(call, ApiKeys::Fetch) && call.to.port % 10 == 0;
+        cluster.run_for(silent_ms);
+        assert_eq!(cluster.isr("t"), [1, 2], "the follower lacks no record");
+        cluster.produce(1, "t", "y");
+        cluster.run_for(16_000);
+        assert_eq!(cluster.isr("t"), want);
+    }
+}
+
+#[test]
+fn a_consumer_of_an_idle_follower_learns_its_new_log_start_offset() {
+    let mut cluster = Cluster::start(2);
+    cluster.create("t", &[1, 2]);
+    assert_eq!(cluster.produce(1, "t", "x"), Some((0, 0)));
+    cluster.run_for(5000);
+    let mut consumer = cluster.node(2).connect();
+    let full = FetchRequest { max_wait_ms: 0, session_epoch: 0, ..crate::fetch::fetch(&[1]) };
+    let session_id = consumer.call(cluster.node(2), 11, &full).session_id;
+    assert_eq!(cluster.delete_records(1, "t", 1), (0, 1));
+    let next = FetchRequest { session_id, session_epoch: 1, topics: Vec::new(), ..full };
+    let response = consumer.call(cluster.node(2), 11, &next);
+    assert_eq!(response.responses[0].partitions[0].log_start_offset, 1);
 }

@@ -11,10 +11,9 @@ use std::sync::Arc;
 use ottla_config::keys;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Monotonic;
-use ottla_replication::partition::{Isolation, Partition, Read};
+use ottla_replication::partition::{Partition, Read};
 use ottla_tiered::reader::{Poll, RemoteRecords};
 
-use super::Target;
 use crate::request::context::Context;
 
 /// The interval at which a request checks an exhausted response memory budget.
@@ -60,21 +59,18 @@ pub(super) struct RemotePass {
 impl RemotePass {
     pub(super) const EMPTY: Self = Self { is_pending: false, retry_at: Monotonic::NEVER, bytes: 0 };
 
-    /// Reads a target from remote storage, without waiting for it.
+    /// Reads a partition from remote storage, without waiting for it. A read that has set `last_error` is not repeated.
     ///
     /// # Errors
     /// Those that the client must act on at once, such as OFFSET_OUT_OF_RANGE or a leader change.
     pub(super) fn read(
         &mut self,
         ctx: &Context<'_>,
-        target: &Target,
+        last_error: &mut Option<ErrorCode>,
         partition: &Arc<Partition>,
         read: &Read,
     ) -> Result<RemoteOutcome, ErrorCode> {
-        if read.isolation == Isolation::Replica {
-            return Ok(RemoteOutcome::Moved);
-        }
-        if let Some(error) = target.remote_error.get() {
+        if let Some(error) = *last_error {
             self.is_pending = true;
             return Ok(RemoteOutcome::Failed(error));
         }
@@ -104,7 +100,7 @@ impl RemotePass {
             }
             Err(error) if needs_client_action(error) => Err(error),
             Err(error) => {
-                target.remote_error.set(Some(error));
+                *last_error = Some(error);
                 self.is_pending = true;
                 Ok(RemoteOutcome::Failed(error))
             }

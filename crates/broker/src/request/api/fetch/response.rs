@@ -2,19 +2,57 @@
 
 use std::collections::BTreeSet;
 
+use ottla_protocol::messages::FetchResponse;
 use ottla_protocol::messages::fetch_response::{
     AbortedTransaction, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
 };
 use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{Isolation, ReadOutcome};
 
+use super::pass::ReadPass;
 use super::remote::RemoteOutcome;
-use super::{Fetched, Target};
+use super::target::{Fetched, Target};
+use super::{DelayedFetch, FetchRules};
 use crate::clients::fetch_sessions::{FetchKey, Told};
 use crate::request::context::Context;
 
+impl<R: FetchRules> DelayedFetch<R> {
+    /// Builds the response, and records it in the session.
+    pub(super) fn build_response(&mut self, ctx: &Context<'_>, pass: ReadPass) -> FetchResponse {
+        let (mut response, isolation) = (FetchResponse::default(), self.rules.isolation());
+        let is_incremental = self.session.as_ref().is_some_and(|session| session.is_incremental);
+        for (target, result) in self.targets.iter_mut().zip(pass.results) {
+            target.is_settled = matches!(&result, Ok(Fetched::Data(found)) if self.rules.settles(target, &found.offsets));
+            let has_instruction =
+                matches!(result, Ok(Fetched::Diverging(..) | Fetched::Redirect(..)));
+            let (data, reported, has_records) = partition_data(ctx, target, result, isolation);
+            let has_error = data.error_code != 0;
+            if !is_incremental
+                || has_records
+                || has_error
+                || has_instruction
+                || reported != target.reported
+            {
+                push(&mut response.responses, &target.key, data);
+            }
+            // A follower ignores the offsets that come with a diverging epoch.
+            let is_ignored = has_error || (has_instruction && isolation == Isolation::Replica);
+            target.reported = if is_ignored { Told::NOTHING } else { reported };
+            target.has_records = has_records;
+        }
+        if let Some(session) = &self.session {
+            response.session_id = session.id;
+            session
+                .state
+                .lock()
+                .end_request(session.request, self.targets.iter().map(Target::outcome));
+        }
+        response
+    }
+}
+
 /// Returns a partition's response, the offsets that it reports, and whether it has records.
-pub(super) fn partition_data(
+fn partition_data(
     ctx: &Context<'_>,
     target: &Target,
     result: Result<Fetched, ErrorCode>,
@@ -116,7 +154,7 @@ fn count_bytes(ctx: &Context<'_>, target: &Target, isolation: Isolation, bytes: 
     }
 }
 
-pub(super) fn push(topics: &mut Vec<FetchableTopicResponse>, key: &FetchKey, data: PartitionData) {
+fn push(topics: &mut Vec<FetchableTopicResponse>, key: &FetchKey, data: PartitionData) {
     match topics.last_mut() {
         Some(last) if last.topic_id == key.topic_id && last.topic == key.topic => {
             last.partitions.push(data);
@@ -130,7 +168,14 @@ pub(super) fn push(topics: &mut Vec<FetchableTopicResponse>, key: &FetchKey, dat
     }
 }
 
-pub(super) fn endpoints(ctx: &Context<'_>, leaders: &BTreeSet<i32>) -> Vec<NodeEndpoint> {
+/// Returns the endpoints of the new leaders that the response names (KIP-951).
+pub(super) fn leader_endpoints(ctx: &Context<'_>, response: &FetchResponse) -> Vec<NodeEndpoint> {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    let leaders: BTreeSet<_> =
+        partitions.map(|data| data.current_leader.leader_id).filter(|id| *id >= 0).collect();
+    if leaders.is_empty() {
+        return Vec::new();
+    }
     ctx.endpoints()
         .filter(|(id, ..)| leaders.contains(&id.0))
         .map(|(id, endpoint, rack)| NodeEndpoint {

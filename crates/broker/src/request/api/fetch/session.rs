@@ -1,4 +1,4 @@
-//! Opens or resumes a Fetch request's session, and resolves its partitions to local replicas.
+//! Opens or resumes a Fetch request's session.
 //!
 //! Kafka's counterparts are `FetchManager` and `FetchContext`.
 
@@ -7,150 +7,123 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use indexmap::IndexMap;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::FetchRequest;
-use ottla_replication::partition::Partition;
-use ottla_security::Operation;
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 use crate::clients::fetch_sessions::{
-    FINAL_EPOCH, FetchKey, FetchWant, INITIAL_EPOCH, Session, SessionPartition, Told,
+    FINAL_EPOCH, FetchKey, FetchWant, INITIAL_EPOCH, LastSession, Pending, Reader, Session,
+    SessionPartition, Told, Visits,
 };
 use crate::request::context::Context;
 
 /// The maximum length of a topic name. Sessions do not cache longer names.
 const TOPIC_NAME_MAX: usize = 249;
 
-/// How a request uses its fetch session.
-pub(super) enum SessionUse {
-    /// No session: a full response, and nothing is cached.
-    None(Requested),
-    /// A new session: a full response, whose offsets are cached.
-    New(i32, Arc<Mutex<Session>>),
-    /// An existing session: the response has only the partitions that changed.
-    Incremental(i32, Arc<Mutex<Session>>),
+/// The session of a request. Without one, the response is full, and nothing is cached.
+pub(super) struct SessionUse {
+    pub(super) id: i32,
+    pub(super) state: Arc<Mutex<Session>>,
+    /// The request's number within the session.
+    pub(super) request: u64,
+    /// Whether the response has only the partitions that changed. A new session's is full.
+    pub(super) is_incremental: bool,
 }
 
-type Requested = Vec<(FetchKey, SessionPartition)>;
+type Requested = SmallVec<[(FetchKey, SessionPartition); 1]>;
 
-impl SessionUse {
-    /// Opens or resumes the request's session. `is_follower` requires ClusterAction.
-    pub(super) fn open(
-        ctx: &Context<'_>,
-        request: &FetchRequest,
-        is_follower: bool,
-    ) -> Result<Self, ErrorCode> {
-        let (sessions, by_id, now) = (ctx.sessions, is_by_id(ctx), ctx.now.monotonic);
-        let (id, epoch) = (request.session_id, request.session_epoch);
-        let may_be_cached = request.topics.iter().all(|topic| topic.topic.len() <= TOPIC_NAME_MAX);
-        if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
-            if id != 0 {
-                sessions.remove(id);
-            }
-            let requested = requested(ctx, request);
-            if epoch == FINAL_EPOCH || !may_be_cached {
-                return Ok(Self::None(requested));
-            }
-            let cached = requested.iter().cloned().collect();
-            // If the session cache is full, the client gets session id 0 and continues with full requests.
-            return Ok(
-                match sessions.create_for(is_follower, cached, by_id, now, || ctx.env.random()) {
-                    Some((id, session)) => Self::New(id, session),
-                    None => Self::None(requested),
-                },
-            );
-        }
-        let session = sessions.resume(id, epoch, by_id, now)?;
-        let has_grown = {
-            let mut session = session.lock();
-            requested(ctx, request).into_iter().for_each(|(key, fresh)| session.update(key, fresh));
-            for topic in &request.forgotten_topics_data {
-                for &partition in &topic.partitions {
-                    let (topic_id, topic) = (topic.topic_id, topic.topic.clone());
-                    session.forget(&FetchKey { topic_id, topic, partition });
-                }
-            }
-            if session.partitions.is_empty() {
-                // An empty session is closed; the client gets session id 0.
-                drop(session);
-                sessions.remove(id);
-                return Ok(Self::None(Requested::default()));
-            }
-            session.reserve()
-        };
-        if !may_be_cached || (has_grown && !sessions.is_within_limit(is_follower, now)) {
-            // Drop the session if a topic name is too long or the cache is full. The client sends a full fetch.
-            sessions.remove(id);
-            return Err(ErrorCode::FetchSessionIdNotFound);
-        }
-        Ok(Self::Incremental(id, session))
-    }
-
-    pub(super) fn id(&self) -> i32 {
-        match self {
-            Self::None(_) => 0,
-            Self::New(id, _) | Self::Incremental(id, _) => *id,
-        }
-    }
-
-    pub(super) fn cached(&self) -> Option<&Mutex<Session>> {
-        match self {
-            Self::None(_) => None,
-            Self::New(_, session) | Self::Incremental(_, session) => Some(session),
-        }
-    }
-}
-
-/// Resolves a partition to its local replica. `known` is the topic's name when the session resolved its id.
-/// `may_follow` says whether a follower has ClusterAction; it is `None` for a consumer, which needs Read.
-pub(super) fn find(
+/// Opens or resumes the request's session, if it gets one. Also returns the partitions to read.
+pub(super) fn open(
     ctx: &Context<'_>,
-    key: &FetchKey,
-    known: Option<&str>,
-    may_follow: Option<bool>,
-) -> Result<Arc<Partition>, ErrorCode> {
-    let may_read = |topic: &str| {
-        may_follow.unwrap_or_else(|| ctx.check_records(Operation::Read, topic).is_ok())
-    };
-    let by_id = is_by_id(ctx);
-    let denied = ErrorCode::TopicAuthorizationFailed;
-    if !by_id && !may_read(&key.topic) {
-        return Err(denied);
+    request: &FetchRequest,
+    reader: Reader,
+) -> Result<(Option<SessionUse>, Visits), ErrorCode> {
+    let (id, epoch, now) = (request.session_id, request.session_epoch, ctx.now.monotonic);
+    if epoch != FINAL_EPOCH && epoch != INITIAL_EPOCH {
+        return resume(ctx, request, reader);
     }
-    let topic = if by_id {
-        ctx.image.topic_by_id(key.topic_id).ok_or_else(|| match known {
-            None => ErrorCode::UnknownTopicId,
-            // The topic was deleted after the session resolved its id.
-            Some(name)
-                if ctx
-                    .image
-                    .topic(name)
-                    .and_then(|topic| topic.partition(PartitionIndex(key.partition)))
-                    .is_none() =>
-            {
-                ErrorCode::UnknownTopicOrPartition
-            }
-            Some(_) => ErrorCode::InconsistentTopicId,
-        })?
-    } else {
-        ctx.image.topic(&key.topic).ok_or(ErrorCode::UnknownTopicOrPartition)?
-    };
-    if by_id && !may_read(&topic.name) {
-        return Err(denied);
+    if id != 0 {
+        ctx.sessions.remove(id);
     }
-    ctx.partitions.find(topic, key.partition)
+    let requested = requested(ctx, request);
+    if epoch == INITIAL_EPOCH && may_be_cached(request) {
+        let (is_follower, cached) =
+            (reader.follower.is_some(), requested.iter().cloned().collect());
+        // If the session cache is full, the client gets session id 0 and continues with full requests.
+        let created =
+            ctx.sessions.create_for(is_follower, cached, is_by_id(ctx), now, || ctx.env.random());
+        if let Some((id, state)) = created {
+            let (request, visits) = state.lock().begin_request(now, reader);
+            return Ok((Some(SessionUse { id, state, request, is_incremental: false }), visits));
+        }
+    }
+    let visits = requested.into_iter().enumerate().map(|(slot, (key, partition))| Pending {
+        key,
+        partition,
+        slot,
+        rank: (false, slot as u64),
+        waiter: None,
+        idle_fetches: None,
+    });
+    Ok((None, visits.collect()))
 }
 
-fn is_by_id(ctx: &Context<'_>) -> bool {
+fn resume(
+    ctx: &Context<'_>,
+    request: &FetchRequest,
+    reader: Reader,
+) -> Result<(Option<SessionUse>, Visits), ErrorCode> {
+    let (sessions, id, now) = (ctx.sessions, request.session_id, ctx.now.monotonic);
+    let state = match ctx.resolved {
+        Some(resolved) => sessions.find(id, &mut resolved.lock().session),
+        None => sessions.find(id, &mut LastSession::default()),
+    }?;
+    let mut session = state.lock();
+    session.advance_epoch(request.session_epoch, is_by_id(ctx), now)?;
+    requested(ctx, request).into_iter().for_each(|(key, fresh)| session.update(key, fresh));
+    for topic in &request.forgotten_topics_data {
+        for &partition in &topic.partitions {
+            let (topic_id, topic) = (topic.topic_id, topic.topic.clone());
+            session.forget(&FetchKey { topic_id, topic, partition });
+        }
+    }
+    let (is_empty, has_grown) = (session.partitions.is_empty(), session.reserve());
+    let superseded = session.take_parked();
+    let (number, visits) = session.begin_request(now, reader);
+    drop(session);
+    if let Some(waiter) = superseded {
+        waiter.fire();
+    }
+    if is_empty {
+        // An empty session is closed; the client gets session id 0.
+        sessions.remove(id);
+        return Ok((None, visits));
+    }
+    if !may_be_cached(request)
+        || (has_grown && !sessions.is_within_limit(reader.follower.is_some(), now))
+    {
+        // Drop the session if a topic name is too long or the cache is full. The client sends a full fetch.
+        sessions.remove(id);
+        return Err(ErrorCode::FetchSessionIdNotFound);
+    }
+    Ok((Some(SessionUse { id, state, request: number, is_incremental: true }), visits))
+}
+
+fn may_be_cached(request: &FetchRequest) -> bool {
+    request.topics.iter().all(|topic| topic.topic.len() <= TOPIC_NAME_MAX)
+}
+
+pub(super) fn is_by_id(ctx: &Context<'_>) -> bool {
     ctx.version() >= 13
 }
 
 /// The partitions of a request. A duplicate keeps its first position and takes its last parameters.
 fn requested(ctx: &Context<'_>, request: &FetchRequest) -> Requested {
-    let mut requested = Vec::with_capacity(request.topics.iter().map(|t| t.partitions.len()).sum());
+    let mut requested =
+        Requested::with_capacity(request.topics.iter().map(|t| t.partitions.len()).sum());
     for topic in &request.topics {
         // Copy the name: it points into the request's buffer, which the session would keep allocated.
-        let name = ByteString::from(topic.topic.to_string());
+        let name = ByteString::from(&*topic.topic);
         let known = ctx.image.topic_by_id(topic.topic_id);
         for p in &topic.partitions {
             let key =

@@ -1,0 +1,232 @@
+//! The rules of a follower's Fetch: its position for the ISR and the high watermark, replication quotas, and pacing.
+
+use std::sync::Arc;
+
+use ottla_metadata::TopicImage;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::{BrokerId, Offset};
+use ottla_protocol::messages::{FetchRequest, FetchResponse};
+use ottla_replication::partition::{
+    APPENDS_PER_WAKE, Isolation, LockedPartition, Offsets, PartitionId, Read, ReadOutcome,
+};
+use ottla_replication::{FollowerFetch, STALLED_FETCH_BYTES, Side};
+use ottla_runtime::wait::Waiter;
+use ottla_security::{Operation, Resource};
+
+use super::pass::ReadPass;
+use super::target::{Fetched, Target, epoch};
+use super::{DelayedFetch, FetchRules};
+use crate::clients::fetch_sessions::FetchWant;
+use crate::request::api::{Reply, error_response};
+use crate::request::context::Context;
+
+/// The bytes per partition sent to an ISR follower that reports it cannot store records (a stalled follower).
+/// Equals the default of `replica.fetch.max.bytes`.
+const STALLED_IN_SYNC_BYTES: u32 = 1 << 20;
+
+struct Follower {
+    id: BrokerId,
+    broker_epoch: i64,
+    /// Whether the client has ClusterAction.
+    is_authorized: bool,
+}
+
+pub(super) fn handle(
+    ctx: &Context<'_>,
+    request: &FetchRequest,
+    id: BrokerId,
+) -> Reply<FetchResponse> {
+    let broker_epoch = request.replica_state.replica_epoch;
+    let is_authorized = ctx.authorize(Operation::ClusterAction, Resource::Cluster);
+    let rules = Follower { id, broker_epoch, is_authorized };
+    let mut fetch =
+        match DelayedFetch::begin(ctx, request, rules, is_authorized.then_some((id, broker_epoch)))
+        {
+            Ok(fetch) => fetch,
+            Err(error) => return Reply::Now(error_response(error)),
+        };
+    ctx.exempt();
+    let (followers, now) = (ctx.replicas.followers(), ctx.now.monotonic);
+    fetch.deadline = ctx.deadline(followers.wait_ms(now, request.max_wait_ms));
+    let pause = match &fetch.session {
+        Some(session) => session.state.lock().pace.pause(),
+        None => followers.pause(id),
+    };
+    // A single append must not wake a request that lingers.
+    let pass = fetch.read(ctx, pause.is_zero().then_some(ctx.waiter));
+    if !pause.is_zero() {
+        if fetch.deadline > now && fetch.may_linger(&pass) {
+            fetch.linger_until = Some(now.plus(pause).min(fetch.deadline));
+            for partition in fetch.targets.iter().flat_map(|target| &target.found) {
+                partition.on_append_batch(ctx.waiter);
+            }
+            return Reply::Wait(fetch);
+        }
+        if !pass.is_enough() {
+            // The next poll registers the waiter.
+            ctx.waiter.fire();
+        }
+    }
+    fetch.respond_or_park(ctx, pass)
+}
+
+impl FetchRules for Follower {
+    fn isolation(&self) -> Isolation {
+        Isolation::Replica
+    }
+
+    fn authorize(&self, _: &Context<'_>, _: &str, _: Option<&TopicImage>) -> Result<(), ErrorCode> {
+        self.is_authorized.then_some(()).ok_or(ErrorCode::TopicAuthorizationFailed)
+    }
+
+    fn partition_bytes_max(requested: i32) -> u32 {
+        match requested {
+            STALLED_FETCH_BYTES => STALLED_IN_SYNC_BYTES,
+            _ => u32::try_from(requested).unwrap_or(0),
+        }
+    }
+
+    fn is_quota_exceeded(ctx: &Context<'_>) -> bool {
+        ctx.replicas.is_leader_quota_exceeded(ctx.now.monotonic)
+    }
+
+    fn read(
+        &self,
+        ctx: &Context<'_>,
+        target: &mut Target,
+        mut read: Read,
+        waiter: Option<&Arc<Waiter>>,
+        pass: &mut ReadPass,
+    ) -> Result<Fetched, ErrorCode> {
+        let partition = target.found.as_ref().map_err(|&error| error)?;
+        let (id, want) = ((partition.name.topic_id, partition.name.index), &target.want);
+        let is_stalled = want.bytes_max == STALLED_FETCH_BYTES;
+        let is_first_read = target.is_outside_isr.is_none();
+        let fetched = partition.locked(|locked| {
+            if let Some(waiter) = waiter {
+                locked.on_append(waiter);
+            }
+            if is_first_read {
+                if let Some(epoch) = epoch(want.last_fetched_epoch) {
+                    let (end, offsets) = locked.end_of_epoch((read.leader_epoch, true), epoch)?;
+                    if let Some(diverging) = Fetched::divergence(want, end, offsets)? {
+                        return Ok(diverging);
+                    }
+                }
+                target.is_outside_isr = Some(self.record_fetch(ctx, locked, id, want)?);
+                if let Some(fetches) = &target.idle_fetches {
+                    locked.track_idle_fetches(self.id, fetches);
+                }
+            }
+            if target.is_outside_isr == Some(true) {
+                if is_stalled {
+                    return Ok(Fetched::Data(ReadOutcome::nothing(
+                        locked.offsets(read.leader_epoch)?,
+                    )));
+                }
+                // A throttled follower reads nothing, but its offset is still checked: Kafka's fetcher
+                // fails the partition on a successful response with a log start offset beyond its log.
+                if pass.is_quota_exceeded && ctx.replicas.is_throttled(Side::Leader, partition) {
+                    (read.bytes_max, read.at_least_one_batch) = (0, false);
+                }
+            }
+            Fetched::local(locked.read(&read))
+        });
+        match target.is_outside_isr {
+            // Update the ISR if the follower is healthy but outside it, or is inside it but cannot store records.
+            Some(is_outside_isr) if is_first_read && is_outside_isr != is_stalled => {
+                ctx.replicas.maybe_update_isr(id, ctx.now);
+            }
+            // With the current epoch, the broker may know of a reassignment that this leader has yet to see.
+            None if !self.is_replica(ctx, id) && partition.offsets(read.leader_epoch).is_ok() => {
+                return Err(read
+                    .leader_epoch
+                    .map_or(ErrorCode::NotLeaderOrFollower, |_| ErrorCode::UnknownLeaderEpoch));
+            }
+            _ => {}
+        }
+        if let Ok(Fetched::Data(outcome)) = &fetched {
+            // Send a new log start offset at once: DeleteRecords waits for the followers.
+            pass.is_urgent |= (0..outcome.offsets.log_start.0).contains(&target.reported.log_start);
+        }
+        fetched
+    }
+
+    /// Keeps reading the partition while its high watermark may advance, which wakes no follower, or while a fetch
+    /// may change its ISR.
+    fn settles(&self, target: &Target, offsets: &Offsets) -> bool {
+        Offset(target.want.offset).min(offsets.high_watermark) >= offsets.log_end
+            && target.is_outside_isr == Some(false)
+            && target.want.bytes_max != STALLED_FETCH_BYTES
+    }
+
+    /// A parked fetch would keep the follower from listing a partition that this broker has begun to lead.
+    fn is_interrupted(fetch: &DelayedFetch<Self>, ctx: &Context<'_>) -> bool {
+        let waiter = match &fetch.session {
+            Some(session) => session.state.lock().image_waiter(),
+            None => Some(Arc::clone(ctx.waiter)),
+        };
+        if let Some(waiter) = waiter {
+            ctx.cache.on_image(&waiter);
+        }
+        ctx.replicas.followers().became_leader_after(fetch.started)
+    }
+
+    fn respond(fetch: &mut DelayedFetch<Self>, ctx: &Context<'_>, pass: ReadPass) -> FetchResponse {
+        let now = ctx.now.monotonic;
+        match &fetch.session {
+            Some(session) => session.state.lock().pace.answered(pass.bytes, now),
+            None => ctx.replicas.followers().record_response(fetch.rules.id, pass.bytes, now),
+        }
+        let results = fetch.targets.iter().zip(&pass.results);
+        let sent = results.filter_map(|(target, result)| match (&target.found, result) {
+            (Ok(partition), Ok(Fetched::Data(outcome))) => {
+                Some((Arc::clone(partition), outcome.slice.as_ref()?.len))
+            }
+            _ => None,
+        });
+        ctx.replicas.record_replicated(Side::Leader, sent, now);
+        fetch.build_response(ctx, pass)
+    }
+}
+
+impl Follower {
+    /// Records that the follower has all records before its fetch offset. Returns whether it is outside the ISR.
+    fn record_fetch(
+        &self,
+        ctx: &Context<'_>,
+        partition: &mut LockedPartition<'_>,
+        id: PartitionId,
+        want: &FetchWant,
+    ) -> Result<bool, ErrorCode> {
+        let registered = ctx.image.broker(self.id).map_or(-1, |broker| broker.epoch);
+        if (0..registered).contains(&self.broker_epoch) {
+            // Reject a fetch from before the follower's restart: its log may have lost records since (KIP-903).
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        let fetch = FollowerFetch {
+            offset: Offset(want.offset),
+            log_start: Offset(want.log_start),
+            broker_epoch: self.broker_epoch,
+            may_join: ctx.image.may_join(id, self.id),
+        };
+        let (leader_epoch, is_stalled) =
+            (epoch(want.leader_epoch), want.bytes_max == STALLED_FETCH_BYTES);
+        Ok(partition.record_follower_fetch(self.id, fetch, leader_epoch, is_stalled, ctx.now)?)
+    }
+
+    fn is_replica(&self, ctx: &Context<'_>, (topic, index): PartitionId) -> bool {
+        ctx.image.partition(topic, index).is_some_and(|state| state.replicas.contains(&self.id))
+    }
+}
+
+impl DelayedFetch<Follower> {
+    /// Whether the follower lacks so few records that more may accumulate.
+    fn may_linger(&self, pass: &ReadPass) -> bool {
+        !pass.is_urgent
+            && self.targets.iter().zip(&pass.results).all(|(target, result)| {
+                let Ok(Fetched::Data(found)) = result else { return false };
+                found.offsets.log_end.0.saturating_sub(target.want.offset) < APPENDS_PER_WAKE
+            })
+    }
+}

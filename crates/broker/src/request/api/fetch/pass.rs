@@ -1,0 +1,152 @@
+//! Reads every partition of a Fetch request once, within its size limits.
+//!
+//! Kafka's counterpart is `ReplicaManager.readFromLog`.
+
+use std::sync::Arc;
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::Offset;
+use ottla_replication::partition::{Partition, Read, ReadOutcome};
+use ottla_runtime::wait::Waiter;
+use smallvec::SmallVec;
+
+use super::remote::RemotePass;
+use super::target::{Fetched, epoch};
+use super::{DelayedFetch, FetchRules, is_unreadable};
+use crate::log::LogJob;
+use crate::request::context::Context;
+
+/// One response may keep `open file limit / OPEN_FILES_DIVISOR` segment files open, but at least one. The
+/// remaining partitions are served by the next fetch.
+const OPEN_FILES_DIVISOR: usize = 8;
+
+/// After this many background loads from disk per partition, a request uses blocking reads: the page cache is
+/// evidently evicting the data before the request can read it.
+const COLD_LOADS_MAX: usize = 20;
+
+/// The result of reading every target once.
+pub(super) struct ReadPass {
+    pub(super) results: SmallVec<[Result<Fetched, ErrorCode>; 1]>,
+    pub(super) bytes: u64,
+    /// The bytes that the size limits left for batches that did not fit. As in Kafka, they count towards `min_bytes`.
+    withheld_bytes: u64,
+    bytes_min: u64,
+    /// What remains of `max_bytes`.
+    bytes_left: u32,
+    /// The segment files that the response may still keep open until it is sent.
+    files_left: usize,
+    /// Whether a read ended in a rolled segment. More records exist, so the request does not wait for `min_bytes`.
+    is_complete: bool,
+    /// Whether to respond immediately, for example with an error or a diverging epoch.
+    pub(super) is_urgent: bool,
+    /// Whether a partition's records are not in the page cache.
+    pub(super) has_cold: bool,
+    /// See [`FetchRules::is_quota_exceeded`].
+    pub(super) is_quota_exceeded: bool,
+    pub(super) remote: RemotePass,
+}
+
+impl<R: FetchRules> DelayedFetch<R> {
+    /// Reads the targets. The first batch is returned even if it exceeds the limits, so that the client always makes
+    /// progress. Each read registers its partition's waiter if there is a session, and otherwise `waiter`.
+    pub(super) fn read(&mut self, ctx: &Context<'_>, waiter: Option<&Arc<Waiter>>) -> ReadPass {
+        let mut pass = self.begin_pass(ctx);
+        let waiter = waiter.filter(|_| self.session.is_none());
+        let cold_loads_max = self.targets.len().saturating_mul(COLD_LOADS_MAX);
+        for target in &mut self.targets {
+            let read = Read {
+                offset: Offset(target.want.offset),
+                leader_epoch: epoch(target.want.leader_epoch),
+                isolation: self.rules.isolation(),
+                bytes_max: pass.bytes_left.min(R::partition_bytes_max(target.want.bytes_max)),
+                at_least_one_batch: pass.bytes == 0,
+                waits: self.cold_loads >= cold_loads_max,
+                leader_only: true,
+            };
+            let own = target.waiter.take();
+            let result = self.rules.read(ctx, target, read, own.as_ref().or(waiter), &mut pass);
+            match (&result, &target.found) {
+                (Ok(Fetched::Data(outcome)), Ok(partition)) => {
+                    if let Some(cold) =
+                        outcome.cold.as_ref().filter(|_| partition.begin_cold_read())
+                    {
+                        self.cold_loads += 1;
+                        ctx.env.submit_job(
+                            LogJob::ColdRead(Arc::clone(partition), cold.clone()).into(),
+                        );
+                    }
+                    pass.add_local(partition, &read, outcome);
+                }
+                (Ok(Fetched::Remote(_, outcome)), _) => {
+                    pass.bytes_left = pass.bytes_left.saturating_sub(outcome.bytes());
+                    pass.bytes += u64::from(outcome.bytes());
+                    pass.is_urgent |= outcome.is_urgent();
+                }
+                (Err(_), _) if R::waits_despite_error(target) => {}
+                _ => pass.is_urgent = true,
+            }
+            pass.results.push(result);
+        }
+        R::end_pass(&mut pass);
+        self.is_cold = pass.has_cold && pass.is_empty();
+        self.remote.update(ctx, &pass.remote, pass.is_empty());
+        pass
+    }
+
+    fn begin_pass(&self, ctx: &Context<'_>) -> ReadPass {
+        let has_no_partitions = self.targets.iter().all(|target| is_unreadable(&target.found))
+            && (self.session.as_ref())
+                .is_none_or(|session| session.state.lock().partitions.len() <= self.targets.len());
+        ReadPass {
+            results: SmallVec::with_capacity(self.targets.len()),
+            bytes: 0,
+            withheld_bytes: 0,
+            bytes_min: self.bytes_min.into(),
+            bytes_left: self.bytes_max,
+            files_left: (ctx.logs.open_files_max() / OPEN_FILES_DIVISOR).max(1),
+            is_complete: false,
+            is_urgent: has_no_partitions,
+            has_cold: false,
+            is_quota_exceeded: R::is_quota_exceeded(ctx),
+            remote: RemotePass::EMPTY,
+        }
+    }
+}
+
+impl ReadPass {
+    fn add_local(&mut self, partition: &Partition, read: &Read, outcome: &ReadOutcome) {
+        let has_records = read.offset < read.isolation.upper_bound(&outcome.offsets);
+        if let Some(slice) = &outcome.slice {
+            self.bytes += u64::from(slice.len);
+            self.withheld_bytes += u64::from(slice.trimmed_bytes());
+            self.bytes_left = self.bytes_left.saturating_sub(slice.len + slice.trimmed_bytes());
+            self.is_complete |= slice.continues();
+            self.files_left = self.files_left.saturating_sub(1);
+            if self.files_left == 0 {
+                (self.bytes_left, self.is_urgent) = (0, true);
+            }
+        } else if outcome.cold.is_some() {
+            self.has_cold = true;
+        } else if has_records && self.bytes > 0 && !self.is_quota_exceeded {
+            // The next batch exceeds a size limit.
+            self.withheld_bytes += u64::from(read.bytes_max);
+            self.is_complete |=
+                !self.is_enough() && partition.is_in_older_segment(read.offset, read.isolation);
+        }
+    }
+
+    pub(super) fn is_enough(&self) -> bool {
+        self.is_urgent
+            || self.is_complete
+            || (self.bytes + self.withheld_bytes >= self.bytes_min && !self.is_loading())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.bytes == 0 && !self.is_urgent
+    }
+
+    /// Whether the only records to return have yet to arrive from disk or from remote storage.
+    pub(super) fn is_loading(&self) -> bool {
+        (self.has_cold || self.remote.is_pending) && self.is_empty()
+    }
+}

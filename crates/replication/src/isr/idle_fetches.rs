@@ -1,0 +1,55 @@
+//! The fetch times of a follower for the partitions that its fetch session skips.
+//!
+//! Kafka reads every partition of a session for every request, and so renews the time at which the follower was
+//! caught up. Here a request skips the partitions that have not changed since the follower caught up, and only
+//! stores its time, once for all of them. The ISR check reads that time.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ottla_protocol::ids::Monotonic;
+
+/// The time of a fetch session's latest request.
+#[derive(Debug, Default)]
+pub struct SessionTime(Arc<AtomicU64>);
+
+impl SessionTime {
+    /// Records a request. First [stop](IdleFetches::stop) the partitions that it does not skip.
+    pub fn advance(&self, now: Monotonic) {
+        self.0.store(now.0, Ordering::Release);
+    }
+}
+
+/// The requests of a session that count as fetches at the log end of one partition.
+#[derive(Debug)]
+pub struct IdleFetches {
+    session: Arc<AtomicU64>,
+    /// No later request counts.
+    until: AtomicU64,
+}
+
+impl IdleFetches {
+    /// Creates the state of a partition for which no request counts yet.
+    #[must_use]
+    pub fn new(session: &SessionTime) -> Arc<Self> {
+        Arc::new(Self { session: Arc::clone(&session.0), until: AtomicU64::new(0) })
+    }
+
+    /// Counts the current request, which found the follower at the log end, and the following ones.
+    pub fn start(&self) {
+        self.until.store(u64::MAX, Ordering::Release);
+    }
+
+    /// Counts no further request: the partition has changed, or has left the session.
+    pub fn stop(&self) {
+        self.until.store(self.latest().0, Ordering::Release);
+    }
+
+    /// Returns the time of the latest request that counts, or 0.
+    #[must_use]
+    pub fn latest(&self) -> Monotonic {
+        // In this order, a reader that sees a request also sees what the request stopped.
+        let requested = self.session.load(Ordering::Acquire);
+        Monotonic(requested.min(self.until.load(Ordering::Acquire)))
+    }
+}
