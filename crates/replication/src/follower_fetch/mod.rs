@@ -292,7 +292,7 @@ impl ReplicaManager {
         jobs.into_iter().for_each(|job| self.runtime.submit(job));
         if let Some(request) = request {
             self.send_to_leader(id, FETCH_VERSION, &request, move |manager, response| {
-                let fetched = Fetched::new(id, response, manager.runtime.now());
+                let fetched = Fetched::new(id, response, manager.runtime.monotonic());
                 manager.runtime.submit(ReplicationJob::Replicate(fetched));
             });
         }

@@ -29,7 +29,7 @@ enum Work {
     /// The request got no response.
     Failure,
     /// A response and the time of its arrival.
-    Response(FetchResponse, Now),
+    Response(FetchResponse, Monotonic),
     /// The truncations and appends of a response that may wait for an fsync.
     Syncing(Vec<Change>),
 }
@@ -44,7 +44,7 @@ struct Change {
 }
 
 impl Fetched {
-    pub(super) fn new(fetcher: FetcherId, response: Option<FetchResponse>, now: Now) -> Self {
+    pub(super) fn new(fetcher: FetcherId, response: Option<FetchResponse>, now: Monotonic) -> Self {
         let work = response.map_or(Work::Failure, |response| Work::Response(response, now));
         Self { fetcher, work }
     }
@@ -85,9 +85,9 @@ impl ReplicaManager {
                 self.fetchers.with(fetcher, |f| f.on_failure(self.runtime.monotonic()));
             }
             Work::Response(response, received) => {
-                is_applied = self.accept_response(fetcher, &response, received.monotonic);
+                is_applied = self.accept_response(fetcher, &response, received);
                 if is_applied {
-                    self.apply_response(fetcher, response, received);
+                    self.apply_response(fetcher, response, self.runtime.now());
                 }
             }
             Work::Syncing(changes) => self.apply_syncing(&changes, self.runtime.now()),
