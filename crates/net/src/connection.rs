@@ -87,7 +87,8 @@ pub trait Connection: Send + 'static {
     fn poll(&mut self, now: Instant);
 
     /// Appends the parts of the next response that may be written (its size included) to `parts`;
-    /// `false` if there is none yet. One response per call, in the order of the requests.
+    /// `false` if there is none yet. One response per call, in the order of the requests. After `false`, the
+    /// next call follows [`Connection::frame`] or [`Connection::poll`].
     fn take_response(&mut self, parts: &mut VecDeque<Part>) -> bool;
 
     /// Whether a request still awaits its response. The connection then outlives the end of the client's input.

@@ -410,8 +410,10 @@ impl Driver {
         };
         let time = self.receiving.get_or_insert_default();
         let taken = time.check(now, got, PRESSURE_INTERVAL);
-        if waits != Waits::Bytes {
+        if waits == Waits::Us {
             time.pause();
+        }
+        if waits != Waits::Bytes {
             return Ok(None);
         }
         let after = time_under_pressure(PRESSURE_SECONDS, got);

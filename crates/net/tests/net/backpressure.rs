@@ -250,19 +250,19 @@ async fn a_server_that_is_not_scheduled_disconnects_no_healthy_client() {
     send(&mut reader, &framed(&vec![7; 4 << 20])).await;
     until(|| echo.metrics.read().bytes_out > 0).await;
     for (sender, ..) in &mut senders {
-        send(sender, &frame[1000..2000]).await;
+        send(sender, &frame[1000..20_000]).await;
     }
     let mut unread = 4 + (4 << 20) - reader.try_read(&mut vec![0; 512 << 10]).unwrap_or(0);
 
     std::thread::sleep(Duration::from_millis(5100));
 
     unread -= reader.read(&mut vec![0; 512 << 10]).await.unwrap();
-    until(|| senders.iter().all(|(_, running, _)| running.metrics.read().bytes_in == 2000)).await;
+    until(|| senders.iter().all(|(_, running, _)| running.metrics.read().bytes_in == 20_000)).await;
     let logs = senders.iter().map(|(.., log)| log).chain([&echo_log]);
     assert_eq!(logs.flat_map(|log| log.closed.lock().clone()).collect::<Vec<_>>(), [""; 0]);
     reader.read_exact(&mut vec![0; unread]).await.unwrap();
     for (sender, ..) in &mut senders {
-        send(sender, &frame[2000..]).await;
+        send(sender, &frame[20_000..]).await;
         assert_eq!(receive(sender).await, "done");
     }
 }
