@@ -178,8 +178,9 @@ fn a_request_with_acks_0_records_its_latency() {
 fn a_consumer_over_its_quota_gets_no_records_until_its_pause_is_over() {
     let mut bench = Bench::new();
     bench.create(7, "t", 1);
+    // Each batch has 500 bytes, so the limits below fall on batch boundaries.
     for _ in 0..32 {
-        bench.call(9, &produce(500, 1));
+        bench.call(9, &produce(430, 1));
     }
     bench.limit("consumer_byte_rate", 1000.0);
     // The response is capped at the burst allowance: a larger one would always be throttled.
