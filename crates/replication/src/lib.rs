@@ -7,6 +7,7 @@
 //! - [`Pace`]: how long a leader delays a follower's fetch response to coalesce small batches.
 
 mod compat;
+mod directory_failures;
 mod fetch_delay;
 mod fetch_session;
 mod follower_fetch;

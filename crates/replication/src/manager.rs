@@ -16,6 +16,7 @@ use ottla_rpc::{ControllerClient, PeerClient, Sender};
 use ottla_runtime::{MetadataCache, Scheduler};
 
 use crate::Partitions;
+use crate::directory_failures::DirectoryFailures;
 use crate::fetch_delay::Followers;
 use crate::follower_fetch::{Fetched, Fetchers, RemoteLogs, Truncation};
 use crate::isr::Proposals;
@@ -68,6 +69,7 @@ pub struct ReplicaManager {
     pub(crate) fetchers: Fetchers,
     pub(crate) throttles: Throttles,
     leaderless: Leaderless,
+    failures: DirectoryFailures,
 }
 
 impl ReplicaManager {
@@ -96,6 +98,7 @@ impl ReplicaManager {
             fetchers,
             throttles,
             leaderless,
+            failures: DirectoryFailures::default(),
         }
     }
 
@@ -122,10 +125,9 @@ impl ReplicaManager {
     /// Sends the ISR changes and follower fetches that are due, and wakes the requests of failed directories.
     /// Returns the next deadline.
     pub fn tick(&self, now: Now) -> Monotonic {
-        for failed in self.logs.directories().iter().filter(|it| it.changed.take_failure()) {
-            self.partitions.all_in(failed.id).iter().for_each(|it| it.wake_after_failure());
-        }
-        self.proposals.tick(self, now).min(self.fetch_from_leaders(now))
+        (self.failures.wake_requests(self.logs.directories(), &self.partitions, now.monotonic))
+            .min(self.proposals.tick(self, now))
+            .min(self.fetch_from_leaders(now))
     }
 
     /// Starts and stops fetching to match the current leaders of `topics`. Returns whether any has a

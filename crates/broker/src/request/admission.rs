@@ -79,6 +79,12 @@ impl Stage {
                 ErasedReply::Ready(response) => return Ok(Some(response)),
                 ErasedReply::Silent => return Ok(Some(Response::default())),
                 ErasedReply::Close(reason) => return Err(reason),
+                ErasedReply::Wait(wait)
+                    if wait.is_registered() && wait.deadline() > ctx.now.monotonic =>
+                {
+                    *self = Self::Waiting(wait);
+                    return Ok(None);
+                }
                 ErasedReply::Wait(wait) => wait,
             },
             Self::Waiting(wait) => wait,

@@ -33,6 +33,10 @@ pub(super) fn create() -> CreateTopicsRequest {
     CreateTopicsRequest { topics: vec![topic], ..Default::default() }
 }
 
+fn delete() -> DeleteTopicsRequest {
+    DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 1000, ..Default::default() }
+}
+
 /// One record for every partition.
 pub(super) fn produce() -> ProduceRequest {
     let data = |index| {
@@ -445,12 +449,21 @@ fn a_connection_pins_no_deleted_replica_and_finds_the_recreated_topic() {
         let request = FetchRequest { min_bytes: 1, session_epoch: 0, ..fetch(&[0]) };
         assert_eq!(found(&client.call(&node, 11, &request)), [0]);
         let replica = std::sync::Arc::downgrade(&node.broker.partitions.get(id, 0).unwrap());
-        let delete = DeleteTopicsRequest {
-            topic_names: vec!["t".into()],
-            timeout_ms: 1000,
-            ..Default::default()
-        };
-        admin.call(&node, 5, &delete);
+        admin.call(&node, 5, &delete());
         assert!(replica.upgrade().is_none());
     }
+}
+
+#[test]
+fn a_session_watches_a_topic_that_is_recreated_under_its_parked_request() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut consumer = SessionConsumer::start(&node);
+    let _held_by_a_job = node.broker.partitions.all();
+    consumer.ask(&node, Some((0, 0)));
+    node.connect().call(&node, 5, &delete());
+    node.connect().call(&node, 7, &create());
+    assert_eq!(consumer.answer(&node), Some(vec![]));
+    consumer.ask(&node, None);
+    produce_to(&node, 0);
+    assert_eq!(consumer.answer(&node), Some(vec![0]));
 }

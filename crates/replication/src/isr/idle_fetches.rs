@@ -5,25 +5,34 @@
 //! stores its time, once for all of them. The ISR check reads that time.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ottla_protocol::ids::Monotonic;
 
 /// The time of a fetch session's latest request.
 #[derive(Debug, Default)]
-pub struct SessionTime(Arc<AtomicU64>);
+pub struct SessionTime {
+    latest: AtomicU64,
+    is_overwritten: AtomicBool,
+}
 
 impl SessionTime {
     /// Records a request. First [stop](IdleFetches::stop) the partitions that it does not skip.
     pub fn advance(&self, now: Monotonic) {
-        self.0.store(now.0, Ordering::Release);
+        self.latest.store(now.0, Ordering::Release);
+    }
+
+    /// Whether, since the last call, a fetch outside the session has replaced a position that the session reported.
+    /// That fetch may be an older one that the network delayed, so the next request must skip nothing.
+    pub fn take_overwritten(&self) -> bool {
+        self.is_overwritten.swap(false, Ordering::AcqRel)
     }
 }
 
 /// The requests of a session that count as fetches at the log end of one partition.
 #[derive(Debug)]
 pub struct IdleFetches {
-    session: Arc<AtomicU64>,
+    session: Arc<SessionTime>,
     /// No later request counts.
     until: AtomicU64,
 }
@@ -31,8 +40,8 @@ pub struct IdleFetches {
 impl IdleFetches {
     /// Creates the state of a partition for which no request counts yet.
     #[must_use]
-    pub fn new(session: &SessionTime) -> Arc<Self> {
-        Arc::new(Self { session: Arc::clone(&session.0), until: AtomicU64::new(0) })
+    pub fn new(session: &Arc<SessionTime>) -> Arc<Self> {
+        Arc::new(Self { session: Arc::clone(session), until: AtomicU64::new(0) })
     }
 
     /// Counts the current request, which found the follower at the log end, and the following ones.
@@ -45,11 +54,16 @@ impl IdleFetches {
         self.until.store(self.latest().0, Ordering::Release);
     }
 
+    /// See [`SessionTime::take_overwritten`].
+    pub(super) fn mark_overwritten(&self) {
+        self.session.is_overwritten.store(true, Ordering::Release);
+    }
+
     /// Returns the time of the latest request that counts, or 0.
     #[must_use]
     pub fn latest(&self) -> Monotonic {
         // In this order, a reader that sees a request also sees what the request stopped.
-        let requested = self.session.load(Ordering::Acquire);
+        let requested = self.session.latest.load(Ordering::Acquire);
         Monotonic(requested.min(self.until.load(Ordering::Acquire)))
     }
 }

@@ -165,16 +165,18 @@ impl Leader {
         }
     }
 
-    /// Takes a follower's idle fetches from the session that its last fetch used.
-    pub(crate) fn track_idle_fetches(&mut self, id: BrokerId, fetches: &Arc<IdleFetches>) {
+    /// Takes a follower's idle fetches from the session that its last fetch used, if any.
+    pub(crate) fn track_idle_fetches(&mut self, id: BrokerId, fetches: Option<&Arc<IdleFetches>>) {
         let Some(progress) = self.followers.get_mut(&id) else { return };
-        if progress.idle_fetches.as_ref().is_some_and(|known| Arc::ptr_eq(known, fetches)) {
+        if progress.idle_fetches.as_ref().map(Arc::as_ptr) == fetches.map(Arc::as_ptr) {
             return;
         }
         if self.state.isr.contains(&id) {
             progress.caught_up = progress.member_caught_up();
         }
-        progress.idle_fetches = Some(Arc::clone(fetches));
+        if let Some(old) = std::mem::replace(&mut progress.idle_fetches, fetches.cloned()) {
+            old.mark_overwritten();
+        }
     }
 
     /// Records that a follower's last fetch reported a full or hung disk, so it may not join the ISR. An ISR

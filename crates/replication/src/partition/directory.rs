@@ -86,8 +86,6 @@ pub struct DirtyFlags {
     log_starts: AtomicBool,
     /// Set when the directory becomes or stops being full or hung, until the replica fetchers report that.
     condition: AtomicBool,
-    /// Set when the directory goes offline, until its waiting requests are woken.
-    failure: AtomicBool,
 }
 
 impl DirtyFlags {
@@ -124,10 +122,6 @@ impl DirtyFlags {
     /// Makes the follower replicas in the directory tell their leaders again whether it is full or hung.
     pub fn condition(&self) {
         set(&self.condition);
-    }
-
-    pub(crate) fn take_failure(&self) -> bool {
-        self.failure.swap(false, Ordering::AcqRel)
     }
 
     pub(crate) fn take_condition(&self) -> bool {
@@ -328,7 +322,6 @@ impl Directory {
                  restart recovers it"
             );
             self.on_failure.get().inspect(|action| action());
-            set(&self.changed.failure);
             self.node.failed(&self.path, reason);
         }
     }

@@ -44,7 +44,7 @@ impl LockedPartition<'_> {
     }
 
     /// Counts the later requests of the recorded fetch's session as fetches, while they skip this partition.
-    pub fn track_idle_fetches(&mut self, from: BrokerId, fetches: &Arc<IdleFetches>) {
+    pub fn track_idle_fetches(&mut self, from: BrokerId, fetches: Option<&Arc<IdleFetches>>) {
         if let Some(leader) = &mut self.state.leader {
             leader.track_idle_fetches(from, fetches);
         }

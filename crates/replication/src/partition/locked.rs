@@ -32,14 +32,18 @@ impl Partition {
 }
 
 impl LockedPartition<'_> {
-    /// See [`Partition::on_append`].
+    /// Like [`Partition::on_append`]. A removed replica takes no waiter, because it would never fire it.
     pub fn on_append(&mut self, waiter: &Arc<Waiter>) {
-        self.state.append_waiters.register(waiter);
+        if self.state.removed.is_none() {
+            self.state.append_waiters.register(waiter);
+        }
     }
 
-    /// See [`Partition::on_commit`].
+    /// Like [`Partition::on_commit`], with the same exception.
     pub fn on_commit(&mut self, waiter: &Arc<Waiter>) {
-        self.state.commit_waiters.register(waiter);
+        if self.state.removed.is_none() {
+            self.state.commit_waiters.register(waiter);
+        }
     }
 
     /// See [`Partition::offsets`].

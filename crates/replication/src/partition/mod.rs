@@ -402,14 +402,13 @@ impl Partition {
         self.state.lock().removed.is_some()
     }
 
-    /// Wakes the waiting requests after the directory has failed. If the lock is taken, as by a hung write, they
-    /// wait for their deadlines instead.
-    pub(crate) fn wake_after_failure(&self) {
+    /// Wakes all waiting requests. Returns false instead if the lock is taken, as a hung write may hold it.
+    pub(crate) fn try_wake(&self) -> bool {
         let mut wakes = Wakes::default();
-        if let Some(mut state) = self.state.try_lock() {
-            state.take_waiters(&mut wakes);
-        }
+        let is_locked =
+            self.state.try_lock().map(|mut state| state.take_waiters(&mut wakes)).is_some();
         wakes.deliver();
+        is_locked
     }
 
     /// Checks that the ISR is large enough for a produce with `acks=all`.

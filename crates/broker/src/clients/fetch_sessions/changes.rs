@@ -46,7 +46,7 @@ pub(super) struct Changes {
     /// The number of the current request.
     request: u64,
     reader: Option<Reader>,
-    time: SessionTime,
+    time: Arc<SessionTime>,
     /// Whether the last response had no records for the replica outside the ISR that has waited longest.
     has_skipped_catch_up: bool,
 }
@@ -156,7 +156,8 @@ impl Session {
     pub(crate) fn begin_request(&mut self, now: Monotonic, reader: Reader) -> (u64, Visits) {
         let changes = &mut self.changes;
         changes.request += 1;
-        if changes.reader.replace(reader) != Some(reader) {
+        let is_overwritten = changes.time.take_overwritten();
+        if changes.reader.replace(reader) != Some(reader) || is_overwritten {
             (0..changes.slots.len()).for_each(|index| changes.mark_pending(index));
         }
         self.mark_changed();

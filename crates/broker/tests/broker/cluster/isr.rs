@@ -86,7 +86,8 @@ fn the_lag_of_an_idle_follower_counts_from_its_last_fetch() {
         let mut cluster = Cluster::start(2);
         cluster.create("t", &[1, 2]);
         assert_eq!(cluster.produce(1, "t", "x"), Some((0, 0)));
-        cluster.run_for(5000);
+        // The first retention pass, after 30 s, wakes every partition.
+        cluster.run_for(35_000);
         let reads = cluster.replica(1, "t").requests.fetch.get();
         cluster.run_for(40_000);
         assert_eq!(cluster.replica(1, "t").requests.fetch.get(), reads);
@@ -113,4 +114,26 @@ fn a_consumer_of_an_idle_follower_learns_its_new_log_start_offset() {
     let next = FetchRequest { session_id, session_epoch: 1, topics: Vec::new(), ..full };
     let response = consumer.call(cluster.node(2), 11, &next);
     assert_eq!(response.responses[0].partitions[0].log_start_offset, 1);
+}
+
+#[test]
+fn a_delayed_fetch_does_not_remove_an_idle_follower_from_the_isr() {
+    let mut cluster = Cluster::start(2);
+    cluster.create("t", &[1, 2]);
+    assert_eq!(cluster.produce(1, "t", "x"), Some((0, 0)));
+    cluster.run_for(5000);
+    let late = FetchRequest {
+        replica_id: 2,
+        session_epoch: 0,
+        max_wait_ms: 0,
+        ..crate::fetch::fetch(&[0])
+    };
+    cluster.ask(1, 12, &late).unwrap();
+    let state = |cluster: &Cluster| {
+        let image = cluster.node(1).broker.image();
+        image.topic("t").unwrap().partitions().map(|(_, state)| state.partition_epoch).max()
+    };
+    let before = state(&cluster);
+    cluster.run_for(50_000);
+    assert_eq!(state(&cluster), before, "the ISR has changed");
 }

@@ -114,9 +114,7 @@ impl FetchRules for Follower {
                     }
                 }
                 target.is_outside_isr = Some(self.record_fetch(ctx, locked, id, want)?);
-                if let Some(fetches) = &target.idle_fetches {
-                    locked.track_idle_fetches(self.id, fetches);
-                }
+                locked.track_idle_fetches(self.id, target.idle_fetches.as_ref());
             }
             if target.is_outside_isr == Some(true) {
                 if is_stalled {
@@ -173,10 +171,10 @@ impl FetchRules for Follower {
     }
 
     fn respond(fetch: &mut DelayedFetch<Self>, ctx: &Context<'_>, pass: ReadPass) -> FetchResponse {
-        let now = ctx.now.monotonic;
+        let (now, bytes) = (ctx.now.monotonic, pass.available_bytes());
         match &fetch.session {
-            Some(session) => session.state.lock().pace.answered(pass.bytes, now),
-            None => ctx.replicas.followers().record_response(fetch.rules.id, pass.bytes, now),
+            Some(session) => session.state.lock().pace.answered(bytes, now),
+            None => ctx.replicas.followers().record_response(fetch.rules.id, bytes, now),
         }
         let results = fetch.targets.iter().zip(&pass.results);
         let sent = results.filter_map(|(target, result)| match (&target.found, result) {

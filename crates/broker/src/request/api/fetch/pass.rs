@@ -135,10 +135,15 @@ impl ReadPass {
         }
     }
 
+    /// The bytes that the response would have if it could end inside a batch.
+    pub(super) fn available_bytes(&self) -> u64 {
+        self.bytes + self.withheld_bytes
+    }
+
     pub(super) fn is_enough(&self) -> bool {
         self.is_urgent
             || self.is_complete
-            || (self.bytes + self.withheld_bytes >= self.bytes_min && !self.is_loading())
+            || (self.available_bytes() >= self.bytes_min && !self.is_loading())
     }
 
     fn is_empty(&self) -> bool {
