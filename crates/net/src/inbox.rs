@@ -91,8 +91,11 @@ impl Inbox {
     }
 
     /// Frees the allocation of a finished large frame. The first bytes of the next frame would keep it, uncharged.
+    /// Also returns an empty small buffer to the thread, because a parked request delays the next read.
     pub(crate) fn trim(&mut self) {
-        if self.allocated > 2 * READ_BYTES_MAX
+        if self.allocated == READ_BYTES_MIN && self.unfinished().is_none() {
+            self.release();
+        } else if self.allocated > 2 * READ_BYTES_MAX
             && !self.has_share()
             && self.buf.len() <= READ_BYTES_MAX
         {
