@@ -12,7 +12,7 @@ use ottla_protocol::ids::{BrokerId, Monotonic, Now, Offset};
 
 use super::leader::Progress;
 use crate::partition::PartitionId;
-use crate::{Leader, ReplicaManager};
+use crate::{Leader, LeaderState, ReplicaManager};
 
 /// A replica of a proposed ISR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,6 +86,13 @@ impl Leader {
         Some(IsrProposal { isr, partition_epoch: self.state.partition_epoch })
     }
 
+    /// Whether every replica is in the ISR and at the log end, so that there is nothing to propose.
+    pub(crate) fn is_fully_replicated(&self, leader_end: Offset) -> bool {
+        let LeaderState { me, replicas, isr, .. } = &self.state;
+        let is_at_log_end = |id| self.followers.get(id).is_some_and(|f| f.log_end >= leader_end);
+        replicas.iter().all(|id| isr.contains(id) && (id == me || is_at_log_end(id)))
+    }
+
     /// Whether a proposal that is based on this partition epoch is still undecided.
     #[must_use]
     pub fn is_proposing(&self, partition_epoch: i32) -> bool {
@@ -120,7 +127,7 @@ impl ReplicaManager {
         }
     }
 
-    /// Queues a follower lag check, for the next tick, on each replicated partition that this broker leads.
+    /// Queues a follower lag check, for the next tick, on each led partition that is not fully replicated.
     pub fn maybe_shrink_isr(&self, now: Now) {
         let all = self.partitions.all();
         let led = all.iter().filter(|partition| partition.expire_followers(now.monotonic));

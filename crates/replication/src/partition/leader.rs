@@ -139,8 +139,8 @@ impl Partition {
     }
 
     /// Recomputes the high watermark at `now`, so that a follower that stopped fetching just before it could
-    /// join the ISR no longer holds it back. Returns whether this broker leads the partition and has
-    /// followers.
+    /// join the ISR no longer holds it back. Returns whether this broker leads the partition and its
+    /// ISR may have to change.
     pub(crate) fn expire_followers(&self, now: Monotonic) -> bool {
         lock_and_wake(&self.state, |state, wakes| {
             if state.leader.is_none() {
@@ -148,7 +148,8 @@ impl Partition {
             }
             state.latest_time = state.latest_time.max(now);
             self.advance_high_watermark(state, wakes);
-            true
+            let end = state.log.log_end_offset();
+            state.leader.as_ref().is_some_and(|leader| !leader.is_fully_replicated(end))
         })
     }
 }
