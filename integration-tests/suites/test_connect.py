@@ -124,7 +124,8 @@ def test_connect_moves_a_file_through_a_topic_while_workers_and_the_broker_are_k
         sunk("lines after the broker was killed", sink, written)
 
         for worker in workers:
-            until("the worker", lambda: worker.ask("/"), SECONDS)
+            # A worker that gets SIGTERM during its startup can hang in Jetty.
+            until("the worker", lambda: worker.ask("/health"), SECONDS)
             worker.stop()
         write_lines(source, written, 100)
         workers[0].start()
