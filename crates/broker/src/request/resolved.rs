@@ -1,5 +1,5 @@
-//! What a connection's Produce and Fetch requests have looked up, so that the next ones evaluate no ACL and take no
-//! node-wide lock.
+//! Caches a connection's replicas, ACL decisions and fetch session, so that a steady Produce or Fetch evaluates no
+//! topic ACL and takes no node-wide lock.
 //!
 //! Only successes are kept, so every denial is audited. All references are weak, so an idle connection pins no
 //! image, log or session.

@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 
 use super::{FetchKey, FetchWant, Session, SessionPartition, Told};
 
-/// What affects all partitions of a request. If it differs from the previous request's, all become pending.
+/// The inputs that affect all partitions of a request. If they differ from the previous request's, all become pending.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Reader {
     /// The connection's id, which stands for its principal and listener.

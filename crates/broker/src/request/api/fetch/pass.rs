@@ -31,7 +31,7 @@ pub(super) struct ReadPass {
     /// The bytes that the size limits left for batches that did not fit. As in Kafka, they count towards `min_bytes`.
     withheld_bytes: u64,
     bytes_min: u64,
-    /// What remains of `max_bytes`.
+    /// The unused part of `max_bytes`.
     bytes_left: u32,
     /// The segment files that the response may still keep open until it is sent.
     files_left: usize,
