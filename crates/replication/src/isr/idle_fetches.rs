@@ -54,9 +54,11 @@ impl IdleFetches {
         self.until.store(self.latest().0, Ordering::Release);
     }
 
-    /// See [`SessionTime::take_overwritten`].
-    pub(super) fn mark_overwritten(&self) {
-        self.session.is_overwritten.store(true, Ordering::Release);
+    /// See [`SessionTime::take_overwritten`]. A partition that rejoins its session, as after an fsync, does not count.
+    pub(super) fn on_replaced(&self, successor: Option<&Arc<Self>>) {
+        if successor.is_none_or(|next| !Arc::ptr_eq(&next.session, &self.session)) {
+            self.session.is_overwritten.store(true, Ordering::Release);
+        }
     }
 
     /// Returns the time of the latest request that counts, or 0.
@@ -65,5 +67,19 @@ impl IdleFetches {
         // In this order, a reader that sees a request also sees what the request stopped.
         let requested = self.session.latest.load(Ordering::Acquire);
         Monotonic(requested.min(self.until.load(Ordering::Acquire)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_fetch_outside_the_session_overwrites_its_position() {
+        let (session, other) = (Arc::new(SessionTime::default()), Arc::new(SessionTime::default()));
+        for (successor, want) in [(Some(&other), true), (Some(&session), false), (None, true)] {
+            IdleFetches::new(&session).on_replaced(successor.map(IdleFetches::new).as_ref());
+            assert_eq!(session.take_overwritten(), want);
+        }
     }
 }

@@ -175,7 +175,7 @@ impl Leader {
             progress.caught_up = progress.member_caught_up();
         }
         if let Some(old) = std::mem::replace(&mut progress.idle_fetches, fetches.cloned()) {
-            old.mark_overwritten();
+            old.on_replaced(fetches);
         }
     }
 
