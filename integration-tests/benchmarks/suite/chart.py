@@ -5,9 +5,9 @@ from html import escape
 
 from benchmarks.suite.results import CPU, LATENCY, RESOURCES, THROUGHPUT, Figure, Results, ratio_text
 
-WIDTH, MARGIN, ROW = 1000, 16, 19
+WIDTH, MARGIN, ROW = 1040, 16, 19
 # The columns of the workload and of the plot.
-WORKLOAD_X, LEFT, RIGHT = 178, 660, 950
+WORKLOAD_X, LEFT, RIGHT = 218, 700, 990
 AHEAD, NOT_AHEAD, INK, MUTED, GRID = "#2166ac", "#e08214", "#1f2328", "#59636e", "#d8dee4"
 
 # The title of the section, the figure and its ratio.
