@@ -21,6 +21,8 @@ pub mod ids;
 pub mod log_record;
 pub mod messages;
 #[doc(hidden)]
+pub mod mirror;
+#[doc(hidden)]
 pub mod private_tags;
 pub mod records;
 mod uuid;

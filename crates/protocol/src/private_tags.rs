@@ -50,4 +50,8 @@ private_tags! {
     RELEASED_END = 20_310 in ListOffsets;
     /// In a partition's entry: the 32-bit leader epoch and the 64-bit log end offset that the append requires.
     APPEND_CONDITION = 20_311 in Produce;
+    /// In a partition's entry: the 64-bit log start offset of a mirror topic's source.
+    MIRROR_LOG_START = 20_312 in Produce;
+    /// In a topic's entry: the id and the 8-bit state of the mirror topic that the change requires.
+    MIRROR_CONDITION = 20_313 in CreateTopics, CreatePartitions, IncrementalAlterConfigs, OffsetCommit;
 }

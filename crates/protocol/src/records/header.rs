@@ -372,10 +372,6 @@ pub fn patch_log_append_time(
 }
 
 /// The header with timestamp type and maximum timestamp set.
-///
-/// A CRC is linear: changing the first 40 covered bytes changes it by the difference of their CRCs,
-/// shifted over the bytes that follow. So no byte of the records is read, and a batch that was
-/// corrupt before stays detectably corrupt.
 fn patch_timestamps(
     header: &[u8; BATCH_HEADER_LEN],
     timestamp_type: TimestampType,
@@ -388,6 +384,29 @@ fn patch_timestamps(
         TimestampType::CreateTime => old.attributes & !TIMESTAMP_TYPE_BIT,
         TimestampType::LogAppendTime => old.attributes | TIMESTAMP_TYPE_BIT,
     };
+    with_updated_crc(&old, new)
+}
+
+/// The header without its producer id, epoch, sequence and transactional flag.
+#[doc(hidden)]
+#[must_use]
+pub fn clear_producer(header: &BatchHeader) -> [u8; BATCH_HEADER_LEN] {
+    let cleared = BatchHeader {
+        attributes: header.attributes & !TRANSACTIONAL_BIT,
+        producer_id: ProducerId::NONE,
+        producer_epoch: ProducerEpoch::NONE,
+        base_sequence: -1,
+        ..*header
+    };
+    with_updated_crc(header, cleared)
+}
+
+/// Encodes `new`, which replaces the header `old` of a batch.
+///
+/// A CRC is linear: changing the first 40 covered bytes changes it by the difference of their CRCs,
+/// shifted over the bytes that follow. So no byte of the records is read, and a batch that was
+/// corrupt before stays detectably corrupt.
+fn with_updated_crc(old: &BatchHeader, mut new: BatchHeader) -> [u8; BATCH_HEADER_LEN] {
     let records_len = old.size_in_bytes().saturating_sub(BATCH_HEADER_LEN);
     let difference = covered_crc(&old.to_bytes()) ^ covered_crc(&new.to_bytes());
     new.crc = old.crc ^ crc32c_combine(difference, 0, records_len);

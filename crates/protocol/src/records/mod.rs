@@ -31,6 +31,8 @@ pub use control::{ControlType, EndTxnMarker};
 pub use crc::{crc32_append, crc32c, crc32c_append, crc32c_combine};
 #[doc(hidden)]
 pub use empty::{correct_empty_batch, correct_empty_batches, placeholder};
+#[doc(hidden)]
+pub use header::clear_producer;
 pub use header::{
     BATCH_HEADER_LEN, BATCH_OVERHEAD, BatchError, BatchHeader, CRC_START, Compression, MAGIC_END,
     TimestampType, patch_header, patch_log_append_time, patch_max_timestamp, sequence_plus,
