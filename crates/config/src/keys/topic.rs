@@ -200,6 +200,19 @@ topic_settings! {
     )
     .valid(AtLeast(1))
     .synonyms(&["min.insync.replicas"]);
+    pub ottla_mirror_source: Option<String> = KeyDef::string(
+        "ottla.mirror.source",
+        Null,
+        "The cluster and the topic that `ottla mirror` copies to this mirror topic.",
+    )
+    .internal();
+    // Any text parses, so that a state of a later release does not read as an ordinary topic.
+    pub ottla_mirror_state: Option<String> = KeyDef::string(
+        "ottla.mirror.state",
+        Null,
+        "The state of a mirror topic, `active` or `promoting`. Only `ottla mirror` changes it.",
+    )
+    .internal();
     pub ottla_remote_restore: Option<RestoreState> = KeyDef::string(
         "ottla.remote.restore",
         Is("none"),
