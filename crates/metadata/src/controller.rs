@@ -303,7 +303,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Returns and clears the warnings that explain why partitions stay offline.
+    /// Returns and clears the warnings that explain why partitions stay offline or brokers cannot register.
     pub fn take_notices(&mut self) -> Vec<String> {
         std::mem::take(&mut self.recovery.notices)
     }

@@ -31,6 +31,8 @@ mod image;
 mod loader;
 mod log_report;
 mod metadata_end;
+#[doc(hidden)]
+pub mod mirror;
 pub mod names;
 mod periodic;
 pub mod placement;

@@ -1,6 +1,7 @@
 //! Builds the requests with which a node registers with the active controller.
 
 use ottla_config::keys;
+use ottla_metadata::{features, mirror};
 use ottla_protocol::messages::broker_registration_request::{Feature, Listener};
 use ottla_protocol::messages::{BrokerRegistrationRequest, ControllerRegistrationRequest};
 use ottla_replication::LocalLogs;
@@ -21,7 +22,7 @@ impl NodeLifecycle {
             security_protocol: listener.protocol.id(),
             ..Listener::default()
         });
-        let features = ottla_metadata::features::SUPPORTED_FEATURES.iter().map(|feature| Feature {
+        let features = registered_features().map(|feature| Feature {
             name: feature.name.into(),
             min_supported_version: feature.min,
             max_supported_version: feature.max,
@@ -70,13 +71,12 @@ impl NodeLifecycle {
             security_protocol: listener.protocol.id(),
             ..request::Listener::default()
         });
-        let features =
-            ottla_metadata::features::SUPPORTED_FEATURES.iter().map(|feature| request::Feature {
-                name: feature.name.into(),
-                min_supported_version: feature.min,
-                max_supported_version: feature.max,
-                ..request::Feature::default()
-            });
+        let features = registered_features().map(|feature| request::Feature {
+            name: feature.name.into(),
+            min_supported_version: feature.min,
+            max_supported_version: feature.max,
+            ..request::Feature::default()
+        });
         ControllerRegistrationRequest {
             controller_id: self.cache.node_id().0,
             incarnation_id: self.runtime.random_uuid(),
@@ -85,4 +85,8 @@ impl NodeLifecycle {
             ..ControllerRegistrationRequest::default()
         }
     }
+}
+
+fn registered_features() -> impl Iterator<Item = features::Feature> {
+    features::SUPPORTED_FEATURES.iter().copied().chain([mirror::FEATURE])
 }

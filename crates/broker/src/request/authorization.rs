@@ -5,6 +5,8 @@ use std::sync::Arc;
 use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_coordinator::TopicFilter;
 use ottla_protocol::ErrorCode;
+use ottla_protocol::codec::UnknownTaggedFields;
+use ottla_protocol::mirror::MirrorCondition;
 use ottla_security::{Ask, Operation, Reason, Resource, ResourceType};
 
 use crate::observability::audit::{AuditEvent, AuditKind, AuditOutcome, AuditSink as _};
@@ -34,6 +36,14 @@ impl Context<'_> {
             return Ok(());
         }
         self.check(operation, Resource::Topic(topic))
+    }
+
+    /// Checks Alter on the cluster if the tagged `fields` of a request's entry have a mirror condition.
+    pub(super) fn check_mirror_entry(&self, fields: &UnknownTaggedFields) -> Result<(), ErrorCode> {
+        match MirrorCondition::of(fields) {
+            Ok(None) => Ok(()),
+            Ok(Some(_)) | Err(_) => self.check(Operation::Alter, Resource::Cluster),
+        }
     }
 
     /// Whether the client may perform the operation. A denial is audited, and logged once per cause.

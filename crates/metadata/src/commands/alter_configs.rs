@@ -14,15 +14,16 @@ use ottla_protocol::messages::{
     IncrementalAlterConfigsResponse, alter_configs_response as replace_response,
     incremental_alter_configs_response as alter_response,
 };
+use ottla_protocol::mirror::MirrorCondition;
 use ottla_security::jaas::Section;
 
-use super::{Env, Run, append_item, count, invalid};
+use super::{Env, Run, append_item, count, invalid, mirror_topics};
 use crate::command::CommandError;
 use crate::configs::{check_may_be_tiered, effective_broker, values};
 use crate::healing::LEDGER_KEY;
 use crate::image::{ConfigResource, TopicImage};
 use crate::record::VersionedMessage;
-use crate::{recovery_history, remote_tombstones};
+use crate::{mirror, recovery_history, remote_tombstones};
 
 const MIN_ISR: &str = "min.insync.replicas";
 /// The cluster-wide configs in which Ottla keeps its own state. AlterConfigs keeps them if a request omits them.
@@ -56,7 +57,10 @@ impl Run for IncrementalAlterConfigsRequest {
                     .map(|c| change(&c.name, c.config_operation, c.value.as_deref()))
                     .collect()
             };
-            let altered = check_unique(&counts, &key).and_then(|()| alter(env, key, &changes()?));
+            let fields = &requested.unknown_tagged_fields;
+            let altered = check_unique(&counts, &key)
+                .and_then(|()| mirror_topics::check_condition(env.image, key, fields))
+                .and_then(|condition| alter(env, key, &changes()?, condition));
             let (error_code, error_message) = append_item(&mut records, altered);
             responses.push(alter_response::AlterConfigsResourceResponse {
                 error_code,
@@ -167,12 +171,14 @@ fn alter(
     env: &Env<'_, '_>,
     key: (i8, &str),
     changes: &[Change<'_>],
+    condition: Option<MirrorCondition>,
 ) -> Result<Vec<VersionedMessage>, CommandError> {
     match target(env, key)? {
         Target::Values(kind, resource) => {
             let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
             let existing = values(env.image, &resource);
             let delta = ottla_config::apply(kind, &existing, changes, &broker)?;
+            mirror_topics::check_transition(&delta, condition)?;
             check_internal_topic(&resource, &delta)?;
             records(env, &resource, &delta)
         }
@@ -282,7 +288,10 @@ fn replace(
         Target::Values(kind, resource) => {
             let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
             let existing = values(env.image, &resource);
-            let delta = ottla_config::replace(kind, &existing, settings, &broker)?;
+            let mut delta = ottla_config::replace(kind, &existing, settings, &broker)?;
+            // A mirror topic keeps its state if the request omits it.
+            delta.retain(|(key, value)| value.is_some() || !mirror::KEYS.contains(&key.as_str()));
+            mirror_topics::check_transition(&delta, None)?;
             check_internal_topic(&resource, &delta)?;
             records(env, &resource, &delta)
         }
@@ -302,7 +311,7 @@ fn replace(
             for (name, value) in settings {
                 changes.push(Change { name, operation: Operation::Set, value: *value });
             }
-            alter(env, key, &changes)
+            alter(env, key, &changes, None)
         }
     }
 }

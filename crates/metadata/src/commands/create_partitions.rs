@@ -10,7 +10,7 @@ use ottla_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 use super::create_topics::new_partition;
 use super::{
     Env, NEW_PARTITIONS_MAX, Run, append_item, check_assignment, check_not_cordoned, count,
-    first_of_each,
+    first_of_each, mirror_topics,
 };
 use crate::command::CommandError;
 use crate::image::TopicImage;
@@ -57,6 +57,7 @@ fn add(
     remaining: usize,
 ) -> Result<Vec<VersionedMessage>, CommandError> {
     let image = env.image;
+    mirror_topics::check_new_partitions(image, &requested.name, &requested.unknown_tagged_fields)?;
     let topic = image
         .topic(&requested.name)
         .ok_or_else(|| CommandError::code(ErrorCode::UnknownTopicOrPartition))?;

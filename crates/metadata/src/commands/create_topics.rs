@@ -14,7 +14,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use super::{
     Env, NEW_PARTITIONS_MAX, Run, active, check_assignment, check_not_cordoned, count,
-    first_of_each, invalid,
+    first_of_each, invalid, mirror_topics,
 };
 use crate::command::CommandError;
 use crate::configs::effective_broker;
@@ -132,6 +132,7 @@ fn create(
     broker: &BrokerConfig,
 ) -> Result<Created, CommandError> {
     let configs = configs(topic, broker)?;
+    mirror_topics::check_creation(env, topic, &configs)?;
     let assignments = if topic.assignments.is_empty() {
         automatic_assignment(env, topic)?
     } else {

@@ -16,6 +16,7 @@ mod delete_topics;
 mod elect_leaders;
 mod internal;
 mod isr_updates;
+mod mirror_topics;
 mod reassignments;
 mod register_broker;
 mod scram;

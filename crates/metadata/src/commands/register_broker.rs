@@ -8,7 +8,7 @@ use ottla_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResp
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::isr_updates::remove_replicas;
-use super::{Env, Run};
+use super::{Env, Run, mirror_topics};
 use crate::damaged_replicas::DamagedReplicas;
 use crate::election::Departure;
 use crate::features::KRAFT_VERSION;
@@ -23,7 +23,9 @@ impl Run for BrokerRegistrationRequest {
     type Response = BrokerRegistrationResponse;
 
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, BrokerRegistrationResponse) {
-        if let Err(code) = check(self, env) {
+        if let Err(code) =
+            check(self, env).and_then(|()| mirror_topics::check_registration(self, env))
+        {
             let response = BrokerRegistrationResponse {
                 error_code: code.code(),
                 broker_epoch: -1,

@@ -159,7 +159,11 @@ fn apply(
 
 /// Checks that every registered node supports the feature level. A node that does not list the
 /// feature supports only level 0.
-fn check_node_support(env: &Env<'_, '_>, name: &str, level: i16) -> Result<(), CommandError> {
+pub(super) fn check_node_support(
+    env: &Env<'_, '_>,
+    name: &str,
+    level: i16,
+) -> Result<(), CommandError> {
     let brokers = env.image.brokers().map(|broker| ("broker", broker.id, &broker.features));
     let controllers = env.image.controllers().map(|node| ("controller", node.id, &node.features));
     for (role, id, supported) in brokers.chain(controllers) {
@@ -173,7 +177,7 @@ fn check_node_support(env: &Env<'_, '_>, name: &str, level: i16) -> Result<(), C
 }
 
 /// Checks that every voter of a static quorum has registered the feature levels that it supports.
-fn check_voters_registered(env: &Env<'_, '_>) -> Result<(), CommandError> {
+pub(super) fn check_voters_registered(env: &Env<'_, '_>) -> Result<(), CommandError> {
     if env.config.kraft_version > 0 || !env.image.metadata_version().has_controller_registration() {
         return Ok(());
     }

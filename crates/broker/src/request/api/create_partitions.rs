@@ -22,7 +22,9 @@ impl ApiHandler for CreatePartitions {
     ) -> Reply<CreatePartitionsResponse> {
         let mut denied = Vec::new();
         request.topics.retain(|topic| {
-            let checked = ctx.check(Operation::Alter, Resource::Topic(&topic.name));
+            let checked = ctx
+                .check(Operation::Alter, Resource::Topic(&topic.name))
+                .and_then(|()| ctx.check_mirror_entry(&topic.unknown_tagged_fields));
             denied.extend(checked.err().map(|error| failed(topic.name.clone(), error)));
             checked.is_ok()
         });

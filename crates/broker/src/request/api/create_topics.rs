@@ -43,7 +43,8 @@ impl ApiHandler for CreateTopics {
         // A restore chooses the topic id, which grants access to remote segments, and advances the producer ids.
         request.topics.retain(|topic| {
             let error = RestoredTopic::read(topic)
-                .and_then(|_| ctx.check(Operation::Alter, Resource::Cluster).err());
+                .and_then(|_| ctx.check(Operation::Alter, Resource::Cluster).err())
+                .or_else(|| ctx.check_mirror_entry(&topic.unknown_tagged_fields).err());
             denied.extend(error.map(|error| failed(topic.name.clone(), error)));
             error.is_none()
         });

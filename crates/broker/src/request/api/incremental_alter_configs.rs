@@ -52,6 +52,10 @@ impl ApiHandler for IncrementalAlterConfigs {
             match resource.resource_type {
                 BROKER_LOGGER => Some(alter_loggers(ctx, resource, validate_only)),
                 ConfigResource::BROKER => check_broker(ctx, resource).err().map(Err),
+                ConfigResource::TOPIC => {
+                    let denied = ctx.check_mirror_entry(&resource.unknown_tagged_fields).err();
+                    denied.map(|error| Err((error, None)))
+                }
                 _ => None,
             }
         })
