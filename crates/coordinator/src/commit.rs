@@ -86,6 +86,7 @@ struct PartitionCommit<'a> {
     leader_epoch: i32,
     metadata: Option<&'a ByteString>,
     topic_id: Uuid,
+    is_mirrored: bool,
 }
 
 impl GroupCoordinatorShard {
@@ -113,15 +114,17 @@ impl GroupCoordinatorShard {
         let mut response = commit_response(request, 0);
         let expire = expire_timestamp(request.retention_time_ms, ctx.now);
         for (topic, results) in request.topics.iter().zip(&mut response.topics) {
+            let is_mirrored = self.check_mirror_condition(topic);
             for (partition, result) in topic.partitions.iter().zip(&mut results.partitions) {
                 let commit = PartitionCommit {
                     offset: partition.committed_offset,
                     leader_epoch: partition.committed_leader_epoch,
                     metadata: partition.committed_metadata.as_ref(),
                     topic_id: topic.topic_id,
+                    is_mirrored: is_mirrored == Ok(true),
                 };
                 let key = (&request.group_id, &topic.name, partition.partition_index);
-                match self.commit_record(key, &commit, ctx.now, expire) {
+                match is_mirrored.and_then(|_| self.commit_record(key, &commit, ctx.now, expire)) {
                     Ok(record) => out.records.push(record),
                     Err(error) => result.error_code = error.code(),
                 }
@@ -158,6 +161,7 @@ impl GroupCoordinatorShard {
                     leader_epoch: partition.committed_leader_epoch,
                     metadata: partition.committed_metadata.as_ref(),
                     topic_id: topic.topic_id,
+                    is_mirrored: false,
                 };
                 let key = (&request.group_id, &topic.name, partition.partition_index);
                 match self.commit_record(key, &commit, ctx.now, -1) {
@@ -337,6 +341,9 @@ impl GroupCoordinatorShard {
         if self.topics.is_deleted(commit.topic_id) {
             return Err(ErrorCode::UnknownTopicOrPartition); // Deleted since the handler checked.
         }
+        if commit.is_mirrored {
+            self.check_no_client_offset(key)?;
+        }
         let max = self.config.offset_metadata_max;
         // Kafka limits the metadata's length in UTF-16 code units. That length never exceeds the
         // length in UTF-8 bytes, so do the cheap byte check first.
@@ -349,8 +356,10 @@ impl GroupCoordinatorShard {
             leader_epoch: commit.leader_epoch,
             metadata: commit.metadata.map(CommitMetadata::new).unwrap_or_default(),
             commit_timestamp: now.wall.0,
-            expire_timestamp,
+            // The record version with an expiry time has no tagged fields.
+            expire_timestamp: if commit.is_mirrored { -1 } else { expire_timestamp },
             topic_id: commit.topic_id,
+            is_mirrored: commit.is_mirrored,
             at: Offset::NONE,
         };
         Ok(records::offset_commit(key, &committed))

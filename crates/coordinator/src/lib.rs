@@ -28,6 +28,7 @@ mod deleted_topics;
 mod find;
 mod machine;
 mod membership;
+mod mirrored_offsets;
 mod offset_fetch;
 mod offsets;
 mod partitioner;

@@ -21,6 +21,7 @@ use ottla_protocol::messages::{
 };
 
 use crate::machine::{LogPosition, detach, remove_and_shrink};
+use crate::mirrored_offsets::MIRRORED_TAG;
 use crate::uncommitted::Uncommitted;
 
 /// One committed offset.
@@ -35,6 +36,8 @@ pub(crate) struct Committed {
     pub(crate) expire_timestamp: i64,
     /// The id of the topic at the time of the commit, or zero if unknown.
     pub(crate) topic_id: Uuid,
+    /// Whether a mirror committed the offset, and so may replace it.
+    pub(crate) is_mirrored: bool,
     /// The offset of the commit's record in `__consumer_offsets`.
     pub(crate) at: Offset,
 }
@@ -84,6 +87,7 @@ impl Committed {
     /// Converts the value of an offset commit record. `at` is the record's own offset in
     /// `__consumer_offsets`.
     pub(crate) fn from_value(value: &OffsetCommitValue, at: Offset) -> Self {
+        let fields = value.unknown_tagged_fields.as_slice();
         Self {
             offset: value.offset,
             leader_epoch: value.leader_epoch,
@@ -91,6 +95,7 @@ impl Committed {
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: value.expire_timestamp,
             topic_id: value.topic_id,
+            is_mirrored: fields.iter().any(|field| field.tag == MIRRORED_TAG),
             at,
         }
     }

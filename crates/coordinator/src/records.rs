@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::codec::{
-    self, DecodeError, EncodeError, LogRecord as _, decode_exact, decode_prefix,
+    self, DecodeError, EncodeError, LogRecord as _, UnknownTaggedField, decode_exact, decode_prefix,
 };
 use ottla_protocol::ids::Offset;
 use ottla_protocol::log_record::{decode_value, encode_key, encode_value, key_type};
@@ -21,6 +21,7 @@ use crate::classic::ClassicGroup;
 use crate::consumer::{self, Change};
 use crate::find::CoordinatorKind;
 use crate::machine::LogRecord;
+use crate::mirrored_offsets::MIRRORED_TAG;
 use crate::offsets::{Committed, OffsetKey};
 use crate::share::{ShareGroupChange, share_group_change};
 use crate::streams;
@@ -167,7 +168,7 @@ pub(crate) fn offset_commit(
     (group, topic, partition): (&ByteString, &ByteString, i32),
     committed: &Committed,
 ) -> LogRecord {
-    let value = OffsetCommitValue {
+    let mut value = OffsetCommitValue {
         offset: committed.offset,
         leader_epoch: committed.leader_epoch,
         metadata: committed.metadata.text(),
@@ -176,6 +177,11 @@ pub(crate) fn offset_commit(
         topic_id: committed.topic_id,
         ..Default::default()
     };
+    if committed.is_mirrored {
+        value
+            .unknown_tagged_fields
+            .push(UnknownTaggedField { tag: MIRRORED_TAG, data: Bytes::new() });
+    }
     let version = if committed.expire_timestamp == -1 {
         OFFSET_COMMIT_VERSION
     } else {

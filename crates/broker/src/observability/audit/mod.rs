@@ -167,14 +167,19 @@ impl AuditContext {
     /// Reports an offset commit from outside the group. An admin client is reported every time, and a
     /// consumer with manual assignment once per [`COMMIT_REPORT_MS`].
     pub(crate) fn report_offsets(&self, group: &str) {
-        let now = self.sink.now().monotonic;
         let is_admin =
             ["client \"adminclient", "client \"ottla"].iter().any(|of| self.suffix.contains(of));
         if is_admin {
             self.report((GROUP, group), format_args!("offsets of group {} altered", quoted(group)));
-        } else if let Some(earlier) =
-            self.log.count_commit(&format!("{group} {}", self.suffix), now)
-        {
+        } else {
+            self.report_periodic_commit(group);
+        }
+    }
+
+    /// Reports, at a limited rate, the commits of a mirror or of a consumer that is not a group member.
+    pub(crate) fn report_periodic_commit(&self, group: &str) {
+        let now = self.sink.now().monotonic;
+        if let Some(earlier) = self.log.count_commit(&format!("{group} {}", self.suffix), now) {
             let name = quoted(group);
             let more = match earlier {
                 0 => String::new(),

@@ -9,6 +9,7 @@ use ottla_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use ottla_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use ottla_protocol::mirror::MirrorCondition;
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_security::Resource;
 
@@ -44,6 +45,10 @@ impl ApiHandler for OffsetCommit {
         let group_id = request.group_id.clone();
         let is_member = request.generation_id_or_member_epoch >= 0 || !request.member_id.is_empty();
         let audit_context = (!is_member).then(|| ctx.audit_context());
+        let is_mirror = request
+            .topics
+            .iter()
+            .all(|topic| MirrorCondition::of(&topic.unknown_tagged_fields) != Ok(None));
         let promise = group::submit(ctx, &group_id, GroupOperation::OffsetCommit(request));
         group::gather(ctx, vec![promise], move |responses| {
             let mut response = match responses.into_iter().next() {
@@ -54,7 +59,10 @@ impl ApiHandler for OffsetCommit {
             if let Some(audit_context) = audit_context
                 && partitions.any(|partition| partition.error_code == 0)
             {
-                audit_context.report_offsets(&group_id);
+                match is_mirror {
+                    true => audit_context.report_periodic_commit(&group_id),
+                    false => audit_context.report_offsets(&group_id),
+                }
             }
             if !rejected.is_empty() {
                 rejected.append(&mut response.topics);
@@ -108,7 +116,10 @@ fn take_unknown(
     ctx: &Context<'_>,
     topic: &mut OffsetCommitRequestTopic,
 ) -> Option<OffsetCommitResponseTopic> {
-    let (found, error) = readable(ctx, ctx.version() >= BY_ID, topic.topic_id, &topic.name);
+    let (found, error) = match ctx.check_mirror_entry(&topic.unknown_tagged_fields) {
+        Ok(()) => readable(ctx, ctx.version() >= BY_ID, topic.topic_id, &topic.name),
+        Err(error) => (None, error),
+    };
     let mut rejected = OffsetCommitResponseTopic {
         name: topic.name.clone(),
         topic_id: topic.topic_id,
