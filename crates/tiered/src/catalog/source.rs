@@ -9,7 +9,7 @@ use ottla_config::{
     BrokerConfig, REMOTE_STORAGE_ID as STORE_ID, RestoreState, Settings, TopicSettings,
     describe_topic, enables_tiering, may_be_tiered,
 };
-use ottla_metadata::{ConfigResource, Image, PastRecovery, RemoteTombstone, TopicImage};
+use ottla_metadata::{ConfigResource, Image, PastRecovery, RemoteTombstone, TopicImage, mirror};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
 use ottla_replication::Partitions;
@@ -274,5 +274,6 @@ fn definition(topic: &TopicImage, overrides: &Settings, defaults: &Settings) -> 
 fn is_portable(name: &str) -> bool {
     Kind::Topic.find(name).is_some_and(|key| !key.sensitive())
         && name != RestoreState::KEY
+        && !mirror::KEYS.contains(&name)
         && !name.ends_with(".throttled.replicas")
 }

@@ -309,7 +309,12 @@ fn a_lasting_failure_is_a_problem_and_a_late_upload_is_overwritten() {
 fn only_own_topics_and_portable_settings_are_described() {
     let mut image = Image::default();
     for (id, name, overrides) in [
-        (1, "t", "retention.ms=5 a.password=x leader.replication.throttled.replicas=*"),
+        (
+            1,
+            "t",
+            "retention.ms=5 a.password=x leader.replication.throttled.replicas=* \
+             ottla.mirror.state=active ottla.mirror.source=c/t",
+        ),
         (2, "drill", "remote.storage.enable=true ottla.remote.restore=read-only"),
         (3, "__consumer_offsets", ""),
     ] {

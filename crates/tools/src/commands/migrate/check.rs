@@ -9,7 +9,7 @@ use ottla_protocol::messages::DescribeQuorumRequest;
 use ottla_server::preflight::unsupported_feature;
 
 use super::members::{self, Member};
-use super::settings;
+use super::{mirror_topics, settings};
 use crate::client::{Cluster, Target};
 use crate::commands::cluster::health;
 use crate::commands::doctor::{Finding, Verdict, show};
@@ -58,6 +58,9 @@ pub(super) fn run(args: &Args, common: &Common) -> Outcome {
         let mut findings = vec![versions(cluster).await?];
         findings.extend(settings::check(cluster, controllers, &members).await?);
         findings.push(topics(cluster).await?);
+        if let Some(found) = mirror_topics::problem(cluster).await? {
+            findings.push(Finding::failed("mirror", found, mirror_topics::REMEDY));
+        }
         findings.push(match health::problems(cluster).await? {
             0 => Finding::ok("replicas", "all replicas are in sync"),
             count => {

@@ -3,6 +3,7 @@
 mod check;
 mod evidence;
 mod members;
+mod mirror_topics;
 mod node;
 mod settings;
 

@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::evidence::{Observer, Stop};
-use super::members;
+use super::{members, mirror_topics};
 use crate::client::Cluster;
 use crate::commands::Common;
 use crate::commands::cluster::health::{self, Until};
@@ -65,13 +65,20 @@ pub(super) fn run(args: &Args, common: &Common) -> Outcome {
     })?
 }
 
-/// Returns an observer for the node, and whether the node is a broker.
+/// Checks that the node can be switched. Returns an observer for it, and whether the node is a broker.
 async fn find(cluster: &mut Cluster, node: i32) -> Outcome<(Observer, bool)> {
     let members = members::list(cluster).await?;
     let Some(member) = members.get(&node) else {
         let known = members.keys().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         return Err(Failure::NotFound(format!("node {node} does not exist; known nodes: {known}")));
     };
+    // With mirror topics, the running nodes run Ottla. A node that is down may be on its way back to Ottla.
+    if member.is_running
+        && let Some(problem) = mirror_topics::problem(cluster).await?
+    {
+        let remedy = mirror_topics::REMEDY;
+        return Err(Failure::Failed(format!("node {node} was not stopped: {problem}; {remedy}")));
+    }
     Ok((Observer::new(cluster, node), member.is_broker))
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::{REMOTE_LOG_METADATA_TOPIC, RestoreState};
+use ottla_metadata::mirror;
 use ottla_metadata::names::{METADATA_TOPIC, is_internal_topic};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::{ErrorCode, Uuid};
@@ -109,7 +110,8 @@ async fn describe_topic(
         policy.and_then(|entry| entry.value.as_deref()).is_some_and(|is| is.contains("compact"));
     let set = entries
         .into_iter()
-        .filter(|entry| entry.is_set(ConfigType::Topic) && entry.name != RestoreState::KEY);
+        .filter(|entry| entry.is_set(ConfigType::Topic) && entry.name != RestoreState::KEY)
+        .filter(|entry| !mirror::KEYS.contains(&entry.name.as_str()));
     let replicas = metadata.partitions.iter().map(|part| part.replica_nodes.len()).max();
     let topic = Topic {
         topic: name.to_owned(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use ottla_config::RestoreState;
+use ottla_metadata::mirror;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use ottla_protocol::records::{BatchView, Compression, Record, records};
@@ -57,6 +58,7 @@ pub(super) struct Target<'a> {
 impl<'a> Target<'a> {
     pub(super) fn new(source: &'a Topic, args: &'a Args) -> Self {
         let kept = source.settings.iter().filter(|(key, _)| *key != RestoreState::KEY);
+        let kept = kept.filter(|(key, _)| !mirror::KEYS.contains(&key.as_str()));
         let kept = kept.filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
         Self {
             source,
