@@ -30,6 +30,10 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// controller's restart, yet lets a whole cluster stop within a supervisor's usual 30 s.
 const STOPPED_QUORUM_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// How long a controlled shutdown waits without a successful heartbeat if a majority of several voters does not
+/// respond. They may only be paused, but a stopped container is silent too, so this also fits within 30 s.
+const SILENT_QUORUM_TIMEOUT: Duration = Duration::from_secs(22);
+
 /// When a controlled shutdown becomes overdue. Without a quorum, the last broker stops then: Docker allows ten
 /// seconds for the whole shutdown by default.
 const OVERDUE_AFTER: Duration = Duration::from_secs(5);
@@ -74,6 +78,8 @@ struct State {
     overdue_at: Option<Monotonic>,
     /// When an overdue shutdown first found the quorum's majority stopped, since the last successful heartbeat.
     quorum_stopped_at: Option<Monotonic>,
+    /// The start of the controlled shutdown, or its last successful heartbeat.
+    silent_since: Monotonic,
     /// The last rejection, so that a repeated error is logged only once.
     last_logged_error: Option<ErrorCode>,
     stage_waiters: WaitList,
@@ -108,6 +114,7 @@ impl BrokerLifecycle {
             deadline: Monotonic::NEVER,
             overdue_at: Some(Monotonic::NEVER),
             quorum_stopped_at: None,
+            silent_since: Monotonic(0),
             last_logged_error: None,
             stage_waiters: WaitList::default(),
             is_urgent: false,
@@ -155,6 +162,7 @@ impl BrokerLifecycle {
             state.in_flight = None;
             state.next_at = Monotonic(0);
             state.deadline = deadline;
+            state.silent_since = node.runtime.monotonic();
             state.overdue_at = Some(node.runtime.monotonic().plus(OVERDUE_AFTER));
         }
         node.runtime.schedule_control(node.runtime.monotonic());
@@ -274,21 +282,25 @@ impl State {
         self.next_at = now.monotonic.plus(RETRY_BACKOFF);
     }
 
+    /// Whether the quorum lacks a majority, and either no broker could take over or the outage has lasted too long.
+    fn outage_ends_wait(&mut self, node: &NodeLifecycle, now: Monotonic) -> bool {
+        let Some(outage) = node.quorum.outage() else { return false };
+        let image = node.cache.image();
+        let mut others =
+            image.brokers().filter(|it| it.is_active() && it.id != node.cache.node_id());
+        others.all(|broker| outage.stopped.contains(&broker.id))
+            || (outage.has_majority_stopped
+                && now.since(*self.quorum_stopped_at.get_or_insert(now)) >= STOPPED_QUORUM_TIMEOUT)
+            || (outage.has_standbys && now.since(self.silent_since) >= SILENT_QUORUM_TIMEOUT)
+    }
+
     /// Whether a controlled shutdown ends without the controller's approval. Logs the reason.
     fn abandons_shutdown(&mut self, node: &NodeLifecycle, now: Monotonic) -> bool {
         let becomes_overdue = self.overdue_at.take_if(|at| now >= *at).is_some();
-        let ends_wait = |stopped: Vec<_>| {
-            let image = node.cache.image();
-            let mut others =
-                image.brokers().filter(|it| it.is_active() && it.id != node.cache.node_id());
-            others.all(|broker| stopped.contains(&broker.id))
-                || now.since(*self.quorum_stopped_at.get_or_insert(now)) >= STOPPED_QUORUM_TIMEOUT
-        };
         let reason = if now >= self.deadline {
             "the controller has not approved the controlled shutdown in time"
-        } else if self.overdue_at.is_none() && node.quorum.stopped_majority().is_some_and(ends_wait)
-        {
-            "too few controllers are running to form a majority"
+        } else if self.overdue_at.is_none() && self.outage_ends_wait(node, now) {
+            "too few controllers respond to form a majority"
         } else {
             if becomes_overdue {
                 tracing::warn!(
@@ -355,7 +367,7 @@ node.cache.epoch(), node.cache.node_id()
         }
         if matches!(self.stage, Stage::Serving | Stage::Leaving) {
             node.quorum.forget_contacts();
-            self.quorum_stopped_at = None;
+            (self.quorum_stopped_at, self.silent_since) = (None, now.monotonic);
         }
         self.disks.on_heartbeat_response(&response);
         if StorageReport::is_requested(&response) {

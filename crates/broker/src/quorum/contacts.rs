@@ -26,6 +26,16 @@ pub(super) struct LastContact {
     has_closed: bool,
 }
 
+/// What a node knows about a quorum in which too few voters respond for a majority.
+pub(crate) struct Outage {
+    /// The voters that have closed or refused a connection. A silent voter may also be paused or cut off.
+    pub(crate) stopped: Vec<BrokerId>,
+    /// Whether the stopped voters alone prevent a majority.
+    pub(crate) has_majority_stopped: bool,
+    /// Whether there are several voters. No request is in flight to a standby, so it can stop unnoticed.
+    pub(crate) has_standbys: bool,
+}
+
 impl MetadataQuorum {
     /// Records a response's error code, or the failure of the request.
     pub(super) fn record_contact(&self, address: Address, result: Result<i16, &CallError>) {
@@ -53,18 +63,27 @@ impl MetadataQuorum {
         self.state.contacts().clear();
     }
 
-    /// Returns the stopped voters, if the others are no majority. A voter that is only silent may be
-    /// paused or cut off, and counts only if its broker was fenced before.
-    pub(crate) fn stopped_majority(&self) -> Option<Vec<BrokerId>> {
+    /// Returns the outage, if the last requests to so many voters failed that the others are no majority.
+    pub(crate) fn outage(&self) -> Option<Outage> {
         let voters = self.state.try_voters()?;
-        let (image, contacts) = (self.cache.image(), self.state.contacts());
-        let has_stopped = |voter: &Voter| {
-            let is_fenced = image.broker(voter.key.id).is_some_and(|broker| broker.fenced);
-            let mut last = voter.endpoints.iter().filter_map(|it| contacts.get(&Address::from(it)));
-            last.any(|it| it.has_closed || (is_fenced && it.result.is_err()))
+        let contacts = self.state.contacts();
+        let voters_with = |matches: fn(&LastContact) -> bool| -> Vec<BrokerId> {
+            let is_match = |voter: &&Voter| {
+                voter
+                    .endpoints
+                    .iter()
+                    .filter_map(|it| contacts.get(&Address::from(it)))
+                    .any(matches)
+            };
+            voters.iter().filter(is_match).map(|it| it.key.id).collect()
         };
-        let stopped: Vec<_> =
-            voters.iter().filter(|it| has_stopped(it)).map(|it| it.key.id).collect();
-        (voters.iter().count() - stopped.len() < voters.majority()).then_some(stopped)
+        let count = voters.iter().count();
+        let prevent_majority = |absent: &[BrokerId]| count - absent.len() < voters.majority();
+        let stopped = voters_with(|it| it.has_closed);
+        prevent_majority(&voters_with(|it| it.result.is_err())).then(|| Outage {
+            has_majority_stopped: prevent_majority(&stopped),
+            has_standbys: count > 1,
+            stopped,
+        })
     }
 }

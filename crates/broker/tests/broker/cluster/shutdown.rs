@@ -106,3 +106,70 @@ fn a_stopping_leader_serves_until_a_controller_that_hung_has_restarted() {
     cluster.until(|cluster| cluster.node(2).broker.stage() == Stage::Gone, "handed over");
     assert_eq!(cluster.leader("t"), 3);
 }
+
+/// Stops every node but `last` like a container, whose address then drops packets. `last` sees its connections
+/// close only if `is_noticed`.
+fn vanish_around(cluster: &mut Cluster, last: i32, is_noticed: bool) {
+    cluster.holds = |from, call| (i32::from(call.to.port) - PORTS) / 10 != from;
+    if !is_noticed {
+        let sent = cluster.carried.extract_if(.., |it| it.from as i32 + 1 == last);
+        cluster.held.extend(sent.map(|it| (last, it.call.unwrap())));
+    }
+    (1..=cluster.nodes.len() as i32).filter(|id| *id != last).for_each(|id| cluster.kill(id));
+}
+
+#[test]
+fn a_node_stops_within_the_grace_period_however_the_voters_vanish() {
+    let mut waiting = Vec::new();
+    // The last node is the active controller, either standby, or only a broker.
+    for last in 1..=4 {
+        for (is_noticed, fails_later) in [(true, false), (false, false), (false, true)] {
+            let mut cluster = Cluster::stopped(4, 3);
+            cluster.start_nodes(1..=4);
+            vanish_around(&mut cluster, last, is_noticed);
+            assert_eq!(stage_after(&mut cluster, last, 18_000), Stage::Leaving, "{last}");
+            if fails_later {
+                // Connections fail at once when the kernel finds the hosts unreachable.
+                cluster.heal();
+            }
+            cluster.run_without_responses(8000);
+            if cluster.node(last).broker.stage() != Stage::Gone {
+                waiting.push((last, is_noticed, fails_later));
+            }
+        }
+    }
+    assert_eq!(waiting, []);
+}
+
+#[test]
+fn the_last_broker_does_not_wait_for_voters_that_vanish_in_controlled_shutdown() {
+    for last in 1..=3 {
+        let mut cluster = Cluster::start_quorum(3);
+        let others = [last % 3 + 1, (last + 1) % 3 + 1];
+        for id in others {
+            let topic = format!("t{id}");
+            let assignments = vec![CreatableReplicaAssignment {
+                broker_ids: vec![id, last],
+                ..Default::default()
+            }];
+            let topics = vec![CreatableTopic {
+                name: topic.as_str().into(),
+                num_partitions: -1,
+                replication_factor: -1,
+                assignments,
+                ..Default::default()
+            }];
+            let request = CreateTopicsRequest { topics, timeout_ms: 1000, ..Default::default() };
+            assert_eq!(cluster.ask(last, 5, &request).unwrap().topics[0].error_code, 0);
+        }
+        for id in others {
+            stage_after(&mut cluster, id, 0);
+        }
+        let is_last = |cluster: &Cluster| {
+            cluster.node(last).broker.image().brokers().filter(|it| it.is_active()).count() == 1
+        };
+        cluster.until(is_last, "left with one active broker");
+        vanish_around(&mut cluster, last, false);
+        assert_eq!(stage_after(&mut cluster, last, 8000), Stage::Gone, "{last}");
+    }
+}
