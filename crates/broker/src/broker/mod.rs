@@ -5,6 +5,7 @@ mod dynamic_config;
 pub(crate) mod env;
 mod facade;
 pub mod jobs;
+mod mirror_health;
 mod periodic;
 mod publish;
 mod replica_publisher;
@@ -195,6 +196,7 @@ impl Broker {
         self.logs.disk_monitor.report_offline_directories(now);
         self.logs.report_unopened(now);
         self.publisher.report_stale_metadata(&self.observability.health);
+        self.publisher.mirrors.report(&self.partitions, &self.observability.health, now);
         self.tiered.report_problems(&self.observability.health, now);
         self.coordinators.check_health(now);
         internal_topics::check_health(

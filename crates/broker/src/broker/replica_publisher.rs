@@ -11,6 +11,7 @@ use ottla_replication::partition::{Partition, RemovalReason};
 use ottla_replication::{LocalLogs, Partitions, ReplicaManager};
 use ottla_runtime::{MetadataCache, Runtime};
 
+use crate::broker::mirror_health::MirrorHealth;
 use crate::coordinator::Coordinators;
 use crate::lifecycle::NodeLifecycle;
 use crate::log::{LogManager, topic_config};
@@ -31,6 +32,7 @@ pub(super) struct ReplicaPublisher {
     pub(super) coordinators: Arc<Coordinators>,
     pub(super) lifecycle: Arc<NodeLifecycle>,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) mirrors: MirrorHealth,
 }
 
 impl ReplicaPublisher {
@@ -44,6 +46,7 @@ impl ReplicaPublisher {
         self.logs.retry_postponed(&image, |topic| self.apply_topic(&image, topic));
         self.logs.moves.resume();
         self.announce(&image, &image.topics().map(|topic| topic.id).collect());
+        self.mirrors.update(&image, image.topics().map(|topic| &topic.name));
         *applied = image;
     }
 
@@ -68,6 +71,7 @@ impl ReplicaPublisher {
         if !delta.topic_configs.is_empty() {
             // A topic may no longer be tiered. Its skipped replicas are unchanged, so the delta omits them.
             self.logs.schedule_retry();
+            self.mirrors.update(image, delta.topic_configs.iter());
         }
         if delta.broker_configs || !delta.topic_configs.is_empty() {
             self.resign_leaderships(before, image, delta);

@@ -212,6 +212,7 @@ impl Broker {
             Arc::new(lifecycle.with_roles(&advertised, &advertised_controller, previous_epoch));
         let publisher = ReplicaPublisher {
             applied: Mutex::new(cache.image()),
+            mirrors: Default::default(),
             runtime: runtime.clone(),
             cache: cache.clone(),
             partitions: partitions.clone(),

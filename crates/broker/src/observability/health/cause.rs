@@ -105,6 +105,8 @@ causes! {
     UnopenedLog = "unopened-log", Critical, UNTIL_RESOLVED;
     /// The schema registry cannot read or write its topic, or skips records.
     SchemaRegistry = "schema-registry", Warning, UNTIL_RESOLVED;
+    /// No mirror appends to a mirror partition that this broker leads.
+    MirrorStalled = "mirror-stalled", Warning, UNTIL_RESOLVED;
 }
 
 impl NodeCause {
