@@ -276,6 +276,15 @@ pub(crate) struct TopicRow {
     pub(crate) retention_bytes: i64,
     pub(crate) compacts: bool,
     pub(crate) deletes: bool,
+    pub(crate) mirror: Option<Mirror>,
+}
+
+/// The state and the source of a mirror topic.
+#[derive(Serialize)]
+pub(crate) struct Mirror {
+    /// `active` or `promoting`.
+    pub(crate) state: String,
+    pub(crate) source_cluster_id: String,
 }
 
 /// `GET topics/{topic}`.
@@ -290,6 +299,7 @@ pub(crate) struct TopicDetail {
     pub(crate) reassigning: usize,
     /// Whether the topic has `remote.storage.enable=true`.
     pub(crate) tiered: bool,
+    pub(crate) mirror: Option<Mirror>,
     pub(crate) partitions: Page<Partition>,
     #[serde(rename = "readers")]
     pub(crate) groups: Vec<TopicGroup>,

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use ottla_config::{REMOTE_LOG_METADATA_TOPIC, enables_tiering};
 use ottla_metadata::names::is_internal_topic;
 use ottla_metadata::{ConfigResource, Image};
+use ottla_protocol::mirror::{SOURCE_KEY, STATE_KEY};
 
 use super::health::{Degraded, degradation};
 use super::{Context, Handled, record_count};
-use crate::api::{Page, Topic, TopicRow};
+use crate::api::{Mirror, Page, Topic, TopicRow};
 use crate::cluster::rate;
 use crate::error::ApiError;
 use crate::reports::topics::TopicStats;
@@ -22,6 +23,15 @@ pub(super) fn is_internal(topic: &str) -> bool {
 /// Whether a topic may have records in remote storage.
 pub(super) fn is_tiered(image: &Image, topic: &str) -> bool {
     image.config(&ConfigResource::topic(topic)).is_some_and(enables_tiering)
+}
+
+/// Describes a mirror topic; `None` for any other.
+pub(super) fn mirror(image: &Image, topic: &str) -> Option<Mirror> {
+    let resource = ConfigResource::topic(topic);
+    let state = image.config_value(&resource, STATE_KEY)?;
+    let source = image.config_value(&resource, SOURCE_KEY).unwrap_or_default();
+    let cluster_id = source.rsplit_once('/').map_or(source, |(cluster_id, _)| cluster_id);
+    Some(Mirror { state: state.to_owned(), source_cluster_id: cluster_id.to_owned() })
 }
 
 /// The number of a topic's partitions that are being reassigned.
@@ -112,6 +122,7 @@ pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<TopicRow>> {
         TopicRow {
             count: count(&topic),
             reassigning: reassigning(&image, &topic.name),
+            mirror: mirror(&image, &topic.name),
             topic,
             retention_ms: settings.retention_ms,
             retention_bytes: settings.retention_bytes,

@@ -35,6 +35,9 @@ const retention = (row) => {
   return [span(row.retention_ms), size].filter(Boolean).join(", ");
 };
 
+/** @param {any} mirror */
+const mirrorOf = (mirror) => `mirror of cluster ${mirror.source_cluster_id}${mirror.state === "promoting" ? ", being promoted" : ""}`;
+
 const createTopic = () => openForm({
   title: "Create a topic",
   content: [field("Name", { name: "name", required: true, maxlength: 249 }, "ASCII letters, digits, “.”, “_” and “-”."),
@@ -93,7 +96,8 @@ export async function topics(place) {
       h("button", { type: "button", class: "last", click: createTopic }, "Create a topic…")],
     extra: () => ({ internal: internal.checked }),
     columns: [
-      { name: "Topic", sort: "name", show: (row) => link(`topics/${part(row.name)}`, row.name) },
+      { name: "Topic", sort: "name", show: (row) => [link(`topics/${part(row.name)}`, row.name),
+        row.mirror && h("small", { class: "remark" }, mirrorOf(row.mirror))] },
       { name: "Partitions", sort: "partitions", number: true, wide: true, show: (row) => count(row.partitions) },
       { name: "Replicas", number: true, wide: true, show: (row) => count(row.replicas) },
       { name: "Status", sort: "lacking", wide: true, show: health },
@@ -149,6 +153,8 @@ export async function oneTopic(place, session, name) {
       !topic.internal && [h("button", { class: "last", click: () => addPartitions(topic) }, "Add partitions…"),
         h("button", { class: "danger", click: () => purgeTopic(topic) }, "Purge…"),
         h("button", { class: "danger", click: () => deleteTopic(topic) }, "Delete…")]),
+    data.mirror && h("p", null, `This topic is a ${mirrorOf(data.mirror)}. It rejects producers until `,
+      h("code", null, "ottla mirror promote"), " completes; ", h("code", null, "ottla mirror status"), " shows its lag."),
     figures([["Partitions", count(topic.partitions)], ["Replication factor", count(topic.replicas)],
       ["Status", health({ ...topic, reassigning: data.reassigning })], ["Records", records(data, topic.partitions)],
       [data.tiered ? "Local size, all replicas" : "Size, all replicas", bytes(topic.bytes)], ["Records in", rate(topic.records_in)],
@@ -176,6 +182,6 @@ export async function oneTopic(place, session, name) {
     return data;
   };
   const data = await refresh();
-  place.append(top, ...(data.may_write ? [produceForm(name, session)] : []), rest);
+  place.append(top, ...(data.may_write && !data.mirror ? [produceForm(name, session)] : []), rest);
   return async () => void (await refresh());
 }

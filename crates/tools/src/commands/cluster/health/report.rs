@@ -65,6 +65,7 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
         "status": assessment.status(),
         "brokers": brokers,
         "topics": cluster.topics,
+        "mirror_topics": snapshot.mirror_topics,
         "partitions": cluster.partitions.len(),
         "findings": assessment.findings.iter().map(finding_value).collect::<Vec<_>>(),
         "problems": problems,
@@ -76,6 +77,9 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
         let (topics, partitions) = (cluster.topics, cluster.partitions.len());
         let mut text =
             format!("{brokers} broker(s), {topics} topic(s), {partitions} partition(s)\n");
+        if let count @ 1.. = snapshot.mirror_topics {
+            text.push_str(&format!("{count} mirror topic(s); see `ottla mirror status`\n"));
+        }
         text.push_str(&findings_text(&assessment));
         text.push_str(&versions::text(&snapshot.versions, cluster.nodes.keys().copied()));
         if faults(cluster).next().is_some() {

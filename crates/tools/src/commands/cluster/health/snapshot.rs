@@ -10,6 +10,7 @@ use ottla_health::{
     Broker, ClusterState, Node, Partition, PartitionName, Quorum, Voter, VoterProgress,
 };
 use ottla_protocol::messages::describe_quorum_response::PartitionData;
+use ottla_protocol::mirror;
 
 use super::diagnose::explain;
 use super::is_transient;
@@ -36,6 +37,7 @@ pub(in crate::commands) struct Snapshot {
     pub(in crate::commands) state: ClusterState,
     pub(super) versions: NodeVersions,
     pub(super) cordons: BTreeMap<i32, Cordon>,
+    pub(super) mirror_topics: usize,
 }
 
 /// Connects to the first bootstrap server that responds, without waiting for frozen ones to time out.
@@ -66,9 +68,10 @@ pub(super) async fn take(cluster: &mut Cluster) -> Outcome<Snapshot> {
         other => other?,
     };
     let cluster = connected.as_mut().unwrap_or(cluster);
-    let mut state = ClusterState { quorum, ..metadata(cluster).await? };
+    let (mut state, mirror_topics) = metadata(cluster).await?;
+    state.quorum = quorum;
     let (versions, cordons) = explain(cluster, &mut state).await?;
-    Ok(Snapshot { state, versions, cordons })
+    Ok(Snapshot { state, versions, cordons, mirror_topics })
 }
 
 /// Runs a request to one node with a short timeout, because the node may be frozen.
@@ -157,11 +160,11 @@ fn is_confirmed(quorum: &Quorum, before: &[VoterProgress], now: &[VoterProgress]
     !now.iter().any(is_doubtful)
 }
 
-/// The brokers and partitions in a broker's metadata.
-async fn metadata(cluster: &mut Cluster) -> Outcome<ClusterState> {
+/// The brokers and partitions in a broker's metadata, and the number of mirror topics.
+async fn metadata(cluster: &mut Cluster) -> Outcome<(ClusterState, usize)> {
     let topics = cluster.all_topics().await?;
     let names = crate::client::topic_names(&topics);
-    let settings = cluster.topic_config_values(&names, &[MIN_ISR]).await?;
+    let settings = cluster.topic_config_values(&names, &[MIN_ISR, mirror::STATE_KEY]).await?;
     let mut state = ClusterState { topics: topics.len(), ..ClusterState::default() };
     let running: BTreeSet<i32> = cluster.nodes.keys().copied().collect();
     for topic in topics {
@@ -184,7 +187,7 @@ async fn metadata(cluster: &mut Cluster) -> Outcome<ClusterState> {
         let broker = if running.contains(&id) { Broker::Up } else { Broker::Down };
         state.nodes.insert(id, Node::broker(broker));
     }
-    Ok(state)
+    Ok((state, settings.values().filter(|found| found.contains_key(mirror::STATE_KEY)).count()))
 }
 
 #[cfg(test)]
