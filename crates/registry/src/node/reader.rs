@@ -179,6 +179,8 @@ impl Reader {
             tokio::task::yield_now().await;
         }
         replica.missing_at.take_if(|_| is_compacted);
+        // No registry can write to a mirror topic, so its records must not block changes after the promotion.
+        replica.foreign_write.take_if(|_| self.topic.is_mirror());
         Ok(())
     }
 

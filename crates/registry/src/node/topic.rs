@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_broker::{Broker, RequestPurpose};
 use ottla_config::{SCHEMA_TOPICS_IN_USE, keys};
-use ottla_metadata::{ConfigResource, ControllerResponse};
+use ottla_metadata::{ConfigResource, ControllerResponse, mirror};
 use ottla_protocol::append_condition::{AppendCondition, CONDITIONAL_ACKS};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -73,7 +73,11 @@ impl Topic {
     }
 
     pub(super) fn is_read_only(&self) -> bool {
-        self.broker.config().get(keys::OTTLA_SCHEMA_REGISTRY_READ_ONLY)
+        self.broker.config().get(keys::OTTLA_SCHEMA_REGISTRY_READ_ONLY) || self.is_mirror()
+    }
+
+    pub(super) fn is_mirror(&self) -> bool {
+        mirror::state(&self.broker.image(), &self.name).is_some()
     }
 
     /// Fails if retention may delete schemas. A broker's default does not count, since it can differ between brokers.

@@ -69,6 +69,13 @@ impl Writer {
         deadline: Instant,
     ) -> Result<Reply> {
         let Topic { broker, name } = &self.topic;
+        if self.topic.is_mirror() {
+            fail!(
+                NotPermitted,
+                "this registry is read-only, because {name} is a mirror topic; send changes to the source's registry, \
+                 or promote the topic with `ottla mirror promote`"
+            );
+        }
         if self.topic.is_read_only() {
             fail!(
                 NotPermitted,
