@@ -103,6 +103,8 @@ def test_the_other_compose_files_build_from_the_cache(engine):
     # The other services of these files need public images.
     compose(engine, "compose-dashboards", "build", "kafka")
     compose(engine, "compose.tiered", "build", "kafka")
+    # The mirror needs a source cluster.
+    compose(engine, "compose.mirror", "build", "kafka")
 
 
 def copy_tracked_files(target):

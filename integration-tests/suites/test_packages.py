@@ -27,7 +27,7 @@ exec env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HO
 # The unit's command as the unit's user, and what a person does first.
 USE = r"""
 command=$(sed -n 's/^ExecStart=//p' $unit)
-systemd-analyze verify $unit
+systemd-analyze verify $unit ${unit%.service}-mirror.service
 # Apply the unit's modes as systemd does, with its defaults.
 setting() { sed -n "s/^$1=//p" $unit | grep . || echo "$2"; }
 chmod "$(setting StateDirectoryMode 0755)" /var/lib/ottla

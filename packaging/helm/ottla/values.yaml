@@ -150,6 +150,21 @@ podDisruptionBudget:
 schemaRegistry:
   enabled: false
 
+# A Deployment that mirrors another Kafka cluster into this one; see docs/MIRROR.md.
+mirror:
+  enabled: false
+  # The arguments of `ottla mirror run`, without the destination.
+  args: []
+  #  - --all
+  #  - --from=kafka-1.example.com:9092
+  #  - --from-config=/etc/ottla/mirror/source.properties
+  # A Secret to mount at /etc/ottla/mirror. With `tls` or `sasl`, it needs destination.properties, the client settings for this cluster.
+  secretName: ""
+  resources:
+    requests:
+      cpu: 250m
+      memory: 256Mi
+
 # Only the cluster's pods reach the controller and internal ports. The external listener is open to all.
 networkPolicy:
   enabled: true
@@ -192,7 +207,7 @@ securityContext:
   capabilities:
     drop: [ALL]
 
-# Added to every pod, in Kubernetes's syntax.
+# Added to every node's pod, in Kubernetes's syntax.
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []

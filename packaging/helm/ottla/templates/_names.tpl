@@ -31,6 +31,14 @@ annotations:
 {{- end }}
 {{- end -}}
 
+{{/* A container's image and pull policy. Takes the value `image`. */}}
+{{- define "ottla.image" -}}
+image: {{ ternary (printf "%s:%s" .repository .tag) (printf "%s@%s" .repository .digest) (empty .digest) | quote }}
+{{- with .pullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
+{{- end -}}
+
 {{/* A Kafka UUID that depends only on the given text. Hexadecimal digits are valid base64, and the last character has two bits. */}}
 {{- define "ottla.uuid" -}}
 {{- sha256sum . | trunc 21 }}A

@@ -21,6 +21,14 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     {{- end }}
+    {{- if (.Values.mirror).enabled }}
+    - ports:
+        - port: 9092
+      from:
+        - podSelector:
+            matchLabels:
+              ottla/mirror: {{ include "ottla.name" . | quote }}
+    {{- end }}
     {{- if .Values.external.enabled }}
     - ports:
         - port: 9095

@@ -55,12 +55,7 @@ spec:
       {{- include "ottla.scheduling" $context | nindent 6 }}
       containers:
         - name: ottla
-          {{- with $values.image }}
-          image: {{ ternary (printf "%s:%s" .repository .tag) (printf "%s@%s" .repository .digest) (empty .digest) | quote }}
-          {{- with .pullPolicy }}
-          imagePullPolicy: {{ . }}
-          {{- end }}
-          {{- end }}
+          {{- include "ottla.image" $values.image | nindent 10 }}
           command: ["ottla", "container", "run"]
           ports:
             {{- if $set.isBroker }}
