@@ -8,7 +8,7 @@ from pathlib import Path
 from .listing import CheckError, Surface
 
 TOKEN = re.compile(r'''//[^\n]*|/\*.*?\*/|b?r(#*)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'|(?:r#)?\w+|::|=>|\S''', re.DOTALL)
-JSON_CRATES = ("console", "health", "registry", "schema", "server", "tools")
+JSON_CRATES = ("console", "health", "mirror", "registry", "schema", "server", "tools")
 TEST_ONLY = "# [ cfg ( test ) ]".split()
 METHOD = "GET|POST|PUT|PATCH|DELETE"
 DEPTH = {"(": 1, "[": 1, "{": 1, ")": -1, "]": -1, "}": -1}

@@ -69,8 +69,9 @@ pub(crate) fn random_text() -> Result<String, String> {
     Ok(bytes.expose().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Returns a random member id.
-fn random_id() -> failure::Outcome<ByteString> {
+/// Returns a random id, such as a member id.
+#[doc(hidden)]
+pub fn random_id() -> failure::Outcome<ByteString> {
     let random = rand::generate(&rand::SystemRandom::new())
         .map_err(|_| failure::failed("failed to get random bytes from the operating system"))?;
     Ok(Uuid::from_random(random.expose()).to_string().into())

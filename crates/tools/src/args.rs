@@ -14,8 +14,8 @@ use ottla_server::{Fixture, InitialTopics, Launch, Options};
 
 use crate::commands::storage::{backup, recover, restore};
 use crate::commands::{
-    Servers, acl, cluster, config, debug, doctor, group, log, migrate, profile, quota, remote,
-    secure, top, topic, txn, user,
+    Servers, acl, cluster, config, debug, doctor, group, log, migrate, mirror, profile, quota,
+    remote, secure, top, topic, txn, user,
 };
 use crate::container;
 use crate::failure::{Outcome, failed};
@@ -48,6 +48,7 @@ Manage an Ottla or Kafka cluster:
   schema       Manage the schemas in a schema registry
   cluster      Check cluster health, balance replicas and decommission brokers
   migrate      Migrate from Apache Kafka to Ottla, or back, one node at a time
+  mirror       Copy another cluster with equal offsets, for migration or failover
 
 Other commands:
   profile      Manage named connection profiles
@@ -136,6 +137,8 @@ pub(crate) enum Command {
     Cluster(cluster::ClusterArgs),
     /// Migrate from Apache Kafka to Ottla, or back, one node at a time
     Migrate(migrate::MigrateArgs),
+    /// Copy another cluster with equal offsets, for migration or failover
+    Mirror(mirror::MirrorArgs),
     /// List and restore the topics in remote storage, and find stray objects
     Remote(remote::RemoteArgs),
     /// Manage named connection profiles

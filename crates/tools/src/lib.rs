@@ -81,6 +81,7 @@ fn run(command: Command, started: Instant) -> Outcome {
         Command::Schema(args) => commands::schema::run(&args),
         Command::Cluster(args) => commands::cluster::run(args),
         Command::Migrate(args) => commands::migrate::run(&args),
+        Command::Mirror(args) => commands::mirror::run(&args),
         Command::Remote(args) => commands::remote::run(&args),
         Command::Profile(args) => commands::profile::run(args),
         Command::Debug(args) => commands::debug::run(&args),

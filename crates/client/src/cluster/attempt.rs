@@ -89,6 +89,16 @@ impl Cluster {
         }
     }
 
+    fn next_broker(&self) -> Option<&Address> {
+        self.nodes.values().min_by_key(|address| (**address <= self.bootstrap, *address))
+    }
+
+    /// Sends the requests that any broker can serve to the next one in a fixed cycle.
+    #[doc(hidden)]
+    pub fn use_next_broker(&mut self) {
+        self.bootstrap = self.next_broker().unwrap_or(&self.bootstrap).clone();
+    }
+
     /// Like [`Self::call_any_max`], for the lookups that all other requests depend on. If the next broker responds
     /// first, it replaces the bootstrap broker.
     pub(crate) async fn look_up<R: ApiRequest>(
@@ -99,8 +109,7 @@ impl Cluster {
         let may_switch = self.nodes.len() > 1
             && !self.target.are_controllers
             && self.target.access.dial.is_none();
-        let next =
-            self.nodes.values().min_by_key(|address| (**address <= self.bootstrap, *address));
+        let next = self.next_broker();
         let other =
             next.filter(|_| may_switch).map(|next| Self { bootstrap: next.clone(), ..self.fork() });
         let second = Box::pin(async move {

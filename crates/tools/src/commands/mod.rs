@@ -13,6 +13,7 @@ pub(crate) mod log;
 pub(crate) mod manual;
 pub(crate) mod migrate;
 mod min_isr;
+pub(crate) mod mirror;
 mod optional;
 pub(crate) mod profile;
 pub(crate) mod quota;

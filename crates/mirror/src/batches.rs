@@ -1,0 +1,220 @@
+//! Reads the committed batches of a fetch response, and converts them for the destination.
+
+use std::ops::Range;
+
+use ottla_client::aborted::Aborted;
+use ottla_client::consume::LIMITS;
+use ottla_client::failure::{Outcome, check, failed};
+use ottla_client::{Cluster, TopicPartition};
+use ottla_protocol::Records;
+use ottla_protocol::ids::Offset;
+use ottla_protocol::messages::FetchRequest;
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::records::{
+    BatchBuilder, BatchOptions, BatchView, Record, TimestampType, clear_producer, entries,
+    magic_of, records, upconvert,
+};
+
+use crate::epochs;
+use crate::layout::{Leader, call_leader};
+
+/// The last version of Fetch that names topics instead of using ids.
+pub(crate) const FETCH_BY_NAME: i16 = 12;
+pub(crate) const READ_COMMITTED: i8 = 1;
+/// The most offsets that one empty batch covers. A segment's offsets must fit 31 bits.
+const COVER_MAX: i64 = 1 << 30;
+
+/// The batches to append for one partition.
+#[derive(Debug, Default)]
+pub(crate) struct Converted {
+    /// They begin exactly at the destination's log end.
+    pub(crate) bytes: Vec<u8>,
+    /// The destination's log end after the append.
+    pub(crate) end: i64,
+    pub(crate) records: u64,
+    /// The source's leader epochs, each with its offsets.
+    pub(crate) epochs: Vec<(i32, Range<i64>)>,
+    /// Whether compaction has removed any of the fetched offsets.
+    pub(crate) is_compacted: bool,
+}
+
+/// A batch of a fetch response.
+struct Fetched<'a> {
+    batch: BatchView<'a>,
+    epoch: i32,
+    /// From the end of the previous batch to the end of this one.
+    offsets: Range<i64>,
+    /// Whether a `read_committed` consumer receives its records.
+    is_visible: bool,
+}
+
+/// Converts the response to a fetch at offset `from`, for a destination log that ends at or before that offset.
+pub(crate) fn convert(data: &PartitionData, from: i64, log_end: i64) -> Outcome<Converted> {
+    let bytes = Vec::with_capacity(fetched_bytes(data).len());
+    let mut out = Converted { bytes, end: log_end, ..Converted::default() };
+    let end = for_each_batch(data, from, &mut |Fetched { batch, epoch, offsets, is_visible }| {
+        let header = batch.header();
+        let first = offsets.start.min(header.base_offset.0);
+        out.is_compacted |= i64::from(header.records_count) < offsets.end - first;
+        match out.epochs.last_mut() {
+            Some((last, known)) if *last == epoch => known.end = offsets.end,
+            _ => out.epochs.push((epoch, offsets)),
+        }
+        match is_visible {
+            false => Ok(()),
+            true if first >= from => out.push(&batch),
+            true => out.push(&BatchView::parse(&trim(&batch, from)?).map_err(failed)?),
+        }
+    })?;
+    out.cover_until(end)?;
+    Ok(out)
+}
+
+impl Converted {
+    fn push(&mut self, batch: &BatchView<'_>) -> Outcome {
+        let header = batch.header();
+        if header.records_count == 0 {
+            return Ok(());
+        }
+        if self.bytes.is_empty() {
+            self.cover_until(header.base_offset.0)?;
+        }
+        self.bytes.extend_from_slice(&clear_producer(header));
+        self.bytes.extend_from_slice(batch.records_payload());
+        self.records += u64::try_from(header.records_count).unwrap_or(0);
+        self.end = header.next_offset().0;
+        Ok(())
+    }
+
+    /// Advances the end without records, with empty batches like those that compaction leaves.
+    fn cover_until(&mut self, end: i64) -> Outcome {
+        let start = std::mem::replace(&mut self.end, end);
+        let is_wide = end - start > COVER_MAX;
+        let ranges =
+            if is_wide { [start..start + 1, end - 1..end] } else { [start..end, end..end] };
+        for range in ranges.into_iter().filter(|range| !range.is_empty()) {
+            let mut empty = BatchBuilder::new(BatchOptions {
+                base_offset: Offset(range.start),
+                ..Default::default()
+            });
+            empty.set_last_offset(Offset(range.end - 1)).map_err(failed)?;
+            self.bytes.extend(empty.build().map_err(failed)?);
+        }
+        Ok(())
+    }
+}
+
+/// Rebuilds a batch without its records below `from`. DeleteRecords can put the log start inside a batch.
+fn trim(batch: &BatchView<'_>, from: i64) -> Outcome<Vec<u8>> {
+    let header = batch.header();
+    let is_append_time = header.timestamp_type() == TimestampType::LogAppendTime;
+    let mut rest = BatchBuilder::new(BatchOptions {
+        base_offset: Offset(from),
+        compression: header.compression().map_err(failed)?,
+        log_append_time: is_append_time.then_some(header.max_timestamp),
+        ..Default::default()
+    });
+    visit_records(batch, from, &mut |record| rest.append_record(record).map_err(failed))?;
+    rest.set_last_offset(header.last_offset()).map_err(failed)?;
+    rest.build().map_err(failed)
+}
+
+/// Fetches one partition once, and visits its committed records. Returns the next offset to fetch.
+pub(crate) async fn fetch_records(
+    cluster: &mut Cluster,
+    name: &TopicPartition,
+    leader: Leader,
+    from: i64,
+    visit: &mut dyn FnMut(&Record<'_>) -> Outcome,
+) -> Outcome<i64> {
+    let partitions = vec![FetchPartition {
+        partition: name.partition,
+        current_leader_epoch: leader.epoch,
+        fetch_offset: from,
+        partition_max_bytes: 1 << 20,
+        ..Default::default()
+    }];
+    let request = FetchRequest {
+        max_wait_ms: 500,
+        min_bytes: 1,
+        isolation_level: READ_COMMITTED,
+        topics: vec![FetchTopic {
+            topic: name.topic.as_str().into(),
+            partitions,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let response = call_leader(cluster, leader.id, &request, FETCH_BY_NAME).await?;
+    let data = response.responses.first().and_then(|topic| topic.partitions.first());
+    let code = data.map_or(response.error_code, |data| data.error_code);
+    check(format_args!("failed to fetch offset {from} of {name}"), code, None)?;
+    let Some(data) = data else { return Ok(from) };
+    for_each_batch(data, from, &mut |fetched| match fetched.is_visible {
+        true => visit_records(&fetched.batch, from, visit),
+        false => Ok(()),
+    })
+}
+
+fn visit_records(
+    batch: &BatchView<'_>,
+    from: i64,
+    visit: &mut dyn FnMut(&Record<'_>) -> Outcome,
+) -> Outcome {
+    for record in records(batch, &LIMITS).map_err(failed)? {
+        let record = record.map_err(failed)?;
+        if record.offset.0 >= from {
+            visit(&record)?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn fetched_bytes(data: &PartitionData) -> &[u8] {
+    data.records.as_ref().and_then(Records::as_bytes).map_or(&[], |bytes| bytes)
+}
+
+/// Visits the complete batches that reach `from`, and returns their end. A corrupt batch is an error once it is
+/// the first, so that the batches before it are not lost.
+fn for_each_batch(
+    data: &PartitionData,
+    from: i64,
+    visit: &mut dyn FnMut(Fetched<'_>) -> Outcome,
+) -> Outcome<i64> {
+    let mut aborted = Aborted::new(data.aborted_transactions.as_deref());
+    let mut next = from;
+    for entry in entries(fetched_bytes(data)) {
+        let is_legacy = entry.as_ref().is_ok_and(|entry| magic_of(entry) < Some(2));
+        let verified = entry.map_err(failed).and_then(|entry| {
+            let bytes = upconvert(entry, Offset(next), &LIMITS).map_err(failed)?;
+            BatchView::parse(&bytes).and_then(|batch| batch.verify_crc()).map_err(failed)?;
+            Ok(bytes)
+        });
+        let bytes = match verified {
+            Ok(bytes) => bytes,
+            Err(_) if next > from => break,
+            Err(failure) => {
+                return Err(failed(format_args!("failed to read offset {from}: {failure}")));
+            }
+        };
+        let batch = BatchView::parse(&bytes).map_err(failed)?;
+        let header = *batch.header();
+        let is_visible = !aborted.skips(&batch, &LIMITS) && header.records_count != 0;
+        // The CRC does not cover the base offset, so the previous batch may be the corrupt one.
+        let (base, least) = (header.base_offset.0, if next > from { next } else { 0 });
+        let end = base.checked_add(i64::from(header.last_offset_delta) + 1);
+        let end = end.filter(|end| base >= least && *end > base).ok_or_else(|| {
+            failed(format_args!("the batch at offset {base} is out of order after offset {next}"))
+        })?;
+        if end > from {
+            let epoch = if is_legacy { epochs::UNKNOWN } else { header.partition_leader_epoch.0 };
+            visit(Fetched { batch, epoch, offsets: next..end, is_visible })?;
+            next = end;
+        }
+    }
+    Ok(next)
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

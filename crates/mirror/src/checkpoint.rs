@@ -1,0 +1,186 @@
+//! The records that the mirror stores on the destination. Their JSON is a stored format: only add fields.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::epochs::Epochs;
+
+/// How long a partition may go without a successful round before it counts as failing. A leader change is shorter.
+const FAILING_AFTER_MS: i64 = 10_000;
+/// A lease from further in the future is void, so that a wrong clock cannot block the other instances.
+const CLOCK_SKEW_MAX_MS: i64 = 600_000;
+
+/// The progress of one partition. Times are milliseconds since the Unix epoch.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Checkpoint {
+    /// The instance that wrote the checkpoint.
+    pub(crate) owner: String,
+    pub(crate) written_ms: i64,
+    /// How long the other instances leave the partition to the owner. This only saves duplicate work.
+    pub(crate) lease_ms: i64,
+    /// The destination's committed end. The mirror resumes at the log's real end, not here.
+    pub(crate) position: i64,
+    pub(crate) epochs: Epochs,
+    /// The epoch of the source leader that has confirmed `epochs`.
+    pub(crate) validated_epoch: Option<i32>,
+    /// The source's last stable offset.
+    pub(crate) source_end: Option<i64>,
+    /// The mirror has all that the source had committed at this time. In the first copy, it is the copy's start.
+    pub(crate) synced_ms: Option<i64>,
+    /// The last round without an error.
+    pub(crate) healthy_ms: i64,
+    /// When the group offsets that were last copied were read.
+    pub(crate) group_offsets_ms: Option<i64>,
+    /// The source's log start when the copy began or skipped a gap. Earlier offsets need no copy.
+    pub(crate) first_offset: i64,
+    /// How many offsets the source deleted before they were copied.
+    pub(crate) skipped_offsets: i64,
+    /// A stop that lasts, because the source may lose its evidence.
+    pub(crate) stop: Option<Stop>,
+    /// A stop that ends when the source shows the right topic again.
+    pub(crate) mismatch: Option<Stop>,
+    /// The error of the last round, which is retried.
+    pub(crate) error: Option<String>,
+}
+
+/// The record of a promotion. It counts once the topic is no longer a mirror topic.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Promotion {
+    /// The former value of the topic's source setting.
+    pub(crate) origin: String,
+    pub(crate) forced: bool,
+    /// The end of each partition's mirrored records; `None` if the partition was offline.
+    pub(crate) ends: BTreeMap<i32, Option<i64>>,
+    pub(crate) lag_records: Option<i64>,
+    pub(crate) lag_ms: Option<i64>,
+}
+
+/// Why the mirror does not copy a partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stop {
+    pub(crate) cause: Cause,
+    pub(crate) evidence: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Cause {
+    SourceTruncated,
+    TopicRecreated,
+    TopicDeleted,
+    OtherCluster,
+    LogStartPassed,
+    CompactionPassed,
+    NoCheckpoint,
+    /// A cause that a later release has added.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The state of a partition, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum State {
+    /// The topic is writable.
+    Promoted,
+    /// A mirror copies the partition.
+    Mirroring,
+    /// A mirror has yet to fetch the partition.
+    Starting,
+    /// A promotion is in progress, or was interrupted.
+    Promoting,
+    /// A mirror retries after errors.
+    Failing,
+    /// No mirror runs.
+    Stalled,
+    /// The mirror cannot continue without losing or mixing records.
+    Stopped,
+}
+
+impl Checkpoint {
+    pub(crate) fn is_leased(&self, now_ms: i64) -> bool {
+        self.lease_ms > 0
+            && (-CLOCK_SKEW_MAX_MS..self.lease_ms).contains(&now_ms.saturating_sub(self.written_ms))
+    }
+
+    pub(crate) fn stopped(&self) -> Option<&Stop> {
+        self.mismatch.as_ref().or(self.stop.as_ref())
+    }
+
+    /// The state at a time when the owner was running.
+    pub(crate) fn state(&self, at_ms: i64) -> State {
+        if self.stopped().is_some() {
+            State::Stopped
+        } else if at_ms.saturating_sub(self.healthy_ms) > FAILING_AFTER_MS {
+            State::Failing
+        } else if self.source_end.is_none() {
+            State::Starting
+        } else {
+            State::Mirroring
+        }
+    }
+
+    /// Why the partition is failing.
+    pub(crate) fn failure(&self) -> &str {
+        self.error.as_deref().unwrap_or("a leader does not respond")
+    }
+
+    /// The number of offsets between `position` and `source_end` that need a copy.
+    pub(crate) fn lag(&self, position: i64, source_end: Option<i64>) -> Option<i64> {
+        Some(source_end?.saturating_sub(position.max(self.first_offset)).max(0))
+    }
+
+    /// For how long the source may have had records that the destination lacks.
+    pub(crate) fn lag_ms(&self, at_ms: i64) -> Option<i64> {
+        Some(at_ms.saturating_sub(self.synced_ms?).max(0))
+    }
+}
+
+impl Cause {
+    pub(crate) fn with(self, evidence: impl Into<String>) -> Stop {
+        Stop { cause: self, evidence: evidence.into() }
+    }
+
+    /// Whether `--skip-gaps` resumes the partition.
+    pub(crate) const fn is_gap(self) -> bool {
+        matches!(self, Self::LogStartPassed | Self::CompactionPassed | Self::NoCheckpoint)
+    }
+
+    const fn remedy(self) -> &'static str {
+        match self {
+            Self::LogStartPassed | Self::CompactionPassed | Self::NoCheckpoint => {
+                "run the mirror with --skip-gaps to continue, or delete the destination's topic to copy it again"
+            }
+            Self::SourceTruncated | Self::TopicRecreated => {
+                "keep the copy with `ottla mirror promote --force`, or delete the destination's topic to copy it again"
+            }
+            Self::TopicDeleted => {
+                "keep the copy with `ottla mirror promote --force`, or delete the destination's topic"
+            }
+            Self::OtherCluster => "check --from",
+            Self::Unknown => "use the release that stopped the partition",
+        }
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+impl fmt::Display for Stop {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.evidence, self.cause.remedy())
+    }
+}

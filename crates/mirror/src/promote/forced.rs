@@ -1,0 +1,124 @@
+//! A promotion without the source. In a disaster the destination may be degraded too, so only the changes of state
+//! must succeed; a failure of another step is a warning.
+
+use ottla_client::failure::{Outcome, check};
+use ottla_client::{Cluster, TopicPartition, now_millis};
+use ottla_protocol::mirror::MirrorState::{Active, Promoting};
+
+use super::{Promoter, Report};
+use crate::Selection;
+use crate::checkpoint::Promotion;
+use crate::groups::{self, Listing, Query};
+use crate::inventory::{Inventory, Topic};
+use crate::layout::Layout;
+use crate::offsets::{self, Bound, Found};
+use crate::store::Store;
+
+/// Promotes the topics with the records and group offsets that they have.
+pub async fn forced(
+    destination: &mut Cluster,
+    topics: &Selection,
+    groups: &Selection,
+) -> Outcome<Report> {
+    let mut store = Store::default();
+    let loaded = store.refresh(destination).await;
+    let inventory = Inventory::read(destination, topics, &store).await?;
+    let mut promoter = Promoter::new(destination, store, inventory);
+    if promoter.topics.is_empty() {
+        return Ok(promoter.report);
+    }
+    promoter.warn("the lag is unknown", loaded);
+    promoter.set_state(Active, Some(Promoting)).await?;
+    let confirmed = promoter.await_state(Some(Promoting)).await;
+    promoter.warn("a mirror may have appended after the recorded end", confirmed);
+
+    let layout = Layout::read(promoter.destination, &promoter.selection).await?;
+    let ends = offsets::list(promoter.destination, layout.partitions(), Bound::LogEnd).await;
+    promoter.move_offsets_into_logs(groups, &layout, &ends).await;
+    let mut promotions = Vec::new();
+    for (name, topic) in &promoter.topics {
+        let count = layout.topics.get(name).map_or(0, |it| it.partition_count());
+        let ends =
+            (0..count).map(|index| (index, ends.get(&TopicPartition::new(name, index)).ok()));
+        promotions.push(with_lag(&promoter.store, topic, ends.collect()));
+        let mut checkpoints =
+            (0..count).filter_map(|index| promoter.store.checkpoints.get(&(topic.id, index)));
+        if let Some(stop) = checkpoints.clone().find_map(|it| it.stopped()) {
+            promoter
+                .report
+                .warnings
+                .push(format!("the mirror of {name} had stopped: {}", stop.evidence));
+        }
+        if !groups.is_empty() && checkpoints.any(|it| it.group_offsets_ms.is_none()) {
+            promoter.report.warnings.push(format!(
+                "the mirror has not reported a copy of all group offsets on {name}; a group without offsets starts at \
+                 its auto.offset.reset"
+            ));
+        }
+    }
+    let recorded = promoter.record(promotions).await;
+    promoter.warn("`ottla mirror` will show the topics as ordinary ones", recorded);
+    promoter.finish().await
+}
+
+fn with_lag(
+    store: &Store,
+    topic: &Topic,
+    ends: std::collections::BTreeMap<i32, Option<i64>>,
+) -> Promotion {
+    let checkpoint = |index: &i32| store.checkpoints.get(&(topic.id, *index));
+    let lags = ends.iter().map(|(index, end)| {
+        checkpoint(index).and_then(|it| it.lag(end.unwrap_or(it.position), it.source_end))
+    });
+    Promotion {
+        origin: topic.origin.0.clone(),
+        forced: true,
+        lag_records: lags.sum(),
+        lag_ms: ends
+            .keys()
+            .try_fold(0, |most, index| Some(checkpoint(index)?.lag_ms(now_millis())?.max(most))),
+        ends,
+    }
+}
+
+impl Promoter<'_> {
+    fn warn(&mut self, consequence: &str, result: Outcome) {
+        self.report
+            .warnings
+            .extend(result.err().map(|failure| format!("{consequence}: {failure}")));
+    }
+
+    /// The log start follows the source sooner than the group offsets do. A consumer whose offset is out of range
+    /// would skip to the log end by default.
+    async fn move_offsets_into_logs(
+        &mut self,
+        groups: &Selection,
+        layout: &Layout,
+        ends: &Found<i64>,
+    ) {
+        let starts = offsets::list(self.destination, layout.partitions(), Bound::LogStart).await;
+        let query = Query { groups, topics: &self.selection, require_stable: false };
+        let Listing { offsets, mut failures, .. } = Listing::read(self.destination, query).await;
+        let conditions = self.conditions(Promoting);
+        for (group, mut commits) in offsets {
+            commits.retain(|name, commit| {
+                let moved = commit
+                    .offset
+                    .max(starts.get(name).unwrap_or(0))
+                    .min(ends.get(name).unwrap_or(i64::MAX));
+                std::mem::replace(&mut commit.offset, moved) != moved
+            });
+            let committed = groups::commit(self.destination, &group, &commits, &conditions)
+                .await
+                .and_then(|rejected| {
+                    let code = rejected.into_values().find(|code| !groups::is_in_use(*code));
+                    check(format_args!("group {group}"), code.unwrap_or(0), None)
+                });
+            failures.extend(committed.err());
+            self.report.groups.push(group);
+        }
+        failures
+            .into_iter()
+            .for_each(|it| self.warn("a group's offset may be out of range", Err(it)));
+    }
+}

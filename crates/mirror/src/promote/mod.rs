@@ -1,0 +1,178 @@
+//! `ottla mirror promote`: makes mirror topics writable.
+//!
+//! A promotion first puts the topics into the state `promoting`, in which neither a mirror nor a client changes them.
+//! It then commits the last group offsets, records where the mirrored records end, and removes the state. Each step
+//! can be repeated.
+
+mod forced;
+mod planned;
+mod source;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ottla_client::failure::{Failure, Outcome, failed};
+use ottla_client::{Cluster, retry_until};
+use ottla_protocol::mirror::{MirrorCondition, MirrorState, SOURCE_KEY, STATE_KEY};
+use serde::Serialize;
+
+pub use self::forced::forced;
+pub use self::planned::{Plan, planned};
+use crate::Selection;
+use crate::checkpoint::Promotion;
+use crate::inventory::{Inventory, Phase, Topic};
+use crate::store::{ENTRIES_MAX, Entry, Store};
+use crate::topics::{self, Changes};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long one broker may take to describe the topics, before the brokers are looked up again.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The result of the command.
+#[derive(Debug, Default, Serialize)]
+pub struct Report {
+    /// The topics, which are now writable.
+    pub topics: Vec<Promoted>,
+    /// The groups that have offsets on the newly promoted topics.
+    pub groups: Vec<String>,
+    /// What the operator should check.
+    pub warnings: Vec<String>,
+}
+
+/// One promoted topic.
+#[derive(Debug, Serialize)]
+pub struct Promoted {
+    /// The topic name.
+    pub topic: String,
+    /// Whether the source was not consulted.
+    pub forced: bool,
+    /// Whether an earlier command had promoted the topic.
+    pub already_promoted: bool,
+    /// The offsets that the source was last known to have beyond the mirrored ones.
+    pub lag_records: Option<i64>,
+    /// How long before the promotion the topic was last known to be complete.
+    pub lag_ms: Option<i64>,
+}
+
+/// The steps on the destination that both kinds of promotion share.
+struct Promoter<'a> {
+    destination: &'a mut Cluster,
+    store: Store,
+    /// The topics that are still mirror topics, and their names.
+    topics: BTreeMap<String, Topic>,
+    selection: Selection,
+    report: Report,
+}
+
+impl Report {
+    fn add(&mut self, topic: &str, promotion: &Promotion, already_promoted: bool) {
+        let &Promotion { forced, lag_records, lag_ms, .. } = promotion;
+        self.topics.push(Promoted {
+            topic: topic.to_owned(),
+            forced,
+            already_promoted,
+            lag_records,
+            lag_ms,
+        });
+    }
+}
+
+impl<'a> Promoter<'a> {
+    fn new(destination: &'a mut Cluster, store: Store, inventory: Inventory) -> Self {
+        let (mut topics, mut report) = (BTreeMap::new(), Report::default());
+        for (name, topic) in inventory.topics {
+            match &topic.phase {
+                Phase::Promoted(promotion) => report.add(&name, promotion, true),
+                Phase::Mirror(_) => drop(topics.insert(name, topic)),
+            }
+        }
+        let selection = Selection::Named(topics.keys().cloned().collect());
+        Self { destination, store, topics, selection, report }
+    }
+
+    fn conditions(&self, state: MirrorState) -> BTreeMap<String, MirrorCondition> {
+        let topics = self.topics.iter();
+        topics
+            .map(|(name, topic)| (name.clone(), MirrorCondition { topic_id: topic.id, state }))
+            .collect()
+    }
+
+    /// Changes the settings of the topics that are in `state`.
+    async fn alter(
+        &mut self,
+        state: MirrorState,
+        changes: impl Fn(&str, &Topic) -> Changes,
+    ) -> Outcome {
+        let all = self.topics.iter().map(|(name, topic)| {
+            (name.as_str(), MirrorCondition { topic_id: topic.id, state }, changes(name, topic))
+        });
+        let all: Vec<_> = all.filter(|(.., changes)| !changes.is_empty()).collect();
+        retry_until(self.destination.deadline(), async || {
+            topics::alter(self.destination, &all).await?.into_iter().next().map_or(Ok(()), Err)
+        })
+        .await
+    }
+
+    /// Moves the topics that are in the state `from`. `None` is an ordinary topic.
+    async fn set_state(&mut self, from: MirrorState, to: Option<MirrorState>) -> Outcome {
+        self.alter(from, |_, _| match to {
+            Some(state) => vec![(STATE_KEY, Some(state.name().to_owned()))],
+            None => vec![(STATE_KEY, None), (SOURCE_KEY, None)],
+        })
+        .await
+    }
+
+    /// Waits until every unfenced broker enforces the state.
+    async fn await_state(&mut self, state: Option<MirrorState>) -> Outcome {
+        let (cluster, names) = (&mut *self.destination, self.topics.keys());
+        retry_until(cluster.deadline(), async || {
+            cluster.use_next_broker();
+            cluster.metadata(Some(&[])).await?;
+            for id in cluster.nodes.clone().into_keys() {
+                let behind = |what: &str| {
+                    Failure::Unreachable(format!(
+                        "broker {id} of the destination has not confirmed the new state of {what}; run `ottla \
+                         cluster health`, and repeat the command"
+                    ))
+                };
+                let described = tokio::time::timeout(BROKER_TIMEOUT, topics::describe(cluster, Some(id), names.clone()));
+                for (name, settings) in described.await.map_err(|_| behind("the topics"))?? {
+                    if !settings.is_ok_and(|it| it.mirror().map(|(state, _)| state) == state) {
+                        return Err(behind(&name));
+                    }
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Adds each topic's promotion to the report and to the store.
+    async fn record(&mut self, promotions: Vec<Promotion>) -> Outcome {
+        let mut entries = Vec::new();
+        for ((name, topic), promotion) in self.topics.iter().zip(promotions) {
+            self.report.add(name, &promotion, false);
+            entries.push(Entry::Promotion(topic.id, promotion));
+        }
+        for entries in entries.chunks(ENTRIES_MAX) {
+            let deadline = self.destination.deadline();
+            while !self.store.write(self.destination, entries).await? {
+                if Instant::now() > deadline {
+                    return Err(failed(
+                        "failed to record the promotion in time; repeat the command",
+                    ));
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+                self.store.refresh(self.destination).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the topics writable.
+    async fn finish(mut self) -> Outcome<Report> {
+        self.set_state(MirrorState::Promoting, None).await?;
+        self.await_state(None).await?;
+        Ok(self.report)
+    }
+}

@@ -1,0 +1,242 @@
+//! A promotion after which clients repeat and skip nothing.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ottla_client::failure::{Outcome, check, failed};
+use ottla_client::{Cluster, TopicPartition, retry_until};
+use ottla_protocol::mirror::MirrorState::{Active, Promoting};
+
+use super::source::IdleSource;
+use super::{POLL_INTERVAL, Promoter, Report};
+use crate::checkpoint::{Cause, Promotion, Stop};
+use crate::epochs::EpochEnd;
+use crate::groups::{self, Commits, Query};
+use crate::inventory::Inventory;
+use crate::layout::Layout;
+use crate::offsets::{self, Bound};
+use crate::store::Store;
+use crate::{Selection, topics};
+
+/// The options of a planned promotion.
+#[derive(Debug)]
+pub struct Plan {
+    /// The topics to promote.
+    pub topics: Selection,
+    /// The groups that move with them.
+    pub groups: Selection,
+    /// How long the source's end offsets and group offsets must stay unchanged.
+    pub quiet: Duration,
+    /// How long a mirror may take to copy the last records.
+    pub wait: Duration,
+    /// Prints a line of progress.
+    pub log: fn(&str),
+}
+
+/// Promotes the topics once the source is idle and completely copied. If it is not, they stay mirror topics.
+pub async fn planned(
+    destination: &mut Cluster,
+    source: &mut Cluster,
+    plan: &Plan,
+) -> Outcome<Report> {
+    let mut store = Store::default();
+    store.refresh(destination).await?;
+    let inventory = Inventory::read(destination, &plan.topics, &store).await?;
+    let (_, unmirrored) = inventory.source_layout(source, &plan.topics).await?;
+    let mut promoter = Promoter::new(destination, store, inventory);
+    let warnings =
+        unmirrored.iter().map(|name| format!("the source's topic {name} has no mirror topic"));
+    promoter.report.warnings.extend(warnings);
+    if promoter.topics.is_empty() {
+        return Ok(promoter.report);
+    }
+    // The source may have changed since an interrupted promotion.
+    promoter.set_state(Promoting, Some(Active)).await?;
+    let idle = promoter.read_source(source, plan).await?;
+    (plan.log)(&format!("checking that the source stays idle for {:?}", plan.quiet));
+    tokio::time::sleep(plan.quiet).await;
+    promoter.read_source(source, plan).await?.check_unchanged_since(&idle)?;
+    promoter.await_records(&idle, plan).await?;
+    if let Err(failure) = promoter.hand_over(source, &idle, plan).await {
+        if let Err(failure) = promoter.set_state(Promoting, Some(Active)).await {
+            (plan.log)(&format!(
+                "the mirror stays paused until the command is repeated: {failure}"
+            ));
+        }
+        return Err(failure);
+    }
+    promoter.finish().await
+}
+
+impl Promoter<'_> {
+    async fn read_source(&self, source: &mut Cluster, plan: &Plan) -> Outcome<IdleSource> {
+        let query = Query { groups: &plan.groups, topics: &self.selection, require_stable: true };
+        IdleSource::read(source, &self.topics, query).await
+    }
+
+    async fn await_records(&mut self, source: &IdleSource, plan: &Plan) -> Outcome {
+        let (started, mut is_first) = (Instant::now(), true);
+        while let Some(lag) = self.find_lag(source).await? {
+            if started.elapsed() >= plan.wait {
+                return Err(failed(format_args!(
+                    "{lag} after {:?}; check `ottla mirror status`, and repeat the command",
+                    plan.wait
+                )));
+            }
+            if std::mem::take(&mut is_first) {
+                (plan.log)(&format!("waiting for the mirror: {lag}"));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Describes a partition that lacks records. Fails if one can no longer equal the source's.
+    async fn find_lag(&mut self, source: &IdleSource) -> Outcome<Option<String>> {
+        let positions = retry_until(self.destination.deadline(), async || {
+            let layout = Layout::read(self.destination, &self.selection).await?;
+            offsets::list(self.destination, layout.partitions(), Bound::HighWatermark).await.all()
+        })
+        .await?;
+        self.store.refresh(self.destination).await?;
+        let mut lag = None;
+        for (name, &end) in &source.ends {
+            let checkpoint = self
+                .topics
+                .get(&name.topic)
+                .and_then(|it| self.store.checkpoints.get(&(it.id, name.partition)));
+            if let Some(stop) = checkpoint.and_then(|it| it.stop.as_ref()) {
+                return Err(stopped(name, stop));
+            }
+            match positions.get(name) {
+                Some(&position) if position == end => {}
+                Some(&position) if position < end => {
+                    lag = Some(format!("{name} lacks {} offsets", end - position))
+                }
+                None => lag = Some(format!("the destination lacks partition {name}")),
+                Some(position) => {
+                    return Err(failed(format_args!(
+                        "the source's end offset of {name} was {end}, but the mirror is at {position}; stop the \
+                         producers, and run `ottla mirror verify`"
+                    )));
+                }
+            }
+        }
+        Ok(lag)
+    }
+
+    /// Stops the mirror, and does the rest of its work.
+    async fn hand_over(&mut self, source: &mut Cluster, idle: &IdleSource, plan: &Plan) -> Outcome {
+        self.set_state(Active, Some(Promoting)).await?;
+        self.await_state(Some(Promoting)).await?;
+        self.check_epochs(source, idle).await?;
+        self.copy_settings(source).await?;
+        let conditions = self.conditions(Promoting);
+        for (group, commits) in &idle.offsets {
+            let mut commits = commits.clone();
+            groups::limit_to_ends(&mut commits, &idle.ends);
+            let rejected = groups::commit(self.destination, group, &commits, &conditions).await?;
+            self.check_rejected(group, &commits, &rejected).await?;
+            self.report.groups.push(group.clone());
+        }
+        let warnings = idle
+            .share_groups
+            .iter()
+            .map(|id| format!("the state of share group {id} is not copied"));
+        self.report.warnings.extend(warnings);
+        self.read_source(source, plan).await?.check_unchanged_since(idle)?;
+        let promotions = self.topics.iter().map(|(name, topic)| {
+            let ends =
+                idle.ends.range(TopicPartition::new(name, 0)..=TopicPartition::new(name, i32::MAX));
+            Promotion {
+                origin: topic.origin.0.clone(),
+                forced: false,
+                ends: ends.map(|(name, end)| (name.partition, Some(*end))).collect(),
+                lag_records: Some(0),
+                lag_ms: Some(0),
+            }
+        });
+        self.record(promotions.collect()).await
+    }
+
+    /// Equal end offsets do not prove equal records: the source may have truncated while no mirror ran.
+    async fn check_epochs(&self, source: &mut Cluster, idle: &IdleSource) -> Outcome {
+        let mut last = BTreeMap::new();
+        for (name, &offset) in idle.ends.iter().filter(|(_, end)| **end > 0) {
+            let Some(topic) = self.topics.get(&name.topic) else { continue };
+            let checkpoint = self.store.checkpoints.get(&(topic.id, name.partition));
+            let lost = || {
+                stopped(
+                    name,
+                    &Cause::NoCheckpoint.with("the partition has records, but no checkpoint"),
+                )
+            };
+            let epoch = checkpoint
+                .filter(|it| !it.epochs.is_empty())
+                .ok_or_else(lost)?
+                .epochs
+                .before(offset);
+            let is_compacted = topic.settings.tombstone_retention_ms().is_some();
+            last.extend(epoch.map(|epoch| (name, (EpochEnd { epoch, offset }, is_compacted))));
+        }
+        retry_until(source.deadline(), async || {
+            let layout = Layout::read(source, &self.selection).await?;
+            let wanted = last.iter().filter_map(|(&name, (end, _))| {
+                Some((name.clone(), layout.leader(name)?, end.epoch))
+            });
+            let found = offsets::epoch_ends(source, wanted).await;
+            last.iter().try_for_each(|(name, &(mirrored, is_compacted))| {
+                found.get(name)?.check(mirrored, is_compacted).map_err(|stop| stopped(name, &stop))
+            })
+        })
+        .await
+    }
+
+    async fn copy_settings(&mut self, source: &mut Cluster) -> Outcome {
+        let described = topics::describe(source, None, self.topics.keys()).await?;
+        let wanted = described.into_iter().map(|(name, settings)| Ok((name, settings?)));
+        let wanted = wanted.collect::<Outcome<BTreeMap<_, _>>>()?;
+        self.alter(Promoting, |name, topic| {
+            wanted.get(name).map(|it| topic.settings.changes_for(it)).unwrap_or_default()
+        })
+        .await
+    }
+
+    /// A group may have moved before its producers. It must not be behind its offsets on the source, though.
+    async fn check_rejected(
+        &mut self,
+        group: &str,
+        commits: &Commits,
+        rejected: &BTreeMap<TopicPartition, i16>,
+    ) -> Outcome {
+        if rejected.is_empty() {
+            return Ok(());
+        }
+        let code = rejected.values().find(|code| !groups::is_in_use(**code));
+        check(
+            format_args!("failed to commit the offsets of group {group}"),
+            *code.unwrap_or(&0),
+            None,
+        )?;
+        let own = self.destination.list_consumer_group_offsets(group).await?;
+        for (name, commit) in commits {
+            let (own, wanted) = (own.get(name).map(|it| it.offset), commit.offset);
+            let state = format!(
+                "clients have used group {group} on the destination: its offset of {name} is {}, but {wanted} on the source",
+                own.map_or("missing".to_owned(), |it| it.to_string())
+            );
+            if own < Some(wanted) {
+                return Err(failed(format_args!(
+                    "{state}; stop them and delete that offset, or leave the group out with --groups"
+                )));
+            } else if own > Some(wanted) {
+                self.report.warnings.push(format!("{state}; it stays"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn stopped(name: &TopicPartition, stop: &Stop) -> ottla_client::failure::Failure {
+    failed(format_args!("{name} stopped ({}): {stop}", stop.cause))
+}

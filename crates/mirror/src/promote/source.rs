@@ -1,0 +1,106 @@
+//! Checks that no client uses the topics on the source.
+
+use std::collections::BTreeMap;
+
+use ottla_client::failure::{Outcome, failed};
+use ottla_client::{Cluster, TopicPartition, retry_until};
+use ottla_protocol::ErrorCode;
+
+use crate::groups::{Commits, Listing, Query, is_share_group};
+use crate::inventory::Topic;
+use crate::layout::Layout;
+use crate::offsets::{self, Bound};
+
+/// The source's topics at a time without an open transaction or a group member.
+pub(super) struct IdleSource {
+    pub(super) ends: BTreeMap<TopicPartition, i64>,
+    pub(super) offsets: BTreeMap<String, Commits>,
+    pub(super) share_groups: Vec<String>,
+}
+
+impl IdleSource {
+    pub(super) async fn read(
+        source: &mut Cluster,
+        topics: &BTreeMap<String, Topic>,
+        query: Query<'_>,
+    ) -> Outcome<Self> {
+        retry_until(source.deadline(), async || {
+            let layout = Layout::read(source, query.topics).await?;
+            for (name, topic) in topics {
+                topic
+                    .origin
+                    .find(&layout, name)
+                    .map_err(|stop| failed(format_args!("topic {name}: {stop}")))?;
+            }
+            let ends = stable_ends(source, &layout).await?;
+            let listing = empty_groups(source, query).await?;
+            let share_groups = listing.groups.iter().filter(|it| is_share_group(it));
+            let share_groups = share_groups.map(|it| it.group_id.to_string()).collect();
+            Ok(Self { ends, offsets: listing.offsets, share_groups })
+        })
+        .await
+    }
+
+    pub(super) fn check_unchanged_since(&self, earlier: &Self) -> Outcome {
+        if let Some((name, end)) =
+            self.ends.iter().find(|(name, end)| earlier.ends.get(name) != Some(end))
+        {
+            let before = earlier.ends.get(name).unwrap_or(&0);
+            return Err(failed(format_args!(
+                "the source's end offset of {name} moved from {before} to {end}; stop its producers, and repeat the command"
+            )));
+        }
+        match self.offsets.iter().find(|(id, commits)| earlier.offsets.get(*id) != Some(commits)) {
+            Some((id, _)) => Err(failed(format_args!(
+                "group {id} still commits offsets on the source; stop its consumers, and repeat the command"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+async fn stable_ends(
+    source: &mut Cluster,
+    layout: &Layout,
+) -> Outcome<BTreeMap<TopicPartition, i64>> {
+    let ends = offsets::list(source, layout.partitions(), Bound::HighWatermark).await.all()?;
+    let stable = offsets::list(source, layout.partitions(), Bound::LastStable).await.all()?;
+    match stable.iter().find(|(name, stable)| ends.get(name) > Some(stable)) {
+        Some((name, offset)) => Err(failed(format_args!(
+            "{name} has an open transaction on the source, at offset {offset}; stop its producer, wait for the \
+             transaction to end, and repeat the command"
+        ))),
+        None => Ok(ends),
+    }
+}
+
+async fn empty_groups(source: &mut Cluster, query: Query<'_>) -> Outcome<Listing> {
+    let mut listing = Listing::read(source, query).await;
+    if let Some(failure) = listing.failures.pop() {
+        return Err(match failure.code() {
+            Some(ErrorCode::UnstableOffsetCommit) => failed(format_args!(
+                "{failure}; wait for its open transaction on the source to end, and repeat the command"
+            )),
+            _ => failure,
+        });
+    }
+    for listed in listing.groups.iter().filter(|it| it.group_state != "Empty") {
+        let group = match source.describe_any_group(&listed.group_id).await {
+            Err(failure) if failure.is_not_found() => continue,
+            group => group?,
+        };
+        let mut uses_topics = listing.offsets.contains_key(&group.id);
+        for assigned in group.members.iter().flat_map(|member| &member.partitions) {
+            uses_topics |= query.topics.contains(&assigned.topic)?;
+        }
+        if uses_topics && !group.members.is_empty() {
+            return Err(failed(format_args!(
+                "group {} still has {} member(s) on the source; stop them, and repeat the command. Static members \
+                 and Streams applications stay in their group until their session times out",
+                group.id,
+                group.members.len()
+            )));
+        }
+    }
+    Ok(listing)
+}

@@ -1,0 +1,317 @@
+//! The rules for copying one partition between two leaders, without I/O.
+//!
+//! A cursor opens at the destination's end, once the source has confirmed the records before it. Any error closes it.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Instant;
+
+use ottla_client::failure::{Failure, check, failed};
+use ottla_client::time::show_duration;
+use ottla_protocol::backoff::ExponentialBackoff;
+use ottla_protocol::messages::fetch_response::PartitionData;
+
+use super::shared::{Claim, Route, Shared};
+use crate::batches::{self, Converted};
+use crate::checkpoint::{Cause, Stop};
+use crate::epochs::{self, EpochEnd};
+
+const BACKOFF: ExponentialBackoff = ExponentialBackoff::from_millis(100, 5000);
+/// A healthy mirror can be this far behind. A shorter `delete.retention.ms` stops it only if offsets are missing.
+const USUAL_DELAY_MS: i64 = 5000;
+/// Kafka Streams deletes the records of these topics once it has processed them.
+const PURGED_SUFFIXES: [&str; 3] =
+    ["-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
+const PURGED_INFIX: &str = "-FK-JOIN-SUBSCRIPTION-RE";
+
+pub(super) struct Cursor {
+    shared: Rc<Shared>,
+    pub(super) claim: Rc<Claim>,
+    pub(super) route: Route,
+    /// The destination's log end; `None` while the cursor is closed.
+    position: Option<i64>,
+    /// The fetch offset that the source's fetch session has.
+    pub(super) in_session: Option<i64>,
+    source_start: i64,
+    /// The source's last stable offset, once a fetch has returned it.
+    source_end: Option<i64>,
+    destination_start: i64,
+    /// Ends of the source that the mirror has yet to pass, each with the time when it was seen.
+    ends_ahead: VecDeque<(i64, i64)>,
+    has_reported_compaction: bool,
+    failures: u32,
+    retry_at: Instant,
+}
+
+/// What the leaders say about a partition whose cursor is closed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Lookup {
+    pub(super) position: i64,
+    pub(super) source_start: i64,
+    pub(super) source_high_watermark: i64,
+    /// The end of [`Cursor::epoch_before`] the position, if there is one.
+    pub(super) epoch_end: Option<EpochEnd>,
+}
+
+/// Why a cursor closes.
+#[derive(Debug)]
+pub(super) enum Halt {
+    Retry(String),
+    Stop(Stop),
+}
+
+impl From<Stop> for Halt {
+    fn from(stop: Stop) -> Self {
+        Self::Stop(stop)
+    }
+}
+
+impl Halt {
+    pub(super) fn source(failure: impl std::borrow::Borrow<Failure>) -> Self {
+        Self::Retry(format!("source: {}", failure.borrow()))
+    }
+
+    pub(super) fn destination(failure: impl std::borrow::Borrow<Failure>) -> Self {
+        Self::Retry(format!("destination: {}", failure.borrow()))
+    }
+}
+
+impl Cursor {
+    pub(super) fn new(shared: Rc<Shared>, claim: Rc<Claim>, route: Route) -> Self {
+        Self {
+            shared,
+            claim,
+            route,
+            position: None,
+            in_session: None,
+            source_start: 0,
+            source_end: None,
+            destination_start: 0,
+            ends_ahead: VecDeque::new(),
+            has_reported_compaction: false,
+            failures: 0,
+            retry_at: Instant::now(),
+        }
+    }
+
+    /// Whether the partition still belongs to this cursor. Check it after each `await`.
+    pub(super) fn is_current(&self) -> bool {
+        self.claim.route.get() == Some(self.route)
+    }
+
+    pub(super) fn should_open(&self, now: Instant) -> bool {
+        self.position.is_none() && now >= self.retry_at && self.claim.are_epochs_stored()
+    }
+
+    pub(super) const fn position(&self) -> Option<i64> {
+        self.position
+    }
+
+    pub(super) fn fetch_offset(&self) -> Option<i64> {
+        Some(self.position?.max(self.claim.checkpoint.borrow().first_offset))
+    }
+
+    pub(super) fn is_behind(&self) -> bool {
+        self.position.is_some() && self.source_end > self.position
+    }
+
+    pub(super) fn epoch_before(&self, position: i64) -> Option<i32> {
+        self.claim.checkpoint.borrow().epochs.before(position)
+    }
+
+    pub(super) fn open(&mut self, lookup: Lookup, now_ms: i64) -> Result<(), Halt> {
+        let Lookup { position, source_start, .. } = lookup;
+        self.check_history(lookup)?;
+        let (mut checkpoint, name) = (self.claim.checkpoint.borrow_mut(), &self.claim.name);
+        if position > 0 && checkpoint.epochs.is_empty() {
+            self.accept_gap(Cause::NoCheckpoint.with(format!(
+                "the checkpoint is lost, so the records before offset {position} cannot be validated"
+            )))?;
+            checkpoint.epochs.assign(epochs::UNKNOWN, 0..position);
+        }
+        let wanted = position.max(checkpoint.first_offset);
+        if source_start > wanted && (checkpoint.synced_ms.is_some() || position > 0) {
+            let evidence = format!(
+                "the source deleted offsets {wanted} to {} before they were copied",
+                source_start - 1
+            );
+            if is_purged_by_streams(&name.topic) {
+                self.shared.log(&format!("{name}: {evidence}; continuing, because Kafka Streams purges its repartition topics"));
+            } else {
+                self.accept_gap(Cause::LogStartPassed.with(evidence))?;
+            }
+            checkpoint.skipped_offsets += source_start - wanted;
+        }
+        if source_start > wanted {
+            checkpoint.first_offset = source_start;
+            checkpoint.epochs.assign(epochs::UNKNOWN, position..source_start);
+        }
+        checkpoint.synced_ms.get_or_insert(now_ms);
+        (checkpoint.position, checkpoint.validated_epoch) =
+            (position, Some(self.route.source.epoch));
+        self.position = Some(position);
+        Ok(())
+    }
+
+    /// Checks that the source still has the mirrored records.
+    fn check_history(&self, lookup: Lookup) -> Result<(), Halt> {
+        let (position, leader_epoch) = (lookup.position, self.route.source.epoch);
+        match self.epoch_before(position).zip(lookup.epoch_end) {
+            // A deposed leader that is cut off looks the same as a restored cluster, so this is no evidence.
+            Some((epoch, _)) if (0..epoch).contains(&leader_epoch) => {
+                Err(Halt::source(failed(format_args!(
+                    "the leader has epoch {leader_epoch}, but the mirror has copied epoch {epoch}; the broker is cut \
+                 off from its controllers, or a restore has truncated the source"
+                ))))
+            }
+            Some((epoch, end)) => {
+                let is_compacted = self.claim.tombstone_retention_ms.get().is_some();
+                Ok(end.check(EpochEnd { epoch, offset: position }, is_compacted)?)
+            }
+            None if lookup.source_high_watermark < position => {
+                Err(Halt::Stop(Cause::SourceTruncated.with(format!(
+                    "the mirror is at offset {position}, but the source ends at {}",
+                    lookup.source_high_watermark
+                ))))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn accept_gap(&self, stop: Stop) -> Result<(), Stop> {
+        if !self.shared.options.skip_gaps {
+            return Err(stop);
+        }
+        self.shared.log(&format!(
+            "{}: {}; continuing, because of --skip-gaps",
+            self.claim.name, stop.evidence
+        ));
+        Ok(())
+    }
+
+    /// Returns the batches to append. Their epochs must be stored first.
+    pub(super) fn on_fetched(
+        &mut self,
+        data: &PartitionData,
+        now_ms: i64,
+    ) -> Result<Converted, Halt> {
+        let Some((position, from)) = self.position.zip(self.fetch_offset()) else {
+            return Ok(Converted::default());
+        };
+        check("failed to fetch", data.error_code, None).map_err(Halt::source)?;
+        let converted = batches::convert(data, from, position).map_err(Halt::source)?;
+        let stable =
+            if data.last_stable_offset < 0 { data.high_watermark } else { data.last_stable_offset };
+        // Some brokers omit both offsets while they wait for remote storage.
+        self.source_end = (stable >= 0).then_some(stable.max(converted.end));
+        self.source_start = self.source_start.max(data.log_start_offset);
+        if let Some(end) = self.source_end {
+            self.claim.checkpoint.borrow_mut().source_end = Some(end);
+        }
+        if let Some((first, _)) = converted.epochs.first() {
+            if let Some(last) =
+                self.epoch_before(position).filter(|last| (0..*last).contains(first))
+            {
+                return Err(Halt::Stop(Cause::SourceTruncated.with(format!(
+                    "the mirror has copied leader epoch {last} up to offset {position}, but the source continues with epoch {first}"
+                ))));
+            }
+            self.check_tombstones(&converted, now_ms)?;
+        }
+        let epochs = &mut self.claim.checkpoint.borrow_mut().epochs;
+        converted.epochs.iter().for_each(|(epoch, offsets)| epochs.assign(*epoch, offsets.clone()));
+        Ok(converted)
+    }
+
+    /// A tombstone that the source has removed before the mirror fetched it leaves its key alive on the destination.
+    fn check_tombstones(&mut self, converted: &Converted, now_ms: i64) -> Result<(), Stop> {
+        let Some(retention_ms) = self.claim.tombstone_retention_ms.get() else { return Ok(()) };
+        let (behind_ms, has_records) = {
+            let checkpoint = self.claim.checkpoint.borrow();
+            (checkpoint.lag_ms(now_ms).unwrap_or(0), self.position > Some(self.source_start))
+        };
+        if !has_records {
+            // No key can be stale yet, so the copy begins now.
+            self.claim.checkpoint.borrow_mut().synced_ms = Some(now_ms);
+            return Ok(());
+        }
+        let is_late =
+            behind_ms > retention_ms && (behind_ms > USUAL_DELAY_MS || converted.is_compacted);
+        if is_late && !self.has_reported_compaction {
+            self.accept_gap(Cause::CompactionPassed.with(format!(
+                "the mirror was behind for {}, longer than delete.retention.ms={retention_ms}, so it may have missed tombstones",
+                show_duration(behind_ms)
+            )))?;
+        }
+        self.has_reported_compaction = is_late;
+        Ok(())
+    }
+
+    /// The log start offset that the destination should have.
+    pub(super) const fn log_start(&self) -> i64 {
+        self.source_start
+    }
+
+    pub(super) fn can_raise_log_start(&self) -> bool {
+        self.position
+            .is_some_and(|position| self.source_start.min(position) > self.destination_start)
+    }
+
+    pub(super) fn on_appended(&mut self, end: i64, log_start: i64) {
+        (self.position, self.destination_start) = (Some(end), log_start);
+        self.claim.checkpoint.borrow_mut().position = end;
+    }
+
+    /// Ends a round. `fetched_ms` is when its fetch was sent, unless the round was throttled.
+    pub(super) fn on_round(&mut self, fetched_ms: Option<i64>, now_ms: i64) {
+        let Some(position) = self.position else { return };
+        let mut checkpoint = self.claim.checkpoint.borrow_mut();
+        let fetched = self.source_end.zip(fetched_ms);
+        if fetched.is_some() {
+            (checkpoint.error, self.failures) = (None, 0);
+        }
+        if checkpoint.error.is_none() {
+            checkpoint.healthy_ms = now_ms;
+        }
+        let Some((end, fetched_ms)) = fetched else { return };
+        while let Some((_, seen_ms)) = self.ends_ahead.pop_front_if(|(end, _)| *end <= position) {
+            checkpoint.synced_ms = checkpoint.synced_ms.max(Some(seen_ms));
+        }
+        // The spacing grows with the lag, so the queue is short, and the lag is exact to a sixteenth.
+        let spacing_ms = (checkpoint.lag_ms(now_ms).unwrap_or(0) / 16).max(100);
+        if end <= position {
+            checkpoint.synced_ms = Some(fetched_ms);
+        } else if self
+            .ends_ahead
+            .back()
+            .is_none_or(|(_, seen_ms)| fetched_ms - seen_ms >= spacing_ms)
+        {
+            self.ends_ahead.push_back((end, fetched_ms));
+        }
+    }
+
+    pub(super) fn close(&mut self, halt: Halt) {
+        (self.position, self.in_session, self.source_end) = (None, None, None);
+        self.retry_at = Instant::now() + BACKOFF.delay(self.failures);
+        self.failures = self.failures.saturating_add(1);
+        let mut checkpoint = self.claim.checkpoint.borrow_mut();
+        match halt {
+            Halt::Retry(error) => {
+                checkpoint.error = Some(error);
+                self.shared.wake_routing.notify_one();
+            }
+            Halt::Stop(stop) => {
+                checkpoint.stop = Some(stop);
+                self.claim.route.set(None);
+                self.shared.wake_leases.notify_one();
+            }
+        }
+    }
+}
+
+fn is_purged_by_streams(topic: &str) -> bool {
+    PURGED_SUFFIXES.iter().any(|suffix| topic.ends_with(suffix)) || topic.contains(PURGED_INFIX)
+}
+
+#[cfg(test)]
+mod tests;

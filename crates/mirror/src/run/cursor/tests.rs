@@ -1,0 +1,130 @@
+use ottla_client::TopicPartition;
+use ottla_protocol::Uuid;
+
+use super::*;
+use crate::Selection;
+use crate::batches::tests::{batch, response};
+use crate::checkpoint::Checkpoint;
+use crate::layout::Leader;
+use crate::run::Options;
+
+fn cursor(topic: &str, skip_gaps: bool) -> Cursor {
+    let (topics, groups) = (Selection::All, Selection::All);
+    let options = Options {
+        topics,
+        groups,
+        replicas: None,
+        rate_limit: None,
+        metrics: None,
+        acls: false,
+        skip_gaps,
+        log: |_| {},
+    };
+    let claim = Claim::new(TopicPartition::new(topic, 0), Uuid::ZERO, Checkpoint::default());
+    let leader = Leader { id: 1, epoch: 9 };
+    let route = Route { source_topic_id: Uuid::ZERO, source: leader, destination: leader };
+    Cursor::new(Rc::new(Shared::new(options, String::new())), Rc::new(claim), route)
+}
+
+fn lookup(position: i64, source_start: i64) -> Lookup {
+    Lookup {
+        position,
+        source_start,
+        source_high_watermark: 1000,
+        epoch_end: Some(EpochEnd { epoch: 5, offset: 1000 }),
+    }
+}
+
+/// Runs a round that fetches one batch, while the source ends at `end`.
+fn copy(
+    cursor: &mut Cursor,
+    epoch: i32,
+    offsets: &[i64],
+    end: i64,
+    now_ms: i64,
+) -> Result<(), Halt> {
+    let options = ottla_protocol::records::BatchOptions {
+        leader_epoch: ottla_protocol::ids::LeaderEpoch(epoch),
+        ..Default::default()
+    };
+    let data = PartitionData { last_stable_offset: end, ..response(batch(options, offsets)) };
+    let converted = cursor.on_fetched(&data, now_ms)?;
+    cursor.on_appended(converted.end, 0);
+    cursor.on_round(Some(now_ms), now_ms);
+    Ok(())
+}
+
+fn cause(result: Result<(), Halt>) -> Option<Cause> {
+    match result.err()? {
+        Halt::Stop(stop) => Some(stop.cause),
+        Halt::Retry(error) => panic!("{error}"),
+    }
+}
+
+#[test]
+fn only_the_first_log_start_is_no_gap() {
+    for (topic, skip_gaps, stop, skipped) in [
+        ("t", false, Some(Cause::LogStartPassed), 0),
+        ("t", true, None, 20),
+        ("app-x-repartition", false, None, 20),
+    ] {
+        let mut cursor = cursor(topic, skip_gaps);
+        assert_eq!(cause(cursor.open(lookup(0, 50), 0)), None);
+        assert_eq!(cause(cursor.open(lookup(0, 50), 0)), None, "the first append has failed");
+        assert_eq!(cursor.fetch_offset(), Some(50));
+        assert_eq!(cause(cursor.open(lookup(0, 70), 0)), stop, "{topic}");
+        assert_eq!(cursor.claim.checkpoint.borrow().skipped_offsets, skipped);
+    }
+}
+
+#[test]
+fn records_without_a_checkpoint_are_not_trusted() {
+    assert_eq!(cause(cursor("t", false).open(lookup(10, 0), 0)), Some(Cause::NoCheckpoint));
+    assert_eq!(cause(cursor("t", true).open(lookup(10, 0), 0)), None);
+}
+
+#[test]
+fn no_option_continues_after_a_truncation() {
+    let mut cursor = cursor("t", true);
+    cursor.open(lookup(0, 0), 0).unwrap();
+    copy(&mut cursor, 5, &[0, 1], 2, 0).unwrap();
+    assert!(!cursor.claim.are_epochs_stored());
+    assert_eq!(cause(copy(&mut cursor, 4, &[2], 3, 0)), Some(Cause::SourceTruncated));
+    let shorter = Lookup { epoch_end: Some(EpochEnd { epoch: 5, offset: 1 }), ..lookup(2, 0) };
+    assert_eq!(cause(cursor.open(shorter, 0)), Some(Cause::SourceTruncated));
+    cursor.route.source.epoch = 4;
+    assert!(
+        matches!(cursor.open(shorter, 0), Err(Halt::Retry(_))),
+        "a deposed leader proves nothing"
+    );
+}
+
+#[test]
+fn a_compacted_partition_stops_only_after_its_tombstones_may_have_expired() {
+    for (retention_ms, pause_ms, next, stops) in [
+        (60_000, 59_000, 7, false),
+        (60_000, 61_000, 1, true),
+        (100, 600, 1, false),
+        (100, 600, 7, true),
+    ] {
+        let mut cursor = cursor("t", false);
+        cursor.claim.tombstone_retention_ms.set(Some(retention_ms));
+        cursor.open(lookup(0, 0), 0).unwrap();
+        copy(&mut cursor, 5, &[0], 1, 100_000).unwrap();
+        let result = copy(&mut cursor, 5, &[next], next + 1, 100_000 + pause_ms);
+        assert_eq!(
+            cause(result),
+            stops.then_some(Cause::CompactionPassed),
+            "{retention_ms} {pause_ms} {next}"
+        );
+    }
+}
+
+#[test]
+fn a_mirror_that_never_reaches_the_end_has_a_bounded_lag() {
+    let mut cursor = cursor("t", false);
+    cursor.open(lookup(0, 0), 0).unwrap();
+    (0..1000)
+        .for_each(|second| copy(&mut cursor, 5, &[second], second + 11, second * 1000).unwrap());
+    assert_eq!(cursor.claim.checkpoint.borrow().lag_ms(999_000), Some(10_000));
+}

@@ -1,0 +1,351 @@
+//! Creates the mirror topics, and makes their partition counts and settings follow the source.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ottla_client::Cluster;
+use ottla_client::failure::{Outcome, check, failed};
+use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ottla_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest};
+use ottla_protocol::mirror::{MirrorCondition, MirrorState, SOURCE_KEY, STATE_KEY, WRONG_STATE};
+use ottla_protocol::{ErrorCode, Uuid};
+
+use super::shared::{Shared, Topic};
+use crate::layout::{Layout, TopicLayout};
+use crate::store::Store;
+use crate::topics::{self, Changes, Origin, Settings};
+
+const TASK: &str = "topics";
+/// The pause after a round that has created partitions, for the brokers to learn of them.
+const PROPAGATION_PAUSE: Duration = Duration::from_millis(100);
+/// A controller accepts 10,000 metadata records per request: one for each partition and each setting.
+const RECORDS_PER_REQUEST: usize = 5000;
+
+pub(super) struct Discovery {
+    shared: Rc<Shared>,
+    source: Cluster,
+    destination: Cluster,
+    /// The source's cluster id at the start. Another cluster at its address gets no topics.
+    cluster_id: String,
+    /// For each selected ordinary topic of the destination, whether a promotion made it one.
+    is_promoted: BTreeMap<Uuid, bool>,
+}
+
+/// What one round finds.
+#[derive(Default)]
+struct Round {
+    topics: BTreeMap<String, Option<Topic>>,
+    ordinary: Vec<(String, Uuid)>,
+    to_create: Vec<CreatableTopic>,
+    to_grow: Vec<CreatePartitionsTopic>,
+    to_alter: Vec<(String, Changes)>,
+    problems: Vec<String>,
+    /// The topics that only an operator can make work.
+    rejected: usize,
+    has_created: bool,
+}
+
+/// A topic on one side, if it exists.
+type Side<'a> = Option<(&'a TopicLayout, Outcome<Settings>)>;
+
+impl Discovery {
+    pub(super) fn new(shared: Rc<Shared>, source: Cluster, destination: Cluster) -> Self {
+        let cluster_id = source.id.clone().unwrap_or_default();
+        Self { shared, source, destination, cluster_id, is_promoted: BTreeMap::new() }
+    }
+
+    /// Runs the first round. Fails if none of the named topics can be mirrored.
+    pub(super) async fn start(&mut self) -> Outcome {
+        let named = self.shared.options.topics.names();
+        match self.round().await {
+            Ok(round) if named.is_some_and(|names| round.rejected >= names.len()) => {
+                Err(failed(round.problems.join("; ")))
+            }
+            // The next round reports any problem that lasts.
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let mut pause = PROPAGATION_PAUSE;
+        loop {
+            tokio::time::sleep(pause).await;
+            let round = self.round().await;
+            pause = if round.as_ref().is_ok_and(|it| it.has_created) {
+                PROPAGATION_PAUSE
+            } else {
+                self.shared.interval()
+            };
+            let problems = round.map_or_else(
+                |it| vec![format!("failed to follow the topics: {it}")],
+                |it| it.problems,
+            );
+            self.shared.report(TASK, problems);
+        }
+    }
+
+    async fn round(&mut self) -> Outcome<Round> {
+        let mut round = self.survey().await?;
+        if self.shared.topics.replace(round.topics.clone()) != round.topics {
+            self.shared.wake_leases.notify_one();
+            self.shared.wake_routing.notify_one();
+        }
+        self.create(&mut round).await?;
+        self.grow(&mut round).await?;
+        self.alter(&mut round).await?;
+        self.report_ordinary(&mut round).await?;
+        Ok(round)
+    }
+
+    async fn survey(&mut self) -> Outcome<Round> {
+        let selection = &self.shared.options.topics;
+        let source = Layout::read(&mut self.source, selection).await?;
+        if source.cluster_id != self.cluster_id {
+            return Err(failed(format_args!(
+                "the source was cluster {}, but is now {}",
+                self.cluster_id, source.cluster_id
+            )));
+        }
+        let mut wanted = topics::describe(&mut self.source, None, source.topics.keys()).await?;
+        let destination = Layout::read(&mut self.destination, selection).await?;
+        let mut current =
+            topics::describe(&mut self.destination, None, destination.topics.keys()).await?;
+
+        let mut round = Round::default();
+        let all = source.topics.keys().chain(destination.topics.keys()).cloned();
+        let names =
+            selection.names().map_or_else(|| all.collect(), std::collections::BTreeSet::from_iter);
+        for name in &names {
+            let original = source.topics.get(name).zip(wanted.remove(name));
+            let copy = destination.topics.get(name).zip(current.remove(name));
+            match destination.errors.get(name) {
+                Some(error) => round.reject(format!("destination: {error}")),
+                None => self.plan(&mut round, &source, name, original, copy),
+            }
+        }
+        if names.is_empty() {
+            round.problems.push("no topic of the source is selected yet".to_owned());
+        }
+        Ok(round)
+    }
+
+    fn plan(
+        &self,
+        round: &mut Round,
+        source: &Layout,
+        name: &str,
+        original: Side<'_>,
+        copy: Side<'_>,
+    ) {
+        let is_named = matches!(self.shared.options.topics, crate::Selection::Named(_));
+        let (layout, settings) = match (&original, copy) {
+            (_, Some((layout, Ok(settings)))) => (layout, settings),
+            (None, Some(_)) if !is_named => return,
+            (_, Some((_, Err(failure)))) => return round.reject(format!("destination: {failure}")),
+            (Some((_, Err(failure))), None) => return round.reject(format!("source: {failure}")),
+            (Some((layout, Ok(settings))), None) => {
+                return round.to_create.push(self.new_topic(source, name, layout, settings));
+            }
+            (None, None) => {
+                let missing = format!("topic {name} does not exist");
+                return round
+                    .reject(format!("source: {}", source.errors.get(name).unwrap_or(&missing)));
+            }
+        };
+        let mirror = settings.mirror();
+        let is_ours =
+            mirror.as_ref().is_some_and(|(_, origin)| origin.cluster_id() == source.cluster_id);
+        if original.is_none() && !is_ours && !is_named {
+            return;
+        }
+        let Some((MirrorState::Active, origin)) = mirror else {
+            round
+                .ordinary
+                .extend(settings.mirror().is_none().then(|| (name.to_owned(), layout.id)));
+            round.topics.insert(name.to_owned(), None);
+            return;
+        };
+        let mut topic = Topic {
+            id: layout.id,
+            origin,
+            partitions: layout.partition_count(),
+            tombstone_retention_ms: settings.tombstone_retention_ms(),
+        };
+        match (topic.origin.find(source, name), original) {
+            (Err(stop), _) => {
+                round.problems.push(format!("topic {name} stopped ({}): {stop}", stop.cause))
+            }
+            (_, Some((_, Err(failure)))) => round.problems.push(format!("source: {failure}")),
+            (_, Some((original, Ok(wanted)))) => {
+                topic.tombstone_retention_ms = wanted.tombstone_retention_ms();
+                round.follow(
+                    name,
+                    &topic,
+                    original.partition_count(),
+                    settings.changes_for(&wanted),
+                );
+            }
+            (_, None) => {}
+        }
+        round.topics.insert(name.to_owned(), Some(topic));
+    }
+
+    fn new_topic(
+        &self,
+        source: &Layout,
+        name: &str,
+        layout: &TopicLayout,
+        settings: &Settings,
+    ) -> CreatableTopic {
+        let mut configs = Settings::default().changes_for(settings);
+        configs.push((STATE_KEY, Some(MirrorState::Active.name().to_owned())));
+        configs.push((SOURCE_KEY, Some(Origin::new(source, layout).0)));
+        let config = |(name, value): (&str, Option<String>)| CreatableTopicConfig {
+            name: name.into(),
+            value: value.map(Into::into),
+            ..Default::default()
+        };
+        CreatableTopic {
+            name: name.into(),
+            num_partitions: grown(0, layout.partition_count()),
+            replication_factor: self.shared.options.replicas.unwrap_or(-1),
+            configs: configs.into_iter().map(config).collect(),
+            unknown_tagged_fields: active(Uuid::ZERO).fields(),
+            ..Default::default()
+        }
+    }
+
+    async fn create(&mut self, round: &mut Round) -> Outcome {
+        let mut rest = std::mem::take(&mut round.to_create).into_iter().peekable();
+        while rest.peek().is_some() {
+            let (mut topics, mut records) = (Vec::new(), 0);
+            while records < RECORDS_PER_REQUEST / 2
+                && let Some(topic) = rest.next()
+            {
+                records += topic.num_partitions.unsigned_abs() as usize + topic.configs.len();
+                topics.push(topic);
+            }
+            let request = CreateTopicsRequest {
+                topics,
+                timeout_ms: self.destination.timeout_ms(),
+                ..Default::default()
+            };
+            for result in self.destination.call_controller(&request, i16::MAX).await?.topics {
+                let what = format_args!("failed to create the mirror topic {}", result.name);
+                match check(what, result.error_code, result.error_message.as_deref()) {
+                    Ok(()) => {
+                        round.has_created = true;
+                        self.shared.log(&format!("created the mirror topic {}", result.name));
+                    }
+                    Err(failure) => match failure.code() {
+                        Some(ErrorCode::TopicAlreadyExists) => {}
+                        Some(
+                            ErrorCode::NotController
+                            | ErrorCode::RequestTimedOut
+                            | ErrorCode::ThrottlingQuotaExceeded,
+                        ) => {
+                            round.problems.push(failure.to_string());
+                        }
+                        Some(ErrorCode::InvalidConfig) => round.reject(format!(
+                            "{failure}; check that -b names an up-to-date Ottla cluster"
+                        )),
+                        _ => round.reject(failure.to_string()),
+                    },
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn grow(&mut self, round: &mut Round) -> Outcome {
+        for topic in std::mem::take(&mut round.to_grow) {
+            let timeout_ms = self.destination.timeout_ms();
+            let request =
+                CreatePartitionsRequest { topics: vec![topic], timeout_ms, ..Default::default() };
+            let response = self.destination.call_controller(&request, i16::MAX).await?;
+            for result in response.results.iter().filter(|it| it.error_code != WRONG_STATE.code()) {
+                let what =
+                    format_args!("failed to add partitions to the mirror topic {}", result.name);
+                match check(what, result.error_code, result.error_message.as_deref()) {
+                    Ok(()) => round.has_created = true,
+                    Err(failure) => round.problems.push(failure.to_string()),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn alter(&mut self, round: &mut Round) -> Outcome {
+        if round.to_alter.is_empty() {
+            return Ok(());
+        }
+        // DescribeConfigs takes names. The retention of a recreated topic must not delete the old one's copy.
+        let source = Layout::read(&mut self.source, &self.shared.options.topics).await?;
+        let changes = round.to_alter.iter().filter_map(|(name, changes)| {
+            let topic = round
+                .topics
+                .get(name)?
+                .as_ref()
+                .filter(|it| it.origin.find(&source, name).is_ok())?;
+            Some((name.as_str(), active(topic.id), changes.clone()))
+        });
+        let failures = topics::alter(&mut self.destination, &changes.collect::<Vec<_>>()).await?;
+        round.problems.extend(failures.iter().map(ToString::to_string));
+        Ok(())
+    }
+
+    /// An ordinary topic is a problem, unless it was promoted.
+    async fn report_ordinary(&mut self, round: &mut Round) -> Outcome {
+        let mut store = Store::default();
+        if round.ordinary.iter().any(|(_, id)| !self.is_promoted.contains_key(id)) {
+            store.refresh(&mut self.destination).await?;
+        }
+        let known = std::mem::take(&mut self.is_promoted);
+        for (name, id) in std::mem::take(&mut round.ordinary) {
+            let is_promoted =
+                known.get(&id).copied().unwrap_or_else(|| store.promotions.contains_key(&id));
+            self.is_promoted.insert(id, is_promoted);
+            if !is_promoted {
+                round.reject(format!(
+                    "topic {name} is not mirrored: the destination has an ordinary topic of that name; check -b, \
+                     or delete that topic if it is unused"
+                ));
+            } else if !known.contains_key(&id) {
+                self.shared.log(&format!("topic {name} is promoted, and no longer mirrored"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Round {
+    fn reject(&mut self, problem: String) {
+        self.rejected += 1;
+        self.problems.push(problem);
+    }
+
+    fn follow(&mut self, name: &str, topic: &Topic, partitions: i32, changes: Changes) {
+        if partitions > topic.partitions {
+            self.to_grow.push(CreatePartitionsTopic {
+                name: name.into(),
+                count: grown(topic.partitions, partitions),
+                assignments: None,
+                unknown_tagged_fields: active(topic.id).fields(),
+            });
+        }
+        if !changes.is_empty() {
+            self.to_alter.push((name.to_owned(), changes));
+        }
+    }
+}
+
+/// The partition count that one request can reach.
+fn grown(current: i32, wanted: i32) -> i32 {
+    wanted.min(current.saturating_add(RECORDS_PER_REQUEST as i32))
+}
+
+const fn active(topic_id: Uuid) -> MirrorCondition {
+    MirrorCondition { topic_id, state: MirrorState::Active }
+}

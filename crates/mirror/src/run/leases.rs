@@ -1,0 +1,161 @@
+//! Claims the partitions that no other instance copies, and stores their checkpoints.
+//!
+//! Correctness does not depend on the leases or on clocks. An instance that has lost a partition without noticing can
+//! append only the batches that its successor would, and it cannot store a checkpoint without noticing.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use ottla_client::failure::{Outcome, failed};
+use ottla_client::{Cluster, TopicPartition, now_millis};
+
+use super::shared::{Claim, Shared};
+use crate::checkpoint::{Cause, Checkpoint};
+use crate::store::{ENTRIES_MAX, Entry, Key, Store};
+
+const TASK: &str = "checkpoints";
+const INTERVALS_PER_LEASE: i64 = 3;
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// The pause after another instance has written first.
+const CONFLICT_PAUSE: Duration = Duration::from_millis(10);
+
+pub(super) struct Leases {
+    shared: Rc<Shared>,
+    destination: Cluster,
+    store: Store,
+}
+
+impl Leases {
+    pub(super) fn new(shared: Rc<Shared>, destination: Cluster) -> Self {
+        Self { shared, destination, store: Store::default() }
+    }
+
+    pub(super) async fn run(&mut self) {
+        loop {
+            let interval = self.shared.interval();
+            let lease_ms = i64::try_from(interval.as_millis()).unwrap_or(0) * INTERVALS_PER_LEASE;
+            let result = self.round(lease_ms).await;
+            let pause = if result.is_ok() { interval } else { RETRY_PAUSE };
+            let problem =
+                result.err().map(|failure| format!("failed to store the checkpoints: {failure}"));
+            self.shared.report(TASK, Vec::from_iter(problem));
+            let _ = tokio::time::timeout(pause, self.shared.wake_leases.notified()).await;
+        }
+    }
+
+    /// Stores the last checkpoints without a lease.
+    pub(super) async fn release(&mut self) -> Outcome {
+        self.round(0).await
+    }
+
+    async fn round(&mut self, lease_ms: i64) -> Outcome {
+        let deadline = self.destination.deadline();
+        'attempt: while Instant::now() < deadline {
+            self.store.refresh(&mut self.destination).await?;
+            for due in self.review(lease_ms).chunks(ENTRIES_MAX) {
+                let entries =
+                    due.iter().map(|(key, _, it)| Entry::Checkpoint(*key, Box::new(it.clone())));
+                if !self.store.write(&mut self.destination, &entries.collect::<Vec<_>>()).await? {
+                    tokio::time::sleep(CONFLICT_PAUSE).await;
+                    continue 'attempt;
+                }
+                due.iter()
+                    .for_each(|(key, name, checkpoint)| self.on_stored(*key, name, checkpoint));
+                self.shared.stored.notify_waiters();
+            }
+            return Ok(());
+        }
+        Err(failed("the leader of their topic accepts no write"))
+    }
+
+    /// Drops the claims that have ended. Returns the checkpoints to write, which include new claims.
+    fn review(&self, lease_ms: i64) -> Vec<(Key, TopicPartition, Checkpoint)> {
+        let (shared, now_ms) = (&self.shared, now_millis());
+        let (mut ended, topics) = (shared.claims.take(), shared.topics.borrow());
+        let (mut standby, mut due) = (BTreeMap::new(), Vec::new());
+        for (name, topic) in topics.iter().filter_map(|(name, topic)| Some((name, topic.as_ref()?)))
+        {
+            for key in (0..topic.partitions).map(|index| (topic.id, index)) {
+                let stored = self.store.checkpoints.get(&key);
+                let foreign = stored.filter(|it| it.owner != shared.id);
+                let checkpoint = if let Some(leased) = foreign.filter(|it| it.is_leased(now_ms)) {
+                    standby.insert(key, leased.clone());
+                    None
+                } else if foreign.is_none()
+                    && let Some(claim) = ended.remove(&key)
+                {
+                    let renewed = renewal(&claim, stored, lease_ms, now_ms);
+                    shared.claims.borrow_mut().insert(key, claim);
+                    renewed
+                } else {
+                    (lease_ms > 0).then(|| self.first_checkpoint(stored, lease_ms, now_ms))
+                };
+                due.extend(checkpoint.map(|it| (key, TopicPartition::new(name, key.1), it)));
+            }
+        }
+        ended.values().for_each(|claim| claim.route.set(None));
+        if shared.standby.borrow().is_empty() && !standby.is_empty() {
+            shared.log(&format!(
+                "standing by for {} partition(s) whose lease another instance holds",
+                standby.len()
+            ));
+        }
+        shared.standby.replace(standby);
+        due
+    }
+
+    fn first_checkpoint(
+        &self,
+        stored: Option<&Checkpoint>,
+        lease_ms: i64,
+        now_ms: i64,
+    ) -> Checkpoint {
+        let stored = stored.cloned().unwrap_or_default();
+        Checkpoint {
+            owner: self.shared.id.clone(),
+            written_ms: now_ms,
+            lease_ms,
+            healthy_ms: now_ms,
+            validated_epoch: None,
+            stop: stored
+                .stop
+                .filter(|stop| !(self.shared.options.skip_gaps && stop.cause.is_gap())),
+            error: None,
+            ..stored
+        }
+    }
+
+    fn on_stored(&self, key: Key, name: &TopicPartition, checkpoint: &Checkpoint) {
+        let mut claims = self.shared.claims.borrow_mut();
+        let claim = claims.entry(key).or_insert_with(|| {
+            self.shared.wake_routing.notify_one();
+            Rc::new(Claim::new(name.clone(), key.0, checkpoint.clone()))
+        });
+        claim.stored_epochs.replace(checkpoint.epochs.clone());
+    }
+}
+
+/// Returns a claim's next checkpoint, unless the stored one is recent and lacks nothing urgent.
+fn renewal(
+    claim: &Claim,
+    stored: Option<&Checkpoint>,
+    lease_ms: i64,
+    now_ms: i64,
+) -> Option<Checkpoint> {
+    let current = claim.checkpoint.borrow();
+    // An instance with the wrong source must not keep the right one waiting.
+    let is_misdirected =
+        current.mismatch.as_ref().is_some_and(|it| it.cause == Cause::OtherCluster);
+    let lease_ms = if is_misdirected { 0 } else { lease_ms };
+    let is_recent = stored.is_some_and(|stored| {
+        (0..lease_ms / INTERVALS_PER_LEASE / 2).contains(&now_ms.saturating_sub(stored.written_ms))
+            && (stored.lease_ms, &stored.epochs, stored.stopped())
+                == (lease_ms, &current.epochs, current.stopped())
+    });
+    (!is_recent || !claim.are_epochs_stored()).then(|| Checkpoint {
+        written_ms: now_ms,
+        lease_ms,
+        ..current.clone()
+    })
+}

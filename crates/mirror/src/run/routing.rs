@@ -1,0 +1,96 @@
+//! Follows the leaders of both clusters. Each pair of leaders has its own lane, so that a slow or frozen broker
+//! delays only its own partitions.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use ottla_client::{Address, Cluster};
+use tokio::sync::watch;
+
+use super::lane::{Assignment, Lane};
+use super::shared::{Claim, Route, Shared};
+use crate::layout::{Layout, Leader};
+
+const TASK: &str = "leaders";
+/// The size of all lanes' fetch responses together.
+const FETCH_BYTES_TOTAL: usize = 32 << 20;
+
+/// The id and address of the source's broker, and of the destination's.
+type Brokers = [(i32, Address); 2];
+
+pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination: Cluster) {
+    let mut lanes: BTreeMap<Brokers, watch::Sender<Assignment>> = BTreeMap::new();
+    loop {
+        let (interval, selection) = (shared.interval(), &shared.options.topics);
+        let _ = tokio::time::timeout(interval, shared.wake_routing.notified()).await;
+        let layouts = tokio::join!(
+            Layout::read(&mut source, selection),
+            Layout::read(&mut destination, selection)
+        );
+        match layouts {
+            (Ok(at_source), Ok(at_destination)) => {
+                shared.report(TASK, Vec::new());
+                let assigned =
+                    assign(&shared, [(&source, &at_source), (&destination, &at_destination)]);
+                // A lane ends when its sender is dropped.
+                lanes.retain(|brokers, _| assigned.contains_key(brokers));
+                let rate =
+                    shared.options.rate_limit.and_then(|rate| usize::try_from(rate.get() / 2).ok());
+                let fetch_bytes_max =
+                    rate.unwrap_or(usize::MAX).min(FETCH_BYTES_TOTAL) / assigned.len().max(1);
+                for (brokers, claims) in assigned {
+                    let lane = lanes.entry(brokers).or_insert_with_key(|[(from, _), (to, _)]| {
+                        Lane::spawn(
+                            Rc::clone(&shared),
+                            (source.fork(), *from),
+                            (destination.fork(), *to),
+                        )
+                    });
+                    lane.send_replace(Assignment { claims, fetch_bytes_max });
+                }
+            }
+            (Err(failure), _) | (_, Err(failure)) => {
+                shared.report(TASK, vec![format!("failed to find the leaders: {failure}")])
+            }
+        }
+        tokio::time::sleep(interval / 10).await;
+    }
+}
+
+/// Sets the route of each claim, and groups the claims by lane.
+fn assign(
+    shared: &Shared,
+    [source, destination]: [(&Cluster, &Layout); 2],
+) -> BTreeMap<Brokers, Vec<(Rc<Claim>, Route)>> {
+    let (mut lanes, topics) = (BTreeMap::<_, Vec<_>>::new(), shared.topics.borrow());
+    for claim in shared.claims.borrow().values() {
+        claim.route.set(None);
+        let topic = topics.get(&claim.name.topic).and_then(Option::as_ref);
+        let Some(topic) = topic.filter(|it| it.id == claim.topic_id) else { continue };
+        claim.tombstone_retention_ms.set(topic.tombstone_retention_ms);
+        let mut checkpoint = claim.checkpoint.borrow_mut();
+        let original = topic.origin.find(source.1, &claim.name.topic);
+        checkpoint.mismatch = original.as_ref().err().cloned();
+        let (Ok(original), None) = (original, &checkpoint.stop) else { continue };
+        let leader = |(cluster, layout): (&Cluster, &Layout)| -> Option<(Leader, Address)> {
+            let leader = layout.leader(&claim.name)?;
+            Some((leader, cluster.nodes.get(&leader.id)?.clone()))
+        };
+        match (leader(source), leader(destination)) {
+            (Some((source, from)), Some((destination, to))) => {
+                let route = Route { source_topic_id: original.id, source, destination };
+                claim.route.set(Some(route));
+                lanes
+                    .entry([(source.id, from), (destination.id, to)])
+                    .or_default()
+                    .push((Rc::clone(claim), route));
+            }
+            (at_source, _) => {
+                let side = if at_source.is_none() { "source" } else { "destination" };
+                checkpoint.error = Some(format!("the partition has no leader on the {side}"));
+                shared.wake_routing.notify_one();
+            }
+        }
+    }
+    lanes
+}

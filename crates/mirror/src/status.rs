@@ -1,0 +1,164 @@
+//! `ottla mirror status`: the state and lag of each partition, from its checkpoint and the logs' ends.
+
+use ottla_client::failure::Outcome;
+use ottla_client::time::show_millis;
+use ottla_client::{Cluster, TopicPartition, now_millis};
+use ottla_protocol::mirror::MirrorState;
+use serde::Serialize;
+
+use crate::Selection;
+use crate::checkpoint::Checkpoint;
+pub use crate::checkpoint::State;
+use crate::inventory::{Inventory, Phase};
+use crate::offsets::{self, Bound};
+use crate::store::Store;
+
+/// The result of the command.
+#[derive(Debug, Serialize)]
+pub struct Status {
+    /// By topic and index.
+    pub partitions: Vec<PartitionStatus>,
+    /// The source's selected topics that have no mirror topic; empty without the source.
+    pub unmirrored_topics: Vec<String>,
+}
+
+/// One partition. Unknown values are `None`.
+#[derive(Debug, Serialize)]
+pub struct PartitionStatus {
+    /// The topic name.
+    pub topic: String,
+    /// The partition index.
+    pub partition: i32,
+    /// The state.
+    pub state: State,
+    /// The end of the mirrored records.
+    pub position: Option<i64>,
+    /// The source's last stable offset.
+    pub source_end: Option<i64>,
+    /// The offsets that remain to be copied.
+    pub lag_records: Option<i64>,
+    /// For how long the source may have had records that the destination lacks.
+    pub lag_ms: Option<i64>,
+    /// The age of the copied group offsets.
+    pub group_offsets_age_ms: Option<i64>,
+    /// The offsets that the source deleted before they were copied.
+    pub skipped_offsets: i64,
+    /// Why the partition has stopped.
+    pub cause: Option<String>,
+    /// What is wrong, and what to do.
+    pub message: Option<String>,
+}
+
+/// Reads the status. Without the source, its ends are those that the mirror last saw.
+pub async fn status(
+    destination: &mut Cluster,
+    source: Option<&mut Cluster>,
+    selection: &Selection,
+) -> Outcome<Status> {
+    let mut store = Store::default();
+    store.refresh(destination).await?;
+    let now_ms = now_millis();
+    let inventory = Inventory::read(destination, selection, &store).await?;
+    let (mut live, mut unmirrored_topics) = (None, Vec::new());
+    if let Some(source) = source {
+        let (layout, others) = inventory.source_layout(source, selection).await?;
+        let ends = offsets::list(source, layout.partitions(), Bound::LastStable).await;
+        (live, unmirrored_topics) = (Some((layout, ends)), others);
+    }
+    let positions =
+        offsets::list(destination, inventory.layout.partitions(), Bound::HighWatermark).await;
+    let mut partitions = Vec::new();
+    for ((name, topic), layout) in inventory.topics.iter().zip(inventory.layout.topics.values()) {
+        let found = live.as_ref().map(|(layout, _)| topic.origin.find(layout, name));
+        let at_source = found.iter().flatten().next().map_or(0, |it| it.partition_count());
+        for index in 0..layout.partition_count().max(at_source) {
+            let name = TopicPartition::new(name, index);
+            let mut checkpoint =
+                store.checkpoints.get(&(topic.id, index)).cloned().unwrap_or_default();
+            let mut live_end = live.as_ref().map(|(_, ends)| ends.get(&name).ok());
+            if let Some(Err(stop)) = &found {
+                (checkpoint.mismatch, live_end) = (Some(stop.clone()), Some(None));
+            }
+            let position = match &topic.phase {
+                Phase::Promoted(promotion) => {
+                    promotion.ends.get(&index).copied().unwrap_or(Some(0))
+                }
+                Phase::Mirror(_) if index >= layout.partition_count() => Some(0),
+                Phase::Mirror(_) => positions.get(&name).ok(),
+            };
+            partitions.push(PartitionStatus::new(
+                name,
+                &topic.phase,
+                &checkpoint,
+                position,
+                live_end,
+                now_ms,
+            ));
+        }
+    }
+    Ok(Status { partitions, unmirrored_topics })
+}
+
+impl PartitionStatus {
+    /// `live_end` is the result of a lookup at the source, if there was one.
+    fn new(
+        name: TopicPartition,
+        phase: &Phase,
+        checkpoint: &Checkpoint,
+        position: Option<i64>,
+        live_end: Option<Option<i64>>,
+        now_ms: i64,
+    ) -> Self {
+        let (state, message) = explain(phase, checkpoint, now_ms);
+        let source_end =
+            live_end.unwrap_or(checkpoint.source_end.map(|end| end.max(position.unwrap_or(0))));
+        let lag_records = position.and_then(|position| checkpoint.lag(position, source_end));
+        let lag_ms = match (phase, state) {
+            (Phase::Promoted(promotion), _) => promotion.lag_ms,
+            (_, State::Mirroring) if lag_records == Some(0) => Some(0),
+            _ => checkpoint.lag_ms(now_ms),
+        };
+        let offsets_ms = checkpoint.group_offsets_ms.filter(|_| state != State::Promoted);
+        Self {
+            topic: name.topic,
+            partition: name.partition,
+            state,
+            position,
+            source_end,
+            lag_records,
+            lag_ms,
+            group_offsets_age_ms: offsets_ms.map(|at| now_ms.saturating_sub(at).max(0)),
+            skipped_offsets: checkpoint.skipped_offsets,
+            cause: checkpoint
+                .stopped()
+                .filter(|_| state == State::Stopped)
+                .map(|it| it.cause.to_string()),
+            message,
+        }
+    }
+}
+
+fn explain(phase: &Phase, checkpoint: &Checkpoint, now_ms: i64) -> (State, Option<String>) {
+    let (state, message) = match (phase, checkpoint.stopped()) {
+        (Phase::Promoted(_), _) => return (State::Promoted, None),
+        (Phase::Mirror(MirrorState::Promoting), _) => {
+            (State::Promoting, "a promotion has begun; if it was interrupted, repeat it".to_owned())
+        }
+        (_, Some(stop)) => (State::Stopped, stop.to_string()),
+        _ if checkpoint.owner.is_empty() => {
+            (State::Stalled, "no mirror has reported yet; check `ottla mirror run`".to_owned())
+        }
+        _ if !checkpoint.is_leased(now_ms) => {
+            let since = show_millis(checkpoint.written_ms);
+            (
+                State::Stalled,
+                format!("no mirror has reported since {since}; check `ottla mirror run`"),
+            )
+        }
+        _ => match checkpoint.state(checkpoint.written_ms) {
+            State::Failing => (State::Failing, checkpoint.failure().to_owned()),
+            state => return (state, checkpoint.error.clone()),
+        },
+    };
+    (state, Some(message))
+}

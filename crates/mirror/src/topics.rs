@@ -1,0 +1,181 @@
+//! Mirror topics: their origin, the settings that follow the source, and the conditional changes to them.
+
+use std::collections::BTreeMap;
+
+use ottla_client::Cluster;
+use ottla_client::failure::{Failure, Outcome, check};
+use ottla_protocol::Uuid;
+use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use ottla_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use ottla_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use ottla_protocol::mirror::{MirrorCondition, MirrorState, SOURCE_KEY, STATE_KEY, WRONG_STATE};
+
+use crate::checkpoint::{Cause, Stop};
+use crate::layout::{Layout, TopicLayout};
+
+/// The settings that decide what a topic retains and, after a promotion, what it accepts.
+const FOLLOWED: [&str; 14] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+    "segment.bytes",
+    "segment.ms",
+];
+/// The minimum since Kafka 4.0. Earlier releases allow smaller segments.
+const SEGMENT_BYTES_MIN: i64 = 1 << 20;
+/// A controller accepts 10,000 metadata records per request, and each setting is one.
+const TOPICS_PER_REQUEST: usize = 500;
+const TOPIC_RESOURCE: i8 = 2;
+
+/// A topic's effective values of the followed settings and of the mirror's own.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Settings(BTreeMap<&'static str, String>);
+
+/// New values of settings; `None` deletes one.
+pub(crate) type Changes = Vec<(&'static str, Option<String>)>;
+
+/// The source of a mirror topic, as `CLUSTER_ID/TOPIC_ID`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Origin(pub(crate) String);
+
+impl Origin {
+    pub(crate) fn new(source: &Layout, topic: &TopicLayout) -> Self {
+        Self(format!("{}/{}", source.cluster_id, topic.id))
+    }
+
+    pub(crate) fn cluster_id(&self) -> &str {
+        self.0.rsplit_once('/').unwrap_or_default().0
+    }
+
+    /// Returns the source's topic of this name, if it is the mirrored one.
+    pub(crate) fn find<'a>(&self, source: &'a Layout, name: &str) -> Result<&'a TopicLayout, Stop> {
+        let (cluster_id, topic_id) = self.0.rsplit_once('/').unwrap_or_default();
+        if cluster_id != source.cluster_id {
+            return Err(Cause::OtherCluster.with(format!(
+                "the topic mirrors cluster {cluster_id}, but the source is cluster {}",
+                source.cluster_id
+            )));
+        }
+        let topic = source.topics.get(name).ok_or_else(|| {
+            let deleted = "the source has no such topic, or its ACLs now hide it";
+            Cause::TopicDeleted.with(source.errors.get(name).map_or(deleted, String::as_str))
+        })?;
+        // A topic gets its first id when its cluster is upgraded.
+        if !topic_id.parse().is_ok_and(|id: Uuid| id == topic.id || id.is_zero()) {
+            return Err(Cause::TopicRecreated.with(format!(
+                "the source has recreated the topic: its id was {topic_id}, and is now {}",
+                topic.id
+            )));
+        }
+        Ok(topic)
+    }
+}
+
+impl Settings {
+    /// The state and origin, if this is a mirror topic.
+    pub(crate) fn mirror(&self) -> Option<(MirrorState, Origin)> {
+        Some((MirrorState::parse(self.0.get(STATE_KEY)?)?, Origin(self.0.get(SOURCE_KEY)?.clone())))
+    }
+
+    /// How long compaction keeps a tombstone; `None` if the topic is not compacted.
+    pub(crate) fn tombstone_retention_ms(&self) -> Option<i64> {
+        self.0.get("cleanup.policy").filter(|policy| policy.contains("compact"))?;
+        Some(self.0.get("delete.retention.ms").and_then(|ms| ms.parse().ok()).unwrap_or(86_400_000))
+    }
+
+    /// The changes that make these settings follow the source's.
+    pub(crate) fn changes_for(&self, source: &Self) -> Changes {
+        let change = |key: &'static str| {
+            let mut value = source.0.get(key)?.clone();
+            if key == "segment.bytes" {
+                value = value.parse::<i64>().ok()?.max(SEGMENT_BYTES_MIN).to_string();
+            }
+            (self.0.get(key) != Some(&value)).then_some((key, Some(value)))
+        };
+        FOLLOWED.into_iter().filter_map(change).collect()
+    }
+}
+
+/// Describes topics at one broker, or at any.
+pub(crate) async fn describe<'a>(
+    cluster: &mut Cluster,
+    broker: Option<i32>,
+    names: impl IntoIterator<Item = &'a String>,
+) -> Outcome<BTreeMap<String, Outcome<Settings>>> {
+    let keys = || FOLLOWED.into_iter().chain([STATE_KEY, SOURCE_KEY]);
+    let resource = |name: &&String| DescribeConfigsResource {
+        resource_type: TOPIC_RESOURCE,
+        resource_name: name.as_str().into(),
+        configuration_keys: Some(keys().map(ottla_protocol::ByteString::from_static).collect()),
+        ..Default::default()
+    };
+    let mut found = BTreeMap::new();
+    for names in Vec::from_iter(names).chunks(TOPICS_PER_REQUEST) {
+        let request = DescribeConfigsRequest {
+            resources: names.iter().map(resource).collect(),
+            ..Default::default()
+        };
+        let response = match broker {
+            Some(id) => cluster.call_broker(id, &request, i16::MAX).await?,
+            None => cluster.call_any(&request).await?,
+        };
+        for result in response.results {
+            let values = result.configs.iter().filter_map(|config| {
+                Some((
+                    keys().find(|key| **key == *config.name)?,
+                    config.value.as_deref()?.to_owned(),
+                ))
+            });
+            let what =
+                format_args!("failed to describe the settings of topic {}", result.resource_name);
+            let checked = check(what, result.error_code, result.error_message.as_deref());
+            found.insert(
+                result.resource_name.to_string(),
+                checked.map(|()| Settings(values.collect())),
+            );
+        }
+    }
+    Ok(found)
+}
+
+/// Changes the settings of each topic that meets its condition. Returns the other rejections.
+pub(crate) async fn alter(
+    cluster: &mut Cluster,
+    topics: &[(&str, MirrorCondition, Changes)],
+) -> Outcome<Vec<Failure>> {
+    let config = |(name, value): &(&str, Option<String>)| AlterableConfig {
+        name: (*name).into(),
+        config_operation: i8::from(value.is_none()), // SET is 0, and DELETE is 1.
+        value: value.as_deref().map(Into::into),
+        ..Default::default()
+    };
+    let mut failures = Vec::new();
+    for topics in topics.chunks(TOPICS_PER_REQUEST) {
+        let resources = topics.iter().map(|(name, condition, changes)| AlterConfigsResource {
+            resource_type: TOPIC_RESOURCE,
+            resource_name: (*name).into(),
+            configs: changes.iter().map(config).collect(),
+            unknown_tagged_fields: condition.fields(),
+        });
+        let request =
+            IncrementalAlterConfigsRequest { resources: resources.collect(), ..Default::default() };
+        let response = cluster.call_controller(&request, i16::MAX).await?;
+        for result in response.responses.iter().filter(|it| it.error_code != WRONG_STATE.code()) {
+            let what =
+                format_args!("failed to change the destination's topic {}", result.resource_name);
+            failures.extend(check(what, result.error_code, result.error_message.as_deref()).err());
+        }
+    }
+    Ok(failures)
+}

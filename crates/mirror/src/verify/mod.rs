@@ -1,0 +1,203 @@
+//! `ottla mirror verify`: compares the committed records of both clusters.
+
+mod comparison;
+mod reader;
+
+use std::cell::RefCell;
+
+use futures_util::future::join_all;
+use ottla_client::failure::{Outcome, failed};
+use ottla_client::{Cluster, TopicPartition, now_millis};
+use serde::Serialize;
+
+use self::comparison::Missing;
+use self::reader::Reader;
+use crate::Selection;
+use crate::inventory::{Inventory, Phase, Topic};
+use crate::layout::Layout;
+use crate::offsets::Bound;
+use crate::store::Store;
+
+/// The number of partitions that are compared at a time.
+const WORKERS: usize = 8;
+
+/// The result of the command.
+#[derive(Debug, Serialize)]
+pub struct Verification {
+    /// By topic and index.
+    pub partitions: Vec<Verified>,
+    /// The source's selected topics that have no mirror topic.
+    pub unmirrored_topics: Vec<String>,
+}
+
+/// The result for one partition.
+#[derive(Debug, Default, Serialize)]
+pub struct Verified {
+    /// The topic name.
+    pub topic: String,
+    /// The partition index.
+    pub partition: i32,
+    /// The records that are equal on both sides.
+    pub compared: u64,
+    /// The source's offsets beyond the mirrored ones.
+    pub unmirrored_offsets: i64,
+    /// The source's offsets before the destination's log start.
+    pub expired_offsets: i64,
+    /// The first difference, or why the comparison is incomplete.
+    pub problem: Option<String>,
+}
+
+/// Compares the selected topics.
+pub async fn verify(
+    destination: &mut Cluster,
+    source: &mut Cluster,
+    selection: &Selection,
+) -> Outcome<Verification> {
+    let mut store = Store::default();
+    store.refresh(destination).await?;
+    let inventory = Inventory::read(destination, selection, &store).await?;
+    let (layout, unmirrored_topics) = inventory.source_layout(source, selection).await?;
+    let queue = RefCell::new(inventory.topics.iter().flat_map(|(name, topic)| {
+        let count = topic.origin.find(&layout, name).ok().or(inventory.layout.topics.get(name));
+        (0..count.map_or(0, |it| it.partition_count()))
+            .map(move |index| (TopicPartition::new(name, index), topic))
+    }));
+    let next = || queue.borrow_mut().next();
+    let work = async |mut source: Cluster, mut destination: Cluster| {
+        let mut results = Vec::new();
+        while let Some((name, topic)) = next() {
+            let mut result = Verified {
+                topic: name.topic.clone(),
+                partition: name.partition,
+                ..Verified::default()
+            };
+            let original = Reader::new(&mut source, &name, layout.leader(&name));
+            let copy = inventory
+                .layout
+                .leader(&name)
+                .map(|it| Reader::new(&mut destination, &name, Some(it)));
+            result.problem =
+                result.check(topic, &layout, original, copy).await.err().map(|it| it.to_string());
+            results.push(result);
+        }
+        results
+    };
+    let results = join_all((0..WORKERS).map(|_| work(source.fork(), destination.fork()))).await;
+    let mut partitions: Vec<_> = results.into_iter().flatten().collect();
+    partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    Ok(Verification { partitions, unmirrored_topics })
+}
+
+impl Verified {
+    async fn check(
+        &mut self,
+        topic: &Topic,
+        source: &Layout,
+        mut original: Reader<'_>,
+        copy: Option<Reader<'_>>,
+    ) -> Outcome {
+        topic.origin.find(source, &self.topic).map_err(failed)?;
+        let mut copy = copy.ok_or_else(|| failed("the destination lacks this partition"))?;
+        let copy_end = copy.offset(Bound::HighWatermark).await?;
+        let end = match &topic.phase {
+            Phase::Mirror(_) => Some(copy_end),
+            Phase::Promoted(promotion) => {
+                promotion.ends.get(&self.partition).copied().unwrap_or(Some(0))
+            }
+        };
+        let end = end.ok_or_else(|| {
+            failed("the partition was offline at the promotion, so its end is unknown")
+        })?;
+        let source_end = original.offset(Bound::HighWatermark).await?;
+        let source_start = original.offset(Bound::LogStart).await?;
+        let start = copy.offset(Bound::LogStart).await?.max(source_start);
+        self.unmirrored_offsets = (source_end - end).max(0);
+        self.expired_offsets = (start.min(end) - source_start).max(0);
+        for (side, side_end) in [("source", source_end), ("destination", copy_end)] {
+            if side_end < end {
+                return Err(failed(format_args!(
+                    "the {side} ends at offset {side_end}, but the mirror had reached {end}"
+                )));
+            }
+        }
+        original.seek(start);
+        copy.seek(start);
+        self.compare(topic, &mut original, &mut copy, end).await?;
+        if matches!(topic.phase, Phase::Promoted(_)) && source_end > end {
+            check_no_writes(&mut original, end..source_end).await?;
+        }
+        Ok(())
+    }
+
+    async fn compare(
+        &mut self,
+        topic: &Topic,
+        original: &mut Reader<'_>,
+        copy: &mut Reader<'_>,
+        end: i64,
+    ) -> Outcome {
+        let retention_ms = topic.settings.tombstone_retention_ms();
+        let [mut at_source, mut at_destination] =
+            ["source", "destination"].map(|side| Missing::new(side, retention_ms));
+        loop {
+            let (left, right) = (original.peek(end).await?, copy.peek(end).await?);
+            let Some(record) = left.into_iter().chain(right).min_by_key(|it| it.offset) else {
+                break;
+            };
+            match (original.take(record.offset), copy.take(record.offset)) {
+                (Some(left), Some(right)) if left != right => {
+                    return Err(failed(format_args!(
+                        "the records at offset {} differ",
+                        record.offset
+                    )));
+                }
+                (Some(_), Some(_)) => {
+                    self.compared += 1;
+                    at_source.on_present(&record);
+                    at_destination.on_present(&record);
+                }
+                (Some(_), None) => {
+                    at_source.on_present(&record);
+                    at_destination.on_absent(&record, copy.log_start, now_millis())?;
+                }
+                (None, _) => {
+                    at_destination.on_present(&record);
+                    at_source.on_absent(&record, original.log_start, now_millis())?;
+                }
+            }
+        }
+        explain(at_destination, copy).await?;
+        explain(at_source, original).await
+    }
+}
+
+/// Reads on for the records that have replaced the missing ones.
+async fn explain(mut missing: Missing, reader: &mut Reader<'_>) -> Outcome {
+    if !missing.is_empty() {
+        let end = reader.offset(Bound::LastStable).await?;
+        while !missing.is_empty()
+            && let Some(record) = reader.peek(end).await?
+        {
+            reader.take(record.offset);
+            missing.on_present(&record);
+        }
+    }
+    missing.finish(reader.log_start)
+}
+
+/// Checks that the source's `offsets` after a promotion hold only markers and aborted records.
+async fn check_no_writes(source: &mut Reader<'_>, offsets: std::ops::Range<i64>) -> Outcome {
+    let stable_end = source.offset(Bound::LastStable).await?;
+    source.seek(offsets.start);
+    if stable_end >= offsets.end
+        && source.peek(offsets.end).await?.is_none()
+        && source.log_start == offsets.start
+    {
+        return Ok(());
+    }
+    Err(failed(format_args!(
+        "the source has writes after the promotion, at offsets {} to {}; the destination lacks them",
+        offsets.start,
+        offsets.end - 1
+    )))
+}

@@ -1,0 +1,259 @@
+//! `ottla mirror`: the options of the commands in `ottla_mirror`.
+
+mod output;
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::ArgGroup;
+use ottla_mirror::{Selection, promote, run, status, verify};
+
+use super::{Common, servers, with_cluster};
+use crate::client::{Cluster, Target};
+use crate::failure::{Failure, Outcome, print_error};
+use crate::pattern::Pattern;
+use crate::profiles::bootstrap_servers;
+use crate::runtime::{block_on, until_signal};
+use crate::time::{now_millis, show_millis};
+
+const EXAMPLES: &str = "The global options name the destination, which must be Ottla. The source is only read. A mirror topic
+has the source's committed records at the same offsets, and rejects producers until it is promoted.
+
+Examples:
+  ottla mirror run --all --from kafka:9092 -b ottla:9092
+  ottla mirror status -b ottla:9092
+  ottla mirror verify --from kafka:9092 -b ottla:9092
+  ottla mirror promote orders --from kafka:9092 -b ottla:9092
+  ottla mirror promote --all --force -b ottla:9092     # the source is lost";
+
+const TOPICS: [&str; 3] = ["topics", "matching", "all"];
+const SOURCE: [&str; 2] = ["from", "from_config"];
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct MirrorArgs {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Copy topics and group offsets from the source until SIGTERM or SIGINT
+    ///
+    /// A second instance with the same options stands by, and takes over when the first one ends.
+    #[command(groups = [one_of("selection", &TOPICS), one_of("source", &SOURCE)])]
+    Run(RunArgs),
+    /// Show the state and lag of mirror topics; all by default
+    ///
+    /// Without --from, the lag is what the mirror last reported. Exits with 1 if a partition is stopped,
+    /// stalled, failing or promoting.
+    Status {
+        #[command(flatten)]
+        topics: TopicArgs,
+        #[command(flatten)]
+        source: SourceArgs,
+        /// Show each partition in the table
+        #[arg(long)]
+        partitions: bool,
+    },
+    /// Compare both clusters record by record; all mirror topics by default
+    ///
+    /// Exits with 1 if the mirrored records differ, or if the source has writes after a promotion.
+    #[command(group = one_of("source", &SOURCE))]
+    Verify {
+        #[command(flatten)]
+        topics: TopicArgs,
+        #[command(flatten)]
+        source: SourceArgs,
+    },
+    /// Make mirror topics writable, and end their mirroring
+    ///
+    /// Stop the topics' producers and consumers on the source first, and restart them on the destination
+    /// afterwards. Repeat the command after an interruption.
+    #[command(groups = [one_of("selection", &TOPICS), one_of("source", &SOURCE).arg("force")])]
+    Promote(PromoteArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct RunArgs {
+    #[command(flatten)]
+    topics: TopicArgs,
+    #[command(flatten)]
+    source: SourceArgs,
+    #[command(flatten)]
+    groups: GroupArgs,
+    /// Replication factor of new topics; the destination's default.replication.factor by default
+    #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
+    replicas: Option<i16>,
+    /// Limit on the bytes per second that are fetched from the source
+    #[arg(long, value_name = "BYTES")]
+    rate_limit: Option<NonZeroU64>,
+    /// Serve Prometheus metrics at this address, without authentication
+    #[arg(long, value_name = "HOST:PORT")]
+    metrics: Option<String>,
+    /// Add all of the source's ACLs for topics, groups and transactional IDs; none is ever deleted
+    #[arg(long)]
+    acls: bool,
+    /// Continue although the source has deleted records or tombstones that were not copied
+    #[arg(long)]
+    skip_gaps: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct PromoteArgs {
+    #[command(flatten)]
+    topics: TopicArgs,
+    #[command(flatten)]
+    source: SourceArgs,
+    #[command(flatten)]
+    groups: GroupArgs,
+    /// Do not contact the source: records that are not mirrored are left behind, which can split a transaction
+    #[arg(long)]
+    force: bool,
+    /// How long the source's end offsets must stay unchanged, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 5000, conflicts_with = "force")]
+    quiet_ms: u64,
+    /// How long to wait for the mirror to copy the last records, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 60_000, conflicts_with = "force")]
+    wait_ms: u64,
+}
+
+#[derive(Debug, clap::Args)]
+#[group(multiple = false)]
+struct TopicArgs {
+    /// Topic names
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// The topics whose whole name matches
+    #[arg(long, value_name = "REGEX")]
+    matching: Option<String>,
+    /// All topics, except internal ones: those whose name starts with two underscores
+    #[arg(long)]
+    all: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct SourceArgs {
+    /// Bootstrap servers of the source [default: bootstrap.servers from --from-config]
+    #[arg(long, value_name = "HOST:PORT,...")]
+    from: Option<String>,
+    /// Client configuration file with the authentication and TLS settings for the source
+    #[arg(long, value_name = "FILE")]
+    from_config: Option<PathBuf>,
+}
+
+#[derive(Debug, clap::Args)]
+#[group(multiple = false)]
+struct GroupArgs {
+    /// Only the groups whose whole ID matches; all by default
+    #[arg(long, value_name = "REGEX")]
+    groups: Option<String>,
+    /// Ignore all groups and their offsets
+    #[arg(long)]
+    no_groups: bool,
+}
+
+fn one_of(name: &'static str, args: &[&'static str]) -> ArgGroup {
+    ArgGroup::new(name).args(args).required(true).multiple(true)
+}
+
+pub(crate) fn run(MirrorArgs { common, command }: &MirrorArgs) -> Outcome {
+    match command {
+        Command::Run(args) => mirror(args, common),
+        Command::Status { topics, source, partitions } => {
+            with_cluster(common, async |destination, out| {
+                let is_named = source.from.is_some() || source.from_config.is_some();
+                let mut source = if is_named { Some(source.connect(common).await?) } else { None };
+                output::status(
+                    &status::status(destination, source.as_mut(), &topics.selection()?).await?,
+                    *partitions,
+                    out,
+                )
+            })
+        }
+        Command::Verify { topics, source } => with_cluster(common, async |destination, out| {
+            let source = &mut source.connect(common).await?;
+            output::verification(
+                &verify::verify(destination, source, &topics.selection()?).await?,
+                out,
+            )
+        }),
+        Command::Promote(args) => with_cluster(common, async |destination, out| {
+            let (topics, groups) = (args.topics.selection()?, args.groups.selection()?);
+            let report = if args.force {
+                promote::forced(destination, &topics, &groups).await?
+            } else {
+                let (quiet, wait) =
+                    (Duration::from_millis(args.quiet_ms), Duration::from_millis(args.wait_ms));
+                let plan =
+                    promote::Plan { topics, groups, quiet, wait, log: |line| print_error(line) };
+                promote::planned(destination, &mut args.source.connect(common).await?, &plan)
+                    .await?
+            };
+            output::promotion(&report, out)
+        }),
+    }
+}
+
+fn mirror(args: &RunArgs, common: &Common) -> Outcome {
+    let options = run::Options {
+        topics: args.topics.selection()?,
+        groups: args.groups.selection()?,
+        replicas: args.replicas,
+        rate_limit: args.rate_limit,
+        metrics: args.metrics.clone(),
+        acls: args.acls,
+        skip_gaps: args.skip_gaps,
+        log: |line| print_error(format_args!("{} {line}", show_millis(now_millis()))),
+    };
+    let shutdown = async {
+        match until_signal(std::future::pending()).await {
+            Err(Failure::Signal(_)) => Ok(()),
+            other => other,
+        }
+    };
+    block_on(run::run(args.source.target(common)?, common.target()?, options, shutdown))?
+}
+
+impl TopicArgs {
+    fn selection(&self) -> Outcome<Selection> {
+        Ok(match &self.matching {
+            Some(pattern) => Selection::Matching(Pattern::new(pattern)?),
+            None if self.topics.is_empty() => Selection::All,
+            None => Selection::Named(self.topics.iter().cloned().collect()),
+        })
+    }
+}
+
+impl GroupArgs {
+    fn selection(&self) -> Outcome<Selection> {
+        Ok(match &self.groups {
+            Some(pattern) => Selection::Matching(Pattern::new(pattern)?),
+            None if self.no_groups => Selection::Named(BTreeSet::new()),
+            None => Selection::All,
+        })
+    }
+}
+
+impl SourceArgs {
+    /// The source never gets the destination's credentials, a profile or a default address.
+    fn target(&self, common: &Common) -> Outcome<Target> {
+        let mut source = servers::Selection::default();
+        (source.address, source.file) = (self.from.clone(), self.from_config.clone());
+        let settings = source.settings()?;
+        if self.from.is_none() && bootstrap_servers(&settings).is_none() {
+            return Err(Failure::Usage(
+                "--from-config has no bootstrap.servers; add --from HOST:PORT".to_owned(),
+            ));
+        }
+        source.target_with(&settings, common.timeout())
+    }
+
+    async fn connect(&self, common: &Common) -> Outcome<Cluster> {
+        Cluster::connect(self.target(common)?).await
+    }
+}

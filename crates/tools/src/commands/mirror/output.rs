@@ -1,0 +1,131 @@
+//! Prints the results of `ottla mirror`, and decides its exit code.
+
+use ottla_mirror::promote::Report;
+use ottla_mirror::status::{PartitionStatus, State, Status};
+use ottla_mirror::verify::{Verification, Verified};
+use serde_json::{Value, json};
+
+use crate::failure::{Outcome, failed, print_error};
+use crate::io::output::{Out, table};
+use crate::time::show_duration;
+
+pub(super) fn status(status: &Status, by_partition: bool, out: &mut Out) -> Outcome {
+    let printed = out.report(&json!(status), || {
+        let groups = status.partitions.chunk_by(|a, b| !by_partition && a.topic == b.topic);
+        let rows: Vec<_> = groups.clone().map(status_row).collect();
+        let mut columns =
+            vec!["topic", "partitions", "state", "lag_records", "lag_time", "group_offsets_age"];
+        if by_partition {
+            columns.splice(1..2, ["partition", "position", "source_end"]);
+        }
+        if status.partitions.iter().any(|it| it.skipped_offsets > 0) {
+            columns.push("skipped_offsets");
+        }
+        let notes = groups.filter_map(|group| {
+            let it =
+                group.iter().filter(|it| it.message.is_some()).rev().max_by_key(|it| it.state)?;
+            let cause = it.cause.as_ref().map(|cause| format!(" ({cause})")).unwrap_or_default();
+            Some(format!(
+                "{}-{} {}{cause}: {}",
+                it.topic,
+                it.partition,
+                it.state,
+                it.message.as_ref()?
+            ))
+        });
+        with_notes(&table(&columns, &rows), notes.chain(unmirrored(&status.unmirrored_topics)))
+    });
+    match status.partitions.iter().filter(|it| it.state > State::Starting).count() {
+        0 => printed,
+        count => Err(failed(format_args!(
+            "{count} of {} partitions are not being mirrored",
+            status.partitions.len()
+        ))),
+    }
+}
+
+/// Sums up the partitions of one topic. A value is unknown if that of one partition is.
+fn status_row(partitions: &[PartitionStatus]) -> Value {
+    let Some(worst) = partitions.iter().max_by_key(|it| it.state) else { return Value::Null };
+    let longest = |ms: fn(&PartitionStatus) -> Option<i64>| {
+        partitions.iter().try_fold(0, |most, it| Some(ms(it)?.max(most))).map(show_duration)
+    };
+    json!({
+        "topic": worst.topic,
+        "partitions": partitions.len(),
+        "partition": worst.partition,
+        "position": worst.position,
+        "source_end": worst.source_end,
+        "state": worst.state,
+        "lag_records": partitions.iter().map(|it| it.lag_records).sum::<Option<i64>>(),
+        "lag_time": longest(|it| it.lag_ms),
+        "group_offsets_age": longest(|it| it.group_offsets_age_ms),
+        "skipped_offsets": partitions.iter().map(|it| it.skipped_offsets).sum::<i64>(),
+    })
+}
+
+pub(super) fn verification(verification: &Verification, out: &mut Out) -> Outcome {
+    let all = &verification.partitions;
+    let problems = all
+        .iter()
+        .filter_map(|it| Some(format!("{}-{}: {}", it.topic, it.partition, it.problem.as_ref()?)));
+    let row = |partitions: &[Verified]| {
+        json!({
+            "topic": partitions.first().map(|it| &it.topic),
+            "compared": partitions.iter().map(|it| it.compared).sum::<u64>(),
+            "unmirrored_offsets": partitions.iter().map(|it| it.unmirrored_offsets).sum::<i64>(),
+            "expired_offsets": partitions.iter().map(|it| it.expired_offsets).sum::<i64>(),
+            "problems": partitions.iter().filter(|it| it.problem.is_some()).count(),
+        })
+    };
+    let printed = out.report(&json!(verification), || {
+        let rows: Vec<_> = all.chunk_by(|a, b| a.topic == b.topic).map(row).collect();
+        let columns = ["topic", "compared", "unmirrored_offsets", "expired_offsets", "problems"];
+        with_notes(
+            &table(&columns, &rows),
+            problems.clone().chain(unmirrored(&verification.unmirrored_topics)),
+        )
+    });
+    match problems.count() {
+        0 => printed,
+        count => {
+            Err(failed(format_args!("{count} of {} partitions failed the verification", all.len())))
+        }
+    }
+}
+
+pub(super) fn promotion(report: &Report, out: &mut Out) -> Outcome {
+    report
+        .warnings
+        .iter()
+        .for_each(|warning| print_error(format_args!("ottla: warning: {warning}")));
+    out.report(&json!(report), || {
+        let rows = report.topics.iter().map(|it| {
+            json!({
+                "topic": it.topic,
+                "state": if it.already_promoted { "already promoted" } else { "promoted" },
+                "forced": it.forced,
+                "lag_records": it.lag_records,
+                "lag_time": it.lag_ms.map(show_duration),
+            })
+        });
+        let forced = "The lag is the last known one: records that the source got within the lag time may be missing.";
+        let notes = [
+            report.topics.iter().any(|it| it.forced).then(|| forced.to_owned()),
+            (!report.groups.is_empty()).then(|| format!("Groups with offsets: {}", report.groups.join(", "))),
+            Some("Restart the clients with the destination's address.".to_owned()),
+        ];
+        let columns = ["topic", "state", "forced", "lag_records", "lag_time"];
+        with_notes(&table(&columns, &rows.collect::<Vec<_>>()), notes.into_iter().flatten())
+    })
+}
+
+fn unmirrored(topics: &[String]) -> Option<String> {
+    (!topics.is_empty())
+        .then(|| format!("Source topics without a mirror topic: {}", topics.join(", ")))
+}
+
+fn with_notes(table: &str, notes: impl Iterator<Item = String>) -> String {
+    let notes: Vec<_> = notes.map(|note| crate::client::text::escape(&note).into_owned()).collect();
+    format!("{}\n\n{}", table.trim_end(), notes.join("\n")).trim_end().to_owned()
+}
