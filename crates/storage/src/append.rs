@@ -4,6 +4,7 @@
 //! write leaves the log end offset unchanged.
 
 mod follower;
+pub(crate) mod mirror;
 
 use std::io::IoSlice;
 
@@ -20,6 +21,7 @@ use crate::producers::{CompletedTxn, Sequenced, TxnEnd, TxnMarker, Unverified, V
 use crate::renames::full_is_fatal;
 use crate::scan::Entry;
 use crate::segment::{Indexing, Segment};
+use crate::truncate::Truncation;
 use crate::txn_index;
 use crate::validate::ValidatedBatch;
 
@@ -282,8 +284,21 @@ impl Log {
         // log end offset, unless the batch's relative offsets would overflow an `i32`.
         let is_too_far = run.last_offset.0.saturating_sub(self.next_offset.0) > i64::from(i32::MAX);
         let base = if is_too_far { run.base_offset } else { self.next_offset };
+        if self.must_sync_to_roll(run) {
+            let synced = self.active_segment().and_then(|active| {
+                active.file(&self.loc)?.sync().at("sync", || self.loc.path(active.base, ext::LOG))
+            });
+            self.offline_if_fatal(synced)?;
+        }
         self.roll_at(base, now)?;
         Ok(true)
+    }
+
+    /// Whether `run` exceeds the offset range of a mirror topic's active segment. Recovery accepts a gap before
+    /// such batches, so it would not notice that the segment has lost its last records.
+    fn must_sync_to_roll(&self, run: &Run) -> bool {
+        self.settings.topic.ottla_mirror_state.is_some()
+            && run.last_offset.0.saturating_sub(self.active_segment_base().0) > i64::from(i32::MAX)
     }
 
     /// Whether appending the batches in `run` requires a new segment, because of the active
@@ -385,6 +400,10 @@ impl Log {
             // Remove the partial write. If that fails too, the next append overwrites it, or
             // closing the log trims it.
             self.active.has_partial_write = segment.trim_log(&self.loc).is_err();
+            if self.active_segment_base() > self.next_offset {
+                // The segment was rolled for a batch after a gap, and cannot hold the offsets in that gap.
+                self.pending_truncation = Some(Truncation::To(self.next_offset));
+            }
         }
         self.offline_if_fatal(written)?;
         self.active.tail.written(position, parts);
@@ -527,6 +546,7 @@ impl Log {
 
 /// The offset range, total size and largest timestamp of consecutive batches that are written
 /// together.
+#[derive(Clone, Copy)]
 struct Run {
     base_offset: Offset,
     last_offset: Offset,

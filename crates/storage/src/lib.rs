@@ -82,6 +82,7 @@ pub use txn_index::AbortedTxn;
 pub use validate::{ProduceError, RejectedRecord, ValidatedBatch, framing_error, is_single_batch};
 #[doc(hidden)]
 pub use {
+    append::mirror::MirrorBatches,
     config::LogSettings,
     validate::{BatchRules, InvalidBatch, validate_batch},
 };

@@ -305,6 +305,10 @@ impl Segment {
         if let Some(first) = self.first_timestamp.get() {
             return Ok(*first);
         }
+        // Every append asks, and a mirror of aborted transactions appends nothing but empty batches.
+        if self.largest.get().is_some_and(|largest| largest.timestamp == Timestamp::NONE) {
+            return Ok(Timestamp::NONE);
+        }
         let Some(first) = self.timestamp_from(loc, self.base)? else { return Ok(Timestamp::NONE) };
         Ok(*self.first_timestamp.get_or_init(|| first))
     }
@@ -395,6 +399,12 @@ impl Segment {
         }
         Ok(())
     }
+}
+
+/// Whether a segment at `base` can hold all offsets below `end`; its relative offsets must fit an `i32`. If not,
+/// records that it has lost cannot explain a gap that ends there.
+pub(crate) fn can_reach(base: Offset, end: Offset) -> bool {
+    end.0 - base.0 - 1 <= i64::from(i32::MAX)
 }
 
 /// The byte counts that decide whether a batch gets an index entry. It gets one if `since` exceeds

@@ -179,15 +179,20 @@ impl Coordinators {
     }
 
     /// Appends a marker to a local partition, and applies it to the group shard for `__consumer_offsets`.
-    /// Returns `None` if the marker is already committed.
+    /// Returns `None` if the marker is already committed, or is not needed.
     pub(crate) fn append_marker(
         &self,
         partition: &Arc<Partition>,
         marker: &TxnMarker,
         bumped: bool,
     ) -> Result<Option<AppendedMarker>, PartitionError> {
-        partition.check_in_sync()?;
         let now = self.runtime.now();
+        // A mirror topic has no transaction to end, and the coordinator would retry an error forever. Only the
+        // leader may say so: a follower can have transactional records before it learns of the promotion.
+        if partition.mirror_idle(now.monotonic).is_some() {
+            return Ok(None);
+        }
+        partition.check_in_sync()?;
         let outcome = if partition.name.topic == OFFSETS_TOPIC {
             self.groups.append_marker(
                 &*self.runtime,

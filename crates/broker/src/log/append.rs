@@ -1,10 +1,13 @@
 //! Validates produced batches, appends them to their partition and updates the traffic metrics.
 
+pub(crate) mod mirror;
+
 use std::sync::Arc;
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::append_condition::AppendCondition;
 use ottla_protocol::ids::Now;
+use ottla_protocol::mirror::WRONG_STATE;
 use ottla_protocol::records::{BatchView, Compression, RecordError};
 use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_runtime::Runtime;
@@ -87,6 +90,9 @@ impl LogManager {
         now: Now,
     ) -> Result<ValidatedBatch<'a>, InvalidBatch> {
         let topic = partition.topic_settings();
+        if topic.ottla_mirror_state.is_some() {
+            return Err(InvalidBatch::Other(WRONG_STATE.into(), mirror::READ_ONLY.into()));
+        }
         let rules = &within_memory(&BatchRules::new(&topic, version), &*self.ctx.runtime);
         let remaining = INLINE_INFLATED_BYTES_MAX.saturating_sub(validator.inflated_bytes);
         let weight = Recompression::of(bytes, rules).map_or(1, |conversion| conversion.weight);
@@ -168,17 +174,19 @@ impl LogManager {
         bytes: usize,
         outcome: &AppendOutcome,
     ) {
-        let metrics = &self.metrics;
         if !outcome.appended.duplicate {
             let (first, last) = (outcome.appended.base_offset.0, outcome.appended.last_offset.0);
-            let messages = u64::try_from(last - first + 1).unwrap_or(0);
-            metrics.bytes_in.add(bytes as u64);
-            metrics.messages_in.add(messages);
-            partition.traffic.bytes_in.add(bytes as u64);
-            partition.traffic.messages_in.add(messages);
+            self.count_traffic(partition, bytes, u64::try_from(last - first + 1).unwrap_or(0));
         }
         if outcome.flush {
             self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
         }
+    }
+
+    fn count_traffic(&self, partition: &Partition, bytes: usize, messages: u64) {
+        self.metrics.bytes_in.add(bytes as u64);
+        self.metrics.messages_in.add(messages);
+        partition.traffic.bytes_in.add(bytes as u64);
+        partition.traffic.messages_in.add(messages);
     }
 }

@@ -20,7 +20,7 @@ use ottla_test_node::node::{Client, Node, formatted};
 
 const AUTHORIZER: (&str, &str) =
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
-const SETTINGS: [(&str, &str); 2] = [AUTHORIZER, ("super.users", "User:admin")];
+pub(crate) const SETTINGS: [(&str, &str); 2] = [AUTHORIZER, ("super.users", "User:admin")];
 
 const ALLOW: i8 = 3;
 const DENY: i8 = 2;
@@ -31,7 +31,7 @@ fn listener(kind: ListenerKind, sasl: Option<Arc<Sasl>>) -> Listener {
     Listener { name, kind, advertised: None, port: 9092, gateway: None, sasl }
 }
 
-fn connect(node: &Node, user: &str) -> Client {
+pub(crate) fn connect(node: &Node, user: &str) -> Client {
     node.connect_as(&format!("User:{user}"), listener(ListenerKind::Broker, None))
 }
 
@@ -39,7 +39,7 @@ fn add_acl(node: &Node, (user, topic): (&str, &str), rule: (i8, i8)) {
     create_acl(node, user, rule, (TOPIC, topic));
 }
 
-fn allow(node: &Node, user: &str, operation: i8, resource: (i8, &str)) {
+pub(crate) fn allow(node: &Node, user: &str, operation: i8, resource: (i8, &str)) {
     create_acl(node, user, (operation, ALLOW), resource);
 }
 

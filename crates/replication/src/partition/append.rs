@@ -180,10 +180,9 @@ impl Partition {
         let mut wakes = Wakes::default();
         let outcome = {
             let mut state = self.state.lock();
-            state.check_leader(None)?;
-            if state.epoch_ahead().is_some()
-                || (state.holds_first_append && state.log.is_tiered_and_blank())
-            {
+            state.check_appendable()?;
+            // A mirror partition has a leader only for its mirror. Producers are told why before they get here.
+            if state.log.settings().topic.ottla_mirror_state.is_some() {
                 return Err(PartitionError::NotLeader);
             }
             state.latest_time = state.latest_time.max(now.monotonic);

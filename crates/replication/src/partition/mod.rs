@@ -12,6 +12,7 @@ mod flush;
 mod follower;
 mod leader;
 mod locked;
+mod mirror;
 mod read;
 mod resume;
 mod role;
@@ -23,10 +24,12 @@ pub use flush::Unsynced;
 pub(crate) use follower::{FetchPrerequisite, FollowerLog, LeaderOffsets};
 #[doc(hidden)]
 pub use locked::LockedPartition;
+#[doc(hidden)]
+pub use mirror::MirrorAppendError;
 pub use read::{Isolation, Read, ReadOutcome};
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
@@ -120,6 +123,8 @@ pub struct Partition {
     pub(crate) was_emptied: AtomicBool,
     /// Whether the log's leader epoch was above the metadata's at the last change of role or epoch.
     is_ahead_of_metadata: AtomicBool,
+    /// The [`Monotonic`] time from which [`Partition::mirror_idle`] counts; `NEVER` unless this broker leads.
+    mirror_idle_since: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -213,6 +218,7 @@ impl Partition {
             is_loading_cold: AtomicBool::new(false),
             was_emptied: AtomicBool::new(false),
             is_ahead_of_metadata: AtomicBool::new(false),
+            mirror_idle_since: AtomicU64::new(Monotonic::NEVER.0),
             state: Mutex::new(state),
         }
     }
@@ -435,6 +441,7 @@ impl Partition {
     pub fn mark_removed(&self, reason: RemovalReason) {
         let leave_directory = lock_and_wake(&self.state, |state, wakes| {
             state.removed = Some(reason);
+            self.set_mirror_idle_since(None);
             (state.is_leader, state.leader_epoch, state.leader) = (false, LeaderEpoch::NONE, None);
             state.take_waiters(wakes);
             state.log.leave_directory_later()
@@ -556,6 +563,17 @@ impl Partition {
 impl State {
     fn check_leader(&self, got: Option<LeaderEpoch>) -> Result<(), PartitionError> {
         self.check_replica(got, true)
+    }
+
+    /// Checks that this replica leads, and that its log may grow.
+    fn check_appendable(&self) -> Result<(), PartitionError> {
+        self.check_leader(None)?;
+        if self.epoch_ahead().is_some()
+            || (self.holds_first_append && self.log.is_tiered_and_blank())
+        {
+            return Err(PartitionError::NotLeader);
+        }
+        Ok(())
     }
 
     /// The log's latest epoch, if it is above the metadata's. The metadata has then gone back in time, and the

@@ -54,6 +54,9 @@ impl Partition {
                 if !state.is_leader || leader_epoch.0 != state.leader_epoch.0.saturating_add(1) {
                     state.first_led_epoch = leader_epoch;
                 }
+                if state.is_leader != is_leader {
+                    self.set_mirror_idle_since(is_leader.then_some(now.monotonic));
+                }
                 state.is_leader = is_leader;
                 state.leader_epoch = leader_epoch;
                 self.is_ahead_of_metadata.store(state.epoch_ahead().is_some(), Ordering::Relaxed);

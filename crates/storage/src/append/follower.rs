@@ -90,20 +90,20 @@ impl Log {
 
     /// Whether [`Log::append_as_follower`] may block on an fsync to append `records`. That happens
     /// if it completes a pending truncation, restarts an empty log, or rolls while the previous
-    /// segment's directory entries are not yet durable.
+    /// segment's directory entries are not yet durable, or at a very large gap in a mirror topic.
     #[must_use]
     pub fn may_sync_as_follower(&self, records: &[u8], now: Now) -> bool {
         let rewinds = self.log_start == self.next_offset
             && parsed(records)
                 .next()
                 .is_some_and(|(first, _)| first.base_offset < self.next_offset);
-        let rolls = || {
-            let run = parsed(records).fold(None, |run, (entry, _)| Some(Run::with(run, &entry)));
-            run.is_some_and(|run| self.must_roll(&run, 1, now).unwrap_or(true))
-        };
+        let run = || parsed(records).fold(None, |run, (entry, _)| Some(Run::with(run, &entry)));
+        let rolls = || run().is_some_and(|run| self.must_roll(&run, 1, now).unwrap_or(true));
+        let is_mirror = self.settings.topic.ottla_mirror_state.is_some();
         self.pending_truncation.is_some()
             || rewinds
             || (self.unsynced.dir_entries.pending() && rolls())
+            || (is_mirror && run().is_some_and(|run| self.must_sync_to_roll(&run)))
     }
 
     /// If the log is empty and its start offset lies inside the first fetched batch, restarts the

@@ -11,6 +11,7 @@ use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::epochs::EpochCache;
 use crate::location::{ext, parse_name};
 use crate::scan::{SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
+use crate::segment::can_reach;
 
 /// No controller allocates ids this high, but a client can put any id in a batch.
 const PRODUCER_ID_MAX: i64 = 1 << 62;
@@ -73,9 +74,10 @@ impl LogSummary {
         let segments: Vec<_> = files_of(ext::LOG).collect();
         let first = segments.iter().rposition(|(base, _)| *base < from).unwrap_or(0);
         let mut scan = Scan { summary, recovery_point, on_batch, is_compacted: false };
-        let mut is_intact = true;
-        for (at, (base, path)) in segments.iter().enumerate().skip(first) {
-            let has_gap = at > first && *base != scan.summary.end && !scan.is_compacted;
+        let (mut is_intact, mut previous) = (true, None);
+        for (base, path) in segments.iter().skip(first) {
+            let is_near = previous.replace(*base).is_some_and(|before| can_reach(before, *base));
+            let has_gap = is_near && *base != scan.summary.end && !scan.is_compacted;
             if *base > recovery_point && (has_gap || !is_intact) {
                 break;
             }

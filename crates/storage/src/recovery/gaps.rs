@@ -7,6 +7,9 @@
 //!
 //! 1. If the first segment's indexes contain an offset in the gap, records were lost.
 //! 2. Otherwise, records count as lost only if nothing shows that the log was ever compacted.
+//!
+//! A mirror topic looks compacted under any policy, but only Ottla has written it. There, every gap is a loss
+//! unless the next batch exceeds the first segment's offset range. That segment was synced before such a roll.
 
 use ottla_protocol::ids::Offset;
 
@@ -14,6 +17,7 @@ use crate::error::{Context, StorageError};
 use crate::location::ext;
 use crate::log::Log;
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
+use crate::segment::{Segment, can_reach};
 
 /// Classifies the offset gaps between segments during one recovery, and caches whether the log was
 /// ever compacted.
@@ -46,12 +50,14 @@ impl Gaps {
                 gap.start, gap.end
             )));
         }
-        let may_be_loss = !gap.is_empty()
-            && gap.end > self.recovery_point
-            // A segment's relative offsets fit an `i32`. If the gap ends beyond that range, records
-            // lost from this segment cannot explain the gap.
-            && gap.end.0 - segment.base.0 - 1 <= i64::from(i32::MAX);
-        let is_loss = may_be_loss && (gap.contains(&last_indexed) || !self.was_compacted(log)?);
+        let may_be_loss =
+            !gap.is_empty() && gap.end > self.recovery_point && can_reach(segment.base, gap.end);
+        let is_loss = if log.settings.topic.ottla_mirror_state.is_some() {
+            gap.end > gap.start.max(self.recovery_point).max(log.log_start)
+                && !starts_out_of_range(log, next, segment.base)?
+        } else {
+            may_be_loss && (gap.contains(&last_indexed) || !self.was_compacted(log)?)
+        };
         Ok(is_loss.then(|| {
             format!(
                 "the records from offset {} up to the next segment at offset {} are lost",
@@ -87,6 +93,18 @@ impl Gaps {
         }
         Ok(self.was_compacted)
     }
+}
+
+/// Whether `segment` starts with an intact batch that a segment at offset `base` cannot hold.
+fn starts_out_of_range(log: &Log, segment: &Segment, base: Offset) -> Result<bool, StorageError> {
+    let (file, path) = (segment.file(&log.loc)?, log.loc.path(segment.base, ext::LOG));
+    let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, SCAN_CHUNK);
+    let Step::Entry { position, entry } = scanner.step().context("read", &path)? else {
+        return Ok(false);
+    };
+    Ok(!can_reach(base, entry.next_offset())
+        && entry.offset_error(segment.base, segment.base).is_none()
+        && scanner.verify(position, &entry).context("read", &path)?.is_ok())
 }
 
 impl Log {

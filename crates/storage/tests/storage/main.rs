@@ -25,6 +25,7 @@ mod kafka_semantics;
 mod log;
 mod log_loader;
 mod log_model;
+mod mirror_append;
 mod producer_state;
 mod repair;
 mod scrub;

@@ -14,6 +14,7 @@ use ottla_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use ottla_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use ottla_protocol::mirror::WRONG_STATE;
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
@@ -106,7 +107,7 @@ fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Vec<TopicPartition> {
     entries.collect()
 }
 
-/// Returns `None` if all partitions exist and, in a client's request, are authorized and not internal.
+/// Returns `None` if all partitions exist, are writable and, in a client's request, are authorized and not internal.
 /// Otherwise returns an error for each partition, with OPERATION_NOT_ATTEMPTED for the valid ones.
 fn validate_partitions(
     ctx: &Context<'_>,
@@ -120,6 +121,8 @@ fn validate_partitions(
             ErrorCode::TopicAuthorizationFailed
         } else if topic.and_then(|t| t.partition(PartitionIndex(partition.partition))).is_none() {
             ErrorCode::UnknownTopicOrPartition
+        } else if ottla_metadata::mirror::state(&ctx.image, &partition.topic).is_some() {
+            WRONG_STATE
         } else {
             ErrorCode::OperationNotAttempted
         }

@@ -3,6 +3,8 @@
 //! An `acks=all` batch is acknowledged only if this broker has led since the append. Kafka's
 //! counterparts are `KafkaApis.handleProduceRequest` and `DelayedProduce`.
 
+mod mirror;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -18,6 +20,7 @@ use ottla_protocol::messages::produce_response::{
     TopicProduceResponse,
 };
 use ottla_protocol::messages::{ProduceRequest, ProduceResponse};
+use ottla_protocol::mirror::MIRROR_ACKS;
 use ottla_protocol::records::BatchHeader;
 use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
@@ -58,7 +61,10 @@ impl ApiHandler for Produce {
             request.acks = -1;
         }
         if !(-1..=1).contains(&request.acks) {
-            return reject_all(request, ErrorCode::InvalidRequiredAcks);
+            return match request.acks {
+                MIRROR_ACKS => mirror::handle(ctx, request),
+                _ => reject_all(request, ErrorCode::InvalidRequiredAcks),
+            };
         }
         let transactional = match produce_txn::transactional(&request) {
             Ok(transactional) => transactional,
@@ -118,7 +124,7 @@ struct DelayedProduce {
 enum RequestState {
     /// The transaction is being verified; nothing is appended yet.
     Verifying(Box<Verifying>),
-    /// The request waits for its turn to recompress batches; nothing is appended yet.
+    /// The request waits for its turn to recompress batches or validate a mirror's; nothing is appended yet.
     Queued(Box<Queued>),
     /// The next poll appends the batches, together with those of the other requests of the burst.
     InBurst(InBurst),
@@ -188,6 +194,9 @@ impl RequestState {
 
     /// Appends the batch of every partition in the request.
     fn append(ctx: &Context<'_>, request: &ProduceRequest, guards: &mut Guards) -> Self {
+        if request.acks == MIRROR_ACKS {
+            return mirror::append(ctx, request);
+        }
         let validator = &mut BatchValidator::default();
         Self::acknowledging(ctx, request, |entry| {
             Some(entry.append(ctx, validator, guards.take(entry.at), None))
@@ -200,8 +209,9 @@ impl RequestState {
         request: &ProduceRequest,
         mut batch: impl FnMut(&Entry<'_>) -> Option<BatchState>,
     ) -> Self {
-        let acks_all = request.acks == -1;
-        let mut results = Results::default();
+        let is_mirror = request.acks == MIRROR_ACKS;
+        let acks_all = request.acks == -1 || is_mirror;
+        let mut results = Results { is_mirror, ..Results::default() };
         let mut responses = Vec::with_capacity(request.topic_data.len());
         for topic in &request.topic_data {
             let entries = entries(topic, responses.len(), acks_all);
@@ -328,13 +338,15 @@ struct Pending {
 /// The accumulated results of a request's partitions.
 #[derive(Default)]
 struct Results {
+    /// Whether the request is a mirror append, whose entries have any number of batches.
+    is_mirror: bool,
     failed: bool,
     waits: SmallVec<[Pending; 1]>,
 }
 
 /// The state of one partition's batch.
 enum BatchState {
-    /// The partition is unknown or not local, or the client may not write to it.
+    /// The partition is unknown or not local, the client may not write to it, or a mirror's entry lacks a tag.
     NotFound(ErrorCode),
     /// The transaction verification failed.
     Unverified(ErrorCode),
@@ -489,7 +501,9 @@ impl Results {
             }
         };
         if response.error_code != 0 {
-            response = entry.framing_rejection(ctx, response.error_code).unwrap_or(response);
+            if !self.is_mirror {
+                response = entry.framing_rejection(ctx, response.error_code).unwrap_or(response);
+            }
             self.failed = true;
             ctx.metrics.failed_produce.add(1);
             ctx.record_partition_error(

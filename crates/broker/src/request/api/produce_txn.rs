@@ -7,12 +7,14 @@ use ottla_protocol::ids::{ProducerEpoch, ProducerId};
 use ottla_protocol::messages::ProduceRequest;
 use ottla_protocol::messages::produce_request::PartitionProduceData;
 use ottla_protocol::messages::produce_response::PartitionProduceResponse;
+use ottla_protocol::mirror::WRONG_STATE;
 use ottla_protocol::records::{BatchHeader, batches};
 use ottla_protocol::{ErrorCode, Records};
 use ottla_storage::{VerificationGuard, is_single_batch};
 
 use super::produce::{find, partition_error};
 use super::txn_verification::{Support, Verification, VerificationResults, Writer};
+use crate::log::append::mirror::READ_ONLY;
 use crate::request::context::Context;
 
 /// The first version with TRANSACTION_ABORTABLE.
@@ -106,6 +108,10 @@ pub(super) fn begin(
             if !records.is_some_and(|bytes| is_single_batch(bytes, ctx.version())) {
                 continue;
             }
+            if partition.is_mirror() && partition.is_leader() {
+                guards.by_position.insert((i, j), Err(WRONG_STATE));
+                continue;
+            }
             match writer.guard(ctx, &partition, header.base_sequence) {
                 Ok(None) => {}
                 Ok(Some(guarded)) => {
@@ -136,6 +142,7 @@ pub(super) fn unverified(index: i32, error: ErrorCode) -> PartitionProduceRespon
             ErrorCode::NotEnoughReplicas,
             Some(format!("failed to verify the transaction with its coordinator: {error}")),
         ),
+        WRONG_STATE => (error, Some(READ_ONLY.to_owned())),
         error => (error, None),
     };
     PartitionProduceResponse {

@@ -7,6 +7,7 @@ mod deltas;
 mod disks;
 mod forwarding;
 mod isr;
+mod mirror_append;
 mod quorum;
 mod recovery;
 mod replication;

@@ -97,7 +97,12 @@ fn a_leader_that_dies_is_followed_by_one_with_all_acknowledged_records() {
 
 /// Sends a ShareFetch of group "g" for topic "t" to broker `id`, with session epoch `epoch`, that
 /// rejects the offsets `rejected`. Returns the number of acquired records.
-fn share(cluster: &mut Cluster, id: i32, epoch: i32, rejected: Option<(i64, i64)>) -> usize {
+pub(super) fn share(
+    cluster: &mut Cluster,
+    id: i32,
+    epoch: i32,
+    rejected: Option<(i64, i64)>,
+) -> usize {
     let topic_id = cluster.node(1).broker.image().topic("t").unwrap().id;
     let acknowledgement = rejected.map(|(first_offset, last_offset)| AcknowledgementBatch {
         first_offset,

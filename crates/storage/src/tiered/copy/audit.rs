@@ -8,6 +8,7 @@ use crate::error::{Context, StorageError};
 use crate::location::ext;
 use crate::producers::TxnEnd;
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
+use crate::segment::can_reach;
 
 /// The findings of [`SegmentCopy::audit`].
 #[doc(hidden)]
@@ -51,9 +52,10 @@ impl SegmentCopy {
             }
         }
         self.check_intact()?;
+        let may_be_lost = !is_compacted && can_reach(self.base, self.next);
         Ok(SegmentAudit {
             transactions: (index.len() > self.txn_index_bytes as usize).then(|| index.into()),
-            missing_from: (next < self.next && !is_compacted).then_some(next),
+            missing_from: (next < self.next && may_be_lost).then_some(next),
             max_timestamp: (max_timestamp > self.max_timestamp).then_some(max_timestamp),
         })
     }

@@ -1,0 +1,232 @@
+//! The log of a mirror topic: batches at their own offsets, gaps of any width, and empty batches.
+
+use std::sync::Arc;
+
+use ottla_config::TopicSettings;
+use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
+use ottla_protocol::records::{
+    BatchHeader, BatchOptions, CRC_START, Compression, WalkLimits, clear_producer, crc32c,
+    placeholder,
+};
+use ottla_storage::inspect::LogSummary;
+use ottla_storage::{
+    AppendError, CleanRules, InvalidBatch, Log, LogConfig, MirrorBatches, ScrubStart,
+};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng};
+
+use crate::common::*;
+use crate::compaction;
+
+const FAR: i64 = 5_000_000_000;
+
+fn disk() -> MemDisk {
+    MemDisk::with_dirs(&["/data"])
+}
+
+fn open_mirror(disk: &MemDisk, config: &LogConfig) -> Log {
+    let topic = TopicSettings { ottla_mirror_state: Some("active".into()), ..<_>::default() };
+    let (disk, settings) = (Arc::new(disk.clone()), config.to_settings(&topic));
+    Log::with_settings(disk, DIR.into(), settings, unclean(Offset(0))).unwrap().0
+}
+
+fn options(offset: i64) -> BatchOptions {
+    BatchOptions { base_offset: Offset(offset), leader_epoch: EPOCH, ..<_>::default() }
+}
+
+fn data(offset: i64) -> Vec<u8> {
+    build(options(offset), 0, &["v"])
+}
+
+fn empty(offset: i64) -> Vec<u8> {
+    placeholder(&BatchHeader::parse(&data(offset)).unwrap()).to_vec()
+}
+
+fn validate(bytes: &[u8], end: Offset) -> Result<MirrorBatches<'_>, InvalidBatch> {
+    MirrorBatches::validate(bytes, end, WalkLimits { inflated_bytes_max: 1 << 20 }, &mut (1 << 30))
+}
+
+fn mirror(log: &mut Log, batches: &[Vec<u8>]) -> Result<(), AppendError> {
+    log.append_mirrored(&validate(&batches.concat(), log.log_end_offset()).unwrap(), EPOCH, at(0))
+}
+
+fn offsets(log: &Log) -> Vec<i64> {
+    read_all(log, log.log_start_offset()).into_iter().map(|(offset, _)| offset).collect()
+}
+
+fn files(log: &Log, disk: &MemDisk) -> Vec<(i64, Vec<u8>)> {
+    log.segment_bases().map(|base| (base.0, disk.get(segment_path(base.0)).unwrap())).collect()
+}
+
+fn stored(log: &Log, disk: &MemDisk) -> Vec<u8> {
+    files(log, disk).into_iter().flat_map(|(_, bytes)| bytes).collect()
+}
+
+/// Batches from offset 0. Some follow a gap that just exceeds a segment's offset range.
+fn history(rng: &mut Rng) -> Vec<Vec<u8>> {
+    let (mut next, mut millis) = (0, 0);
+    let batch = |_| {
+        let value = "v".repeat(*rng.pick(&[1, 1, 1, 1, 100, 700]));
+        let batch = build(options(next), millis, &[&value, &value]);
+        let batch = if rng.chance(1, 4) { empty(next) } else { batch };
+        let gaps = if rng.chance(1, 10) { [FAR, i32::MAX.into()] } else { [0, 7] };
+        next = BatchHeader::parse(&batch).unwrap().next_offset().0 + rng.pick(&gaps);
+        millis += rng.pick(&[0, 1, 60, -20]);
+        batch
+    };
+    (0..40).map(batch).collect()
+}
+
+#[test]
+fn segments_roll_as_for_single_batches() {
+    for seed in 0..60 {
+        let rng = &mut Rng::new(seed);
+        let segment_index_bytes = *rng.pick(&[36, 1024]);
+        let config = LogConfig { segment_ms: 50, segment_index_bytes, ..small() };
+        let (history, disks) = (history(rng), [disk(), disk()]);
+        let [mut leader, mut follower] = disks.each_ref().map(|disk| open_mirror(disk, &config));
+        mirror(&mut leader, &history).unwrap();
+        for batch in &history {
+            follower.append_as_follower(batch, at(0)).unwrap();
+        }
+        assert!(files(&leader, &disks[0]) == files(&follower, &disks[1]), "seed {seed}");
+    }
+}
+
+#[test]
+fn many_batches_take_few_writes_and_empty_ones_no_reads() {
+    let disk = disk();
+    let mut log = open_mirror(&disk, &LogConfig::default());
+    (0..100).for_each(|offset| mirror(&mut log, &[empty(offset)]).unwrap());
+    assert!(disk.count(OpKind::Read) < 10);
+    let before = disk.count(OpKind::Write);
+    mirror(&mut log, &(100..2100).map(data).collect::<Vec<_>>()).unwrap();
+    assert!(disk.count(OpKind::Write) - before < 20);
+}
+
+#[test]
+fn a_kill_loses_nothing_and_a_power_failure_leaves_no_hole() {
+    for seed in 0..150 {
+        let rng = &mut Rng::new(seed);
+        let config = LogConfig { cleanup_compact: rng.chance(1, 2), ..small() };
+        let (history, disk) = (history(rng), disk());
+        mirror(&mut open_mirror(&disk, &config), &history).unwrap();
+        let killed = disk.crash_keep_all();
+        assert!(stored(&open_mirror(&killed, &config), &killed) == history.concat(), "seed {seed}");
+
+        let disk = disk.crash(seed);
+        let log = open_mirror(&disk, &config);
+        let end = |batch: &Vec<u8>| BatchHeader::parse(batch).unwrap().next_offset();
+        let kept = &history[..history.partition_point(|batch| end(batch) <= log.log_end_offset())];
+        assert!(stored(&log, &disk) == kept.concat(), "seed {seed}");
+        assert_eq!(log.log_end_offset(), kept.last().map_or(Offset(0), end), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_failed_write_after_a_wide_gap_leaves_no_segment_above_the_log_end() {
+    let disk = disk();
+    let mut log = open_mirror(&disk, &small());
+    disk.fail(Fault::on(OpKind::Write).path(&segment_path(FAR)).error(Errno::NoSpace));
+    assert!(mirror(&mut log, &[data(0), data(FAR)]).is_err());
+    disk.clear_faults();
+    assert_eq!(open_mirror(&disk.crash_keep_all(), &small()).log_end_offset(), Offset(1));
+    mirror(&mut log, &[empty(1), data(FAR)]).unwrap();
+    assert_eq!(offsets(&open_mirror(&disk.crash_keep_all(), &small())), [0, FAR]);
+}
+
+#[test]
+fn a_truncation_into_a_gap_removes_the_later_batches() {
+    for (end, kept) in [(1, vec![0]), (5, vec![0]), (FAR - 9, vec![0, 10]), (FAR, vec![0, 10])] {
+        let disk = disk();
+        let mut log = open_mirror(&disk, &small());
+        mirror(&mut log, &[data(0), data(10), data(FAR)]).unwrap();
+        log.truncate_to(Offset(end)).unwrap();
+        mirror(&mut log, &[data(end)]).unwrap();
+        let log = open_mirror(&disk.crash_keep_all(), &small());
+        assert_eq!(offsets(&log), [kept, vec![end]].concat());
+    }
+}
+
+#[test]
+fn no_check_takes_a_wide_gap_for_corruption() {
+    let disk = disk();
+    mirror(&mut open_mirror(&disk, &small()), &[data(0), empty(FAR), data(FAR + 5)]).unwrap();
+    let summary = LogSummary::read(&disk, DIR.as_ref(), Offset(0), None).unwrap();
+    assert_eq!(summary.end, Offset(FAR + 6));
+    let log = open_mirror(&disk.crash_keep_all(), &small());
+    let audit = log.segment_to_copy(Offset(0)).unwrap().unwrap().audit().unwrap();
+    assert_eq!(audit.missing_from, None);
+    for base in log.segment_bases() {
+        let ScrubStart::Ready(mut scrub) = log.begin_scrub(base) else { panic!("{base}") };
+        assert_eq!(scrub.step(u64::MAX).1, None);
+    }
+}
+
+#[test]
+fn a_compacted_log_is_searched_cleaned_and_deleted_around_a_raised_log_start() {
+    let (disk, config) = (disk(), LogConfig { cleanup_compact: true, ..small() });
+    let mut log = open_mirror(&disk, &config);
+    mirror(&mut log, &[empty(0), empty(FAR - 1)]).unwrap();
+    assert_eq!(log.reader().max_timestamp().unwrap(), None);
+    mirror(&mut log, &[data(FAR), data(FAR + 5), data(FAR + 7), empty(FAR + 9)]).unwrap();
+    log.increase_log_start_offset(Offset(FAR + 2));
+    assert_eq!(log.offset_for_timestamp(Timestamp(0)).unwrap().unwrap().offset, Offset(FAR + 5));
+    log.roll(at(0)).unwrap();
+    flush(&mut log);
+    let rules = CleanRules { min_dirty_ratio: 0.0, ..<_>::default() };
+    let work = compaction::start(&mut log, &rules, None, 0).unwrap();
+    compaction::finish(&mut log, work, 0);
+    let recovered = open_mirror(&disk.crash_keep_all(), &config);
+    assert_eq!((offsets(&recovered), recovered.log_end_offset().0), (vec![FAR + 7], FAR + 10));
+    log.enforce_retention(Offset(FAR + 10), at(0)).unwrap();
+    assert_eq!(log.segment_bases().next(), Some(Offset(FAR - 1)));
+}
+
+#[test]
+fn batches_keep_all_but_their_leader_epoch_and_an_unreadable_empty_header() {
+    let disk = disk();
+    let mut log = open_mirror(&disk, &small());
+    let history = |leader_epoch, codec| {
+        let empty = clear_producer(&BatchHeader {
+            partition_leader_epoch: leader_epoch,
+            ..BatchHeader::parse(&raw::empty_batch(0, codec)).unwrap()
+        });
+        let batches = (1..).zip(Compression::ALL).map(|(n, compression)| {
+            let log_append_time = (n == 2).then_some(Timestamp(5));
+            let delete_horizon = (n == 3).then_some(Timestamp(T0));
+            let base = BatchOptions { compression, leader_epoch, ..options(n * 10) };
+            build(BatchOptions { log_append_time, delete_horizon, ..base }, 0, &["a", "b"])
+        });
+        [empty.to_vec()].into_iter().chain(batches).collect::<Vec<_>>()
+    };
+    mirror(&mut log, &history(LeaderEpoch(77), 1)).unwrap();
+    assert_eq!(stored(&log, &disk), history(EPOCH, 0).concat());
+}
+
+#[test]
+fn mutated_batches_are_rejected_or_survive_recovery() {
+    let mut accepted = 0;
+    for seed in 0..2000 {
+        let rng = &mut Rng::new(seed);
+        let compression = *rng.pick(&Compression::ALL);
+        let mut batches =
+            [data(0), empty(4), build(BatchOptions { compression, ..options(9) }, 0, &["a", "b"])];
+        let batch = &mut batches[rng.below(3) as usize];
+        for _ in 0..=rng.below(3) {
+            let at = rng.below(batch.len() as u64) as usize;
+            batch[at] = *rng.pick(&[0, 1, 0x10, 0x20, 0x7f, 0x80, 0xff]);
+        }
+        let crc = crc32c(&batch[CRC_START..]).to_be_bytes();
+        batch[CRC_START - 4..CRC_START].copy_from_slice(&crc);
+        if validate(&batches.concat(), Offset(0)).is_ok() {
+            accepted += 1;
+            let disk = disk();
+            let mut log = open_mirror(&disk, &small());
+            mirror(&mut log, &batches).unwrap();
+            let recovered = open_mirror(&disk.crash_keep_all(), &small());
+            assert_eq!(recovered.log_end_offset(), log.log_end_offset(), "seed {seed}");
+            assert_eq!(recovered.producer_count(), 0, "seed {seed}");
+        }
+    }
+    assert!((100..1900).contains(&accepted), "{accepted}");
+}
