@@ -415,10 +415,13 @@ impl SharedPartition {
             });
             return Ok((None, None));
         }
+        // An empty batch can span millions of offsets, which a consumer would acknowledge one by one.
+        let is_skipped =
+            |header: &BatchHeader| header.records_count == 0 || is_aborted(header, &transactions);
         // Only records beyond the in-flight window are certain to be available.
         let mut missing = request.acquire.records_max;
         let is_enough = |header: &BatchHeader| {
-            if header.base_offset.0 >= records.end() && !is_aborted(header, &transactions) {
+            if header.base_offset.0 >= records.end() && !is_skipped(header) {
                 missing -= i64::from(header.last_offset_delta) + 1;
             }
             missing <= 0
@@ -427,11 +430,11 @@ impl SharedPartition {
             tracing::warn!("failed to read {} for share groups: {error}", self.partition.name);
             ErrorCode::KafkaStorageError
         })?;
-        let (aborted, deliverable): (Vec<_>, Vec<_>) =
-            batches.iter().partition(|(header, _)| is_aborted(header, &transactions));
+        let (undeliverable, deliverable): (Vec<_>, Vec<_>) =
+            batches.iter().partition(|(header, _)| is_skipped(header));
         let range = |header: &BatchHeader| (header.base_offset.0, header.last_offset().0);
         let mut skipped = gaps(from, batches.iter().map(|(header, _)| range(header)));
-        skipped.extend(aborted.iter().map(|(header, _)| range(header)));
+        skipped.extend(undeliverable.iter().map(|(header, _)| range(header)));
         skipped.sort_unstable();
         let change = records.give_up(&skipped);
         let deliverable: Vec<_> = deliverable.iter().map(|(header, _)| range(header)).collect();
