@@ -286,7 +286,8 @@ impl Log {
         let base = if is_too_far { run.base_offset } else { self.next_offset };
         if self.must_sync_to_roll(run) {
             let synced = self.active_segment().and_then(|active| {
-                active.file(&self.loc)?.sync().at("sync", || self.loc.path(active.base, ext::LOG))
+                let file = active.file(&self.loc)?;
+                file.sync().at("sync", || self.loc.path(active.base, ext::LOG))
             });
             self.offline_if_fatal(synced)?;
         }
