@@ -22,6 +22,7 @@ mod dynamic_config;
 mod fetch;
 mod fetch_boundaries;
 mod groups;
+mod mirror_control;
 mod moves;
 mod quorum_disks;
 mod quotas;
