@@ -137,8 +137,8 @@ fn a_tiered_topic_shows_its_tiers_and_no_backup_hides_its_remote_records() {
 fn a_mirror_topic_is_restored_as_an_ordinary_topic_and_prevents_a_move_to_kafka() {
     use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
     use ottla_protocol::mirror::{MirrorCondition, MirrorState, SOURCE_KEY, STATE_KEY};
-    let standby = start_on(scratch("standby"), free_ports(1)[0]);
-    let (at, backup) = (&standby.address, scratch("standby-backup").join("topics"));
+    let standby = Trio::start("standby", "");
+    let (at, backup) = (&standby.address(1), scratch("standby-backup").join("topics"));
     let configs = [(STATE_KEY, "active"), (SOURCE_KEY, "c/t")].map(|(name, value)| {
         CreatableTopicConfig { name: name.into(), value: Some(value.into()), ..<_>::default() }
     });
@@ -146,23 +146,25 @@ fn a_mirror_topic_is_restored_as_an_ordinary_topic_and_prevents_a_move_to_kafka(
     let topics = vec![CreatableTopic {
         name: "orders".into(),
         num_partitions: 1,
-        replication_factor: 1,
+        replication_factor: 3,
         configs: configs.into(),
         unknown_tagged_fields: condition.fields(),
         ..<_>::default()
     }];
     let request = ottla_protocol::messages::CreateTopicsRequest { topics, ..<_>::default() };
-    assert_eq!(crate::support::call_at(at, 7, &request).topics[0].error_code, 0);
+    until("all nodes have registered", || {
+        crate::support::call_at(at, 7, &request).topics[0].error_code == 0
+    });
+
+    let (_, why) = fails(&format!("migrate node 1 --stop false --start false --wait 60s -b {at}"));
+    assert!(why.contains("ottla mirror promote"), "{why}");
+    let check = crate::support::ottla(&["migrate", "check", "-b", at]);
+    assert!(check.out.contains("mirror topics, such as orders"), "{}", check.out);
 
     ok(&format!("topic backup orders --to {} -b {at}", backup.display()));
     assert!(!fs::read_to_string(backup.join("topics.json")).unwrap().contains("ottla.mirror"));
     ok(&format!("topic restore orders --as restored --from {} -b {at}", backup.display()));
     ok_with(&format!("topic produce restored -b {at}"), b"one\n");
-
-    let check = crate::support::ottla(&["migrate", "check", "-b", at]);
-    assert!(check.out.contains("mirror topics, such as orders"), "{}", check.out);
-    let (_, why) = fails(&format!("migrate node 1 --stop false --start false --wait 20s -b {at}"));
-    assert!(why.contains("ottla mirror promote"), "{why}");
 }
 
 #[test]
