@@ -54,16 +54,19 @@ def until_copied(source: Side, destination: Side, key: str) -> None:
     checks.wait_for_ends(source, destination, ["_schemas"])
 
 
-def test_the_console_and_health_show_mirror_topics(source: Side, destination: Side, start_mirror: Callable[..., Mirror]) -> None:
+def test_the_console_and_health_show_mirror_topics(source: Side, new_side: Callable[..., Side],
+                                                   new_mirror: Callable[..., Mirror]) -> None:
+    console = Client(f"127.0.0.1:{free_ports(1)[0]}")
+    destination = new_side("destination", settings={"ottla.admin.listener": console.address}).start()
+
     def shown() -> tuple[object, object, int]:
-        console = Client(f"127.0.0.1:{destination.node.admin_port}")
         [row] = console.ok("GET", "/api/v1/topics?search=orders")["rows"]
         health = json.loads(cli("cluster", "health", "--wait=1m", "-b", destination.address, "-o", "json"))
         return row["mirror"], console.ok("GET", "/api/v1/topics/orders")["mirror"], health["mirror_topics"]
 
     source.create("orders")
     source.write("orders")
-    start_mirror()
+    new_mirror("--all", *between(source, destination)).launch()
     checks.wait_for_ends(source, destination, ["orders"])
     mirror = {"state": "active", "source_cluster_id": source.node.cluster_id}
     assert shown() == (mirror, mirror, 1)
