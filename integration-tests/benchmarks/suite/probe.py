@@ -122,6 +122,19 @@ def lists_offsets(address: str, partitions: list[Partition]) -> bool:
     return True
 
 
+def end_offsets(address: str, topics: dict[str, int]) -> dict[str, list[int]]:
+    """The high watermarks of the topics (name: partitions), with -1 for a partition that the broker does not serve."""
+    latest = (string(topic) + array(struct.pack(">iq", index, -1) for index in range(count)) for topic, count in topics.items())
+    response = call(address, LIST_OFFSETS, 1, int32(-1) + array(latest))
+    ends = {topic: [-1] * count for topic, count in topics.items()}
+    for _ in response.elements():
+        topic = response.string()
+        for _ in response.elements():
+            index, error, _timestamp, offset = response.integer(), response.integer(2), response.integer(8), response.integer(8)
+            ends[topic][index] = -1 if error else offset
+    return ends
+
+
 def is_served(address: str, topics: dict[str, int]) -> bool:
     """Whether every partition's leader responds to ListOffsets. Metadata names leaders before their logs are open."""
     brokers, partitions = metadata(address, topics)
