@@ -12,10 +12,11 @@ use ottla_protocol::messages::FetchRequest;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::records::{
-    BatchBuilder, BatchOptions, BatchView, Record, TimestampType, clear_producer, entries,
-    magic_of, records, upconvert,
+    BatchBuilder, BatchOptions, BatchView, Record, TimestampType, clear_producer, crc32c,
+    crc32c_append, entries, magic_of, records, upconvert,
 };
 
+use crate::checkpoint::Sample;
 use crate::epochs;
 use crate::layout::{Leader, call_leader};
 
@@ -37,6 +38,8 @@ pub(crate) struct Converted {
     pub(crate) epochs: Vec<(i32, Range<i64>)>,
     /// Whether compaction has removed any of the fetched offsets.
     pub(crate) is_compacted: bool,
+    /// The first record of the last batch that has one.
+    pub(crate) sample: Option<Sample>,
 }
 
 /// A batch of a fetch response.
@@ -67,8 +70,35 @@ pub(crate) fn convert(data: &PartitionData, from: i64, log_end: i64) -> Outcome<
             true => out.push(&BatchView::parse(&trim(&batch, from)?).map_err(failed)?),
         }
     })?;
+    let last = entries(&out.bytes).flatten().last().and_then(|bytes| BatchView::parse(bytes).ok());
+    out.sample = last.and_then(|batch| Some(sample(&records(&batch, &LIMITS).ok()?.next()?.ok()?)));
     out.cover_until(end)?;
     Ok(out)
+}
+
+/// Looks for the committed record at `offset`. Returns `None` if the response does not reach that offset.
+pub(crate) fn find_sample(data: &PartitionData, offset: i64) -> Outcome<Option<Option<Sample>>> {
+    let mut found = None;
+    let end = for_each_batch(data, offset, &mut |fetched| {
+        if !fetched.is_visible || !fetched.offsets.contains(&offset) {
+            return Ok(());
+        }
+        visit_records(&fetched.batch, offset, &mut |record| {
+            found.get_or_insert_with(|| sample(record));
+            Ok(())
+        })
+    })?;
+    Ok((end > offset).then(|| found.filter(|it| it.offset == offset)))
+}
+
+fn sample(record: &Record<'_>) -> Sample {
+    let [key, value] =
+        [&record.key, &record.value].map(|bytes| bytes.as_deref().unwrap_or_default());
+    Sample {
+        offset: record.offset.0,
+        timestamp_ms: record.timestamp.0,
+        crc: crc32c_append(crc32c(key), value),
+    }
 }
 
 impl Converted {

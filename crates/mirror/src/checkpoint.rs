@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::epochs::Epochs;
 
 /// How long a partition may go without a successful round before it counts as failing. A leader change is shorter.
-const FAILING_AFTER_MS: i64 = 10_000;
+pub(crate) const FAILING_AFTER_MS: i64 = 10_000;
 /// A lease from further in the future is void, so that a wrong clock cannot block the other instances.
 const CLOCK_SKEW_MAX_MS: i64 = 600_000;
 
@@ -24,16 +24,24 @@ pub(crate) struct Checkpoint {
     /// The destination's committed end. The mirror resumes at the log's real end, not here.
     pub(crate) position: i64,
     pub(crate) epochs: Epochs,
+    /// One of the last copied records. A source that is restored from a backup can use its epochs again.
+    pub(crate) sample: Option<Sample>,
     /// The epoch of the source leader that has confirmed `epochs`.
     pub(crate) validated_epoch: Option<i32>,
     /// The source's last stable offset.
     pub(crate) source_end: Option<i64>,
+    /// The number of later offsets, which an open transaction holds back.
+    pub(crate) unstable_offsets: i64,
     /// The mirror has all that the source had committed at this time. In the first copy, it is the copy's start.
     pub(crate) synced_ms: Option<i64>,
+    /// Whether the first copy is complete.
+    pub(crate) has_caught_up: bool,
     /// The last round without an error.
     pub(crate) healthy_ms: i64,
     /// When the group offsets that were last copied were read.
     pub(crate) group_offsets_ms: Option<i64>,
+    /// Why some group offsets are not copied.
+    pub(crate) group_offsets_problem: Option<String>,
     /// The source's log start when the copy began or skipped a gap. Earlier offsets need no copy.
     pub(crate) first_offset: i64,
     /// How many offsets the source deleted before they were copied.
@@ -44,6 +52,15 @@ pub(crate) struct Checkpoint {
     pub(crate) mismatch: Option<Stop>,
     /// The error of the last round, which is retried.
     pub(crate) error: Option<String>,
+}
+
+/// Identifies a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Sample {
+    pub(crate) offset: i64,
+    pub(crate) timestamp_ms: i64,
+    /// The CRC-32C of the key and the value.
+    pub(crate) crc: u32,
 }
 
 /// The record of a promotion. It counts once the topic is no longer a mirror topic.
@@ -134,9 +151,21 @@ impl Checkpoint {
         Some(source_end?.saturating_sub(position.max(self.first_offset)).max(0))
     }
 
-    /// For how long the source may have had records that the destination lacks.
+    /// For how long the source may have had records that the destination lacks. In the first copy, only the
+    /// records' timestamps can tell.
     pub(crate) fn lag_ms(&self, at_ms: i64) -> Option<i64> {
-        Some(at_ms.saturating_sub(self.synced_ms?).max(0))
+        let since_ms = match self.has_caught_up {
+            true => self.synced_ms?,
+            false => {
+                self.synced_ms?.min(self.sample.filter(|it| it.timestamp_ms >= 0)?.timestamp_ms)
+            }
+        };
+        Some(at_ms.saturating_sub(since_ms).max(0))
+    }
+
+    /// For how long the running copy has been behind the source's end.
+    pub(crate) fn behind_ms(&self, at_ms: i64) -> i64 {
+        self.synced_ms.map_or(0, |since_ms| at_ms.saturating_sub(since_ms))
     }
 }
 

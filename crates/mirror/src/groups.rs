@@ -17,6 +17,8 @@ use ottla_protocol::mirror::MirrorCondition;
 
 use crate::{Selection, nest};
 
+/// The age from which copied offsets count as out of date.
+pub(crate) const OVERDUE_MS: i64 = 30_000;
 /// The first version with `require_stable`, and the last for a single group.
 const OFFSET_FETCH_VERSION: i16 = 7;
 /// The last version that names topics.
@@ -60,8 +62,11 @@ impl Listing {
             return listing;
         }
         cluster.use_next_broker();
-        // This also refreshes the brokers.
-        listing.failures.extend(cluster.check_coordinators(Coordinator::Group).await.err());
+        // This also refreshes the brokers. The user need not have the permission for the check.
+        let offline = cluster.check_coordinators(Coordinator::Group).await.err();
+        listing
+            .failures
+            .extend(offline.filter(|it| it.code() != Some(ErrorCode::TopicAuthorizationFailed)));
         for broker in cluster.nodes.clone().into_keys() {
             if let Err(failure) = listing.read_broker(cluster, broker, query).await {
                 cluster.disconnect_broker(broker);

@@ -48,8 +48,11 @@ impl Inventory {
         let mut found = BTreeMap::new();
         for (name, settings) in topics::describe(cluster, None, layout.topics.keys()).await? {
             let Some(id) = layout.topics.get(&name).map(|topic| topic.id) else { continue };
+            let is_relevant = matches!(selection, Selection::Named(_))
+                || store.checkpoints.contains_key(&(id, 0))
+                || store.checkpoints.is_empty();
             let settings = match settings {
-                Err(failure) if failure.is_not_found() => continue,
+                Err(failure) if failure.is_not_found() || !is_relevant => continue,
                 settings => settings?,
             };
             let (phase, origin) = match (settings.mirror(), store.promotions.get(&id)) {

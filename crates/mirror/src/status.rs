@@ -1,5 +1,7 @@
 //! `ottla mirror status`: the state and lag of each partition, from its checkpoint and the logs' ends.
 
+use std::collections::BTreeSet;
+
 use ottla_client::failure::Outcome;
 use ottla_client::time::show_millis;
 use ottla_client::{Cluster, TopicPartition, now_millis};
@@ -9,9 +11,10 @@ use serde::Serialize;
 use crate::Selection;
 use crate::checkpoint::Checkpoint;
 pub use crate::checkpoint::State;
+use crate::groups::OVERDUE_MS;
 use crate::inventory::{Inventory, Phase};
 use crate::offsets::{self, Bound};
-use crate::store::Store;
+use crate::store::{Store, TOPIC};
 
 /// The result of the command.
 #[derive(Debug, Serialize)]
@@ -20,6 +23,10 @@ pub struct Status {
     pub partitions: Vec<PartitionStatus>,
     /// The source's selected topics that have no mirror topic; empty without the source.
     pub unmirrored_topics: Vec<String>,
+    /// Why some group offsets are not copied.
+    pub group_offsets_problems: BTreeSet<String>,
+    /// Whether such a problem keeps the group offsets out of date, although the records are current.
+    pub group_offsets_stalled: bool,
 }
 
 /// One partition. Unknown values are `None`.
@@ -43,6 +50,8 @@ pub struct PartitionStatus {
     pub group_offsets_age_ms: Option<i64>,
     /// The offsets that the source deleted before they were copied.
     pub skipped_offsets: i64,
+    /// The offsets beyond `source_end` that an open transaction held back at the last checkpoint.
+    pub unstable_offsets: i64,
     /// Why the partition has stopped.
     pub cause: Option<String>,
     /// What is wrong, and what to do.
@@ -67,7 +76,8 @@ pub async fn status(
     }
     let positions =
         offsets::list(destination, inventory.layout.partitions(), Bound::HighWatermark).await;
-    let mut partitions = Vec::new();
+    let (mut partitions, mut group_offsets_problems, mut is_overdue) =
+        (Vec::new(), BTreeSet::new(), false);
     for ((name, topic), layout) in inventory.topics.iter().zip(inventory.layout.topics.values()) {
         let found = live.as_ref().map(|(layout, _)| topic.origin.find(layout, name));
         let at_source = found.iter().flatten().next().map_or(0, |it| it.partition_count());
@@ -86,6 +96,14 @@ pub async fn status(
                 Phase::Mirror(_) if index >= layout.partition_count() => Some(0),
                 Phase::Mirror(_) => positions.get(&name).ok(),
             };
+            if let (Phase::Mirror(_), Some(problem)) =
+                (&topic.phase, checkpoint.group_offsets_problem.take())
+            {
+                group_offsets_problems.insert(problem);
+                let age_ms =
+                    checkpoint.written_ms.saturating_sub(checkpoint.group_offsets_ms.unwrap_or(0));
+                is_overdue |= age_ms > OVERDUE_MS.max(checkpoint.lease_ms);
+            }
             partitions.push(PartitionStatus::new(
                 name,
                 &topic.phase,
@@ -96,7 +114,11 @@ pub async fn status(
             ));
         }
     }
-    Ok(Status { partitions, unmirrored_topics })
+    let is_current = |it: &PartitionStatus| {
+        it.state == State::Promoted || it.lag_ms.is_some_and(|ms| ms < OVERDUE_MS)
+    };
+    let group_offsets_stalled = is_overdue && partitions.iter().all(is_current);
+    Ok(Status { partitions, unmirrored_topics, group_offsets_problems, group_offsets_stalled })
 }
 
 impl PartitionStatus {
@@ -110,6 +132,10 @@ impl PartitionStatus {
         now_ms: i64,
     ) -> Self {
         let (state, message) = explain(phase, checkpoint, now_ms);
+        let is_unknown = state != State::Promoted && (position.is_none() || live_end == Some(None));
+        let message = message
+            .or(is_unknown
+                .then(|| "the lag is unknown, because a leader is unavailable".to_owned()));
         let source_end =
             live_end.unwrap_or(checkpoint.source_end.map(|end| end.max(position.unwrap_or(0))));
         let lag_records = position.and_then(|position| checkpoint.lag(position, source_end));
@@ -129,6 +155,7 @@ impl PartitionStatus {
             lag_ms,
             group_offsets_age_ms: offsets_ms.map(|at| now_ms.saturating_sub(at).max(0)),
             skipped_offsets: checkpoint.skipped_offsets,
+            unstable_offsets: checkpoint.unstable_offsets,
             cause: checkpoint
                 .stopped()
                 .filter(|_| state == State::Stopped)
@@ -152,7 +179,9 @@ fn explain(phase: &Phase, checkpoint: &Checkpoint, now_ms: i64) -> (State, Optio
             let since = show_millis(checkpoint.written_ms);
             (
                 State::Stalled,
-                format!("no mirror has reported since {since}; check `ottla mirror run`"),
+                format!(
+                    "no mirror has reported since {since}; check that `ottla mirror run` runs and can write to {TOPIC}"
+                ),
             )
         }
         _ => match checkpoint.state(checkpoint.written_ms) {

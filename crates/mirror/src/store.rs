@@ -76,6 +76,11 @@ impl Store {
         let end = offsets::list(cluster, [(name.clone(), leader)], Bound::HighWatermark)
             .await
             .get(&name)?;
+        if self.end == 0 {
+            self.end = offsets::list(cluster, [(name.clone(), leader)], Bound::LogStart)
+                .await
+                .get(&name)?;
+        }
         // Only the last value of each key is parsed.
         let (mut latest, mut next) = (BTreeMap::new(), self.end);
         let mut keep = |record: &Record<'_>| {

@@ -149,6 +149,24 @@ pub(crate) async fn describe<'a>(
     Ok(found)
 }
 
+/// Describes each topic at the leader of its first partition, or else at any broker. The brokers' defaults can differ.
+pub(crate) async fn describe_at_leaders(
+    cluster: &mut Cluster,
+    layout: &Layout,
+) -> Outcome<BTreeMap<String, Outcome<Settings>>> {
+    let (mut by_leader, mut found) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    for (name, topic) in &layout.topics {
+        by_leader.entry(topic.leaders.get(&0).map(|leader| leader.id)).or_default().push(name);
+    }
+    for (leader, names) in by_leader {
+        found.extend(match describe(cluster, leader, names.clone()).await {
+            Ok(described) => described,
+            Err(_) => describe(cluster, None, names).await?,
+        });
+    }
+    Ok(found)
+}
+
 /// Changes the settings of each topic that meets its condition. Returns the other rejections.
 pub(crate) async fn alter(
     cluster: &mut Cluster,

@@ -49,7 +49,19 @@ pub async fn forced(
                 .warnings
                 .push(format!("the mirror of {name} had stopped: {}", stop.evidence));
         }
-        if !groups.is_empty() && checkpoints.any(|it| it.group_offsets_ms.is_none()) {
+        let unstable: i64 = checkpoints.clone().map(|it| it.unstable_offsets).sum();
+        if unstable > 0 {
+            promoter.report.warnings.push(format!(
+                "beyond its lag, {name} lacks {unstable} offsets that an open transaction held back"
+            ));
+        }
+        if let Some(problem) = checkpoints.clone().find_map(|it| it.group_offsets_problem.as_ref())
+        {
+            promoter
+                .report
+                .warnings
+                .push(format!("group offsets on {name} may be old or missing: {problem}"));
+        } else if !groups.is_empty() && checkpoints.any(|it| it.group_offsets_ms.is_none()) {
             promoter.report.warnings.push(format!(
                 "the mirror has not reported a copy of all group offsets on {name}; a group without offsets starts at \
                  its auto.offset.reset"
@@ -111,7 +123,10 @@ impl Promoter<'_> {
             let committed = groups::commit(self.destination, &group, &commits, &conditions)
                 .await
                 .and_then(|rejected| {
-                    let code = rejected.into_values().find(|code| !groups::is_in_use(*code));
+                    for (name, commit) in commits.iter().filter(|(name, _)| !rejected.contains_key(name)) {
+ self.report.warnings.push(format!("group {group} was outside the log of {name}, and now starts at offset {}", commit.offset));
+}
+let code = rejected.into_values().find(|code| !groups::is_in_use(*code));
                     check(format_args!("group {group}"), code.unwrap_or(0), None)
                 });
             failures.extend(committed.err());

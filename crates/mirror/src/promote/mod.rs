@@ -152,6 +152,13 @@ impl<'a> Promoter<'a> {
         let mut entries = Vec::new();
         for ((name, topic), promotion) in self.topics.iter().zip(promotions) {
             self.report.add(name, &promotion, false);
+            let checkpoints = self.store.checkpoints.range((topic.id, 0)..=(topic.id, i32::MAX));
+            let skipped: i64 = checkpoints.map(|(_, it)| it.skipped_offsets).sum();
+            if skipped > 0 {
+                self.report.warnings.push(format!(
+                    "the source deleted {skipped} offsets of {name} before they were copied"
+                ));
+            }
             entries.push(Entry::Promotion(topic.id, promotion));
         }
         for entries in entries.chunks(ENTRIES_MAX) {

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ottla_client::failure::{Outcome, check, failed};
-use ottla_client::{Cluster, TopicPartition, retry_until};
+use ottla_client::{Cluster, TopicPartition, is_retriable, retry_until};
 use ottla_protocol::mirror::MirrorState::{Active, Promoting};
 
 use super::source::IdleSource;
 use super::{POLL_INTERVAL, Promoter, Report};
 use crate::checkpoint::{Cause, Promotion, Stop};
 use crate::epochs::EpochEnd;
-use crate::groups::{self, Commits, Query};
+use crate::groups::{self, Commits, Listing, Query};
 use crate::inventory::Inventory;
 use crate::layout::Layout;
 use crate::offsets::{self, Bound};
@@ -49,6 +49,12 @@ pub async fn planned(
     promoter.report.warnings.extend(warnings);
     if promoter.topics.is_empty() {
         return Ok(promoter.report);
+    }
+    if let Some(first) = unmirrored.first() {
+        (plan.log)(&format!(
+            "leaving out {} source topic(s) without a mirror topic, such as {first}",
+            unmirrored.len()
+        ));
     }
     // The source may have changed since an interrupted promotion.
     promoter.set_state(Promoting, Some(Active)).await?;
@@ -93,11 +99,7 @@ impl Promoter<'_> {
 
     /// Describes a partition that lacks records. Fails if one can no longer equal the source's.
     async fn find_lag(&mut self, source: &IdleSource) -> Outcome<Option<String>> {
-        let positions = retry_until(self.destination.deadline(), async || {
-            let layout = Layout::read(self.destination, &self.selection).await?;
-            offsets::list(self.destination, layout.partitions(), Bound::HighWatermark).await.all()
-        })
-        .await?;
+        let positions = list_all(self.destination, &self.selection, Bound::HighWatermark).await?;
         self.store.refresh(self.destination).await?;
         let mut lag = None;
         for (name, &end) in &source.ends {
@@ -130,6 +132,8 @@ impl Promoter<'_> {
         self.set_state(Active, Some(Promoting)).await?;
         self.await_state(Some(Promoting)).await?;
         self.check_epochs(source, idle).await?;
+        self.check_unconsumed(source, idle).await?;
+        self.check_coordinators(source, idle, plan).await?;
         self.copy_settings(source).await?;
         let conditions = self.conditions(Promoting);
         for (group, commits) in &idle.offsets {
@@ -192,8 +196,55 @@ impl Promoter<'_> {
         .await
     }
 
+    /// The destination has other segments than the source, so its retention can delete records sooner.
+    async fn check_unconsumed(&mut self, source: &mut Cluster, idle: &IdleSource) -> Outcome {
+        let source_starts = list_all(source, &self.selection, Bound::LogStart).await?;
+        let starts = list_all(self.destination, &self.selection, Bound::LogStart).await?;
+        for (group, commits) in &idle.offsets {
+            for (name, commit) in commits {
+                if let Some((&from, &start)) = source_starts.get(name).zip(starts.get(name))
+                    && (from..start).contains(&commit.offset)
+                {
+                    return Err(failed(format_args!(
+                        "group {group} is at offset {} of {name}, but the destination has deleted the records \
+                         before {start}; consume them on the source, or leave the group out with --groups",
+                        commit.offset
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The source does not list a group without a coordinator, whose copied offsets may be old.
+    async fn check_coordinators(
+        &mut self,
+        source: &mut Cluster,
+        idle: &IdleSource,
+        plan: &Plan,
+    ) -> Outcome {
+        let query = Query { groups: &plan.groups, topics: &self.selection, require_stable: false };
+        let copied = Listing::read(self.destination, query).await.offsets;
+        for group in copied.keys().filter(|group| !idle.offsets.contains_key(*group)) {
+            let found = match source.list_consumer_group_offsets(group).await {
+                Err(failure) if is_retriable(&failure) => return Err(failure),
+                found => found.unwrap_or_default(),
+            };
+            if found.keys().any(|name| self.topics.contains_key(&name.topic)) {
+                return Err(failed(format_args!(
+                    "the source has just loaded group {group}; repeat the command"
+                )));
+            }
+            self.report.warnings.push(format!(
+                "the source shows no offsets of group {group}; those on the destination stay"
+            ));
+        }
+        Ok(())
+    }
+
     async fn copy_settings(&mut self, source: &mut Cluster) -> Outcome {
-        let described = topics::describe(source, None, self.topics.keys()).await?;
+        let layout = Layout::read(source, &self.selection).await?;
+        let described = topics::describe_at_leaders(source, &layout).await?;
         let wanted = described.into_iter().map(|(name, settings)| Ok((name, settings?)));
         let wanted = wanted.collect::<Outcome<BTreeMap<_, _>>>()?;
         self.alter(Promoting, |name, topic| {
@@ -235,6 +286,18 @@ impl Promoter<'_> {
         }
         Ok(())
     }
+}
+
+async fn list_all(
+    cluster: &mut Cluster,
+    topics: &Selection,
+    bound: Bound,
+) -> Outcome<BTreeMap<TopicPartition, i64>> {
+    retry_until(cluster.deadline(), async || {
+        let layout = Layout::read(cluster, topics).await?;
+        offsets::list(cluster, layout.partitions(), bound).await.all()
+    })
+    .await
 }
 
 fn stopped(name: &TopicPartition, stop: &Stop) -> ottla_client::failure::Failure {

@@ -65,6 +65,16 @@ async fn stable_ends(
 ) -> Outcome<BTreeMap<TopicPartition, i64>> {
     let ends = offsets::list(source, layout.partitions(), Bound::HighWatermark).await.all()?;
     let stable = offsets::list(source, layout.partitions(), Bound::LastStable).await.all()?;
+    // With too few in-sync replicas, the high watermark hides writes with acks=1. Not every source has this lookup.
+    let log_ends = offsets::list(source, layout.partitions(), Bound::LogEnd).await;
+    if let Some((name, end)) =
+        ends.iter().find(|(name, end)| log_ends.get(name).is_ok_and(|it| it > **end))
+    {
+        return Err(failed(format_args!(
+            "the source's end offset of {name} has moved beyond its high watermark {end}; stop its producers, \
+             check its in-sync replicas, and repeat the command"
+        )));
+    }
     match stable.iter().find(|(name, stable)| ends.get(name) > Some(stable)) {
         Some((name, offset)) => Err(failed(format_args!(
             "{name} has an open transaction on the source, at offset {offset}; stop its producer, wait for the \

@@ -13,7 +13,7 @@ use ottla_protocol::messages::fetch_response::PartitionData;
 
 use super::shared::{Claim, Route, Shared};
 use crate::batches::{self, Converted};
-use crate::checkpoint::{Cause, Stop};
+use crate::checkpoint::{Cause, Sample, Stop};
 use crate::epochs::{self, EpochEnd};
 
 const BACKOFF: ExponentialBackoff = ExponentialBackoff::from_millis(100, 5000);
@@ -32,7 +32,10 @@ pub(super) struct Cursor {
     position: Option<i64>,
     /// The fetch offset that the source's fetch session has.
     pub(super) in_session: Option<i64>,
-    source_start: i64,
+    /// The mirrored record that the first fetch after opening must return again.
+    expected: Option<Sample>,
+    /// Whether the log start offset waits for the group offsets; see [`Claim::purgeable`].
+    defers_purge: bool,
     /// The source's last stable offset, once a fetch has returned it.
     source_end: Option<i64>,
     destination_start: i64,
@@ -79,12 +82,14 @@ impl Halt {
 impl Cursor {
     pub(super) fn new(shared: Rc<Shared>, claim: Rc<Claim>, route: Route) -> Self {
         Self {
+            defers_purge: is_purged_by_streams(&claim.name.topic)
+                && !shared.options.groups.is_empty(),
             shared,
             claim,
             route,
             position: None,
             in_session: None,
-            source_start: 0,
+            expected: None,
             source_end: None,
             destination_start: 0,
             ends_ahead: VecDeque::new(),
@@ -108,6 +113,10 @@ impl Cursor {
     }
 
     pub(super) fn fetch_offset(&self) -> Option<i64> {
+        self.next_to_copy().map(|next| self.expected.map_or(next, |sample| sample.offset))
+    }
+
+    fn next_to_copy(&self) -> Option<i64> {
         Some(self.position?.max(self.claim.checkpoint.borrow().first_offset))
     }
 
@@ -130,13 +139,15 @@ impl Cursor {
             checkpoint.epochs.assign(epochs::UNKNOWN, 0..position);
         }
         let wanted = position.max(checkpoint.first_offset);
-        if source_start > wanted && (checkpoint.synced_ms.is_some() || position > 0) {
+        if source_start > wanted && (checkpoint.has_caught_up || position > checkpoint.first_offset)
+        {
             let evidence = format!(
                 "the source deleted offsets {wanted} to {} before they were copied",
                 source_start - 1
             );
             if is_purged_by_streams(&name.topic) {
-                self.shared.log(&format!("{name}: {evidence}; continuing, because Kafka Streams purges its repartition topics"));
+                let reason = "Kafka Streams purges its repartition topics";
+                self.shared.log(&format!("{name}: {evidence}; continuing, because {reason}"));
             } else {
                 self.accept_gap(Cause::LogStartPassed.with(evidence))?;
             }
@@ -150,6 +161,8 @@ impl Cursor {
         (checkpoint.position, checkpoint.validated_epoch) =
             (position, Some(self.route.source.epoch));
         self.position = Some(position);
+        self.expected =
+            checkpoint.sample.filter(|it| (source_start..position).contains(&it.offset));
         Ok(())
     }
 
@@ -195,18 +208,23 @@ impl Cursor {
         data: &PartitionData,
         now_ms: i64,
     ) -> Result<Converted, Halt> {
-        let Some((position, from)) = self.position.zip(self.fetch_offset()) else {
+        let Some((position, from)) = self.position.zip(self.next_to_copy()) else {
             return Ok(Converted::default());
         };
         check("failed to fetch", data.error_code, None).map_err(Halt::source)?;
+        self.check_sample(data)?;
         let converted = batches::convert(data, from, position).map_err(Halt::source)?;
         let stable =
             if data.last_stable_offset < 0 { data.high_watermark } else { data.last_stable_offset };
         // Some brokers omit both offsets while they wait for remote storage.
         self.source_end = (stable >= 0).then_some(stable.max(converted.end));
-        self.source_start = self.source_start.max(data.log_start_offset);
+        if self.expected.is_none() {
+            self.claim.source_start.update(|start| start.max(data.log_start_offset));
+        }
         if let Some(end) = self.source_end {
-            self.claim.checkpoint.borrow_mut().source_end = Some(end);
+            let mut checkpoint = self.claim.checkpoint.borrow_mut();
+            checkpoint.source_end = Some(end);
+            checkpoint.unstable_offsets = data.high_watermark.saturating_sub(end).max(0);
         }
         if let Some((first, _)) = converted.epochs.first() {
             if let Some(last) =
@@ -223,18 +241,32 @@ impl Cursor {
         Ok(converted)
     }
 
+    fn check_sample(&mut self, data: &PartitionData) -> Result<(), Halt> {
+        let Some(expected) = self.expected else { return Ok(()) };
+        let Some(found) = batches::find_sample(data, expected.offset).map_err(Halt::source)? else {
+            return Ok(());
+        };
+        self.expected = None;
+        let is_compacted = self.claim.tombstone_retention_ms.get().is_some();
+        if found.map_or(is_compacted, |found| found == expected) {
+            return Ok(());
+        }
+        let evidence = format!(
+            "the source no longer has the record that was copied to offset {}",
+            expected.offset
+        );
+        Err(Cause::SourceTruncated.with(evidence).into())
+    }
+
     /// A tombstone that the source has removed before the mirror fetched it leaves its key alive on the destination.
     fn check_tombstones(&mut self, converted: &Converted, now_ms: i64) -> Result<(), Stop> {
         let Some(retention_ms) = self.claim.tombstone_retention_ms.get() else { return Ok(()) };
-        let (behind_ms, has_records) = {
-            let checkpoint = self.claim.checkpoint.borrow();
-            (checkpoint.lag_ms(now_ms).unwrap_or(0), self.position > Some(self.source_start))
-        };
-        if !has_records {
-            // No key can be stale yet, so the copy begins now.
-            self.claim.checkpoint.borrow_mut().synced_ms = Some(now_ms);
-            return Ok(());
+        let mut checkpoint = self.claim.checkpoint.borrow_mut();
+        if self.position <= Some(self.claim.source_start.get()) {
+            // The destination retains no key that could be stale, so a first copy begins now.
+            (checkpoint.synced_ms, checkpoint.has_caught_up) = (Some(now_ms), false);
         }
+        let behind_ms = checkpoint.behind_ms(now_ms);
         let is_late =
             behind_ms > retention_ms && (behind_ms > USUAL_DELAY_MS || converted.is_compacted);
         if is_late && !self.has_reported_compaction {
@@ -248,18 +280,20 @@ impl Cursor {
     }
 
     /// The log start offset that the destination should have.
-    pub(super) const fn log_start(&self) -> i64 {
-        self.source_start
+    pub(super) fn log_start(&self) -> i64 {
+        if self.defers_purge { self.claim.purgeable.get() } else { self.claim.source_start.get() }
     }
 
     pub(super) fn can_raise_log_start(&self) -> bool {
         self.position
-            .is_some_and(|position| self.source_start.min(position) > self.destination_start)
+            .is_some_and(|position| self.log_start().min(position) > self.destination_start)
     }
 
-    pub(super) fn on_appended(&mut self, end: i64, log_start: i64) {
-        (self.position, self.destination_start) = (Some(end), log_start);
-        self.claim.checkpoint.borrow_mut().position = end;
+    pub(super) fn on_appended(&mut self, appended: &Converted, log_start: i64) {
+        (self.position, self.destination_start) = (Some(appended.end), log_start);
+        let mut checkpoint = self.claim.checkpoint.borrow_mut();
+        (checkpoint.position, checkpoint.sample) =
+            (appended.end, appended.sample.or(checkpoint.sample));
     }
 
     /// Ends a round. `fetched_ms` is when its fetch was sent, unless the round was throttled.
@@ -276,11 +310,15 @@ impl Cursor {
         let Some((end, fetched_ms)) = fetched else { return };
         while let Some((_, seen_ms)) = self.ends_ahead.pop_front_if(|(end, _)| *end <= position) {
             checkpoint.synced_ms = checkpoint.synced_ms.max(Some(seen_ms));
+            checkpoint.has_caught_up = true;
         }
         // The spacing grows with the lag, so the queue is short, and the lag is exact to a sixteenth.
-        let spacing_ms = (checkpoint.lag_ms(now_ms).unwrap_or(0) / 16).max(100);
+        let spacing_ms = (checkpoint.behind_ms(now_ms) / 16).max(100);
         if end <= position {
             checkpoint.synced_ms = Some(fetched_ms);
+            if !std::mem::replace(&mut checkpoint.has_caught_up, true) {
+                self.shared.wake_leases.notify_one();
+            }
         } else if self
             .ends_ahead
             .back()

@@ -1,6 +1,6 @@
 //! Creates the mirror topics, and makes their partition counts and settings follow the source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -29,8 +29,11 @@ pub(super) struct Discovery {
     destination: Cluster,
     /// The source's cluster id at the start. Another cluster at its address gets no topics.
     cluster_id: String,
-    /// For each selected ordinary topic of the destination, whether a promotion made it one.
-    is_promoted: BTreeMap<Uuid, bool>,
+    store: Store,
+    /// The id of each topic that this process has seen on the destination: as a mirror topic, if it ever was one.
+    ids: BTreeMap<String, Uuid>,
+    /// Applications own these names, and may delete and recreate the topics.
+    promoted: BTreeSet<String>,
 }
 
 /// What one round finds.
@@ -53,7 +56,15 @@ type Side<'a> = Option<(&'a TopicLayout, Outcome<Settings>)>;
 impl Discovery {
     pub(super) fn new(shared: Rc<Shared>, source: Cluster, destination: Cluster) -> Self {
         let cluster_id = source.id.clone().unwrap_or_default();
-        Self { shared, source, destination, cluster_id, is_promoted: BTreeMap::new() }
+        Self {
+            shared,
+            source,
+            destination,
+            cluster_id,
+            store: Store::default(),
+            ids: BTreeMap::new(),
+            promoted: BTreeSet::new(),
+        }
     }
 
     /// Runs the first round. Fails if none of the named topics can be mirrored.
@@ -88,6 +99,7 @@ impl Discovery {
 
     async fn round(&mut self) -> Outcome<Round> {
         let mut round = self.survey().await?;
+        self.exclude_promoted(&mut round).await?;
         if self.shared.topics.replace(round.topics.clone()) != round.topics {
             self.shared.wake_leases.notify_one();
             self.shared.wake_routing.notify_one();
@@ -95,7 +107,7 @@ impl Discovery {
         self.create(&mut round).await?;
         self.grow(&mut round).await?;
         self.alter(&mut round).await?;
-        self.report_ordinary(&mut round).await?;
+
         Ok(round)
     }
 
@@ -108,15 +120,14 @@ impl Discovery {
                 self.cluster_id, source.cluster_id
             )));
         }
-        let mut wanted = topics::describe(&mut self.source, None, source.topics.keys()).await?;
+        let mut wanted = topics::describe_at_leaders(&mut self.source, &source).await?;
         let destination = Layout::read(&mut self.destination, selection).await?;
         let mut current =
             topics::describe(&mut self.destination, None, destination.topics.keys()).await?;
 
         let mut round = Round::default();
         let all = source.topics.keys().chain(destination.topics.keys()).cloned();
-        let names =
-            selection.names().map_or_else(|| all.collect(), std::collections::BTreeSet::from_iter);
+        let names = selection.names().map_or_else(|| all.collect(), BTreeSet::from_iter);
         for name in &names {
             let original = source.topics.get(name).zip(wanted.remove(name));
             let copy = destination.topics.get(name).zip(current.remove(name));
@@ -132,7 +143,7 @@ impl Discovery {
     }
 
     fn plan(
-        &self,
+        &mut self,
         round: &mut Round,
         source: &Layout,
         name: &str,
@@ -155,6 +166,10 @@ impl Discovery {
             }
         };
         let mirror = settings.mirror();
+        if mirror.is_some() {
+            self.ids.insert(name.to_owned(), layout.id);
+            self.promoted.remove(name);
+        }
         let is_ours =
             mirror.as_ref().is_some_and(|(_, origin)| origin.cluster_id() == source.cluster_id);
         if original.is_none() && !is_ours && !is_named {
@@ -296,25 +311,38 @@ impl Discovery {
         Ok(())
     }
 
-    /// An ordinary topic is a problem, unless it was promoted.
-    async fn report_ordinary(&mut self, round: &mut Round) -> Outcome {
-        let mut store = Store::default();
-        if round.ordinary.iter().any(|(_, id)| !self.is_promoted.contains_key(id)) {
-            store.refresh(&mut self.destination).await?;
+    /// An ordinary topic is a problem, and a deleted one is copied again, unless it was promoted.
+    async fn exclude_promoted(&mut self, round: &mut Round) -> Outcome {
+        let ordinary = std::mem::take(&mut round.ordinary);
+        for (name, id) in &ordinary {
+            self.ids.entry(name.clone()).or_insert(*id);
         }
-        let known = std::mem::take(&mut self.is_promoted);
-        for (name, id) in std::mem::take(&mut round.ordinary) {
-            let is_promoted =
-                known.get(&id).copied().unwrap_or_else(|| store.promotions.contains_key(&id));
-            self.is_promoted.insert(id, is_promoted);
-            if !is_promoted {
-                round.reject(format!(
-                    "topic {name} is not mirrored: the destination has an ordinary topic of that name; check -b, \
-                     or delete that topic if it is unused"
-                ));
-            } else if !known.contains_key(&id) {
-                self.shared.log(&format!("topic {name} is promoted, and no longer mirrored"));
-            }
+        let ended = ordinary
+            .iter()
+            .map(|(name, _)| name.as_str())
+            .chain(round.to_create.iter().map(|it| &*it.name));
+        let unexplained: Vec<_> = ended
+            .filter(|name| !self.promoted.contains(*name))
+            .filter_map(|name| self.ids.get_key_value(name))
+            .collect();
+        if !unexplained.is_empty() {
+            self.store.refresh(&mut self.destination).await?;
+        }
+        for (name, _) in
+            unexplained.into_iter().filter(|(_, id)| self.store.promotions.contains_key(id))
+        {
+            self.promoted.insert(name.clone());
+            self.shared
+                .log(&format!("topic {name} is promoted; this process does not mirror it again"));
+        }
+        for deleted in round.to_create.extract_if(.., |it| self.promoted.contains(&*it.name)) {
+            round.topics.insert(deleted.name.to_string(), None);
+        }
+        for (name, _) in ordinary.iter().filter(|(name, _)| !self.promoted.contains(name)) {
+            round.reject(format!(
+                "topic {name} is not mirrored: the destination has an ordinary topic of that name; check -b, \
+                 or delete that topic if it is unused"
+            ));
         }
         Ok(())
     }

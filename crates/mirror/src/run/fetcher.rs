@@ -33,7 +33,8 @@ pub(super) struct Fetcher {
     session_size: usize,
     /// The session's topics by their id on the source.
     names: BTreeMap<Uuid, String>,
-    /// The last partition that returned records. A full fetch begins after it, so that none starves.
+    /// The first partition with records in the last response. Only that one may exceed the size limits, so a full
+    /// fetch begins after it.
     last_served: TopicPartition,
     bytes: usize,
 }
@@ -84,7 +85,7 @@ impl Fetcher {
                 changed.push((name, data));
             }
         }
-        if let Some((name, _)) = changed.iter().rfind(|(_, data)| !fetched_bytes(data).is_empty()) {
+        if let Some((name, _)) = changed.iter().find(|(_, data)| !fetched_bytes(data).is_empty()) {
             self.last_served = name.clone();
         }
         if response.throttle_time_ms > 0 && changed.is_empty() {

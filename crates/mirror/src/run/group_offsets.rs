@@ -6,15 +6,16 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use ottla_client::failure::{Outcome, check};
+use ottla_client::failure::{Outcome, check, failed};
 use ottla_client::{Cluster, TopicPartition, now_millis};
 use ottla_protocol::mirror::{MirrorCondition, MirrorState, WRONG_STATE};
 
 use super::shared::Shared;
-use crate::checkpoint::Checkpoint;
-use crate::groups::{self, Commit, Commits, Listing, Query};
+use crate::Selection;
+use crate::checkpoint::{Checkpoint, FAILING_AFTER_MS};
+use crate::groups::{self, Commit, Commits, Listing, OVERDUE_MS, Query};
 use crate::layout::Layout;
 use crate::offsets::{self, Bound};
 use crate::store::Key;
@@ -23,8 +24,8 @@ const TASK: &str = "group offsets";
 /// Unchanged offsets are committed again after this many rounds. The destination's groups are empty, so their
 /// offsets would expire.
 const ROUNDS_PER_REFRESH: u64 = 20;
-/// The age at which a waiting snapshot is reported.
-const OVERDUE_MS: i64 = 30_000;
+/// How long a group without a coordinator delays the others.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Snapshot {
     read_ms: i64,
@@ -32,6 +33,8 @@ struct Snapshot {
     is_complete: bool,
     layout: Layout,
     ends: BTreeMap<TopicPartition, i64>,
+    /// The source's log start offsets before the group offsets were read.
+    starts: BTreeMap<Key, i64>,
 }
 
 struct Copier {
@@ -43,7 +46,9 @@ struct Copier {
     problems: Vec<String>,
 }
 
-pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, destination: Cluster) {
+pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination: Cluster) {
+    destination.target.timeout = destination.target.timeout.min(COMMIT_TIMEOUT);
+    let mut healthy_ms = now_millis();
     let mut copier = Copier {
         shared: Rc::clone(&shared),
         destination,
@@ -74,6 +79,14 @@ pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, destination: Cl
             }
             copier.advance(fresh).await;
         }
+        if copier.problems.is_empty() {
+            healthy_ms = now_millis();
+        }
+        let lasting =
+            copier.problems.first().filter(|_| now_millis() - healthy_ms > FAILING_AFTER_MS);
+        for claim in shared.claims.borrow().values() {
+            claim.checkpoint.borrow_mut().group_offsets_problem = lasting.cloned();
+        }
         shared.report(TASK, std::mem::take(&mut copier.problems));
         tokio::time::sleep_until(next_round.max(Instant::now() + interval / 10).into()).await;
     }
@@ -100,8 +113,10 @@ impl Snapshot {
         self.ends.iter().find(|(name, end)| !is_mirrored(name, **end)).map(|(name, _)| name)
     }
 
-    /// Whether the source still has these ends. The mirror could never pass those of a deleted topic.
-    fn is_within(&self, later: &Self) -> bool {
+    /// Drops the ends of deleted topics, which the mirror could never pass. Returns whether the source still has
+    /// the others.
+    fn reconcile(&mut self, later: &Self) -> bool {
+        self.ends.retain(|name, _| later.layout.topics.contains_key(&name.topic));
         let id = |snapshot: &Self, name: &TopicPartition| {
             snapshot.layout.topics.get(&name.topic).map(|it| it.id)
         };
@@ -114,23 +129,48 @@ impl Snapshot {
 impl Copier {
     async fn read(&mut self, source: &mut Cluster) -> Outcome<Snapshot> {
         let (options, read_ms) = (&self.shared.options, now_millis());
+        let starts = self
+            .shared
+            .claims
+            .borrow()
+            .iter()
+            .map(|(key, it)| (*key, it.source_start.get()))
+            .collect();
         // A busy transactional application always has newer offsets pending, so do not wait for those.
         let query =
             Query { groups: &options.groups, topics: &options.topics, require_stable: false };
         let Listing { offsets, failures, .. } = Listing::read(source, query).await;
         self.problems.extend(failures.iter().map(|failure| format!("source: {failure}")));
         let mut layout = Layout::read(source, &options.topics).await?;
-        layout.topics.retain(|name, _| {
-            !offsets.is_empty() && self.shared.topics.borrow().get(name) != Some(&None)
-        });
+        self.check_not_hidden(source, &layout).await?;
+        let needs_ends = !offsets.is_empty() || self.waiting.is_some();
+        layout
+            .topics
+            .retain(|name, _| needs_ends && self.shared.topics.borrow().get(name) != Some(&None));
         let ends = offsets::list(source, layout.partitions(), Bound::HighWatermark).await.all()?;
-        Ok(Snapshot { read_ms, offsets, is_complete: failures.is_empty(), layout, ends })
+        Ok(Snapshot { read_ms, offsets, is_complete: failures.is_empty(), layout, ends, starts })
+    }
+
+    /// A topic that ACLs hide may still get records, unlike a deleted one. Only a request by name tells them apart.
+    async fn check_not_hidden(&self, source: &mut Cluster, layout: &Layout) -> Outcome {
+        let absent = (self.shared.topics.borrow().iter())
+            .filter(|(name, topic)| topic.is_some() && !layout.topics.contains_key(*name))
+            .map(|(name, _)| name.clone())
+            .collect();
+        let absent = Selection::Named(absent);
+        if absent.is_empty() {
+            return Ok(());
+        }
+        let Layout { topics, errors, .. } = Layout::read(source, &absent).await?;
+        let unlisted =
+            topics.into_keys().map(|name| format!("a broker does not know topic {name} yet"));
+        errors.into_values().chain(unlisted).next().map_or(Ok(()), |error| Err(failed(error)))
     }
 
     /// Commits the latest snapshot that the mirror has passed.
     async fn advance(&mut self, mut fresh: Option<Snapshot>) {
         self.waiting
-            .take_if(|waiting| fresh.as_ref().is_some_and(|fresh| !waiting.is_within(fresh)));
+            .take_if(|waiting| fresh.as_ref().is_some_and(|fresh| !waiting.reconcile(fresh)));
         let is_passed = |snapshot: &mut Snapshot| snapshot.find_unmirrored(&self.shared).is_none();
         let passed = fresh.take_if(is_passed).or_else(|| self.waiting.take_if(is_passed));
         if passed.is_some() || self.waiting.is_none() {
@@ -141,8 +181,10 @@ impl Copier {
         }
         let overdue = self.waiting.as_ref().filter(|it| now_millis() - it.read_ms > OVERDUE_MS);
         if let Some(name) = overdue.and_then(|it| it.find_unmirrored(&self.shared)) {
-            self.problems
-                .push(format!("the group offsets wait for the records of topic {}", name.topic));
+            self.problems.push(format!(
+                "the group offsets wait for the records or an open transaction of topic {}",
+                name.topic
+            ));
         }
     }
 
@@ -157,6 +199,12 @@ impl Copier {
             Some((conditions.get(&name.topic)?.topic_id, name.partition))
                 .filter(|key| claims.contains_key(key))
         };
+        self.destination.use_next_broker();
+        if let Err(failure) = self.destination.metadata(Some(&[])).await {
+            return self
+                .problems
+                .push(format!("failed to find the destination's brokers: {failure}"));
+        }
         for (group, mut commits) in snapshot.offsets {
             let committed = self.committed.entry(group.clone()).or_default();
             groups::limit_to_ends(&mut commits, &snapshot.ends);
@@ -185,13 +233,12 @@ impl Copier {
             if let Err(failure) = result {
                 snapshot.is_complete = false;
                 self.problems
-                    .push(format!("failed to commit the offsets of group {group}: {failure}"));
+                    .insert(0, format!("failed to commit the offsets of group {group}: {failure}"));
             }
         }
-        if snapshot.is_complete {
-            claims.values().for_each(|claim| {
-                claim.checkpoint.borrow_mut().group_offsets_ms = Some(snapshot.read_ms)
-            });
+        for (key, claim) in claims.iter().filter(|_| snapshot.is_complete) {
+            claim.checkpoint.borrow_mut().group_offsets_ms = Some(snapshot.read_ms);
+            claim.purgeable.set(snapshot.starts.get(key).copied().unwrap_or(0));
         }
     }
 }

@@ -28,8 +28,10 @@ use crate::{nest, store};
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the other partitions wait while a partition's epochs are stored.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The longest pause of a round that cannot fetch.
+/// The longest pause between two rounds.
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
+/// A round visits every cursor, so a large lane that has caught up must not run one for each new record.
+const PAUSE_PER_CURSOR: Duration = Duration::from_micros(100);
 
 #[derive(Default)]
 pub(super) struct Assignment {
@@ -78,6 +80,10 @@ impl Lane {
             self.append(batches).await;
             let now_ms = now_millis();
             self.cursors.values_mut().for_each(|cursor| cursor.on_round(fetched_ms, now_ms));
+            if !self.cursors.values().any(Cursor::is_behind) {
+                let count = u32::try_from(self.cursors.len()).unwrap_or(u32::MAX);
+                tokio::time::sleep((PAUSE_PER_CURSOR * count).min(IDLE_PAUSE)).await;
+            }
         }
     }
 
@@ -245,7 +251,7 @@ impl Lane {
             match response.as_ref().map_err(Halt::destination).and_then(|_| log_start_after(result))
             {
                 Ok(log_start) => {
-                    cursor.on_appended(converted.end, log_start);
+                    cursor.on_appended(&converted, log_start);
                     self.shared.copied_records.update(|total| total + converted.records);
                     self.shared.copied_bytes.update(|total| total + size);
                 }

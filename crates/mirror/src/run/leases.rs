@@ -11,11 +11,13 @@ use ottla_client::failure::{Outcome, failed};
 use ottla_client::{Cluster, TopicPartition, now_millis};
 
 use super::shared::{Claim, Shared};
-use crate::checkpoint::{Cause, Checkpoint};
+use crate::checkpoint::{Cause, Checkpoint, FAILING_AFTER_MS, State};
 use crate::store::{ENTRIES_MAX, Entry, Key, Store};
 
 const TASK: &str = "checkpoints";
 const INTERVALS_PER_LEASE: i64 = 3;
+/// After this long without a successful round, a standby tries: only the owner may be cut off from the source.
+const YIELD_AFTER_MS: i64 = 45_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The pause after another instance has written first.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(10);
@@ -79,7 +81,9 @@ impl Leases {
             for key in (0..topic.partitions).map(|index| (topic.id, index)) {
                 let stored = self.store.checkpoints.get(&key);
                 let foreign = stored.filter(|it| it.owner != shared.id);
-                let checkpoint = if let Some(leased) = foreign.filter(|it| it.is_leased(now_ms)) {
+                let checkpoint = if let Some(leased) =
+                    foreign.filter(|it| it.is_leased(now_ms) && !has_failed_too_long(it))
+                {
                     standby.insert(key, leased.clone());
                     None
                 } else if foreign.is_none()
@@ -112,16 +116,19 @@ impl Leases {
         now_ms: i64,
     ) -> Checkpoint {
         let stored = stored.cloned().unwrap_or_default();
+        // A change of owner does not end a failure.
+        let is_failing = stored.state(stored.written_ms) == State::Failing;
         Checkpoint {
             owner: self.shared.id.clone(),
             written_ms: now_ms,
             lease_ms,
-            healthy_ms: now_ms,
+            healthy_ms: if is_failing { now_ms - FAILING_AFTER_MS - 1 } else { now_ms },
             validated_epoch: None,
             stop: stored
                 .stop
                 .filter(|stop| !(self.shared.options.skip_gaps && stop.cause.is_gap())),
-            error: None,
+            error: stored.error.filter(|_| is_failing),
+            group_offsets_problem: None,
             ..stored
         }
     }
@@ -134,6 +141,11 @@ impl Leases {
         });
         claim.stored_epochs.replace(checkpoint.epochs.clone());
     }
+}
+
+fn has_failed_too_long(checkpoint: &Checkpoint) -> bool {
+    checkpoint.stopped().is_none()
+        && checkpoint.written_ms.saturating_sub(checkpoint.healthy_ms) > YIELD_AFTER_MS
 }
 
 /// Returns a claim's next checkpoint, unless the stored one is recent and lacks nothing urgent.
@@ -150,6 +162,7 @@ fn renewal(
     let lease_ms = if is_misdirected { 0 } else { lease_ms };
     let is_recent = stored.is_some_and(|stored| {
         (0..lease_ms / INTERVALS_PER_LEASE / 2).contains(&now_ms.saturating_sub(stored.written_ms))
+            && stored.has_caught_up == current.has_caught_up
             && (stored.lease_ms, &stored.epochs, stored.stopped())
                 == (lease_ms, &current.epochs, current.stopped())
     });

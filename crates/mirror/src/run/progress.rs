@@ -32,10 +32,8 @@ impl Summary {
         for claim in shared.claims.borrow().values() {
             let checkpoint = claim.checkpoint.borrow();
             *summary.partitions.entry(checkpoint.state(now_ms)).or_default() += 1;
-            if let Some((records, ms)) = checkpoint
-                .lag(checkpoint.position, checkpoint.source_end)
-                .zip(checkpoint.lag_ms(now_ms))
-            {
+            if let Some(records) = checkpoint.lag(checkpoint.position, checkpoint.source_end) {
+                let ms = checkpoint.lag_ms(now_ms).unwrap_or(checkpoint.behind_ms(now_ms));
                 let lag = summary.topics.entry(claim.name.topic.clone()).or_default();
                 *lag = Lag { records: lag.records.saturating_add(records), ms: lag.ms.max(ms) };
             }

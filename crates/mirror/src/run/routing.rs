@@ -1,4 +1,4 @@
-//! Follows the leaders of both clusters. Each pair of leaders has its own lane, so that a slow or frozen broker
+//! Follows the leaders of both clusters. Each pair of leaders has its own lanes, so that a slow or frozen broker
 //! delays only its own partitions.
 
 use std::collections::BTreeMap;
@@ -14,12 +14,14 @@ use crate::layout::{Layout, Leader};
 const TASK: &str = "leaders";
 /// The size of all lanes' fetch responses together.
 const FETCH_BYTES_TOTAL: usize = 32 << 20;
+/// The kernel's buffers limit one connection on a link with latency, so small clusters get about this many lanes too.
+const LANES_MIN: usize = 8;
 
-/// The id and address of the source's broker, and of the destination's.
-type Brokers = [(i32, Address); 2];
+/// The id and address of the source's broker and of the destination's, and the route's shard.
+type LaneId = ([(i32, Address); 2], usize);
 
 pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination: Cluster) {
-    let mut lanes: BTreeMap<Brokers, watch::Sender<Assignment>> = BTreeMap::new();
+    let mut lanes: BTreeMap<LaneId, watch::Sender<Assignment>> = BTreeMap::new();
     loop {
         let (interval, selection) = (shared.interval(), &shared.options.topics);
         let _ = tokio::time::timeout(interval, shared.wake_routing.notified()).await;
@@ -33,13 +35,13 @@ pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination
                 let assigned =
                     assign(&shared, [(&source, &at_source), (&destination, &at_destination)]);
                 // A lane ends when its sender is dropped.
-                lanes.retain(|brokers, _| assigned.contains_key(brokers));
+                lanes.retain(|id, _| assigned.contains_key(id));
                 let rate =
                     shared.options.rate_limit.and_then(|rate| usize::try_from(rate.get() / 2).ok());
                 let fetch_bytes_max =
                     rate.unwrap_or(usize::MAX).min(FETCH_BYTES_TOTAL) / assigned.len().max(1);
-                for (brokers, claims) in assigned {
-                    let lane = lanes.entry(brokers).or_insert_with_key(|[(from, _), (to, _)]| {
+                for (id, claims) in assigned {
+                    let lane = lanes.entry(id).or_insert_with_key(|([(from, _), (to, _)], _)| {
                         Lane::spawn(
                             Rc::clone(&shared),
                             (source.fork(), *from),
@@ -61,8 +63,9 @@ pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination
 fn assign(
     shared: &Shared,
     [source, destination]: [(&Cluster, &Layout); 2],
-) -> BTreeMap<Brokers, Vec<(Rc<Claim>, Route)>> {
+) -> BTreeMap<LaneId, Vec<(Rc<Claim>, Route)>> {
     let (mut lanes, topics) = (BTreeMap::<_, Vec<_>>::new(), shared.topics.borrow());
+    let shards = LANES_MIN.div_ceil((source.0.nodes.len() * destination.0.nodes.len()).max(1));
     for claim in shared.claims.borrow().values() {
         claim.route.set(None);
         let topic = topics.get(&claim.name.topic).and_then(Option::as_ref);
@@ -78,10 +81,13 @@ fn assign(
         };
         match (leader(source), leader(destination)) {
             (Some((source, from)), Some((destination, to))) => {
-                let route = Route { source_topic_id: original.id, source, destination };
+                let [.., salt] = claim.topic_id.0;
+                let shard =
+                    (usize::from(salt) + claim.name.partition.unsigned_abs() as usize) % shards;
+                let route = Route { source_topic_id: original.id, source, destination, shard };
                 claim.route.set(Some(route));
                 lanes
-                    .entry([(source.id, from), (destination.id, to)])
+                    .entry(([(source.id, from), (destination.id, to)], shard))
                     .or_default()
                     .push((Rc::clone(claim), route));
             }

@@ -62,6 +62,11 @@ pub(super) struct Claim {
     /// Only the lane of this route may advance the checkpoint. Another may still await a response.
     pub(super) route: Cell<Option<Route>>,
     pub(super) tombstone_retention_ms: Cell<Option<i64>>,
+    /// The source's log start offset.
+    pub(super) source_start: Cell<i64>,
+    /// The value of `source_start` before the copied group offsets were read. After a failover, Kafka Streams reads
+    /// the later records again, although it has purged them on the source.
+    pub(super) purgeable: Cell<i64>,
     pub(super) checkpoint: RefCell<Checkpoint>,
     pub(super) stored_epochs: RefCell<Epochs>,
 }
@@ -71,6 +76,8 @@ pub(super) struct Route {
     pub(super) source_topic_id: Uuid,
     pub(super) source: Leader,
     pub(super) destination: Leader,
+    /// The index of the lane among those of the two leaders.
+    pub(super) shard: usize,
 }
 
 impl Claim {
@@ -80,6 +87,8 @@ impl Claim {
             name,
             topic_id,
             route: Cell::new(None),
+            source_start: Cell::new(0),
+            purgeable: Cell::new(0),
             tombstone_retention_ms: Cell::new(None),
             stored_epochs: RefCell::new(checkpoint.epochs.clone()),
             checkpoint: RefCell::new(checkpoint),

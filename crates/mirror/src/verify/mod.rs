@@ -123,8 +123,11 @@ impl Verified {
         original.seek(start);
         copy.seek(start);
         self.compare(topic, &mut original, &mut copy, end).await?;
-        if matches!(topic.phase, Phase::Promoted(_)) && source_end > end {
-            check_no_writes(&mut original, end..source_end).await?;
+        if matches!(topic.phase, Phase::Promoted(_)) {
+            let log_end = original.offset(Bound::LogEnd).await.unwrap_or(0).max(source_end);
+            if log_end > end {
+                check_no_writes(&mut original, end..log_end).await?;
+            }
         }
         Ok(())
     }

@@ -22,7 +22,8 @@ fn cursor(topic: &str, skip_gaps: bool) -> Cursor {
     };
     let claim = Claim::new(TopicPartition::new(topic, 0), Uuid::ZERO, Checkpoint::default());
     let leader = Leader { id: 1, epoch: 9 };
-    let route = Route { source_topic_id: Uuid::ZERO, source: leader, destination: leader };
+    let route =
+        Route { source_topic_id: Uuid::ZERO, source: leader, destination: leader, shard: 0 };
     Cursor::new(Rc::new(Shared::new(options, String::new())), Rc::new(claim), route)
 }
 
@@ -49,7 +50,7 @@ fn copy(
     };
     let data = PartitionData { last_stable_offset: end, ..response(batch(options, offsets)) };
     let converted = cursor.on_fetched(&data, now_ms)?;
-    cursor.on_appended(converted.end, 0);
+    cursor.on_appended(&converted, 0);
     cursor.on_round(Some(now_ms), now_ms);
     Ok(())
 }
@@ -69,10 +70,11 @@ fn only_the_first_log_start_is_no_gap() {
         ("app-x-repartition", false, None, 20),
     ] {
         let mut cursor = cursor(topic, skip_gaps);
-        assert_eq!(cause(cursor.open(lookup(0, 50), 0)), None);
-        assert_eq!(cause(cursor.open(lookup(0, 50), 0)), None, "the first append has failed");
+        assert_eq!(cause(cursor.open(lookup(0, 40), 0)), None);
+        assert_eq!(cause(cursor.open(lookup(0, 50), 0)), None, "nothing is copied yet");
         assert_eq!(cursor.fetch_offset(), Some(50));
-        assert_eq!(cause(cursor.open(lookup(0, 70), 0)), stop, "{topic}");
+        copy(&mut cursor, 5, &[50], 100, 0).unwrap();
+        assert_eq!(cause(cursor.open(lookup(51, 71), 0)), stop, "{topic}");
         assert_eq!(cursor.claim.checkpoint.borrow().skipped_offsets, skipped);
     }
 }
@@ -127,4 +129,37 @@ fn a_mirror_that_never_reaches_the_end_has_a_bounded_lag() {
     (0..1000)
         .for_each(|second| copy(&mut cursor, 5, &[second], second + 11, second * 1000).unwrap());
     assert_eq!(cursor.claim.checkpoint.borrow().lag_ms(999_000), Some(10_000));
+}
+
+#[test]
+fn a_reopened_cursor_requires_the_last_copied_record() {
+    for (refetched, is_changed, is_compacted, stops) in [
+        (3, false, false, false),
+        (3, true, true, true),
+        (4, false, false, true),
+        (4, false, true, false),
+    ] {
+        let mut cursor = cursor("t", false);
+        cursor.claim.tombstone_retention_ms.set(is_compacted.then_some(1000));
+        cursor.open(lookup(0, 0), 0).unwrap();
+        copy(&mut cursor, 5, &[3], 4, 0).unwrap();
+        cursor.claim.checkpoint.borrow_mut().sample.as_mut().unwrap().crc ^= u32::from(is_changed);
+        cursor.open(lookup(4, 0), 0).unwrap();
+        assert_eq!(cursor.fetch_offset(), Some(3));
+        let stop = cause(copy(&mut cursor, 5, &[refetched], 9, 0));
+        assert_eq!(
+            stop,
+            stops.then_some(Cause::SourceTruncated),
+            "{refetched} {is_changed} {is_compacted}"
+        );
+    }
+}
+
+#[test]
+fn the_lag_of_a_first_copy_is_the_age_of_its_last_record() {
+    let mut cursor = cursor("t", false);
+    cursor.open(lookup(0, 0), 9007).unwrap();
+    assert_eq!(cursor.claim.checkpoint.borrow().lag_ms(9007), None);
+    copy(&mut cursor, 5, &[0], 100, 9007).unwrap();
+    assert_eq!(cursor.claim.checkpoint.borrow().lag_ms(9007), Some(9000));
 }

@@ -50,7 +50,7 @@ enum Command {
     /// Show the state and lag of mirror topics; all by default
     ///
     /// Without --from, the lag is what the mirror last reported. Exits with 1 if a partition is stopped,
-    /// stalled, failing or promoting.
+    /// stalled, failing or promoting, or if the group offsets are stalled.
     Status {
         #[command(flatten)]
         topics: TopicArgs,
@@ -167,12 +167,11 @@ pub(crate) fn run(MirrorArgs { common, command }: &MirrorArgs) -> Outcome {
         Command::Status { topics, source, partitions } => {
             with_cluster(common, async |destination, out| {
                 let is_named = source.from.is_some() || source.from_config.is_some();
-                let mut source = if is_named { Some(source.connect(common).await?) } else { None };
-                output::status(
-                    &status::status(destination, source.as_mut(), &topics.selection()?).await?,
-                    *partitions,
-                    out,
-                )
+                let mut source = if is_named { Some(source.connect(common).await) } else { None };
+                // The last report matters most when the source is lost.
+                let reached = source.as_mut().and_then(|it| it.as_mut().ok());
+                let status = status::status(destination, reached, &topics.selection()?).await?;
+                source.transpose().and(output::status(&status, *partitions, out))
             })
         }
         Command::Verify { topics, source } => with_cluster(common, async |destination, out| {

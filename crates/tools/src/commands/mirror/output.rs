@@ -21,6 +21,9 @@ pub(super) fn status(status: &Status, by_partition: bool, out: &mut Out) -> Outc
         if status.partitions.iter().any(|it| it.skipped_offsets > 0) {
             columns.push("skipped_offsets");
         }
+        if status.partitions.iter().any(|it| it.unstable_offsets > 0) {
+            columns.push("unstable_offsets");
+        }
         let notes = groups.filter_map(|group| {
             let it =
                 group.iter().filter(|it| it.message.is_some()).rev().max_by_key(|it| it.state)?;
@@ -33,9 +36,13 @@ pub(super) fn status(status: &Status, by_partition: bool, out: &mut Out) -> Outc
                 it.message.as_ref()?
             ))
         });
+        let notes = notes.chain(status.group_offsets_problems.iter().cloned());
         with_notes(&table(&columns, &rows), notes.chain(unmirrored(&status.unmirrored_topics)))
     });
     match status.partitions.iter().filter(|it| it.state > State::Starting).count() {
+        0 if status.group_offsets_stalled => {
+            Err(failed("the group offsets are not being mirrored"))
+        }
         0 => printed,
         count => Err(failed(format_args!(
             "{count} of {} partitions are not being mirrored",
@@ -60,6 +67,7 @@ fn status_row(partitions: &[PartitionStatus]) -> Value {
         "lag_records": partitions.iter().map(|it| it.lag_records).sum::<Option<i64>>(),
         "lag_time": longest(|it| it.lag_ms),
         "group_offsets_age": longest(|it| it.group_offsets_age_ms),
+        "unstable_offsets": partitions.iter().map(|it| it.unstable_offsets).sum::<i64>(),
         "skipped_offsets": partitions.iter().map(|it| it.skipped_offsets).sum::<i64>(),
     })
 }
