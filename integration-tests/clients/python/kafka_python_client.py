@@ -1,6 +1,8 @@
 """Client program on kafka-python: produce | read | create | group, see README.md."""
 
+import os
 import sys
+import time
 
 import lines
 import security
@@ -31,19 +33,21 @@ def produce(broker):
 
 
 def read(broker, topics):
-    consumer = KafkaConsumer(bootstrap_servers=broker, **security.python(), enable_auto_commit=False, consumer_timeout_ms=20000)
+    consumer = KafkaConsumer(bootstrap_servers=broker, **security.python(), enable_auto_commit=False,
+                             isolation_level=os.environ.get("CLIENT_ISOLATION", "read_uncommitted"))
     parts = [TopicPartition(topic, number) for topic in topics for number in consumer.partitions_for_topic(topic)]
     first, ends = consumer.beginning_offsets(parts), consumer.end_offsets(parts)
     ends = {part: end for part, end in ends.items() if end > first[part]}
     consumer.assign(list(ends))
     consumer.seek_to_beginning()
-    for message in consumer if ends else ():
-        show(message)
-        part = TopicPartition(message.topic, message.partition)
-        if message.offset + 1 >= ends[part]:
-            ends.pop(part)
-            if not ends:
-                break
+    last = time.monotonic()
+    while ends and time.monotonic() < last + 20:
+        for messages in consumer.poll(500).values():
+            for message in messages:
+                show(message)
+            last = time.monotonic()
+        # A log can end with a marker or an empty batch, so the last record does not show the end.
+        ends = {part: end for part, end in ends.items() if consumer.position(part) < end}
     consumer.close()
     if ends:
         raise SystemExit(f"nothing more within 20 s, missing {ends}")
