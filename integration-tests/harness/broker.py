@@ -44,6 +44,7 @@ class Broker:
         self.settings = dict(settings or {})
         self.features = dict(features or {})
         self.host = "127.0.0.1"
+        self.cluster_id = CLUSTER_ID
         self.binary = None  # Instead of $OTTLA_BIN.
         self.process = None
         self.process_options = {}  # Of subprocess.Popen.
@@ -156,7 +157,7 @@ class Broker:
         command = [str(self.binary or os.environ.get("OTTLA_BIN")), "storage"]
         if self.kind == "kafka":
             command = [*install.JAVA, "-XX:TieredStopAtLevel=1", "-cp", install.jars("broker"), "kafka.tools.StorageTool"]
-        command += ["format", "-t", CLUSTER_ID, *role, "-c", str(config)]
+        command += ["format", "-t", self.cluster_id, *role, "-c", str(config)]
         for name, level in self.features.items():
             command += ["--feature", f"{name}={level}"]
         done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)

@@ -89,10 +89,11 @@ class Node(Broker):
 class Cluster:
     """`brokers` and `controllers` name who runs each of them, "ottla" or "kafka".
 
-    Without `controllers` the brokers are controllers, too. In a `network` each node has a place of its own.
+    Without `controllers` the brokers are controllers, too. In a `network` each node has a place of its own,
+    by its id; a second cluster there needs another `first_id`.
     """
 
-    def __init__(self, brokers, controllers=("kafka",), settings=None, network=None):
+    def __init__(self, brokers, controllers=("kafka",), settings=None, network=None, first_id=1):
         self.directory = Path(tempfile.mkdtemp(prefix="integration-cluster-"))
         self.settings, self.network = settings or {}, network
         roles = ["broker"] if controllers else ["broker", "controller"]
@@ -100,7 +101,7 @@ class Cluster:
         ports = zip(ports, ports)
         self.controllers = [
             Node(self, number, kind, ["controller"], next(ports)) for number, kind in enumerate(controllers, CONTROLLER)]
-        self.brokers = [Node(self, number, kind, roles, next(ports)) for number, kind in enumerate(brokers, 1)]
+        self.brokers = [Node(self, number, kind, roles, next(ports)) for number, kind in enumerate(brokers, first_id)]
         self.nodes = [*self.controllers, *self.brokers]
         self.controllers = self.controllers or self.brokers
         self.quorum = ["--standalone"]

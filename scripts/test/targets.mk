@@ -95,7 +95,7 @@ schema-collections: ## registers the schemas in DIRS='a b', and round-trips gene
 
 ##@ Upgrades, faults and soak tests
 .PHONY: test-long upgrade-test manual test-helm kill-loop kill-cluster txn-chaos soak-cluster soak-overload soak-compaction \
-	tiered-soak restore-sequences
+	tiered-soak restore-sequences mirror-tests
 
 # The released commits that can run a cluster. Add each new release.
 RELEASES = 68123797 4044a3be 25eb35df
@@ -142,6 +142,9 @@ tiered-soak:    ## 5 GB (TIERED_MEGABYTES) through 200 MB of local retention whi
 
 restore-sequences: ## drawn sequences of backups, restores, takeovers and store moves under load
 	SEEDS=1..41 integration-tests/run --only restore-sequences
+
+mirror-tests:   ## mirrors from Kafka 3.9, Kafka 4.4 and Ottla under faults, and promotes groups and Streams; SEED=N; needs root
+	integration-tests/run --only mirror-faults,mirror-migration
 
 ##@ More benchmarks
 .PHONY: bench-tiered bench-fixtures failure-schedules busy-operations

@@ -1,0 +1,1 @@
+"""Clusters, processes, histories and checks for the tests of `ottla mirror`."""
