@@ -144,7 +144,7 @@ restore-sequences: ## drawn sequences of backups, restores, takeovers and store 
 	SEEDS=1..41 integration-tests/run --only restore-sequences
 
 mirror-tests:   ## mirrors from Kafka 3.9, Kafka 4.4 and Ottla under faults, and promotes groups and Streams; SEED=N; needs root
-	integration-tests/run --only mirror-faults,mirror-migration
+	integration-tests/run --only mirror-degraded,mirror-faults,mirror-migration
 
 ##@ More benchmarks
 .PHONY: bench-tiered bench-fixtures failure-schedules busy-operations
