@@ -8,7 +8,7 @@ use ottla_protocol::records::{
     Compression, EndTxnMarker, LegacyMessage, Record, RecordHeader, TimestampType, WalkLimits,
     crc32c, entry_bounds, patch_log_append_time, patch_max_timestamp, recompress, walk, walk_each,
 };
-use ottla_storage::{ProduceRules, validate};
+use ottla_storage::{MirrorBatches, ProduceRules, validate};
 
 const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 1 << 20 };
 const NOW: Now = Now { monotonic: Monotonic(0), wall: Timestamp(1_700_000_000_000) };
@@ -33,6 +33,11 @@ pub fn batches(data: &[u8]) {
     for batch in records::batches(&bytes) {
         let Ok(batch) = batch else { break };
         check(&batch);
+    }
+    let log_end = BatchView::parse(&bytes).map_or(Offset::ZERO, |it| it.header().base_offset);
+    if MirrorBatches::validate(&bytes, log_end, LIMITS, &mut (1 << 22)).is_ok() {
+        let sizes = records::batches(&bytes).flatten().map(|batch| batch.size());
+        assert_eq!(sizes.sum::<usize>(), bytes.len(), "a mirror append has only whole batches");
     }
     let rules = ProduceRules {
         compact: mode & 8 != 0,
