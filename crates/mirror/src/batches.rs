@@ -76,19 +76,21 @@ pub(crate) fn convert(data: &PartitionData, from: i64, log_end: i64) -> Outcome<
     Ok(out)
 }
 
-/// Looks for the committed record at `offset`. Returns `None` if the response does not reach that offset.
-pub(crate) fn find_sample(data: &PartitionData, offset: i64) -> Outcome<Option<Option<Sample>>> {
-    let mut found = None;
-    let end = for_each_batch(data, offset, &mut |fetched| {
-        if !fetched.is_visible || !fetched.offsets.contains(&offset) {
-            return Ok(());
-        }
-        visit_records(&fetched.batch, offset, &mut |record| {
-            found.get_or_insert_with(|| sample(record));
-            Ok(())
-        })
-    })?;
-    Ok((end > offset).then(|| found.filter(|it| it.offset == offset)))
+/// Whether the response has another record at the sample's offset; compaction may have left none. Returns `None` if
+/// the response does not reach that offset.
+pub(crate) fn contradicts(data: &PartitionData, expected: Sample) -> Outcome<Option<bool>> {
+    let (offset, mut differs) = (expected.offset, false);
+    let end =
+        for_each_batch(data, offset, &mut |Fetched { batch, offsets, is_visible, .. }| {
+            if !offsets.contains(&offset) || batch.header().records_count == 0 {
+                return Ok(());
+            }
+            visit_records(&batch, offset, &mut |record| {
+                differs |= record.offset.0 == offset && !(is_visible && sample(record) == expected);
+                Ok(())
+            })
+        })?;
+    Ok((end > offset).then_some(differs))
 }
 
 fn sample(record: &Record<'_>) -> Sample {
@@ -158,6 +160,20 @@ pub(crate) async fn fetch_records(
     from: i64,
     visit: &mut dyn FnMut(&Record<'_>) -> Outcome,
 ) -> Outcome<i64> {
+    let data = &fetch(cluster, name, leader, from).await?;
+    for_each_batch(data, from, &mut |fetched| match fetched.is_visible {
+        true => visit_records(&fetched.batch, from, visit),
+        false => Ok(()),
+    })
+}
+
+/// Fetches one partition once, without a session.
+pub(crate) async fn fetch(
+    cluster: &mut Cluster,
+    name: &TopicPartition,
+    leader: Leader,
+    from: i64,
+) -> Outcome<PartitionData> {
     let partitions = vec![FetchPartition {
         partition: name.partition,
         current_leader_epoch: leader.epoch,
@@ -180,11 +196,7 @@ pub(crate) async fn fetch_records(
     let data = response.responses.first().and_then(|topic| topic.partitions.first());
     let code = data.map_or(response.error_code, |data| data.error_code);
     check(format_args!("failed to fetch offset {from} of {name}"), code, None)?;
-    let Some(data) = data else { return Ok(from) };
-    for_each_batch(data, from, &mut |fetched| match fetched.is_visible {
-        true => visit_records(&fetched.batch, from, visit),
-        false => Ok(()),
-    })
+    Ok(data.cloned().unwrap_or_default())
 }
 
 fn visit_records(

@@ -169,6 +169,14 @@ impl Checkpoint {
     }
 }
 
+impl Sample {
+    /// The stop for a source that has another record at this offset.
+    pub(crate) fn replaced(self) -> Stop {
+        Cause::SourceTruncated
+            .with(format!("the source has replaced the mirrored record at offset {}", self.offset))
+    }
+}
+
 impl Cause {
     pub(crate) fn with(self, evidence: impl Into<String>) -> Stop {
         Stop { cause: self, evidence: evidence.into() }

@@ -52,6 +52,8 @@ pub(crate) struct Listing {
     pub(crate) offsets: BTreeMap<String, Commits>,
     /// Why groups may be missing.
     pub(crate) failures: Vec<Failure>,
+    /// Set if a broker is down, and the user may not check whether every group still has a coordinator.
+    pub(crate) doubt: Option<Failure>,
 }
 
 impl Listing {
@@ -62,11 +64,11 @@ impl Listing {
             return listing;
         }
         cluster.use_next_broker();
-        // This also refreshes the brokers. The user need not have the permission for the check.
-        let offline = cluster.check_coordinators(Coordinator::Group).await.err();
-        listing
-            .failures
-            .extend(offline.filter(|it| it.code() != Some(ErrorCode::TopicAuthorizationFailed)));
+        // This also refreshes the brokers.
+        let mut offline = cluster.check_coordinators(Coordinator::Group).await.err();
+        listing.doubt =
+            offline.take_if(|it| it.code() == Some(ErrorCode::TopicAuthorizationFailed));
+        listing.failures.extend(offline);
         for broker in cluster.nodes.clone().into_keys() {
             if let Err(failure) = listing.read_broker(cluster, broker, query).await {
                 cluster.disconnect_broker(broker);

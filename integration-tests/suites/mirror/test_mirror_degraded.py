@@ -88,9 +88,11 @@ def test_a_restored_source_that_reuses_an_epoch_stops_the_partition(source, dest
     source.node.stop()
     shutil.rmtree(source.node.data)
     backup.rename(source.node.data)
-    source.start().write("orders", 20, b"diverged")
+    source.start().write("orders", 10, b"diverged")
+    assert "source-truncated" in promotion_error(source, destination)
+    source.write("orders", 10, b"diverged")
     mirror.launch()
-    assert "copied to offset 10" in wait_for_status(destination, ("orders", 0), state="stopped", cause="source-truncated")["message"]
+    assert "record at offset 10" in wait_for_status(destination, ("orders", 0), state="stopped", cause="source-truncated")["message"]
     assert destination.ends(["orders"]) == {("orders", 0): 20}
 
 
@@ -104,6 +106,32 @@ def test_promote_fails_if_the_destination_has_deleted_unconsumed_records(source,
     source.commit("billing", "orders", 5)
     commands.promote(source, destination, "orders")
     assert destination.offsets("billing", "orders") == {0: 5}
+
+
+def test_promote_moves_a_group_past_a_marker_that_the_destination_has_deleted(source, destination, start_mirror):
+    source.create("orders")
+    producer = source.begin("writer")
+    source.write("orders", producer=producer)
+    producer.commit_transaction(SECONDS)
+    source.commit("billing", "orders", 10)
+    start_mirror()
+    checks.wait_for_end(destination, "orders", 11)
+    destination.delete_records("orders", 11)
+    commands.promote(source, destination, "orders")
+    assert destination.offsets("billing", "orders") == {0: 11}
+
+
+@on_request
+def test_promote_warns_if_the_user_cannot_see_whether_a_coordinator_is_offline(new_side, destination, new_mirror, kind):
+    source = new_side("source", [kind] * 2, [kind], settings=AUTHORIZER | {"offsets.topic.replication.factor": 1}).start()
+    fill(source, "orders")
+    for group in GROUPS:
+        source.commit(group, "orders", 7)
+    hide(source, "__consumer_offsets")
+    source.cluster.brokers[1].stop()
+    new_mirror("--all", *between(source, destination)).launch()
+    checks.wait_for_ends(source, destination, ["orders"])
+    assert "groups may be missing" in commands.run("promote", "orders", *between(source, destination), "--quiet-ms", 300).stderr
 
 
 def test_the_purge_of_a_repartition_topic_waits_for_the_group_offsets(source, destination, new_mirror):

@@ -93,6 +93,10 @@ fn with_lag(
     }
 }
 
+fn moved(group: &str, name: &TopicPartition, offset: i64) -> String {
+    format!("group {group} was outside the log of {name}, and now starts at offset {offset}")
+}
+
 impl Promoter<'_> {
     fn warn(&mut self, consequence: &str, result: Outcome) {
         self.report
@@ -123,10 +127,12 @@ impl Promoter<'_> {
             let committed = groups::commit(self.destination, &group, &commits, &conditions)
                 .await
                 .and_then(|rejected| {
-                    for (name, commit) in commits.iter().filter(|(name, _)| !rejected.contains_key(name)) {
- self.report.warnings.push(format!("group {group} was outside the log of {name}, and now starts at offset {}", commit.offset));
-}
-let code = rejected.into_values().find(|code| !groups::is_in_use(*code));
+                    for (name, commit) in
+                        commits.iter().filter(|(name, _)| !rejected.contains_key(name))
+                    {
+                        self.report.warnings.push(moved(&group, name, commit.offset));
+                    }
+                    let code = rejected.into_values().find(|code| !groups::is_in_use(*code));
                     check(format_args!("group {group}"), code.unwrap_or(0), None)
                 });
             failures.extend(committed.err());

@@ -1,22 +1,24 @@
 //! A promotion after which clients repeat and skip nothing.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use ottla_client::failure::{Outcome, check, failed};
-use ottla_client::{Cluster, TopicPartition, is_retriable, retry_until};
+use ottla_client::{Cluster, TopicPartition, is_retriable, now_millis, retry_until};
+use ottla_protocol::ErrorCode;
 use ottla_protocol::mirror::MirrorState::{Active, Promoting};
 
 use super::source::IdleSource;
 use super::{POLL_INTERVAL, Promoter, Report};
-use crate::checkpoint::{Cause, Promotion, Stop};
+use crate::checkpoint::{Cause, Checkpoint, Promotion, Stop};
 use crate::epochs::EpochEnd;
 use crate::groups::{self, Commits, Listing, Query};
 use crate::inventory::Inventory;
-use crate::layout::Layout;
+use crate::layout::{Layout, Leader};
 use crate::offsets::{self, Bound};
 use crate::store::Store;
-use crate::{Selection, topics};
+use crate::{Selection, batches, topics};
 
 /// The options of a planned promotion.
 #[derive(Debug)]
@@ -103,11 +105,7 @@ impl Promoter<'_> {
         self.store.refresh(self.destination).await?;
         let mut lag = None;
         for (name, &end) in &source.ends {
-            let checkpoint = self
-                .topics
-                .get(&name.topic)
-                .and_then(|it| self.store.checkpoints.get(&(it.id, name.partition)));
-            if let Some(stop) = checkpoint.and_then(|it| it.stop.as_ref()) {
+            if let Some(stop) = self.checkpoint(name).and_then(|it| it.stop.as_ref()) {
                 return Err(stopped(name, stop));
             }
             match positions.get(name) {
@@ -132,22 +130,17 @@ impl Promoter<'_> {
         self.set_state(Active, Some(Promoting)).await?;
         self.await_state(Some(Promoting)).await?;
         self.check_epochs(source, idle).await?;
-        self.check_unconsumed(source, idle).await?;
+        self.check_samples(source, idle).await?;
+        let offsets = self.final_offsets(source, idle).await?;
         self.check_coordinators(source, idle, plan).await?;
         self.copy_settings(source).await?;
         let conditions = self.conditions(Promoting);
-        for (group, commits) in &idle.offsets {
-            let mut commits = commits.clone();
-            groups::limit_to_ends(&mut commits, &idle.ends);
-            let rejected = groups::commit(self.destination, group, &commits, &conditions).await?;
-            self.check_rejected(group, &commits, &rejected).await?;
+        for (group, commits) in &offsets {
+            let rejected = groups::commit(self.destination, group, commits, &conditions).await?;
+            self.check_rejected(group, commits, &rejected).await?;
             self.report.groups.push(group.clone());
         }
-        let warnings = idle
-            .share_groups
-            .iter()
-            .map(|id| format!("the state of share group {id} is not copied"));
-        self.report.warnings.extend(warnings);
+        self.report.warnings.extend_from_slice(&idle.warnings);
         self.read_source(source, plan).await?.check_unchanged_since(idle)?;
         let promotions = self.topics.iter().map(|(name, topic)| {
             let ends =
@@ -168,7 +161,7 @@ impl Promoter<'_> {
         let mut last = BTreeMap::new();
         for (name, &offset) in idle.ends.iter().filter(|(_, end)| **end > 0) {
             let Some(topic) = self.topics.get(&name.topic) else { continue };
-            let checkpoint = self.store.checkpoints.get(&(topic.id, name.partition));
+            let checkpoint = self.checkpoint(name);
             let lost = || {
                 stopped(
                     name,
@@ -196,24 +189,60 @@ impl Promoter<'_> {
         .await
     }
 
-    /// The destination has other segments than the source, so its retention can delete records sooner.
-    async fn check_unconsumed(&mut self, source: &mut Cluster, idle: &IdleSource) -> Outcome {
-        let source_starts = list_all(source, &self.selection, Bound::LogStart).await?;
-        let starts = list_all(self.destination, &self.selection, Bound::LogStart).await?;
-        for (group, commits) in &idle.offsets {
-            for (name, commit) in commits {
-                if let Some((&from, &start)) = source_starts.get(name).zip(starts.get(name))
-                    && (from..start).contains(&commit.offset)
-                {
-                    return Err(failed(format_args!(
-                        "group {group} is at offset {} of {name}, but the destination has deleted the records \
-                         before {start}; consume them on the source, or leave the group out with --groups",
-                        commit.offset
-                    )));
-                }
+    /// A running mirror makes this check itself, whenever it reconnects.
+    async fn check_samples(&self, source: &mut Cluster, idle: &IdleSource) -> Outcome {
+        let now_ms = now_millis();
+        for name in idle.ends.keys() {
+            let is_confirmed = |it: &Checkpoint| {
+                it.is_leased(now_ms) && it.error.is_none() && it.stopped().is_none()
+            };
+            let unconfirmed = self.checkpoint(name).filter(|it| !is_confirmed(it));
+            let Some(sample) = unconfirmed.and_then(|it| it.sample) else { continue };
+            let (_, leader) = Leader::find(source, name).await?;
+            let data = match batches::fetch(source, name, leader, sample.offset).await {
+                Err(failure) if failure.code() == Some(ErrorCode::OffsetOutOfRange) => continue,
+                data => data?,
+            };
+            if batches::contradicts(&data, sample)? == Some(true) {
+                return Err(stopped(name, &sample.replaced()));
             }
         }
         Ok(())
+    }
+
+    fn checkpoint(&self, name: &TopicPartition) -> Option<&Checkpoint> {
+        self.store.checkpoints.get(&(self.topics.get(&name.topic)?.id, name.partition))
+    }
+
+    /// The destination has other segments than the source, so its retention can delete offsets sooner. A group
+    /// there moves to the log start, unless it would skip a record.
+    async fn final_offsets(
+        &mut self,
+        source: &mut Cluster,
+        idle: &IdleSource,
+    ) -> Outcome<BTreeMap<String, Commits>> {
+        let source_starts = list_all(source, &self.selection, Bound::LogStart).await?;
+        let starts = list_all(self.destination, &self.selection, Bound::LogStart).await?;
+        let mut offsets = idle.offsets.clone();
+        for (group, commits) in &mut offsets {
+            groups::limit_to_ends(commits, &idle.ends);
+            for (name, commit) in commits {
+                let deleted =
+                    source_starts.get(name).zip(starts.get(name)).map(|(from, to)| *from..*to);
+                let Some(deleted) = deleted.filter(|it| it.contains(&commit.offset)) else {
+                    continue;
+                };
+                if may_have_records(source, name, commit.offset..deleted.end).await? {
+                    return Err(failed(format_args!(
+                        "group {group} is at offset {} of {name}, but the destination has deleted the records \
+                         before {}; consume them on the source, or leave the group out with --groups",
+                        commit.offset, deleted.end
+                    )));
+                }
+                commit.offset = deleted.end;
+            }
+        }
+        Ok(offsets)
     }
 
     /// The source does not list a group without a coordinator, whose copied offsets may be old.
@@ -286,6 +315,23 @@ impl Promoter<'_> {
         }
         Ok(())
     }
+}
+
+async fn may_have_records(
+    source: &mut Cluster,
+    name: &TopicPartition,
+    mut offsets: Range<i64>,
+) -> Outcome<bool> {
+    let ((_, leader), mut is_found) = (Leader::find(source, name).await?, false);
+    while !is_found && !offsets.is_empty() {
+        let next = batches::fetch_records(source, name, leader, offsets.start, &mut |record| {
+            is_found |= offsets.contains(&record.offset.0);
+            Ok(())
+        })
+        .await?;
+        is_found |= std::mem::replace(&mut offsets.start, next) == next;
+    }
+    Ok(is_found)
 }
 
 async fn list_all(

@@ -15,7 +15,8 @@ use crate::offsets::{self, Bound};
 pub(super) struct IdleSource {
     pub(super) ends: BTreeMap<TopicPartition, i64>,
     pub(super) offsets: BTreeMap<String, Commits>,
-    pub(super) share_groups: Vec<String>,
+    /// The groups that may be left behind.
+    pub(super) warnings: Vec<String>,
 }
 
 impl IdleSource {
@@ -35,8 +36,11 @@ impl IdleSource {
             let ends = stable_ends(source, &layout).await?;
             let listing = empty_groups(source, query).await?;
             let share_groups = listing.groups.iter().filter(|it| is_share_group(it));
-            let share_groups = share_groups.map(|it| it.group_id.to_string()).collect();
-            Ok(Self { ends, offsets: listing.offsets, share_groups })
+            let warnings = share_groups
+                .map(|it| format!("the state of share group {} is not copied", it.group_id));
+            let warnings =
+                warnings.chain(listing.doubt.map(|it| format!("source: {it}"))).collect();
+            Ok(Self { ends, offsets: listing.offsets, warnings })
         })
         .await
     }

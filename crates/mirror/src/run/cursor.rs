@@ -243,19 +243,12 @@ impl Cursor {
 
     fn check_sample(&mut self, data: &PartitionData) -> Result<(), Halt> {
         let Some(expected) = self.expected else { return Ok(()) };
-        let Some(found) = batches::find_sample(data, expected.offset).map_err(Halt::source)? else {
-            return Ok(());
-        };
-        self.expected = None;
-        let is_compacted = self.claim.tombstone_retention_ms.get().is_some();
-        if found.map_or(is_compacted, |found| found == expected) {
-            return Ok(());
+        match batches::contradicts(data, expected).map_err(Halt::source)? {
+            Some(true) => return Err(expected.replaced().into()),
+            Some(false) => self.expected = None,
+            None => {}
         }
-        let evidence = format!(
-            "the source no longer has the record that was copied to offset {}",
-            expected.offset
-        );
-        Err(Cause::SourceTruncated.with(evidence).into())
+        Ok(())
     }
 
     /// A tombstone that the source has removed before the mirror fetched it leaves its key alive on the destination.

@@ -139,8 +139,9 @@ impl Copier {
         // A busy transactional application always has newer offsets pending, so do not wait for those.
         let query =
             Query { groups: &options.groups, topics: &options.topics, require_stable: false };
-        let Listing { offsets, failures, .. } = Listing::read(source, query).await;
-        self.problems.extend(failures.iter().map(|failure| format!("source: {failure}")));
+        let Listing { offsets, failures, doubt, .. } = Listing::read(source, query).await;
+        self.problems
+            .extend(failures.iter().chain(&doubt).map(|failure| format!("source: {failure}")));
         let mut layout = Layout::read(source, &options.topics).await?;
         self.check_not_hidden(source, &layout).await?;
         let needs_ends = !offsets.is_empty() || self.waiting.is_some();

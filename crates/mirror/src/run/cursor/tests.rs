@@ -132,26 +132,16 @@ fn a_mirror_that_never_reaches_the_end_has_a_bounded_lag() {
 }
 
 #[test]
-fn a_reopened_cursor_requires_the_last_copied_record() {
-    for (refetched, is_changed, is_compacted, stops) in [
-        (3, false, false, false),
-        (3, true, true, true),
-        (4, false, false, true),
-        (4, false, true, false),
-    ] {
+fn a_reopened_cursor_stops_at_a_replaced_record_but_not_at_a_compacted_one() {
+    for (refetched, is_changed, stops) in [(3, false, false), (3, true, true), (4, true, false)] {
         let mut cursor = cursor("t", false);
-        cursor.claim.tombstone_retention_ms.set(is_compacted.then_some(1000));
         cursor.open(lookup(0, 0), 0).unwrap();
         copy(&mut cursor, 5, &[3], 4, 0).unwrap();
         cursor.claim.checkpoint.borrow_mut().sample.as_mut().unwrap().crc ^= u32::from(is_changed);
         cursor.open(lookup(4, 0), 0).unwrap();
         assert_eq!(cursor.fetch_offset(), Some(3));
         let stop = cause(copy(&mut cursor, 5, &[refetched], 9, 0));
-        assert_eq!(
-            stop,
-            stops.then_some(Cause::SourceTruncated),
-            "{refetched} {is_changed} {is_compacted}"
-        );
+        assert_eq!(stop, stops.then_some(Cause::SourceTruncated), "{refetched} {is_changed}");
     }
 }
 
