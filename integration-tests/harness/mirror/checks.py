@@ -36,6 +36,16 @@ def wait_for_ends(source: Side, destination: Side, topics: Collection[str]) -> N
     wait_until_equal("the end of", source, destination, lambda side: side.ends(topics))
 
 
+def wait_for_starts(source: Side, destination: Side, topics: Collection[str]) -> None:
+    """The destination's own retention can also delete the offsets of an aborted transaction, so its log may start later."""
+    def problems() -> list[str]:
+        found = destination.starts(topics)
+        return [f"{partition} starts at {found.get(partition)} on the destination and at {start} on the source"
+                for partition, start in source.starts(topics).items() if found.get(partition, -1) < start]
+
+    wait_for(problems, SECONDS)
+
+
 def wait_for_offsets(source: Side, destination: Side, group: str, topic: str) -> None:
     wait_until_equal(f"the offset of {group} in partition", source, destination, lambda side: side.offsets(group, topic))
 
@@ -65,9 +75,9 @@ def wait_for_end(side: Side, topic: str, offset: int) -> None:
 
 
 def assert_mirrored(source: Side, destination: Side, topics: Collection[str], readers: Sequence[str] = ()) -> None:
-    """Waits for equal start and end offsets, and compares the records. The destination must hold no uncommitted ones."""
+    """Waits for the start and end offsets, and compares the records. The destination must hold no uncommitted ones."""
     wait_for_ends(source, destination, topics)
-    wait_until_equal("the start of", source, destination, lambda side: side.starts(topics))
+    wait_for_starts(source, destination, topics)
     expected = source.read(topics)
     assert expected, "the source has no records to compare"
     for isolation in ("read_committed", "read_uncommitted"):

@@ -99,8 +99,9 @@ def test_large_offsets_and_logs_without_records_survive_a_crash(source, destinat
     assert_mirrored(source, destination, topics)
 
 
-def test_retention_keeps_the_offsets_of_a_recent_aborted_transaction(source, destination, start_mirror):
-    """A group that has read the expired records is at offset 10. Out of range, it would reset and could skip the new ones."""
+@pytest.mark.parametrize("is_forced", [False, True], ids=["planned", "forced"])
+def test_a_group_stays_in_range_if_retention_passes_an_aborted_transaction(source, destination, start_mirror, is_forced):
+    """The group has read the expired records. Out of range, it would reset and could skip the new ones."""
     source.create("orders", 1, {"retention.ms": -1})
     source.write("orders", timestamp=now_ms() - 30 * DAY_MS)
     producer = source.begin("aborts")
@@ -108,12 +109,14 @@ def test_retention_keeps_the_offsets_of_a_recent_aborted_transaction(source, des
     producer.abort_transaction(SECONDS)
     checks.wait_for_end(source, "orders", 21)
     source.write("orders")
+    source.commit("billing", "orders", 10)
     start_mirror()
-    checks.wait_for_ends(source, destination, ["orders"])
-    commands.promote(source, destination, "orders")
-    for side in (source, destination):
-        side.alter("orders", {"retention.ms": DAY_MS})
-        assert until("retention", lambda: side.starts(["orders"])["orders", 0], SECONDS) == 10
+    checks.wait_for_offsets(source, destination, "billing", "orders")
+    source.alter("orders", {"retention.ms": DAY_MS})
+    until("retention", lambda: [side.starts(["orders"])["orders", 0] for side in (source, destination)] == [10, 21], SECONDS)
+    commands.force(destination, "orders") if is_forced else commands.promote(source, destination, "orders")
+    assert_mirrored(source, destination, ["orders"])
+    assert destination.offsets("billing", "orders") == {0: 21}
 
 
 def test_effective_settings_are_followed_except_those_of_replication(new_side, new_mirror, kind):
