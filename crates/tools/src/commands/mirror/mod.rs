@@ -215,6 +215,8 @@ fn mirror(args: &RunArgs, common: &Common) -> Outcome {
             other => other,
         }
     };
+    // This also raises the allocator's thresholds. Otherwise each fetch would fault its buffers in again.
+    ottla_platform::release_free_memory();
     block_on(run::run(args.source.target(common)?, common.target()?, options, shutdown))?
 }
 
