@@ -139,9 +139,12 @@ impl PartitionStatus {
         let source_end =
             live_end.unwrap_or(checkpoint.source_end.map(|end| end.max(position.unwrap_or(0))));
         let lag_records = position.and_then(|position| checkpoint.lag(position, source_end));
+        let is_left_behind = state == State::Promoted && lag_records > Some(0);
+        let message = message.or(is_left_behind
+            .then(|| "the source has later offsets; run `ottla mirror verify`".to_owned()));
         let lag_ms = match (phase, state) {
             (Phase::Promoted(promotion), _) => promotion.lag_ms,
-            (_, State::Mirroring) if lag_records == Some(0) => Some(0),
+            (_, State::Mirroring) if lag_records == Some(0) && message.is_none() => Some(0),
             _ => checkpoint.lag_ms(now_ms),
         };
         let offsets_ms = checkpoint.group_offsets_ms.filter(|_| state != State::Promoted);
