@@ -8,9 +8,9 @@ use ottla_client::pattern::Pattern;
 /// A set of names.
 #[derive(Debug)]
 pub enum Selection {
-    /// Exactly these.
+    /// Exactly these names.
     Named(BTreeSet<String>),
-    /// Those that match.
+    /// The names that match a pattern.
     Matching(Pattern),
     /// Every name.
     All,

@@ -54,7 +54,7 @@ pub struct PartitionStatus {
     pub unstable_offsets: i64,
     /// Why the partition has stopped.
     pub cause: Option<String>,
-    /// What is wrong, and what to do.
+    /// The problem and its remedy.
     pub message: Option<String>,
 }
 

@@ -35,7 +35,7 @@ pub struct Report {
     pub topics: Vec<Promoted>,
     /// The groups that have offsets on the newly promoted topics.
     pub groups: Vec<String>,
-    /// What the operator should check.
+    /// Warnings for the operator.
     pub warnings: Vec<String>,
 }
 

@@ -46,7 +46,7 @@ pub(super) struct Cursor {
     retry_at: Instant,
 }
 
-/// What the leaders say about a partition whose cursor is closed.
+/// The leaders' offsets for a partition whose cursor is closed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Lookup {
     pub(super) position: i64,

@@ -36,7 +36,7 @@ pub(super) struct Discovery {
     promoted: BTreeSet<String>,
 }
 
-/// What one round finds.
+/// The findings and planned changes of one round.
 #[derive(Default)]
 struct Round {
     topics: BTreeMap<String, Option<Topic>>,

@@ -9,7 +9,7 @@ use ottla_protocol::records::Record;
 /// The limit on a side's keys that await an explanation: about 300 MB.
 const KEYS_MAX: usize = 10_000_000;
 
-/// What a consumer sees of a record.
+/// A record's fields that a consumer sees, partly hashed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Digest {
     pub(super) offset: i64,
