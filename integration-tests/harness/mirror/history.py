@@ -41,6 +41,7 @@ class History:
         self.source, self.topics = source, list(TOPICS)
         self.writes, self.changes = random.Random(f"writes {seed}"), random.Random(f"changes {seed}")
         self.seed, self.counts, self.serial = seed, Counter(), itertools.count()
+        self.deleted_below: dict[int, int] = {}
         for topic, config in TOPICS.items():
             source.create(topic, 2, config)
         self.partitions = source.partitions(self.topics)
@@ -96,6 +97,9 @@ class History:
     def finish(self, destination: Side, readers: Sequence[str]) -> None:
         """Compares the sides while a transaction is open, and again after its abort."""
         source = self.source
+        # A broker checkpoints its log start offsets later, so a kill can undo a deletion that the mirror has followed.
+        for number, offset in self.deleted_below.items():
+            source.delete_records("trimmed", offset, number)
         self._end_transactions()
         self._compact([source, destination])
         producer = self.transactional["none"]
@@ -164,7 +168,9 @@ class History:
 
     def _trim(self, limit: Side) -> None:
         for (topic, number), end in sorted(limit.ends(["trimmed"]).items()):
-            self.source.delete_records(topic, int(end * self.changes.uniform(0.3, 0.9)), number)
+            offset = int(end * self.changes.uniform(0.3, 0.9))
+            self.source.delete_records(topic, offset, number)
+            self.deleted_below[number] = max(offset, self.deleted_below.get(number, 0))
 
     def _compact(self, sides: Sequence[Side]) -> None:
         """Each side compacts by itself, so they are equal only once every key has one record. New keys roll the segments."""
