@@ -1,6 +1,6 @@
 //! A cluster's topics and their leaders, from one Metadata response.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::failure::{Outcome, check};
 use ottla_client::{Cluster, TopicPartition, check_topic};
@@ -85,6 +85,22 @@ impl Layout {
             layout.errors.insert(name.to_owned(), error);
         }
         Ok(layout)
+    }
+
+    /// Adds the `expected` topics that the next broker knows. One lagging broker must not make them look deleted.
+    pub(crate) async fn confirm(
+        mut self,
+        cluster: &mut Cluster,
+        mut expected: BTreeSet<String>,
+    ) -> Outcome<Self> {
+        expected.retain(|name| !self.topics.contains_key(name));
+        if !expected.is_empty() {
+            let other = Self::read(cluster, &Selection::Named(expected)).await?;
+            if other.cluster_id == self.cluster_id {
+                self.topics.extend(other.topics);
+            }
+        }
+        Ok(self)
     }
 
     pub(crate) fn leader(&self, name: &TopicPartition) -> Option<Leader> {

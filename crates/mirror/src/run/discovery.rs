@@ -120,10 +120,19 @@ impl Discovery {
                 self.cluster_id, source.cluster_id
             )));
         }
-        let mut wanted = topics::describe_at_leaders(&mut self.source, &source).await?;
+
         let destination = Layout::read(&mut self.destination, selection).await?;
         let mut current =
             topics::describe(&mut self.destination, None, destination.topics.keys()).await?;
+        let mirrored = current.iter().filter(|(_, it)| {
+            it.as_ref().is_ok_and(|it| {
+                it.mirror().is_some_and(|(_, origin)| origin.cluster_id() == self.cluster_id)
+            })
+        });
+        let source = source
+            .confirm(&mut self.source, mirrored.map(|(name, _)| name.clone()).collect())
+            .await?;
+        let mut wanted = topics::describe_at_leaders(&mut self.source, &source).await?;
 
         let mut round = Round::default();
         let all = source.topics.keys().chain(destination.topics.keys()).cloned();

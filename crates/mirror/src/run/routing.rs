@@ -25,11 +25,15 @@ pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination
     loop {
         let (interval, selection) = (shared.interval(), &shared.options.topics);
         let _ = tokio::time::timeout(interval, shared.wake_routing.notified()).await;
-        let layouts = tokio::join!(
+        let (mut at_source, at_destination) = tokio::join!(
             Layout::read(&mut source, selection),
             Layout::read(&mut destination, selection)
         );
-        match layouts {
+        if let Ok(layout) = at_source {
+            let claimed = shared.claims.borrow().values().map(|it| it.name.topic.clone()).collect();
+            at_source = layout.confirm(&mut source, claimed).await;
+        }
+        match (at_source, at_destination) {
             (Ok(at_source), Ok(at_destination)) => {
                 shared.report(TASK, Vec::new());
                 let assigned =
