@@ -1,7 +1,7 @@
 //! Claims the partitions that no other instance copies, and stores their checkpoints.
 //!
-//! Correctness does not depend on the leases or on clocks. An instance that has lost a partition without noticing can
-//! append only the batches that its successor would, and it cannot store a checkpoint without noticing.
+//! The leases fence nothing. An instance that has lost a partition cannot store a checkpoint without noticing. It can
+//! append only the batches that its successor would, unless the source has truncated them since their fetch.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
