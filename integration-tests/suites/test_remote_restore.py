@@ -117,6 +117,18 @@ def test_absent_first_segments_and_catalog_objects_are_damage() -> None:
             assert error in done.stderr
 
 
+def test_a_restore_waits_for_the_second_object_of_a_new_catalog() -> None:
+    with source("half-catalog") as (old, store, original), single("half-catalog-target", located(store)) as node:
+        old.stop()
+        [offsets] = store.root.glob("*/*/offsets-1.json")
+        upload = offsets.rename(store.root / "upload")
+        with subprocess.Popen(remote.command(node, "restore", "ledger"), stdout=subprocess.DEVNULL) as restore:
+            time.sleep(QUIET_SECONDS)
+            upload.rename(offsets)
+            assert restore.wait(SECONDS) == 0
+        assert committed(remote.moved(original, [node]), "billing") == [7]
+
+
 @pytest.mark.parametrize("target", ["new", "identified"])
 def test_a_takeover_from_a_copy_of_the_store_is_rejected(target: str) -> None:
     with source("copy") as (_, store, _), single("copy-target", located(store)) as node, TemporaryDirectory() as home:

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, RemoteStorageConfig};
@@ -20,6 +20,9 @@ use crate::failure::{Failure, Outcome, failed};
 pub(super) const URL: &str = "ottla.remote.storage.url";
 /// Brokers write no larger catalog object.
 const CATALOG_BYTES_MAX: u64 = 64 << 20;
+/// How long a broker may take between its first two catalog objects, before the second counts as missing.
+const CATALOG_UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The store's address and credentials, as a broker has them.
 #[derive(Debug, clap::Args)]
@@ -51,7 +54,6 @@ impl Bucket {
         let mut bucket = Self::open_catalog(&options.load().map_err(failed)?.config).await?;
         bucket.inventory = bucket.list("")?;
         bucket.listed_at = Instant::now();
-        bucket.damage.extend(bucket.inventory.missing_catalog_objects());
         Ok(bucket)
     }
 
@@ -70,7 +72,9 @@ impl Bucket {
         let (inventory, catalog, damage) = Default::default();
         let mut bucket =
             Self { config, inventory, catalog, damage, listed_at: Instant::now(), handle };
-        for object in bucket.list(cluster::DIRECTORY)?.cluster_objects {
+        let listing = bucket.list_catalog().await?;
+        bucket.damage.extend(listing.missing_catalog_objects());
+        for object in listing.cluster_objects {
             if let Some(json) =
                 bucket.get_whole(object.key.clone(), object.bytes, CATALOG_BYTES_MAX).await?
             {
@@ -79,6 +83,18 @@ impl Bucket {
         }
         bucket.listed_at = Instant::now();
         Ok(bucket)
+    }
+
+    /// Lists the clusters' objects, and waits for a broker that has uploaded only one of its pair.
+    async fn list_catalog(&self) -> Outcome<Inventory> {
+        let deadline = Instant::now() + CATALOG_UPLOAD_TIMEOUT;
+        loop {
+            let listing = self.list(cluster::DIRECTORY)?;
+            if listing.missing_catalog_objects().next().is_none() || Instant::now() >= deadline {
+                return Ok(listing);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     fn list(&self, directory: &str) -> Outcome<Inventory> {
