@@ -93,7 +93,7 @@ pub(crate) fn contradicts(data: &PartitionData, expected: Sample) -> Outcome<Opt
     Ok((end > offset).then_some(differs))
 }
 
-fn sample(record: &Record<'_>) -> Sample {
+pub(crate) fn sample(record: &Record<'_>) -> Sample {
     let [key, value] =
         [&record.key, &record.value].map(|bytes| bytes.as_deref().unwrap_or_default());
     Sample {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -128,6 +129,12 @@ impl Checkpoint {
         self.mismatch.as_ref().or(self.stop.as_ref())
     }
 
+    /// The offsets of the log's last epoch, unless an append of that epoch was acknowledged; see [`crate::epoch_start`].
+    pub(crate) fn unacknowledged_epoch(&self, log_end: i64) -> Option<Range<i64>> {
+        let start = self.epochs.start_before(log_end)?;
+        (start >= self.position).then_some(start..log_end)
+    }
+
     /// The state at a time when the owner was running.
     pub(crate) fn state(&self, at_ms: i64) -> State {
         if self.stopped().is_some() {
@@ -166,6 +173,21 @@ impl Checkpoint {
     /// For how long the running copy has been behind the source's end.
     pub(crate) fn behind_ms(&self, at_ms: i64) -> i64 {
         self.synced_ms.map_or(0, |since_ms| at_ms.saturating_sub(since_ms))
+    }
+}
+
+impl Promotion {
+    /// Stands in for the record that a forced promotion failed to write.
+    pub(crate) fn unrecorded(partitions: impl Iterator<Item = i32>) -> Self {
+        Self {
+            forced: true,
+            ends: partitions.map(|index| (index, None)).collect(),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) const fn is_recorded(&self) -> bool {
+        !self.origin.is_empty()
     }
 }
 

@@ -33,6 +33,11 @@ impl Epochs {
         entry.map(|(epoch, _)| *epoch).filter(|epoch| *epoch >= 0 && position > 0)
     }
 
+    /// The start of the last entry before `position`.
+    pub(crate) fn start_before(&self, position: i64) -> Option<i64> {
+        self.0.iter().map(|(_, start)| *start).rfind(|start| *start < position)
+    }
+
     /// Records that `offsets` have this epoch. Later entries stay unless that contradicts them, because an earlier
     /// append of their batches may still succeed.
     pub(crate) fn assign(&mut self, epoch: i32, offsets: std::ops::Range<i64>) {
@@ -41,9 +46,8 @@ impl Epochs {
             return;
         }
         self.0.retain(|(_, start)| *start < offsets.start);
-        if self.0.last().is_none_or(|(known, _)| *known != epoch) {
-            self.0.push((epoch, offsets.start));
-        }
+        // An entry that repeats the previous epoch still marks where the removed entries' batches may arrive.
+        self.0.push((epoch, offsets.start));
         self.0.drain(..self.0.len().saturating_sub(ENTRIES_MAX));
     }
 }
@@ -76,7 +80,7 @@ mod tests {
         epochs.assign(5, 100..150);
         assert_eq!([0, 200, 201].map(|at| epochs.before(at)), [None, Some(5), Some(6)]);
         epochs.assign(5, 150..250);
-        assert_eq!(epochs.0, [(5, 0)]);
+        assert_eq!(epochs.0, [(5, 0), (5, 150)]);
         epochs.assign(7, 120..130);
         epochs.assign(UNKNOWN, 130..500);
         assert_eq!([120, 130, 500].map(|at| epochs.before(at)), [Some(5), Some(7), None]);

@@ -55,9 +55,9 @@ impl Inventory {
                 Err(failure) if failure.is_not_found() || !is_relevant => continue,
                 settings => settings?,
             };
-            let (phase, origin) = match (settings.mirror(), store.promotions.get(&id)) {
+            let (phase, origin) = match (settings.mirror(), store.promotion(id)) {
                 (Some((state, origin)), _) => (Phase::Mirror(state), origin),
-                (None, Some(done)) => (Phase::Promoted(done.clone()), Origin(done.origin.clone())),
+                (None, Some(done)) => (Phase::Promoted(done.clone()), Origin(done.origin)),
                 (None, None) => continue,
             };
             found.insert(name, Topic { id, origin, settings, phase });

@@ -10,6 +10,7 @@
 
 mod batches;
 mod checkpoint;
+mod epoch_start;
 mod epochs;
 mod groups;
 mod inventory;

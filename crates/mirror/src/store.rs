@@ -103,6 +103,14 @@ impl Store {
         Ok(())
     }
 
+    /// The promotion of a topic that is now an ordinary one. Only a former mirror topic has checkpoints.
+    pub(crate) fn promotion(&self, id: Uuid) -> Option<Promotion> {
+        self.promotions.get(&id).cloned().or_else(|| {
+            let partitions = self.checkpoints.range((id, 0)..=(id, i32::MAX)).map(|(key, _)| key.1);
+            Some(Promotion::unrecorded(partitions)).filter(|it| !it.ends.is_empty())
+        })
+    }
+
     /// Ignores the keys of later releases. An unreadable value counts as none, which stops its partition.
     fn replay(&mut self, key: &str, value: &[u8]) {
         fn set<K: Ord, V: serde::de::DeserializeOwned>(

@@ -51,6 +51,8 @@ class Proxy:
         self.port, self.backend_port = free_ports(2)
         self.address = f"127.0.0.1:{self.port}"
         self.delayed: Delay | None = None
+        # Changes a request's body, given its API key. An OSError closes the connection.
+        self.on_request: Callable[[int, bytes], bytes] = lambda _, body: body
         # Changes a partition's entry in a Fetch response.
         self.on_fetched: Callable[[Any], None] | None = None
         self.listener = socket.create_server(("127.0.0.1", self.port))
@@ -74,7 +76,9 @@ class Proxy:
                 send(client, self._exchange(backend, receive(client)))
 
     def _exchange(self, backend: socket.socket, request: bytes) -> bytes:
-        api_key, version = struct.unpack_from(">hh", request)
+        api_key, version, _, client_id_size = struct.unpack_from(">hhih", request)
+        header_size = 11 + client_id_size  # With the empty tagged fields of a flexible version.
+        request = request[:header_size] + self.on_request(api_key, request[header_size:])
         delay = self.delayed if self.delayed and self.delayed.selects(api_key, request) else None
         if delay:
             delay.held.set()

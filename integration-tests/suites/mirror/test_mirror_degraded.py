@@ -20,7 +20,8 @@ from harness.waiting import until
 pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("ottla")]
 on_request = pytest.mark.tier("on-request")
 
-OFFSET_FETCH = 9
+LIST_OFFSETS, METADATA, OFFSET_FETCH = 2, 3, 9
+DEBUGGING_REPLICA_ID = (-2).to_bytes(4, "big", signed=True)
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
 # One group for each partition of __consumer_offsets.
 GROUPS = ("a", "b", "c")
@@ -74,6 +75,53 @@ def test_promote_and_verify_see_writes_above_the_high_watermark(new_side, destin
     assert source.ends(topics) == destination.ends(topics)
     assert "beyond its high watermark 10" in promotion_error(source, destination)
     assert "after the promotion, at offsets 10 to 19" in commands.verify(source, destination, code=1)["promoted", 0]["problem"]
+
+
+def test_promote_and_verify_fail_while_the_log_end_is_unknown(source, destination, start_mirror):
+    def drop_lookup(api_key: int, body: bytes) -> bytes:
+        if api_key == LIST_OFFSETS and body.startswith(DEBUGGING_REPLICA_ID):
+            raise ConnectionResetError
+        return body
+
+    fill(source, "orders")
+    start_mirror()
+    checks.wait_for_ends(source, destination, ["orders"])
+    source.proxy.on_request = drop_lookup
+    words = ["orders", *proxied(source, destination), "--timeout-ms", 5000]
+    assert "failed to list offsets" in commands.run("promote", *words, "--quiet-ms", 300, code=1).stderr
+    commands.promote(source, destination, "orders")
+    assert "failed to list offsets" in commands.rows("verify", *words, code=1)["orders", 0]["problem"]
+
+
+def test_a_topic_that_one_metadata_response_omits_is_not_deleted(source, destination, new_mirror):
+    def omit_topics(api_key: int, body: bytes) -> bytes:
+        """Turns a request for all topics into one for none."""
+        return b"\1" + body[1:] if api_key == METADATA and body[0] == 0 else body
+
+    fill(source, "orders")
+    mirror = new_mirror("--all", *proxied(source, destination)).launch()
+    checks.wait_for_ends(source, destination, ["orders"])
+    mirror.stop()
+    source.proxy.on_request = omit_topics
+    source.write("orders")
+    mirror.launch()
+    until("the records or a stop", lambda: destination.ends(["orders"])["orders", 0] == 20 or "topic-deleted" in mirror.output(), SECONDS)
+    assert "topic-deleted" not in mirror.output()
+
+
+def test_a_forced_promotion_that_cannot_be_recorded_can_be_repeated(source, destination, start_mirror):
+    fill(source, "orders", "payments")
+    mirror = start_mirror()
+    checks.wait_for_ends(source, destination, ["orders", "payments"])
+    destination.alter("__ottla_mirror", {"max.message.bytes": 1})
+    mirror.wait_for_output("failed to write to __ottla_mirror")
+    assert "failed to write to __ottla_mirror" in " ".join(commands.force(destination, "orders")["warnings"])
+    repeated = commands.force(destination, "orders", "payments")["topics"]
+    assert [(row["topic"], row["already_promoted"]) for row in repeated] == [("orders", True), ("payments", False)]
+    assert commands.rows("status", "-b", destination.address)["orders", 0]["state"] == "promoted"
+    assert "could not record" in commands.verify(source, destination, code=1)["orders", 0]["problem"]
+    mirror.wait_for_output("topic orders is promoted")
+    assert "delete that topic" not in mirror.output()
 
 
 def test_a_restored_source_that_reuses_an_epoch_stops_the_partition(source, destination, start_mirror):

@@ -6,7 +6,7 @@ import pytest
 from confluent_kafka.admin import NewTopic
 
 from harness.health import wait_for
-from harness.mirror import checks, commands
+from harness.mirror import checks, commands, proxy
 from harness.mirror.checks import assert_mirrored
 from harness.mirror.commands import between, wait_for_status
 from harness.mirror.side import SECONDS
@@ -62,6 +62,40 @@ def test_source_truncated(new_side, destination, new_mirror, kind, is_running):
     assert_continues(source, destination, "orders", 1)
     assert destination.read(["orders"])[:-10] == before
     assert commands.verify(source, destination, code=1)["orders", 0]["problem"]
+
+
+@pytest.mark.parametrize("winner", ["lost", "diverged"])
+def test_two_delayed_appends_hold_different_histories(new_side, destination, new_mirror, kind, winner):
+    """The checkpoint has the new history's leader epoch, whichever append arrives first."""
+    def delay_append(value):
+        append = destination.proxy.delay(proxy.PRODUCE, f"{value} record".encode())
+        source.write("orders", 10, f"{value} record".encode())
+        append.wait()
+        mirror.stop()
+        return append
+
+    source = new_side("source", [kind] * 2, [kind], settings={"unclean.leader.election.enable": "true"}).start()
+    leader, follower = source.cluster.brokers
+    fill(source, "orders")
+    follower.stop()
+    mirror = new_mirror("--all", "--from", source.address, "-b", destination.proxy.address).launch()
+    checks.wait_for_end(destination, "orders", 10)
+    appends = {"lost": delay_append("lost")}
+    leader.stop()
+    follower.start()
+    checks.wait_for_end(source, "orders", 10)
+    mirror.launch()
+    appends["diverged"] = delay_append("diverged")
+    appends[winner].deliver()
+    assert destination.read(["orders"])[-1].value == f"{winner} record".encode()
+    if winner == "lost":
+        assert "source-truncated" in commands.run("promote", "orders", *between(source, destination), "--quiet-ms", 300, code=1).stderr
+        source.write("orders")
+        assert_stopped(destination, mirror.launch(), "orders", "source-truncated")
+        assert destination.ends(["orders"]) == {("orders", 0): 20}
+    else:
+        mirror.launch()
+        assert_continues(source, destination, "orders")
 
 
 def test_topic_deleted_and_topic_recreated(source, destination, start_mirror):

@@ -69,7 +69,7 @@ pub async fn forced(
         }
     }
     let recorded = promoter.record(promotions).await;
-    promoter.warn("`ottla mirror` will show the topics as ordinary ones", recorded);
+    promoter.warn("`ottla mirror verify` cannot compare the topics", recorded);
     promoter.finish().await
 }
 

@@ -5,6 +5,7 @@
 //! can be repeated.
 
 mod forced;
+mod history;
 mod planned;
 mod source;
 

@@ -5,14 +5,13 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use ottla_client::failure::{Outcome, check, failed};
-use ottla_client::{Cluster, TopicPartition, is_retriable, now_millis, retry_until};
-use ottla_protocol::ErrorCode;
+use ottla_client::{Cluster, TopicPartition, is_retriable, retry_until};
 use ottla_protocol::mirror::MirrorState::{Active, Promoting};
 
+use super::history::stopped;
 use super::source::IdleSource;
 use super::{POLL_INTERVAL, Promoter, Report};
-use crate::checkpoint::{Cause, Checkpoint, Promotion, Stop};
-use crate::epochs::EpochEnd;
+use crate::checkpoint::Promotion;
 use crate::groups::{self, Commits, Listing, Query};
 use crate::inventory::Inventory;
 use crate::layout::{Layout, Leader};
@@ -129,8 +128,7 @@ impl Promoter<'_> {
     async fn hand_over(&mut self, source: &mut Cluster, idle: &IdleSource, plan: &Plan) -> Outcome {
         self.set_state(Active, Some(Promoting)).await?;
         self.await_state(Some(Promoting)).await?;
-        self.check_epochs(source, idle).await?;
-        self.check_samples(source, idle).await?;
+        self.check_history(source, idle).await?;
         let offsets = self.final_offsets(source, idle).await?;
         self.check_coordinators(source, idle, plan).await?;
         self.copy_settings(source).await?;
@@ -154,64 +152,6 @@ impl Promoter<'_> {
             }
         });
         self.record(promotions.collect()).await
-    }
-
-    /// Equal end offsets do not prove equal records: the source may have truncated while no mirror ran.
-    async fn check_epochs(&self, source: &mut Cluster, idle: &IdleSource) -> Outcome {
-        let mut last = BTreeMap::new();
-        for (name, &offset) in idle.ends.iter().filter(|(_, end)| **end > 0) {
-            let Some(topic) = self.topics.get(&name.topic) else { continue };
-            let checkpoint = self.checkpoint(name);
-            let lost = || {
-                stopped(
-                    name,
-                    &Cause::NoCheckpoint.with("the partition has records, but no checkpoint"),
-                )
-            };
-            let epoch = checkpoint
-                .filter(|it| !it.epochs.is_empty())
-                .ok_or_else(lost)?
-                .epochs
-                .before(offset);
-            let is_compacted = topic.settings.tombstone_retention_ms().is_some();
-            last.extend(epoch.map(|epoch| (name, (EpochEnd { epoch, offset }, is_compacted))));
-        }
-        retry_until(source.deadline(), async || {
-            let layout = Layout::read(source, &self.selection).await?;
-            let wanted = last.iter().filter_map(|(&name, (end, _))| {
-                Some((name.clone(), layout.leader(name)?, end.epoch))
-            });
-            let found = offsets::epoch_ends(source, wanted).await;
-            last.iter().try_for_each(|(name, &(mirrored, is_compacted))| {
-                found.get(name)?.check(mirrored, is_compacted).map_err(|stop| stopped(name, &stop))
-            })
-        })
-        .await
-    }
-
-    /// A running mirror makes this check itself, whenever it reconnects.
-    async fn check_samples(&self, source: &mut Cluster, idle: &IdleSource) -> Outcome {
-        let now_ms = now_millis();
-        for name in idle.ends.keys() {
-            let is_confirmed = |it: &Checkpoint| {
-                it.is_leased(now_ms) && it.error.is_none() && it.stopped().is_none()
-            };
-            let unconfirmed = self.checkpoint(name).filter(|it| !is_confirmed(it));
-            let Some(sample) = unconfirmed.and_then(|it| it.sample) else { continue };
-            let (_, leader) = Leader::find(source, name).await?;
-            let data = match batches::fetch(source, name, leader, sample.offset).await {
-                Err(failure) if failure.code() == Some(ErrorCode::OffsetOutOfRange) => continue,
-                data => data?,
-            };
-            if batches::contradicts(&data, sample)? == Some(true) {
-                return Err(stopped(name, &sample.replaced()));
-            }
-        }
-        Ok(())
-    }
-
-    fn checkpoint(&self, name: &TopicPartition) -> Option<&Checkpoint> {
-        self.store.checkpoints.get(&(self.topics.get(&name.topic)?.id, name.partition))
     }
 
     /// The destination has other segments than the source, so its retention can delete offsets sooner. A group
@@ -344,8 +284,4 @@ async fn list_all(
         offsets::list(cluster, layout.partitions(), bound).await.all()
     })
     .await
-}
-
-fn stopped(name: &TopicPartition, stop: &Stop) -> ottla_client::failure::Failure {
-    failed(format_args!("{name} stopped ({}): {stop}", stop.cause))
 }

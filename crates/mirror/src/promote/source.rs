@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_client::failure::{Outcome, failed};
-use ottla_client::{Cluster, TopicPartition, retry_until};
+use ottla_client::{Cluster, TopicPartition, is_retriable, retry_until};
 use ottla_protocol::ErrorCode;
 
 use crate::groups::{Commits, Listing, Query, is_share_group};
@@ -15,7 +15,7 @@ use crate::offsets::{self, Bound};
 pub(super) struct IdleSource {
     pub(super) ends: BTreeMap<TopicPartition, i64>,
     pub(super) offsets: BTreeMap<String, Commits>,
-    /// The groups that may be left behind.
+    /// The groups and records that may be left behind.
     pub(super) warnings: Vec<String>,
 }
 
@@ -34,12 +34,15 @@ impl IdleSource {
                     .map_err(|stop| failed(format_args!("topic {name}: {stop}")))?;
             }
             let ends = stable_ends(source, &layout).await?;
+            let unchecked = check_log_ends(source, &layout, &ends).await?;
             let listing = empty_groups(source, query).await?;
             let share_groups = listing.groups.iter().filter(|it| is_share_group(it));
             let warnings = share_groups
                 .map(|it| format!("the state of share group {} is not copied", it.group_id));
-            let warnings =
-                warnings.chain(listing.doubt.map(|it| format!("source: {it}"))).collect();
+            let warnings = warnings
+                .chain(listing.doubt.map(|it| format!("source: {it}")))
+                .chain(unchecked)
+                .collect();
             Ok(Self { ends, offsets: listing.offsets, warnings })
         })
         .await
@@ -69,16 +72,6 @@ async fn stable_ends(
 ) -> Outcome<BTreeMap<TopicPartition, i64>> {
     let ends = offsets::list(source, layout.partitions(), Bound::HighWatermark).await.all()?;
     let stable = offsets::list(source, layout.partitions(), Bound::LastStable).await.all()?;
-    // With too few in-sync replicas, the high watermark hides writes with acks=1. Not every source has this lookup.
-    let log_ends = offsets::list(source, layout.partitions(), Bound::LogEnd).await;
-    if let Some((name, end)) =
-        ends.iter().find(|(name, end)| log_ends.get(name).is_ok_and(|it| it > **end))
-    {
-        return Err(failed(format_args!(
-            "the source's end offset of {name} has moved beyond its high watermark {end}; stop its producers, \
-             check its in-sync replicas, and repeat the command"
-        )));
-    }
     match stable.iter().find(|(name, stable)| ends.get(name) > Some(stable)) {
         Some((name, offset)) => Err(failed(format_args!(
             "{name} has an open transaction on the source, at offset {offset}; stop its producer, wait for the \
@@ -86,6 +79,35 @@ async fn stable_ends(
         ))),
         None => Ok(ends),
     }
+}
+
+/// With too few in-sync replicas, the high watermark hides writes with `acks=1`. Returns a warning if the source
+/// rejects the lookup, as one that is not Apache Kafka may.
+async fn check_log_ends(
+    source: &mut Cluster,
+    layout: &Layout,
+    high_watermarks: &BTreeMap<TopicPartition, i64>,
+) -> Outcome<Option<String>> {
+    let log_ends = offsets::list(source, layout.partitions(), Bound::LogEnd).await;
+    let mut warning = None;
+    for (name, end) in high_watermarks {
+        match log_ends.get(name) {
+            Ok(log_end) if log_end <= *end => {}
+            Ok(_) => {
+                return Err(failed(format_args!(
+                    "the source's end offset of {name} has moved beyond its high watermark {end}; stop its \
+                     producers, check its in-sync replicas, and repeat the command"
+                )));
+            }
+            Err(failure) if is_retriable(&failure) => return Err(failure),
+            Err(failure) => {
+                warning = Some(format!(
+                    "the source may have records beyond the high watermark of {name}: {failure}"
+                ));
+            }
+        }
+    }
+    Ok(warning)
 }
 
 async fn empty_groups(source: &mut Cluster, query: Query<'_>) -> Outcome<Listing> {

@@ -167,7 +167,7 @@ impl Cursor {
     }
 
     /// Checks that the source still has the mirrored records.
-    fn check_history(&self, lookup: Lookup) -> Result<(), Halt> {
+    pub(super) fn check_history(&self, lookup: Lookup) -> Result<(), Halt> {
         let (position, leader_epoch) = (lookup.position, self.route.source.epoch);
         match self.epoch_before(position).zip(lookup.epoch_end) {
             // A deposed leader that is cut off looks the same as a restored cluster, so this is no evidence.

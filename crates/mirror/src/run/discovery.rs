@@ -337,9 +337,13 @@ impl Discovery {
         if !unexplained.is_empty() {
             self.store.refresh(&mut self.destination).await?;
         }
-        for (name, _) in
-            unexplained.into_iter().filter(|(_, id)| self.store.promotions.contains_key(id))
-        {
+        let ordinary_ids: BTreeSet<_> = ordinary.iter().map(|(_, id)| id).collect();
+        let is_promoted = |id: &Uuid| {
+            self.store
+                .promotion(*id)
+                .is_some_and(|it| it.is_recorded() || ordinary_ids.contains(id))
+        };
+        for (name, _) in unexplained.into_iter().filter(|(_, id)| is_promoted(id)) {
             self.promoted.insert(name.clone());
             self.shared
                 .log(&format!("topic {name} is promoted; this process does not mirror it again"));

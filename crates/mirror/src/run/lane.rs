@@ -20,8 +20,8 @@ use super::cursor::{Cursor, Halt, Lookup};
 use super::fetcher::{Cursors, Fetcher};
 use super::shared::{Claim, Route, Shared};
 use crate::batches::{Converted, fetched_bytes};
-use crate::offsets::{self, Bound};
-use crate::{nest, store};
+use crate::offsets::{self, Bound, Found};
+use crate::{epoch_start, nest, store};
 
 /// An idle partition gets an append without batches this often. It tells the leader that the mirror works, and the
 /// mirror that the log is unchanged.
@@ -125,11 +125,12 @@ impl Lane {
         let epoch_ends = offsets::epoch_ends(source, epochs).await;
         let ends = offsets::list(source, at_source.clone(), Bound::HighWatermark).await;
         let starts = offsets::list(source, at_source, Bound::LogStart).await;
+        let mut due: Vec<_> = due.into_iter().map(|(name, _)| name.clone()).collect();
+        let mut halts = self.compare_epoch_starts(&mut due, &positions).await;
         // Those lookups take names. The offsets of another topic or cluster must not stop or move a cursor.
         let ids =
-            self.fetcher.topic_ids(due.iter().map(|(name, _)| name.topic.as_str()).collect()).await;
+            self.fetcher.topic_ids(due.iter().map(|name| name.topic.as_str()).collect()).await;
 
-        let due: Vec<_> = due.into_iter().map(|(name, _)| name.clone()).collect();
         self.drop_moved();
         for name in &due {
             let Some(cursor) = self.cursors.get_mut(name) else { continue };
@@ -144,10 +145,50 @@ impl Lane {
                 if !ids.as_ref().map_err(Halt::source)?.contains(&cursor.route.source_topic_id) {
                     return Err(Halt::source(failed("the leader has another topic of this name")));
                 }
-                cursor.open(lookup, now_millis())
+                match halts.remove(name) {
+                    // A truncation may be why the comparison failed.
+                    Some(halt) => cursor.check_history(lookup).and(Err(halt)),
+                    None => cursor.open(lookup, now_millis()),
+                }
             });
             opened.unwrap_or_else(|halt| cursor.close(halt));
         }
+    }
+
+    /// Returns the cursors that must not open. A failure may have taken a whole timeout, so it removes the remaining
+    /// comparisons from `due`, until the next round.
+    async fn compare_epoch_starts(
+        &mut self,
+        due: &mut Vec<TopicPartition>,
+        positions: &Found<i64>,
+    ) -> BTreeMap<TopicPartition, Halt> {
+        let (mut halts, mut has_failed) = (BTreeMap::new(), false);
+        for name in std::mem::take(due) {
+            let Some(Cursor { claim, route, .. }) = self.cursors.get(&name) else { continue };
+            let offsets = positions
+                .get(&name)
+                .ok()
+                .and_then(|end| claim.checkpoint.borrow().unacknowledged_epoch(end));
+            if let Some(offsets) = offsets {
+                if has_failed {
+                    continue;
+                }
+                let sides = [
+                    (&mut self.fetcher.cluster, route.source),
+                    (&mut self.destination, route.destination),
+                ];
+                let is_compacted = claim.tombstone_retention_ms.get().is_some();
+                let compared = epoch_start::compare(sides, &name, offsets, is_compacted).await;
+                has_failed = compared.is_err();
+                let halt = compared.map_or_else(
+                    |it| Some(Halt::Retry(it.to_string())),
+                    |stop| stop.map(Halt::Stop),
+                );
+                halts.extend(halt.map(|halt| (name.clone(), halt)));
+            }
+            due.push(name);
+        }
+        halts
     }
 
     /// Returns when the fetch was sent, if it succeeded, and the batches to append.

@@ -1,7 +1,8 @@
 //! Claims the partitions that no other instance copies, and stores their checkpoints.
 //!
 //! The leases fence nothing. An instance that has lost a partition cannot store a checkpoint without noticing. It can
-//! append only the batches that its successor would, unless the source has truncated them since their fetch.
+//! append only the batches that its successor would, unless the source has truncated them since their fetch;
+//! [`crate::epoch_start`] detects that.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

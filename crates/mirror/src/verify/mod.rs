@@ -7,7 +7,7 @@ use std::cell::RefCell;
 
 use futures_util::future::join_all;
 use ottla_client::failure::{Outcome, failed};
-use ottla_client::{Cluster, TopicPartition, now_millis};
+use ottla_client::{Cluster, TopicPartition, is_retriable, now_millis};
 use serde::Serialize;
 
 use self::comparison::Missing;
@@ -96,6 +96,11 @@ impl Verified {
         mut original: Reader<'_>,
         copy: Option<Reader<'_>>,
     ) -> Outcome {
+        if matches!(&topic.phase, Phase::Promoted(it) if !it.is_recorded()) {
+            return Err(failed(
+                "the forced promotion could not record where the mirrored records end",
+            ));
+        }
         topic.origin.find(source, &self.topic).map_err(failed)?;
         let mut copy = copy.ok_or_else(|| failed("the destination lacks this partition"))?;
         let copy_end = copy.offset(Bound::HighWatermark).await?;
@@ -124,7 +129,11 @@ impl Verified {
         copy.seek(start);
         self.compare(topic, &mut original, &mut copy, end).await?;
         if matches!(topic.phase, Phase::Promoted(_)) {
-            let log_end = original.offset(Bound::LogEnd).await.unwrap_or(0).max(source_end);
+            let log_end = match original.offset(Bound::LogEnd).await {
+                Err(failure) if is_retriable(&failure) => return Err(failure),
+                // Not every source has this lookup.
+                found => found.unwrap_or(0).max(source_end),
+            };
             if log_end > end {
                 check_no_writes(&mut original, end..log_end).await?;
             }

@@ -102,6 +102,20 @@ fn no_option_continues_after_a_truncation() {
 }
 
 #[test]
+fn only_an_epoch_without_an_acknowledged_append_needs_a_comparison() {
+    let mut cursor = cursor("t", false);
+    let claim = Rc::clone(&cursor.claim);
+    let unacknowledged = |log_end| claim.checkpoint.borrow().unacknowledged_epoch(log_end);
+    cursor.open(lookup(0, 0), 0).unwrap();
+    copy(&mut cursor, 5, &[0, 1], 9, 0).unwrap();
+    assert_eq!(unacknowledged(7), None);
+    claim.checkpoint.borrow_mut().epochs.assign(6, 2..4);
+    assert_eq!([2, 7].map(unacknowledged), [None, Some(2..7)]);
+    copy(&mut cursor, 6, &[2, 3], 9, 0).unwrap();
+    assert_eq!(unacknowledged(7), None);
+}
+
+#[test]
 fn a_compacted_partition_stops_only_after_its_tombstones_may_have_expired() {
     for (retention_ms, pause_ms, next, stops) in [
         (60_000, 59_000, 7, false),
