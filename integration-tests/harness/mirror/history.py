@@ -41,7 +41,7 @@ class History:
         self.source, self.topics = source, list(TOPICS)
         self.writes, self.changes = random.Random(f"writes {seed}"), random.Random(f"changes {seed}")
         self.seed, self.counts, self.serial = seed, Counter(), itertools.count()
-        self.deleted_below: dict[int, int] = {}
+        self.deleted_below: dict[tuple[str, int], int] = {}
         for topic, config in TOPICS.items():
             source.create(topic, 2, config)
         self.partitions = source.partitions(self.topics)
@@ -54,7 +54,8 @@ class History:
             topic = f"trimmed-{codec}"
             source.create(topic)
             source.write(topic, 20, b"compressible " * 20, producer)
-            source.delete_records(topic, self.changes.randint(1, 19))
+            self.deleted_below[topic, 0] = self.changes.randint(1, 19)
+            source.delete_records(topic, self.deleted_below[topic, 0])
             self.topics.append(topic)
         for _ in range(100):
             self._step()
@@ -98,8 +99,8 @@ class History:
         """Compares the sides while a transaction is open, and again after its abort."""
         source = self.source
         # A broker checkpoints its log start offsets later, so a kill can undo a deletion that the mirror has followed.
-        for number, offset in self.deleted_below.items():
-            source.delete_records("trimmed", offset, number)
+        for (topic, number), offset in self.deleted_below.items():
+            source.delete_records(topic, offset, number)
         self._end_transactions()
         self._compact([source, destination])
         producer = self.transactional["none"]
@@ -170,7 +171,7 @@ class History:
         for (topic, number), end in sorted(limit.ends(["trimmed"]).items()):
             offset = int(end * self.changes.uniform(0.3, 0.9))
             self.source.delete_records(topic, offset, number)
-            self.deleted_below[number] = max(offset, self.deleted_below.get(number, 0))
+            self.deleted_below[topic, number] = max(offset, self.deleted_below.get((topic, number), 0))
 
     def _compact(self, sides: Sequence[Side]) -> None:
         """Each side compacts by itself, so they are equal only once every key has one record. New keys roll the segments."""

@@ -132,6 +132,7 @@ def test_a_restored_source_that_reuses_an_epoch_stops_the_partition(source, dest
     source.start().write("orders", 10, b"lost")
     mirror = start_mirror()
     wait_for_status(destination, ("orders", 0), position=20, source_end=20)
+    until("the acknowledgement", lambda: mirror.metric("records_total") == 20, SECONDS)
     mirror.stop()
     source.node.stop()
     shutil.rmtree(source.node.data)

@@ -90,6 +90,9 @@ def test_large_offsets_and_logs_without_records_survive_a_crash(source, destinat
     assert_mirrored(source, destination, topics, checks.OTHER_CLIENTS)
     commands.promote(source, destination, "--all")
     mirror.stop()
+    # As in Kafka, a log start offset survives a kill only after its checkpoint.
+    checkpoint = destination.node.data / "log-start-offset-checkpoint"
+    until("the checkpoint", lambda: checkpoint.exists() and f"far 0 {first}" in checkpoint.read_text(), SECONDS)
     destination.node.kill()
     destination.start()
     timestamp = now_ms()

@@ -116,7 +116,9 @@ def test_topic_deleted_and_topic_recreated(source, destination, start_mirror):
     assert_continues(source, destination, "healthy")
     commands.run("promote", "recreated", *between(source, destination), "--quiet-ms", 300, code=1)
     assert [checks.snapshot(destination, topic, "billing") for topic in lost] == before
-    destination.delete("recreated")
+    # The mirror may recreate the topic before a client sees its absence.
+    destination.admin.delete_topics(["recreated"])["recreated"].result(SECONDS)
+    destination.disconnect()
     assert_mirrored(source, destination, ["recreated"])
 
 
