@@ -129,10 +129,9 @@ impl Checkpoint {
         self.mismatch.as_ref().or(self.stop.as_ref())
     }
 
-    /// The offsets of the log's last epoch, unless an append of that epoch was acknowledged; see [`crate::epoch_start`].
-    pub(crate) fn unacknowledged_epoch(&self, log_end: i64) -> Option<Range<i64>> {
-        let start = self.epochs.start_before(log_end)?;
-        (start >= self.position).then_some(start..log_end)
+    /// The offsets of the epochs that the log has reached without an acknowledged append; see [`crate::epoch_start`].
+    pub(crate) fn unacknowledged_epochs(&self, log_end: i64) -> Vec<Range<i64>> {
+        self.epochs.starting_within(self.position..log_end)
     }
 
     /// The state at a time when the owner was running.

@@ -1,4 +1,4 @@
-//! Compares both logs at the start of a leader epoch whose append was never acknowledged.
+//! Compares both logs at the start of each leader epoch whose append was never acknowledged.
 //!
 //! The mirror stores an epoch before it appends its batches. Between the two, a delayed append can fill those offsets
 //! with records that the source has since truncated. The stored epoch then describes other records than the log has.
@@ -12,7 +12,6 @@ use ottla_protocol::ErrorCode;
 use crate::batches;
 use crate::checkpoint::{Sample, Stop};
 use crate::layout::Leader;
-use crate::offsets::{self, Bound};
 
 /// The committed records of one fetch, and the offsets that it covers.
 struct Excerpt {
@@ -20,40 +19,45 @@ struct Excerpt {
     records: Vec<Sample>,
 }
 
-/// Compares the first of `offsets` that both logs retain, with one fetch from each. Returns a stop if they differ.
+/// Compares the first retained records of each epoch, with one fetch from each side. `log_start` is the higher one of
+/// both logs. Returns a stop if they differ.
 pub(crate) async fn compare(
-    mut sides: [(&mut Cluster, Leader); 2],
+    [mut source, mut destination]: [(&mut Cluster, Leader); 2],
     name: &TopicPartition,
-    mut offsets: Range<i64>,
+    epochs: &[Range<i64>],
+    log_start: i64,
     is_compacted: bool,
 ) -> Outcome<Option<Stop>> {
-    for (cluster, leader) in &mut sides {
-        let starts = offsets::list(cluster, [(name.clone(), *leader)], Bound::LogStart).await;
-        offsets.start = offsets.start.max(starts.get(name)?);
+    let retained = epochs.iter().map(|it| it.start.max(log_start)..it.end);
+    for offsets in retained.filter(|it| !it.is_empty()) {
+        let original = Excerpt::fetch(&mut source, name, &offsets).await?;
+        let copy = Excerpt::fetch(&mut destination, name, &offsets).await?;
+        if let Some(record) = original.find_difference(&copy, is_compacted) {
+            return Ok(Some(record.replaced()));
+        }
     }
-    if offsets.is_empty() {
-        return Ok(None);
-    }
-    let [source, destination] = sides;
-    let original = Excerpt::fetch(source, name, &offsets).await?;
-    let copy = Excerpt::fetch(destination, name, &offsets).await?;
-    Ok(original.find_difference(&copy, is_compacted).map(Sample::replaced))
+    Ok(None)
 }
 
 impl Excerpt {
     async fn fetch(
-        (cluster, leader): (&mut Cluster, Leader),
+        (cluster, leader): &mut (&mut Cluster, Leader),
         name: &TopicPartition,
         offsets: &Range<i64>,
     ) -> Outcome<Self> {
         let (start, mut records) = (offsets.start, Vec::new());
-        let end = batches::fetch_records(cluster, name, leader, start, &mut |record| {
+        let fetched = batches::fetch_records(cluster, name, *leader, start, &mut |record| {
             records.push(batches::sample(record));
             Ok(())
         })
-        .await?;
+        .await;
+        let end = match fetched {
+            // Retention may have passed the offset, so a retry looks up the log start again.
+            Err(failure) if failure.code() == Some(ErrorCode::OffsetOutOfRange) => start,
+            fetched => fetched?,
+        };
         if end == start {
-            let what = format_args!("a leader of {name} returns no record at offset {start} yet");
+            let what = format_args!("a leader of {name} returns no record at offset {start}");
             check(what, ErrorCode::OffsetNotAvailable.code(), None)?;
         }
         Ok(Self { offsets: start..end.min(offsets.end), records })

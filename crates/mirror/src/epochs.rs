@@ -1,5 +1,7 @@
 //! The source's leader epochs of the mirrored records, which show whether the source still has those records.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::{Cause, Stop};
@@ -33,14 +35,16 @@ impl Epochs {
         entry.map(|(epoch, _)| *epoch).filter(|epoch| *epoch >= 0 && position > 0)
     }
 
-    /// The start of the last entry before `position`.
-    pub(crate) fn start_before(&self, position: i64) -> Option<i64> {
-        self.0.iter().map(|(_, start)| *start).rfind(|start| *start < position)
+    /// The offsets of each entry that starts within `offsets`, up to their end.
+    pub(crate) fn starting_within(&self, offsets: Range<i64>) -> Vec<Range<i64>> {
+        let starts = self.0.iter().map(|(_, start)| *start).filter(|start| offsets.contains(start));
+        let ends = starts.clone().skip(1).chain([offsets.end]);
+        starts.zip(ends).map(|(start, end)| start..end).collect()
     }
 
     /// Records that `offsets` have this epoch. Later entries stay unless that contradicts them, because an earlier
     /// append of their batches may still succeed.
-    pub(crate) fn assign(&mut self, epoch: i32, offsets: std::ops::Range<i64>) {
+    pub(crate) fn assign(&mut self, epoch: i32, offsets: Range<i64>) {
         let last = self.0.iter().rfind(|(_, start)| *start < offsets.end);
         if last.is_some_and(|(known, _)| *known == epoch) {
             return;

@@ -2,17 +2,31 @@
 //! truncated while no mirror ran.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
+use futures_util::future::try_join_all;
 use ottla_client::failure::{Failure, Outcome, failed};
 use ottla_client::{Cluster, TopicPartition, now_millis, retry_until};
 use ottla_protocol::ErrorCode;
 
 use super::Promoter;
 use super::source::IdleSource;
-use crate::checkpoint::{Cause, Checkpoint, Stop};
+use crate::checkpoint::{Cause, Checkpoint, Sample, Stop};
 use crate::epochs::EpochEnd;
 use crate::layout::{Layout, Leader};
-use crate::{batches, epoch_start, offsets};
+use crate::offsets::{self, Bound};
+use crate::{batches, epoch_start};
+
+/// The number of partitions whose records are fetched at a time.
+const WORKERS: usize = 16;
+
+/// The records of a partition that no running mirror has confirmed.
+struct Unconfirmed {
+    name: TopicPartition,
+    epochs: Vec<Range<i64>>,
+    sample: Option<Sample>,
+    is_compacted: bool,
+}
 
 impl Promoter<'_> {
     pub(super) async fn check_history(
@@ -21,8 +35,9 @@ impl Promoter<'_> {
         idle: &IdleSource,
     ) -> Outcome {
         self.check_epochs(source, idle).await?;
-        self.check_epoch_starts(source, idle).await?;
-        self.check_samples(source, idle).await
+        let partitions: Vec<_> =
+            idle.ends.iter().filter_map(|(name, end)| self.unconfirmed(name, *end)).collect();
+        retry_until(source.deadline(), async || self.check_records(source, &partitions).await).await
     }
 
     async fn check_epochs(&self, source: &mut Cluster, idle: &IdleSource) -> Outcome {
@@ -57,49 +72,73 @@ impl Promoter<'_> {
         .await
     }
 
-    async fn check_epoch_starts(&mut self, source: &mut Cluster, idle: &IdleSource) -> Outcome {
-        for (name, &end) in &idle.ends {
-            let offsets = self.checkpoint(name).and_then(|it| it.unacknowledged_epoch(end));
-            let Some((offsets, topic)) = offsets.zip(self.topics.get(&name.topic)) else {
-                continue;
-            };
-            let is_compacted = topic.settings.tombstone_retention_ms().is_some();
-            let compared = retry_until(source.deadline(), async || {
-                let (_, at_source) = Leader::find(source, name).await?;
-                let (_, at_destination) = Leader::find(self.destination, name).await?;
-                let sides = [(&mut *source, at_source), (&mut *self.destination, at_destination)];
-                epoch_start::compare(sides, name, offsets.clone(), is_compacted).await
-            });
-            if let Some(stop) = compared.await? {
-                return Err(stopped(name, &stop));
-            }
-        }
-        Ok(())
+    fn unconfirmed(&self, name: &TopicPartition, end: i64) -> Option<Unconfirmed> {
+        let checkpoint = self.checkpoint(name)?;
+        // A running mirror checks the sample itself, whenever it reconnects.
+        let is_confirmed = checkpoint.is_leased(now_millis())
+            && checkpoint.error.is_none()
+            && checkpoint.stopped().is_none();
+        let records = Unconfirmed {
+            name: name.clone(),
+            epochs: checkpoint.unacknowledged_epochs(end),
+            sample: checkpoint.sample.filter(|_| !is_confirmed),
+            is_compacted: self.topics.get(&name.topic)?.settings.tombstone_retention_ms().is_some(),
+        };
+        (records.sample.is_some() || !records.epochs.is_empty()).then_some(records)
     }
 
-    /// A running mirror makes this check itself, whenever it reconnects.
-    async fn check_samples(&self, source: &mut Cluster, idle: &IdleSource) -> Outcome {
-        let now_ms = now_millis();
-        for name in idle.ends.keys() {
-            let is_confirmed = |it: &Checkpoint| {
-                it.is_leased(now_ms) && it.error.is_none() && it.stopped().is_none()
-            };
-            let unconfirmed = self.checkpoint(name).filter(|it| !is_confirmed(it));
-            let Some(sample) = unconfirmed.and_then(|it| it.sample) else { continue };
-            let (_, leader) = Leader::find(source, name).await?;
-            let data = match batches::fetch(source, name, leader, sample.offset).await {
-                Err(failure) if failure.code() == Some(ErrorCode::OffsetOutOfRange) => continue,
-                data => data?,
-            };
-            if batches::contradicts(&data, sample)? == Some(true) {
-                return Err(stopped(name, &sample.replaced()));
-            }
+    async fn check_records(&mut self, source: &mut Cluster, partitions: &[Unconfirmed]) -> Outcome {
+        if partitions.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let original = Layout::read(source, &self.selection).await?;
+        let copy = Layout::read(self.destination, &self.selection).await?;
+        let source_starts = offsets::list(source, original.partitions(), Bound::LogStart).await;
+        let starts = offsets::list(self.destination, copy.partitions(), Bound::LogStart).await;
+        let work = async |mut source: Cluster, mut destination: Cluster, share: &[Unconfirmed]| {
+            for records @ Unconfirmed { name, .. } in share {
+                let leaders = original.leader(name).zip(copy.leader(name));
+                let (from, to) = leaders.ok_or_else(|| {
+                    failed(format_args!("a broker does not know {name}; repeat the command"))
+                })?;
+                let log_start = source_starts.get(name)?.max(starts.get(name)?);
+                if let Some(stop) =
+                    records.check([(&mut source, from), (&mut destination, to)], log_start).await?
+                {
+                    return Err(stopped(name, &stop));
+                }
+            }
+            Ok(())
+        };
+        let shares = partitions.chunks(partitions.len().div_ceil(WORKERS));
+        try_join_all(shares.map(|share| work(source.fork(), self.destination.fork(), share)))
+            .await
+            .map(drop)
     }
 
     pub(super) fn checkpoint(&self, name: &TopicPartition) -> Option<&Checkpoint> {
         self.store.checkpoints.get(&(self.topics.get(&name.topic)?.id, name.partition))
+    }
+}
+
+impl Unconfirmed {
+    async fn check(
+        &self,
+        mut sides: [(&mut Cluster, Leader); 2],
+        log_start: i64,
+    ) -> Outcome<Option<Stop>> {
+        if let Some(sample) = self.sample {
+            let [(source, leader), _] = &mut sides;
+            let is_replaced = match batches::fetch(source, &self.name, *leader, sample.offset).await
+            {
+                Err(failure) if failure.code() == Some(ErrorCode::OffsetOutOfRange) => false,
+                data => batches::contradicts(&data?, sample)? == Some(true),
+            };
+            if is_replaced {
+                return Ok(Some(sample.replaced()));
+            }
+        }
+        epoch_start::compare(sides, &self.name, &self.epochs, log_start, self.is_compacted).await
     }
 }
 

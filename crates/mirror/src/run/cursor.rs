@@ -43,7 +43,7 @@ pub(super) struct Cursor {
     ends_ahead: VecDeque<(i64, i64)>,
     has_reported_compaction: bool,
     failures: u32,
-    retry_at: Instant,
+    pub(super) retry_at: Instant,
 }
 
 /// The leaders' offsets for a partition whose cursor is closed.

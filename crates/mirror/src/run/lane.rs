@@ -28,6 +28,8 @@ use crate::{epoch_start, nest, store};
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the other partitions wait while a partition's epochs are stored.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
+/// For how long a round begins comparisons of epoch starts, while the open cursors wait.
+const COMPARISON_TIME: Duration = Duration::from_secs(1);
 /// The longest pause between two rounds.
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
 /// A round visits every cursor, so a large lane that has caught up must not run one for each new record.
@@ -126,7 +128,7 @@ impl Lane {
         let ends = offsets::list(source, at_source.clone(), Bound::HighWatermark).await;
         let starts = offsets::list(source, at_source, Bound::LogStart).await;
         let mut due: Vec<_> = due.into_iter().map(|(name, _)| name.clone()).collect();
-        let mut halts = self.compare_epoch_starts(&mut due, &positions).await;
+        let mut halts = self.compare_epoch_starts(&mut due, &positions, &starts).await;
         // Those lookups take names. The offsets of another topic or cluster must not stop or move a cursor.
         let ids =
             self.fetcher.topic_ids(due.iter().map(|name| name.topic.as_str()).collect()).await;
@@ -155,38 +157,50 @@ impl Lane {
         }
     }
 
-    /// Returns the cursors that must not open. A failure may have taken a whole timeout, so it removes the remaining
-    /// comparisons from `due`, until the next round.
+    /// Returns the cursors that must not open. Removes those from `due` whose comparison waits for a later round.
     async fn compare_epoch_starts(
         &mut self,
         due: &mut Vec<TopicPartition>,
         positions: &Found<i64>,
+        source_starts: &Found<i64>,
     ) -> BTreeMap<TopicPartition, Halt> {
-        let (mut halts, mut has_failed) = (BTreeMap::new(), false);
-        for name in std::mem::take(due) {
-            let Some(Cursor { claim, route, .. }) = self.cursors.get(&name) else { continue };
-            let offsets = positions
-                .get(&name)
-                .ok()
-                .and_then(|end| claim.checkpoint.borrow().unacknowledged_epoch(end));
-            if let Some(offsets) = offsets {
-                if has_failed {
-                    continue;
-                }
-                let sides = [
-                    (&mut self.fetcher.cluster, route.source),
-                    (&mut self.destination, route.destination),
-                ];
-                let is_compacted = claim.tombstone_retention_ms.get().is_some();
-                let compared = epoch_start::compare(sides, &name, offsets, is_compacted).await;
-                has_failed = compared.is_err();
-                let halt = compared.map_or_else(
-                    |it| Some(Halt::Retry(it.to_string())),
-                    |stop| stop.map(Halt::Stop),
-                );
-                halts.extend(halt.map(|halt| (name.clone(), halt)));
+        let mut queue = Vec::new();
+        due.retain(|name| {
+            let Some((cursor, end)) = self.cursors.get(name).zip(positions.get(name).ok()) else {
+                return true;
+            };
+            let epochs = cursor.claim.checkpoint.borrow().unacknowledged_epochs(end);
+            let is_acknowledged = epochs.is_empty();
+            queue.extend((!is_acknowledged).then_some((cursor, epochs)));
+            is_acknowledged
+        });
+        // A cursor that has failed goes last.
+        queue.sort_by_key(|(cursor, _)| cursor.retry_at);
+        let leaders = queue.iter().map(|(it, _)| (it.claim.name.clone(), it.route.destination));
+        let starts = offsets::list(&mut self.destination, leaders, Bound::LogStart).await;
+        let (mut halts, deadline) = (BTreeMap::new(), Instant::now() + COMPARISON_TIME);
+        for (Cursor { claim, route, .. }, epochs) in queue {
+            if Instant::now() >= deadline {
+                let waiting =
+                    || "the last records wait for a comparison with the source".to_owned();
+                claim.checkpoint.borrow_mut().error.get_or_insert_with(waiting);
+                continue;
             }
-            due.push(name);
+            let (name, is_compacted) = (&claim.name, claim.tombstone_retention_ms.get().is_some());
+            let sides = [
+                (&mut self.fetcher.cluster, route.source),
+                (&mut self.destination, route.destination),
+            ];
+            let compared = async {
+                let log_start = source_starts.get(name)?.max(starts.get(name)?);
+                epoch_start::compare(sides, name, &epochs, log_start, is_compacted).await
+            };
+            let halt = match compared.await {
+                Ok(stop) => stop.map(Halt::Stop),
+                Err(failure) => Some(Halt::Retry(failure.to_string())),
+            };
+            halts.extend(halt.map(|halt| (name.clone(), halt)));
+            due.push(name.clone());
         }
         halts
     }

@@ -105,14 +105,16 @@ fn no_option_continues_after_a_truncation() {
 fn only_an_epoch_without_an_acknowledged_append_needs_a_comparison() {
     let mut cursor = cursor("t", false);
     let claim = Rc::clone(&cursor.claim);
-    let unacknowledged = |log_end| claim.checkpoint.borrow().unacknowledged_epoch(log_end);
+    let unacknowledged = |log_end| claim.checkpoint.borrow().unacknowledged_epochs(log_end);
     cursor.open(lookup(0, 0), 0).unwrap();
     copy(&mut cursor, 5, &[0, 1], 9, 0).unwrap();
-    assert_eq!(unacknowledged(7), None);
+    assert_eq!(unacknowledged(7), []);
     claim.checkpoint.borrow_mut().epochs.assign(6, 2..4);
-    assert_eq!([2, 7].map(unacknowledged), [None, Some(2..7)]);
+    claim.checkpoint.borrow_mut().epochs.assign(7, 4..5);
+    assert_eq!([2, 7].map(unacknowledged), [vec![], vec![2..4, 4..7]]);
     copy(&mut cursor, 6, &[2, 3], 9, 0).unwrap();
-    assert_eq!(unacknowledged(7), None);
+    copy(&mut cursor, 7, &[4], 9, 0).unwrap();
+    assert_eq!(unacknowledged(7), []);
 }
 
 #[test]
