@@ -196,9 +196,7 @@ def test_compacted_groups_go_there_and_back_after(ending):
 def test_transactions_go_there_and_back_after(ending):
     trip = Traveller(ending)
     try:
-        # At the end of a controlled shutdown, a single Kafka node lists no brokers. The open transaction's producer
-        # may then never reconnect (librdkafka's issue 5301).
-        trip.open_with("kafka", {"controlled.shutdown.enable": "false"})
+        trip.open_with("kafka")
         outward = Transactions(trip.broker.address, "outward")
         outward.begin(trip.broker.address)
         trip.close()

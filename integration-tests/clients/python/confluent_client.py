@@ -11,9 +11,6 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 REBALANCED = (KafkaError._ASSIGNMENT_LOST, KafkaError.ILLEGAL_GENERATION, KafkaError.UNKNOWN_MEMBER_ID,
               KafkaError.REBALANCE_IN_PROGRESS, KafkaError._NO_OFFSET)
-# FindCoordinator waits behind a Fetch. If that takes longer than retry.backoff.ms, librdkafka fails its queued commit
-# when it sets the coordinator's address, marks the coordinator dead for that, and can repeat this indefinitely.
-GROUP_SETTINGS = {"enable.auto.commit": False, "reconnect.backoff.max.ms": 500, "fetch.wait.max.ms": 50}
 
 
 def produce(broker, settings):
@@ -74,7 +71,7 @@ def read(broker, topics):
 
 def group(broker, name, count, topics):
     consumer = Consumer({"bootstrap.servers": broker, **security.librdkafka(), "group.id": name, "auto.offset.reset": "earliest",
-                         **GROUP_SETTINGS})
+                         "enable.auto.commit": False, "reconnect.backoff.max.ms": 500})
     consumer.subscribe(topics)
     while count:
         message = consumer.poll(1)
@@ -109,7 +106,7 @@ def member(broker, group, assignor, instance, topic):
     protocol = {"group.protocol": "consumer"} if assignor == "consumer" else classic
     consumer = Consumer({"bootstrap.servers": broker, **security.librdkafka(), "group.id": group,
                          "auto.offset.reset": "earliest", "log_level": 2,
-                         **GROUP_SETTINGS, **protocol, **static})
+                         "enable.auto.commit": False, "reconnect.backoff.max.ms": 500, **protocol, **static})
     consumer.subscribe([topic], on_assign=teller("assigned"), on_revoke=teller("revoked"), on_lost=teller("revoked"))
     while not ending.is_set():
         messages = [one for one in consumer.consume(100, 0.2) if not one.error()]
