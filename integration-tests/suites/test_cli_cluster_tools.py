@@ -295,7 +295,7 @@ def test_a_broker_is_started_and_stopped_by_kafkas_names(node):
         pid = int(re.search(r"process (\d+)", errors)[1])
         answers = [str(home / "bin" / "ottla"), "health", "-b", f"127.0.0.1:{port}"]
         until("an answer", lambda: run(answers)[0] == 0)
-        assert "ready" in (home / "logs" / "kafkaServer.out").read_text()
+        until("the ready line", lambda: "ready after" in (home / "logs" / "kafkaServer.out").read_text())
         for words in (["--node-id=8"], ["--process-role=broker"]):
             assert run([stop, *words])[0] == 0, "exit code when another is meant"
         assert run(answers)[0] == 0, "it still runs"

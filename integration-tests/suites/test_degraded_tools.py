@@ -12,6 +12,7 @@ from confluent_kafka.admin import AdminClient
 
 from harness import tiering
 from harness.broker import Broker
+from harness.cluster import Node
 from harness.tiered_topic import Topic
 from harness.waiting import until
 
@@ -28,6 +29,12 @@ def run(node: Broker, line: str, text: str = "") -> str:
     done = subprocess.run(command(node, line), input=text, capture_output=True, text=True, timeout=45)
     assert done.returncode == 0, f"{line}: {done.stderr}"
     return done.stdout
+
+
+def freeze(node: Node) -> None:
+    """On a loaded machine, some threads keep serving after the signal is sent."""
+    node.pause()
+    until("the stop", lambda: os.waitid(os.P_PID, node.pid, os.WSTOPPED | os.WNOHANG))
 
 
 @contextmanager
@@ -62,7 +69,7 @@ def test_a_frozen_coordinator_does_not_stop_the_delivery(protocol: str) -> None:
         with consuming(frozen, "--topic events --group g" + "".join(f" --consumer-property {one}" for one in settings)) as consumed:
             run(node, "kafka-console-producer --topic events", "before\n")
             until("the first record", consumed, 60)
-            frozen.pause()
+            freeze(frozen)
             time.sleep(1)
             run(node, "kafka-console-producer --topic events", "after\n")
             until("a record before any request has timed out", lambda: consumed() == ["before", "after"], 8)
@@ -78,7 +85,7 @@ def test_tools_get_past_a_frozen_leader() -> None:
         topic = Topic([node, frozen], "events", PLAIN, [[frozen.id, node.id]])
         topic.write(3)
         (config := node.directory / "client.properties").write_text("request.timeout.ms=2000\n")
-        frozen.pause()
+        freeze(frozen)
         assert "isFenced: false) -> ERROR" in run(node, f"kafka-broker-api-versions --command-config {config}")
         assert run(node, f"kafka-get-offsets --topic events --command-config {config}") == "events:0:3\n"
 
@@ -92,13 +99,15 @@ def test_a_frozen_leader_delays_only_its_own_partitions() -> None:
             Topic([node], name, PLAIN, [[node.id]] * 3)
         Topic([node, frozen], "events", PLAIN, [[frozen.id], [node.id]])
         run(node, "kafka-configs --alter --entity-type groups --entity-name queue --add-config share.auto.offset.reset=earliest")
+        describe = "kafka-configs --describe --entity-type groups --entity-name queue"
+        until("the setting on both leaders", lambda: all("reset=earliest" in run(leader, describe) for leader in (node, frozen)))
         alternating = "--producer-property partitioner.class=org.apache.kafka.clients.producer.RoundRobinPartitioner"
         line = command(frozen, f"kafka-console-producer --topic events --producer-property metadata.max.age.ms=100 {alternating}")
         with (subprocess.Popen(line, stdin=subprocess.PIPE, text=True) as producer,
               consuming(node, "--topic events --group queue", "kafka-console-share-consumer") as shared):
             print("0\n1", file=producer.stdin, flush=True)
             until("the first records", lambda: len(shared()) == 2, 60)
-            frozen.pause()
+            freeze(frozen)
             with consuming(node, "--topic events") as consumed:
                 try:
                     for number in (3, 5, 7):
@@ -130,6 +139,8 @@ def test_a_producer_without_acks_notices_a_closed_connection() -> None:
     with tiering.running("closed", {"connections.max.idle.ms": 1000}) as cluster:
         node, leader, _ = cluster.brokers
         run(node, f"kafka-topics --create --topic quiet --replica-assignment {leader.id} --config min.insync.replicas=1")
+        # Without acks, a record is lost if it arrives before the leader has created the partition.
+        until("the leader", lambda: run(node, "kafka-get-offsets --topic quiet") == "quiet:0:0\n")
         line = command(node, "kafka-console-producer --topic quiet --producer-property acks=0")
         with subprocess.Popen(line, stdin=subprocess.PIPE, text=True) as tool:
             print("before", file=tool.stdin, flush=True)

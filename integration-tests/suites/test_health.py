@@ -243,7 +243,9 @@ def test_a_dead_voter(cluster):
     with killed(dead):
         assert ottla(cluster, "cluster", "health", "--node", other.id).returncode == 1, "stopping a second voter at once"
         all_name(cluster, "voter-down", controller=other)
-        assert [mark["nodes"] for mark in overview(leader)["marks"]] == [[dead.id]]
+        # Each node polls the voters on its own schedule.
+        marks = until("the leader's next poll", lambda: overview(leader)["marks"])
+        assert [mark["nodes"] for mark in marks] == [[dead.id]]
 
 
 def test_a_dead_broker(cluster):

@@ -511,6 +511,8 @@ def test_transactions_are_listed_and_described(bootstrap):
         "--transaction-duration-ms",
         50,
     )
+    # The coordinator responds to EndTxn before it writes the markers.
+    until("the markers", lambda: not table(tool(bootstrap, "kafka-transactions", "list"), name, "PrepareCommit"))
     assert table(tool(bootstrap, "kafka-transactions", "list"), name)[0][3:] == ["CompleteCommit"], "the state in the list"
     assert table(tool(bootstrap, "kafka-transactions", "list", "--transactional-id-pattern", f"{name}.+"), name) == [], "of other ids"
     row = table(tool(bootstrap, "kafka-transactions", "describe", "--transactional-id", name), name)[0]
