@@ -25,7 +25,7 @@ from confluent_kafka.admin import (
 )
 
 from harness import clients
-from harness.admin import create_topic
+from harness.admin import await_listed, create_topic
 from harness.broker import Broker, BrokerError, free_ports, request
 from harness.cluster import Cluster
 from harness.names import fresh
@@ -164,11 +164,16 @@ def test_kafkas_tools_with_a_settings_file(files, node):
         assert topic in out
 
 
-def shake_hands(files, address, own=None, version=None, authority="ca"):
-    """Connects and asks for ApiVersions. Returns the server's certificate, its version of TLS, and the answer."""
+def client_context(files, own, authority="ca"):
     context = ssl.create_default_context(cafile=files / f"{authority}.crt")
     if own:
         context.load_cert_chain(files / f"{own}.crt", files / f"{own}.key")
+    return context
+
+
+def shake_hands(files, address, own=None, version=None, authority="ca"):
+    """Connects and asks for ApiVersions. Returns the server's certificate, its version of TLS, and the answer."""
+    context = client_context(files, own, authority)
     if version:
         context.minimum_version = context.maximum_version = version
     host, port = address.split(":")
@@ -378,6 +383,7 @@ def test_three_nodes_get_new_keys_under_load(files):
         topic = fresh("tls-three")
         until("three brokers", lambda: len(admin.list_topics(timeout=10).brokers) == 3)
         admin.create_topics([NewTopic(topic, 6)])[topic].result(30)
+        await_listed(cluster.address, topic, tls=client_context(files, "client"))  # The producer does not retry.
         errors, sent = [], 0
         producer = Producer({**settings, "linger.ms": 5, "retries": 0, "error_cb": errors.append})
         with connecting(CLIENT_TLS=str(files.path)):
@@ -403,6 +409,7 @@ def test_three_nodes_get_new_keys_under_load(files):
         # The nodes trust each other's new keys, too: this one connects anew, and comes back into sync.
         cluster.nodes[0].kill()
         cluster.nodes[0].launch()
+        until("the restarted node answers", answer, 60)  # Until then, a full ISR may predate the kill.
         until("all replicas in sync", lambda: all(
             len(part.isrs) == 3 for part in admin.list_topics(topic, timeout=10).topics[topic].partitions.values()), 60)
         assert [line for line in java.close() if "error" in line] == [], "errors of Java's producer"

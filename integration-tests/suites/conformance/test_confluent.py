@@ -5,7 +5,7 @@ from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaExcepti
 from confluent_kafka import ConsumerGroupTopicPartitions as GroupPartitions
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, OffsetSpec
 
-from harness.admin import create_topic
+from harness.admin import addresses, await_listed, create_topic
 from harness.names import fresh
 from harness.waiting import until
 
@@ -245,6 +245,7 @@ def test_an_exactly_once_application_skips_nothing_of_topics_made_anew(bootstrap
         for topic, deleted in admin.delete_topics([source, sink]).items():
             deleted.result(30)
             until(f"{topic} is gone", lambda topic=topic: topic not in admin.list_topics(timeout=10).topics)
+            await_listed(addresses(admin), topic, is_listed=False)
 
 
 def test_deleting_a_missing_topic_is_an_error(admin):
