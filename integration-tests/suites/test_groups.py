@@ -90,6 +90,10 @@ class Story:
             self.broker.start()
             self.all(f"after a broker's {end.__name__}", lambda cast: None)
         self.all("one leaves", lambda cast: cast.members.pop("b").close(), DYNAMIC)
+        # Members do not repeat a commit that a rebalance has rejected, so each partition needs a later record.
+        ends = {topic: list(acked) for topic, acked in self.feeder.acked.items()}
+        for cast in self.casts.values():
+            self.attempt(cast, lambda cast: self.await_commits_beyond(cast, ends[cast.topic]))
         self.feeder.stop()
         self.all("the end", lambda cast: None)
 
@@ -106,6 +110,9 @@ class Story:
         until(f"{what}: all partitions are owned", cast.settled, SECONDS)
         until(f"{what}: {ends} delivered", lambda: cast.delivered_up_to(ends), SECONDS)
         cast.look()
+
+    def await_commits_beyond(self, cast, ends):
+        until(f"commits beyond {ends}", lambda: all(offset > end for offset, end in zip(cast.commits, ends)), SECONDS)
 
     def attempt(self, cast, step):
         """A group that fails is judged by its own scenarios; the others go on."""

@@ -1,6 +1,7 @@
 """GSSAPI: clients and nodes that log in with tickets of a KDC, which this suite starts."""
 
 import os
+import shutil
 import subprocess
 import tempfile
 from pathlib import Path
@@ -66,8 +67,12 @@ class Realm:
         return self.path / f"{name.split('/')[0]}.keytab"
 
     def new_key(self, name):
-        """A new key, also in the keytab."""
-        self.run("kadmin.local", "-q", f"ktadd -k {self.keytab(name)} {name}")
+        """A new key, also in the keytab. ktadd writes in several steps, and a node must not reload the file between them."""
+        keytab, staged = self.keytab(name), self.keytab("staged")
+        if keytab.exists():
+            shutil.copy(keytab, staged)
+        self.run("kadmin.local", "-q", f"ktadd -k {staged} {name}")
+        staged.replace(keytab)
 
     def add(self, name, keytab, *options):
         """Adds a principal to its realm and its keys to a keytab. Returns the login module."""
