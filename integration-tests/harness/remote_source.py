@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any
 
 from confluent_kafka import Consumer, TopicPartition
 
@@ -43,7 +44,7 @@ def source(name: str, settings: Mapping[str, object] | None = None) -> Iterator[
         topic.wait_until_tiered()
         assert topic.offset(EARLIEST_LOCAL) == 40, "the local start"
         commit(topic, "billing", [7])
-        await_catalog(store, topic, "billing")
+        await_catalog(store, topic, billing=[7])
         yield node, store, topic
 
 
@@ -66,15 +67,25 @@ def committed(topic: Topic, group: str) -> list[int]:
         return [one.offset for one in consumer.committed([TopicPartition(topic.name, index) for index in topic.partitions], SECONDS)]
 
 
-def await_catalog(store: Minio | Directory, topic: Topic, *groups: str) -> None:
+def catalogs(store: Minio | Directory, kind: str) -> list[Any]:
+    """The "topics" or "offsets" objects of all brokers."""
+    keys = [key for key in store.all_objects() if f"/{kind}-" in key and key.endswith(".json")]
+    return [json.loads(store.call("GET", key) if isinstance(store, Minio) else (store.root / key).read_bytes()) for key in keys]
+
+
+def await_catalog(store: Minio | Directory, topic: Topic, **groups: list[int]) -> None:
+    """Waits until the catalog has the topic's current offsets, and these committed offsets."""
     want = {(str(index), *(topic.offset(at, index) for at in (EARLIEST, EARLIEST_LOCAL, LATEST))) for index in topic.partitions}
+    want_commits = {(group, str(index), offset) for group, offsets in groups.items() for index, offset in enumerate(offsets)}
 
     def is_current() -> bool:
-        keys = [key for key in store.all_objects() if "/offsets-" in key and key.endswith(".json")]
-        found = [json.loads(store.call("GET", key) if isinstance(store, Minio) else (store.root / key).read_bytes()) for key in keys]
+        ids = {key for catalog in catalogs(store, "topics") for key, one in catalog["topics"].items() if one["name"] == topic.name}
+        found = catalogs(store, "offsets")
         offsets = {(index, one["log_start"], one["copied_end"], one["high_watermark"])
-                   for catalog in found for partitions in catalog["partitions"].values() for index, one in partitions.items()}
-        return want <= offsets and all(f'"{group}"' in json.dumps(found) for group in groups)
+                   for catalog in found for key in ids for index, one in catalog["partitions"].get(key, {}).items()}
+        commits = {(group, *pair) for catalog in found for shard in catalog["coordinators"].values()
+                   for group, topics in shard["groups"].items() for key in ids for pair in topics.get(key, {}).items()}
+        return want <= offsets and want_commits <= commits
 
     until("the catalog is current", is_current, SECONDS)
 

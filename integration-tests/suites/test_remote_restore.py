@@ -66,7 +66,7 @@ def test_three_nodes_lose_all_disks_twice() -> None:
             tails = [topic.offset(LATEST, index) for index in topic.partitions]
             commit(topic, "billing", [5, 6])
             commit(topic, "ahead", tails)
-            await_catalog(store, topic, "billing", "ahead")
+            await_catalog(store, topic, billing=[5, 6], ahead=tails)
             drill(store, topic, records)
         with tiering.running("remote-restore-second", store.settings()) as cluster:
             node, topic = cluster.brokers[0], remote.moved(topic, cluster.brokers)
@@ -91,8 +91,7 @@ def test_three_nodes_lose_all_disks_twice() -> None:
             records, ends = remote.tear_a_transaction(topic)
             commit(topic, "billing", [8, 9])
             commit(topic, "later", [1, 1])
-            await_catalog(store, topic, "later")
-            time.sleep(QUIET_SECONDS)
+            await_catalog(store, topic, billing=[8, 9], later=[1, 1])
         with single("third", store.settings()) as node:
             topic = remote.moved(topic, [node])
             remote.restore(node, "ledger", OWN, state="skipped", code=1, error="--replication-factor")
@@ -174,7 +173,7 @@ def test_an_interrupted_restore_continues_and_the_former_owner_stops() -> None:
     with source("interrupted") as (old, store, original), single("continued", located(store)) as node:
         ottla(old, "topic", "trim-prefix", "ledger", "--offset", 13, "--execute")
         commit(original, "audit", [20])
-        await_catalog(store, original, "audit")
+        await_catalog(store, original, audit=[20])
         topic = remote.moved(original, [node])
         # An active member keeps every run from finishing.
         with member(Topic([node], "other", {"remote.storage.enable": "false"}), "billing") as consumer:

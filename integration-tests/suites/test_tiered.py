@@ -425,6 +425,8 @@ def test_followers_with_a_store_of_their_own_keep_their_segments() -> None:
         leader, *followers = cluster.brokers
         for node in followers:
             restart(node, node.directory / "store")
+        # The first replica that checks its store makes it the cluster's, even if it is a follower.
+        tiered(leader, "first", 11)
         topic = Topic(cluster.brokers, "scattered", replicas=[(1, 2, 3)])
         topic.write(30)
         until("the leader deletes its segments", lambda: len(topic.segments(leader)) == 1)

@@ -14,7 +14,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from harness import node_health, tiering
+from harness import node_health, remote, tiering
 from harness.broker import Broker, request
 from harness.object_store import Directory
 from harness.tiered_topic import EARLIEST_LOCAL, LATEST, SECONDS, SEGMENT_BYTES, Topic
@@ -107,6 +107,9 @@ def test_outage_a_stalled_leader_does_not_report_a_deleted_object() -> None:
         leader = admin.list_topics(timeout=SECONDS).topics["__remote_log_metadata"].partitions[0].leader
         stalled, *others = sorted(cluster.brokers, key=lambda node: node.id != leader)
         topic.move_to(leader, *(node.id for node in others))
+        # Only one broker is known to have applied the election. A Fetch from the new leader would cache the object.
+        remote.moved(topic, [stalled]).offset(LATEST)
+        until("the others follow", lambda: all(fetch_error(node, topic) == KafkaError.NOT_LEADER_FOR_PARTITION for node in others))
         stalled.pause()
         until("a new leader", lambda: any(fetch_error(node, topic) == 0 for node in others))
         delete_records(topic, 30, others[0])
@@ -151,6 +154,7 @@ def test_outage_a_disk_full_of_records_and_offsets_is_freed_after_a_restart() ->
         assert topic.sent > 100, f"only {topic.sent} records fit"
         node.stop()
         node.start()
+        consumer.committed([TopicPartition(topic.name, 0)], SECONDS)  # Unlike a commit, this waits while the coordinator loads.
         consumer.commit(offsets=[TopicPartition(topic.name, 0, 0)], asynchronous=False)
         assert 50 < commit_until_rejected(node, 2000) < 2000, "commits use the reserved space"
         away.rename(store.root)

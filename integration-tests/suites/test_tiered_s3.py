@@ -180,7 +180,7 @@ def test_s3_a_follower_that_starts_above_its_leader_keeps_the_remote_records() -
         topic = Topic(cluster.brokers, "ledger", {"local.retention.bytes": 3 * SEGMENT_BYTES}, [(1, 2)])
         topic.write(60)
         topic.wait_until_tiered()
-        until("all sealed segments are copied", lambda: topic.offset(LATEST_TIERED) == 49)
+        until("all sealed segments are copied", lambda: topic.offset(LATEST_TIERED) + 1 == max(topic.segments(cluster.brokers[0])))
         topic.move_to(1, 2, 3)
         start = topic.offset(EARLIEST_LOCAL)
         assert start < min(topic.segments(cluster.brokers[2])), "the new follower has all of the leader's segments"
