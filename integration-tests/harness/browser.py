@@ -51,8 +51,7 @@ class Browser:
 
     def first(self, selector):
         """The first such element, as soon as there is one: scripts draw some of them after a click."""
-        until(f"{selector} on the page", lambda: self.find(selector))
-        return self.find(selector)[0]
+        return until(f"{selector} on the page", lambda: self.find(selector))[0]
 
     def text(self):
         return self.driver.find_element(By.TAG_NAME, "body").text

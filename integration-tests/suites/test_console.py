@@ -148,7 +148,10 @@ def test_messages_are_searched_and_read_from_any_place(node, browser):
     browser.click("Search")
     browser.wait_for("3 shown, 3 scanned")
     browser.type("partition", "")
+    browser.driver.execute_script("performance.clearResourceTimings()")
     browser.first("select[name=from] option[value=end]").click()
+    responses = "return performance.getEntriesByType('resource').length"
+    until("the response that sets the tail's start", lambda: browser.driver.execute_script(responses))
     browser.wait_for("0 shown")
     write(node, "orders", 1)
     browser.wait_for("1 shown")

@@ -12,7 +12,7 @@ from functools import partial
 
 import pytest
 from confluent_kafka import Consumer, TopicPartition
-from confluent_kafka.admin import AclBinding, AdminClient
+from confluent_kafka.admin import AclBinding, AdminClient, NewPartitions
 from selenium.common.exceptions import StaleElementReferenceException
 from selenium.webdriver import ActionChains, Keys
 from selenium.webdriver.support.select import Select
@@ -123,6 +123,11 @@ class Console(Browser):
             assert self.driver.execute_script("return document.documentElement.scrollWidth") <= width, f"{name} fits {width}"
             self.picture(PICTURES / f"{name}-{width}.png")
 
+    def refresh_until(self, text: str) -> None:
+        """Refreshes the view until it shows a text, also behind an open form, as a delayed response does."""
+        script = "dispatchEvent(new Event('clusterchange')); return document.body.innerText"
+        until(f"{text!r} after a refresh", lambda: text in self.driver.execute_script(script))
+
     def keys(self, *keys):
         ActionChains(self.driver).send_keys(*keys).perform()
 
@@ -183,6 +188,18 @@ def test_the_login_page_says_where_the_password_is(browser):
     browser.visit(None, "").wait_for("sasl.password in DIR/librdkafka.conf")
 
 
+@pytest.mark.parametrize("event", ["clusterchange", "hashchange"])
+def test_a_late_response_for_an_earlier_view_does_not_clear_the_login_form(browser, event) -> None:
+    browser.visit("viewer", "quorum").driver.delete_all_cookies()
+    browser.driver.execute_script("""const [send, gate] = [fetch, new Promise((open) => { window.deliver = open; })];
+        window.fetch = (...request) => send(...request).finally(() => gate);
+        dispatchEvent(new Event(arguments[0]));
+        window.fetch = send""", event)
+    browser.visit(None, "").type("user", "ali")
+    browser.driver.execute_async_script("deliver(); setTimeout(arguments[0], 1000)")
+    assert browser.first("[name=user]").get_attribute("value") == "ali"
+
+
 def test_navigation_draws_no_outline_around_the_page(browser):
     browser.visit("viewer", "").keys("2")
     browser.wait_for("Show internal topics")
@@ -221,6 +238,37 @@ def test_a_deletion_needs_the_name_and_works_with_the_keyboard(node, browser):
     browser.first("dialog[open]")
     browser.keys("scratch", Keys.ENTER)
     browser.wait_for("Deleted topic scratch.")
+
+
+def test_a_click_and_the_focus_survive_a_refresh(node, browser) -> None:
+    node.cli("topic", "create", "growing", "-p", "1")
+    browser.visit("admin", "topics/growing")
+    ActionChains(browser.driver, duration=0).click_and_hold(browser.first("main button.last")).perform()
+    admin = AdminClient({"bootstrap.servers": node.address})
+    admin.create_partitions([NewPartitions("growing", 3)])["growing"].result(30)
+    browser.refresh_until("Partitions\n3")
+    ActionChains(browser.driver).release().perform()
+    browser.wait_for("The current count is 3.")
+    admin.create_partitions([NewPartitions("growing", 4)])["growing"].result(30)
+    browser.refresh_until("Partitions\n4")
+    browser.keys(Keys.ESCAPE, Keys.ENTER)
+    browser.wait_for("The current count is 4.")
+
+
+def test_a_refresh_keeps_the_scroll_position_and_moves_the_focus_with_its_row(node, browser) -> None:
+    node.cli("acl", "add", "moved-b", "read", "topic", "orders")
+    browser.resize(650, 900)
+    browser.visit("admin", "access?acls.search=moved-")
+    scrolled = "return document.querySelector('#acls .scroll').scrollLeft"
+    before = browser.driver.execute_script(f"document.querySelector('#acls td button').focus(); {scrolled}")
+    node.cli("acl", "add", "moved-a", "read", "topic", "orders")
+    browser.refresh_until("User:moved-a")
+    after = browser.driver.execute_script(scrolled)
+    browser.resize(1280, 900)
+    assert after == before > 0
+    assert [cell.text for cell in browser.find("#acls td:first-child")] == ["User:moved-a", "User:moved-b"]
+    browser.keys(Keys.ENTER)
+    assert "to User:moved-b from" in browser.first("dialog[open]").text
 
 
 def test_settings_are_edited_and_reset(node, browser):

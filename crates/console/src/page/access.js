@@ -2,7 +2,7 @@
 
 import { ApiError, errorMessage, get, post, remove } from "./api.js";
 import { checkbox, choice, field, numberOf, openForm, rowButton, textOf } from "./dialog.js";
-import { fill, h } from "./dom.js";
+import { fill, h, patch } from "./dom.js";
 import { bytes, exact, listing, notice, rate, sign } from "./show.js";
 
 const MECHANISMS = ["SCRAM-SHA-256", "SCRAM-SHA-512"];
@@ -203,10 +203,10 @@ function section(place, { title, path, columns, empty, add, onAdd, above }) {
   return async () => {
     try {
       await refresh();
-      fill(status);
+      patch(status);
     } catch (error) {
       if (error instanceof ApiError && error.status === 401) throw error;
-      fill(status, notice(errorMessage(error), true));
+      patch(status, notice(errorMessage(error), true));
     }
     content.hidden = status.hasChildNodes();
   };

@@ -2,7 +2,7 @@
 
 import { get, part, post } from "./api.js";
 import { checkbox, choice, field, openForm, rowButton, textOf } from "./dialog.js";
-import { add, fill, h } from "./dom.js";
+import { add, fill, h, patch } from "./dom.js";
 import { bytes, count, link, notice, table } from "./show.js";
 import { UrlForm } from "./url.js";
 
@@ -121,7 +121,7 @@ async function settings(place, path, controls) {
     const shown = data.settings.filter((/** @type {any} */ row) => row.name.toLowerCase().includes(needle)
       && (row.is_override || !form.has("overrides")) && !(row.read_only && form.has("editable")));
     shown.sort((/** @type {any} */ a, /** @type {any} */ b) => b.is_override - a.is_override);
-    fill(rows, data.is_down && notice("This broker is down, so only its overrides are known. Changes take effect when it starts."),
+    patch(rows, data.is_down && notice("This broker is down, so only its overrides are known. Changes take effect when it starts."),
       table(columns(path), shown, { empty: "No matching settings." }),
       h("p", { class: "soft" }, `${count(shown.length)} of ${count(data.settings.length)} settings`));
   };

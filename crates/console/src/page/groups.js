@@ -2,7 +2,7 @@
 
 import { get, part, remove } from "./api.js";
 import { openForm, rowButton } from "./dialog.js";
-import { fill, h } from "./dom.js";
+import { h, patch } from "./dom.js";
 import { resetDialog } from "./reset.js";
 import { count, exact, figures, lag, link, listing, missingGroups, sign, span, table } from "./show.js";
 
@@ -53,13 +53,13 @@ export async function oneGroup(place, session, id) {
   const reset = resetDialog(id, session.may_change);
   const refresh = async () => {
     const data = await get(`groups/${part(id)}`);
-    fill(top, h("h1", null, id), figures([["State", data.state], ["Type", data.kind], ["Members", count(data.members.length)],
+    patch(top, h("h1", null, id), figures([["State", data.state], ["Type", data.kind], ["Members", count(data.members.length)],
       ["Lag", lag(data)], ["Time lag", data.lag + data.unknown === 0 ? "none" : span(data.seconds == null || data.unknown > 0 ? null : data.seconds * 1000)],
       ["Coordinator", `node ${data.coordinator}`]]),
     h("h2", null, "Causes of lag"), h("ul", { class: "marks" }, data.holds.length > 0
       ? data.holds.map((/** @type {any} */ hold) => h("li", null, h("span", { class: "sign warn" }, "▲"), h("span", null, hold.sentence)))
       : h("li", null, verdict(data))));
-    fill(rest, h("h2", null, "Members"), table([
+    patch(rest, h("h2", null, "Members"), table([
       { name: "Client ID", show: (row) => [row.client_id, row.instance && h("span", { class: "soft" }, ` ${row.instance}`)] },
       { name: "Host", show: (row) => row.host },
       { name: "Partitions", number: true, show: (row) => count(row.partitions) },

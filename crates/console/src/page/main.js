@@ -58,6 +58,7 @@ function decode(segment) {
   }
 }
 
+/** Counts the views, so that a late response for an earlier view changes nothing. */
 let turn = 0;
 /** @type {(() => Promise<void>) | void} */
 let refresh;
@@ -73,6 +74,7 @@ async function draw() {
   const place = h("div");
   try {
     const session = await get("session");
+    if (mine !== turn) return;
     fill(who, session.user, session.may_change && [" ", h("button", { click: logOut }, "Log out")]);
     showReadOnly(session);
     if (!session.may_look) return logIn(session);
@@ -87,21 +89,17 @@ async function draw() {
   if (mine === turn) fill(main, tabs, place);
 }
 
-/** Refreshes the view. If that replaces the focused button or link, focuses its replacement. */
+/** Refreshes the view. */
 async function update() {
-  const focused = document.activeElement;
-  const label = (/** @type {Element} */ element) => element.getAttribute("aria-label") ?? element.textContent;
-  const footer = document.querySelector("footer");
+  const [mine, footer] = [turn, document.querySelector("footer")];
   try {
     await refresh?.();
     fill(footer);
   } catch (error) {
+    if (mine !== turn) return;
     const hasSessionEnded = error instanceof ApiError && error.status === 401;
     return hasSessionEnded ? draw() : fill(footer, errorMessage(error));
   }
-  if (!focused || focused.isConnected || document.activeElement !== document.body) return;
-  const replacement = [...main.querySelectorAll(focused.tagName)].find((element) => label(element) === label(focused));
-  if (replacement instanceof HTMLElement) replacement.focus({ preventScroll: true });
 }
 
 async function logOut() {
@@ -192,7 +190,7 @@ addEventListener("clusterchange", update);
 
 let isUpdating = false;
 setInterval(async () => {
-  // A refresh would discard the user's text selection, or the button that gets the focus when a form closes.
+  // A refresh could discard the user's text selection, or the button that gets the focus when a form closes.
   const isInUse = getSelection()?.isCollapsed === false || document.querySelector("body > dialog");
   if (isUpdating || isInUse || document.visibilityState !== "visible") return;
   isUpdating = true;

@@ -1,7 +1,7 @@
 // The views of nodes and their disks, and of client connections.
 
 import { get } from "./api.js";
-import { fill, h } from "./dom.js";
+import { h, patch } from "./dom.js";
 import { ago, bytes, count, listing, notice, rate, sign, span, table } from "./show.js";
 
 /** @param {any} node */
@@ -44,7 +44,7 @@ export const controllers = (rows) => rows.length > 0 && [h("h2", null, "Controll
 export async function nodes(place) {
   const refresh = async () => {
     const { rows } = await get("nodes");
-    fill(place, h("h1", null, "Nodes"), table(nodeColumns, rows), h("h2", null, "Details"), table([
+    patch(place, h("h1", null, "Nodes"), table(nodeColumns, rows), h("h2", null, "Details"), table([
       { name: "Node", show: (row) => `${row.id}` },
       { name: "Advertised listeners", show: (row) => row.listeners.map((/** @type {any} */ one) =>
         h("div", null, h("code", null, `${one.host}:${one.port}`), ` ${one.name}`)) },

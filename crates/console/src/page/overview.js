@@ -2,7 +2,7 @@
 
 import { get, part } from "./api.js";
 import { charts } from "./charts.js";
-import { fill, h } from "./dom.js";
+import { h, patch } from "./dom.js";
 import { withManualLinks } from "./manual.js";
 import { controllers, nodeColumns } from "./nodes.js";
 import { ago, bytes, count, figures, lag, link, missingGroups, notice, rate, sign, table } from "./show.js";
@@ -52,7 +52,7 @@ export async function overview(place) {
     const most = Math.max(...busiest.map((/** @type {any} */ one) => (one.bytes_in ?? 0) + (one.bytes_out ?? 0)));
     const nodes = data.nodes.map((/** @type {any} */ node) => ({ ...node, cordoned: data.cordoned_brokers.includes(node.id) }));
     const isFirst = traffic.records_in == null;
-    fill(place, h("h1", null, "Cluster ", h("small", null, data.cluster)),
+    patch(place, h("h1", null, "Cluster ", h("small", null, data.cluster)),
       marks(data), maintenance(data),
       figures([["Brokers", brokers(data)], ["Topics", withInternal(data.topics, data.internal_topics)],
         ["Partitions", withInternal(data.partitions, data.internal_partitions)],

@@ -1,7 +1,7 @@
 // The views of the metadata quorum and of partition reassignments.
 
 import { get, part } from "./api.js";
-import { fill, h } from "./dom.js";
+import { h, patch } from "./dom.js";
 import { bytes, count, figures, link, listing, notice, sign, span, table } from "./show.js";
 
 /** @type {Record<string, "good" | "warn" | "bad">} */
@@ -23,7 +23,7 @@ export async function quorum(place) {
     const data = await get("quorum");
     const reachable = data.voters.filter((/** @type {any} */ voter) => !["unreachable", "unknown"].includes(voter.state)).length;
     const voters = `${reachable} of ${data.voters.length}`;
-    fill(place, h("h1", null, "Metadata quorum"),
+    patch(place, h("h1", null, "Metadata quorum"),
       data.error && notice(`The quorum’s state is unknown: ${data.error}. Run “ottla cluster health” to find the cause.`, true),
       figures([["Active controller", data.leader == null ? sign("bad", "unknown") : `node ${data.leader}`],
         ["Reachable voters", data.error ? "–" : reachable < data.voters.length ? sign("warn", voters) : voters],
@@ -51,7 +51,7 @@ export async function reassignments(place) {
   place.append(h("h1", null, "Reassignments"), totals);
   const load = async (/** @type {any} */ query) => {
     const page = await get("reassignments", query);
-    fill(totals, page.total_bytes > 0 && figures([["Copied", progress(page, "all reassignments")]]),
+    patch(totals, page.total_bytes > 0 && figures([["Copied", progress(page, "all reassignments")]]),
       page.unknown > 0 && notice(`The progress of ${count(page.unknown)} of the partitions is unknown, and is not part of the total.`, true));
     return page;
   };

@@ -1,6 +1,6 @@
 // Formatting of numbers and times, and shared components such as tables.
 
-import { fill, h } from "./dom.js";
+import { h, patch } from "./dom.js";
 import { UrlForm } from "./url.js";
 
 /** @typedef {import("./dom.js").Child} Child */
@@ -132,9 +132,9 @@ export function listing(place, list) {
     }
     const sort = (/** @type {string} */ by) => { order.value = by; go(0); };
     const empty = search.value ? `No results for “${search.value}”.` : list.empty;
-    fill(rows, list.above?.(page), table(list.columns, page.rows, { empty, sorted, sort }));
+    patch(rows, list.above?.(page), table(list.columns, page.rows, { empty, sorted, sort }));
     const last = Math.min(page.total, from + SIZE);
-    fill(pager, (from > 0 || page.total > SIZE) && [
+    patch(pager, (from > 0 || page.total > SIZE) && [
       h("button", { type: "button", disabled: from === 0, click: () => go(Math.max(0, from - SIZE)) }, "Previous"),
       `${count(from + 1)} to ${count(last)} of ${count(page.total)}`,
       h("button", { type: "button", disabled: last >= page.total, click: () => go(from + SIZE) }, "Next"),

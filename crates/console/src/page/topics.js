@@ -3,7 +3,7 @@
 import { get, part, post, remove } from "./api.js";
 import { readable } from "./config.js";
 import { field, numberOf, openForm, parsePairs, textOf } from "./dialog.js";
-import { fill, h } from "./dom.js";
+import { h, patch } from "./dom.js";
 import { produceForm } from "./produce.js";
 import { bytes, count, figures, lag, link, listing, missingGroups, notice, rate, sign, span, table } from "./show.js";
 
@@ -147,7 +147,7 @@ export async function oneTopic(place, session, name) {
   const refresh = async () => {
     const data = await get(`topics/${part(name)}`);
     const { topic, partitions, readers } = data;
-    fill(top, h("h1", null, name), h("div", { class: "bar" },
+    patch(top, h("h1", null, name), h("div", { class: "bar" },
       data.may_read && h("a", { class: "button", href: `#/topics/${part(name)}/messages` }, "Messages"),
       h("a", { class: "button", href: `#/topics/${part(name)}/config` }, "Configuration"),
       !topic.internal && [h("button", { class: "last", click: () => addPartitions(topic) }, "Add partitions…"),
@@ -159,7 +159,7 @@ export async function oneTopic(place, session, name) {
       ["Status", health({ ...topic, reassigning: data.reassigning })], ["Records", records(data, topic.partitions)],
       [data.tiered ? "Local size, all replicas" : "Size, all replicas", bytes(topic.bytes)], ["Records in", rate(topic.records_in)],
       ["Bytes in", rate(topic.bytes_in, bytes)], ["Bytes out", rate(topic.bytes_out, bytes)]]));
-    fill(rest, h("h2", null, "Consumer groups"), missingGroups(data), table([
+    patch(rest, h("h2", null, "Consumer groups"), missingGroups(data), table([
       { name: "Group", show: (row) => link(`groups/${part(row.id)}`, row.id) },
       { name: "State", show: (row) => row.state },
       { name: "Members", number: true, show: (row) => count(row.members) },
