@@ -4,7 +4,6 @@ import http.client
 import json
 import signal
 import subprocess
-import time
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
@@ -16,7 +15,6 @@ from harness.health import wait_for
 from harness.mirror.side import SECONDS, Partition, Side
 
 Row = dict[str, Any]
-LEASE_SECONDS, RELEASE_TIMEOUT_SECONDS = 6, 3
 
 
 class Mirror:
@@ -36,13 +34,9 @@ class Mirror:
         return self
 
     def stop(self) -> None:
-        """Ends the process and its leases. If their release times out, they have to expire."""
         assert self.process.poll() is None, f"the mirror ended by itself: {self.output()[-1000:]}"
-        started = time.monotonic()
         self.process.terminate()
         assert self.process.wait(SECONDS) == 0, self.output()[-1000:]
-        if time.monotonic() - started >= RELEASE_TIMEOUT_SECONDS and self.output().endswith("when their leases expire\n"):
-            time.sleep(LEASE_SECONDS - RELEASE_TIMEOUT_SECONDS)
 
     def kill(self) -> None:
         if self.process:

@@ -124,7 +124,11 @@ def test_a_forced_promotion_that_cannot_be_recorded_can_be_repeated(source, dest
     assert "delete that topic" not in mirror.output()
 
 
-def test_a_restored_source_that_reuses_an_epoch_stops_the_partition(source, destination, start_mirror):
+@pytest.mark.parametrize("lease", ["released", "held"])
+def test_a_restored_source_that_reuses_an_epoch_stops_the_partition(source, destination, start_mirror, lease):
+    def has_sample():
+        return any(b'"sample":{"offset":10,' in (record.value or b"") for record in destination.read(["__ottla_mirror"]))
+
     backup = source.cluster.directory / "backup"
     fill(source, "orders")
     source.node.stop()
@@ -133,7 +137,11 @@ def test_a_restored_source_that_reuses_an_epoch_stops_the_partition(source, dest
     mirror = start_mirror()
     wait_for_status(destination, ("orders", 0), position=20, source_end=20)
     until("the acknowledgement", lambda: mirror.metric("records_total") == 20, SECONDS)
-    mirror.stop()
+    if lease == "released":
+        mirror.stop()
+    else:
+        until("the checkpoint", has_sample, SECONDS)
+        mirror.kill()
     source.node.stop()
     shutil.rmtree(source.node.data)
     backup.rename(source.node.data)

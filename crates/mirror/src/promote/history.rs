@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use futures_util::future::try_join_all;
 use ottla_client::failure::{Failure, Outcome, failed};
-use ottla_client::{Cluster, TopicPartition, now_millis, retry_until};
+use ottla_client::{Cluster, TopicPartition, retry_until};
 use ottla_protocol::ErrorCode;
 
 use super::Promoter;
@@ -20,7 +20,7 @@ use crate::{batches, epoch_start};
 /// The number of partitions whose records are fetched at a time.
 const WORKERS: usize = 16;
 
-/// The records of a partition that no running mirror has confirmed.
+/// The records of a partition that the source must still have. A lease does not confirm them: its mirror may be dead.
 struct Unconfirmed {
     name: TopicPartition,
     epochs: Vec<Range<i64>>,
@@ -74,14 +74,10 @@ impl Promoter<'_> {
 
     fn unconfirmed(&self, name: &TopicPartition, end: i64) -> Option<Unconfirmed> {
         let checkpoint = self.checkpoint(name)?;
-        // A running mirror checks the sample itself, whenever it reconnects.
-        let is_confirmed = checkpoint.is_leased(now_millis())
-            && checkpoint.error.is_none()
-            && checkpoint.stopped().is_none();
         let records = Unconfirmed {
             name: name.clone(),
             epochs: checkpoint.unacknowledged_epochs(end),
-            sample: checkpoint.sample.filter(|_| !is_confirmed),
+            sample: checkpoint.sample,
             is_compacted: self.topics.get(&name.topic)?.settings.tombstone_retention_ms().is_some(),
         };
         (records.sample.is_some() || !records.epochs.is_empty()).then_some(records)
