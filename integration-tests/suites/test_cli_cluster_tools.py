@@ -288,6 +288,7 @@ def test_a_broker_is_started_and_stopped_by_kafkas_names(node):
         code, _, errors = run([start, "-daemon", config])
         assert code == 1, "exit code without formatted directories"
         assert "is not formatted" in errors
+        assert not (home / "logs").exists(), "a daemon started, so the exit code depended on its speed"
         code, _, errors = run([storage, "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", config, "--standalone"])
         assert code == 0, errors
         code, _, errors = run([start, "-daemon", config, "--override", "num.partitions=3"])

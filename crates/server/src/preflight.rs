@@ -68,6 +68,12 @@ pub fn diagnose_local(options: &Options) -> Vec<Check> {
     check_in(options, Scope::Local { may_write: true })
 }
 
+/// Checks only the directories, as startup does.
+#[doc(hidden)]
+pub fn check_directories(loaded: &Loaded) -> Result<(), StartError> {
+    directories::check(loaded)
+}
+
 fn check_in(options: &Options, scope: Scope<'_>) -> Vec<Check> {
     match options.load() {
         Ok(loaded) => inspect(&loaded, scope).into_checks(),

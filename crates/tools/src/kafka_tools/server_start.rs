@@ -80,8 +80,9 @@ fn configuration(file: &str, options: &Options) -> Result<Configuration, String>
 
 /// Starts Ottla again as a background process that runs the broker.
 fn daemon(configuration: &Configuration, file: &str, options: &Options) -> Outcome {
-    // Validate the configuration first, so that errors reach the terminal and not only the log file.
-    configuration.load().map_err(crate::failed)?;
+    // Validate first, so that these errors reach the terminal even if the daemon starts slowly.
+    let loaded = configuration.load().map_err(crate::failed)?;
+    ottla_server::preflight::check_directories(&loaded).map_err(crate::failed)?;
     let path = output_file();
     let output = open(&path)?;
     let length = output.metadata().map_err(|error| file_error(&path, &error))?.len();
