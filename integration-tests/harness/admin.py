@@ -1,6 +1,7 @@
 """Topics for the suites, created through confluent-kafka."""
 
 import socket
+import ssl
 import struct
 
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -25,23 +26,21 @@ def create_topic(broker, name, partitions=1, config=None):
 
 def create_replicated(brokers: str, partitions: dict[str, int]) -> None:
     """Creates topics with three replicas, and waits until each of the brokers knows their leaders."""
-    admin = AdminClient({"bootstrap.servers": brokers, "allow.auto.create.topics": False})
-    for created in admin.create_topics([NewTopic(name, count, 3) for name, count in partitions.items()]).values():
+    admins = [AdminClient({"bootstrap.servers": broker, "allow.auto.create.topics": False}) for broker in brokers.split(",")]
+    for created in admins[0].create_topics([NewTopic(name, count, 3) for name, count in partitions.items()]).values():
         created.result(30)
-    until("metadata of the new topics", lambda: all(led(admin, *topic) for topic in partitions.items()))
-    for topic in partitions:
-        await_listed(brokers, topic)
+    until("metadata of the new topics", lambda: all(led(admin, *topic) for admin in admins for topic in partitions.items()))
 
 
-def addresses(admin):
+def addresses(admin: AdminClient) -> str:
     return ",".join(f"{broker.host}:{broker.port}" for broker in admin.describe_cluster().result(30).nodes)
 
 
-def await_listed(brokers, topic, is_listed=True, tls=None):
+def await_listed(brokers: str, topic: str, is_listed: bool = True, tls: ssl.SSLContext | None = None) -> None:
     """Waits until each of the brokers lists the topic, or none does. A client library asks whichever broker it likes."""
-    def lists(address):
+    def lists(address: str) -> bool:
         host, port = address.rsplit(":", 1)
-        connection = socket.create_connection((host, port), 30)
+        connection = socket.create_connection((host, int(port)), 30)
         with tls.wrap_socket(connection, server_hostname=host) if tls else connection as stream:
             return struct.pack(">h", len(topic)) + topic.encode() in request(stream, METADATA, 1, struct.pack(">i", -1))
 

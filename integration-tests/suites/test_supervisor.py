@@ -43,10 +43,10 @@ class Node(Broker):
         return (self.data / ".kafka_cleanshutdown").exists()
 
 
-def produce(address, topic, values, timeout_ms=25_000):
+def produce(address, topic, values):
     """Produces and returns the errors, None for what was acknowledged."""
     errors = []
-    producer = Producer({"bootstrap.servers": address, "message.timeout.ms": timeout_ms, "linger.ms": 0})
+    producer = Producer({"bootstrap.servers": address, "message.timeout.ms": 3000, "linger.ms": 0})
     for value in values:
         producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error))
         producer.poll(0)
@@ -106,7 +106,7 @@ def test_the_file_size_limit_is_a_full_disk():
     node = Node(before=limit).start()
     topic, other = create_topic(node.address, "full"), create_topic(node.address, "other")
     value = os.urandom(900_000)
-    errors = produce(node.address, topic, [value] * 13) + produce(node.address, topic, [value] * 3, timeout_ms=3000)
+    errors = produce(node.address, topic, [value] * 16)
     assert (errors[0], errors[-1] is None) == (None, False), "errors of the first and the last"
     assert read(node.address, topic, 1) == [value], "what was acknowledged"
     assert produce(node.address, other, [b"x"]) == [None], "errors in another topic"
