@@ -1,9 +1,12 @@
 """The client programs as seen from the suites: produce, read and consume through any client."""
 
 import json
+import signal
 import subprocess
 import sys
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from harness import install
 
@@ -102,6 +105,14 @@ class Background:
     def send(self, record):
         self.process.stdin.write(json.dumps(record) + "\n")
         self.process.stdin.flush()
+
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        self.process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.process.send_signal(signal.SIGCONT)
 
     def close(self, seconds=60):
         """Ends the input and waits for the program; returns its lines."""

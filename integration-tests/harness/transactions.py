@@ -4,6 +4,7 @@ import struct
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
+from harness import clients
 from harness.admin import create_topic
 from harness.names import fresh
 from harness.waiting import until
@@ -31,8 +32,9 @@ class Transactions:
         for value, end in (("committed", done.commit_transaction), ("aborted", done.abort_transaction)):
             self.write(done, broker, "done", value, 1 if value == "committed" else 2)
             end(30)
-        self.open = producer(broker)
-        self.write(self.open, broker, "open", "continued", 1)
+        self.open = clients.Background(
+            "confluent", "transaction", broker, self.topics["open"], "continued", self.groups["open"], TIMEOUT_MS)
+        until("an open transaction", lambda: self.open.lines, 120)
         prepared_id = fresh("prepared")
         self.write(producer(broker, prepared_id), broker, "prepared", "decided", 1)
         decide(broker, prepared_id)
@@ -57,7 +59,7 @@ class Transactions:
         if prepared:
             until("the prepared transaction is complete", lambda: self.is_complete(broker), 60)
         assert self.seen(broker, "open") == [], "open: committed records"
-        self.open.commit_transaction(60)
+        self.open.close()
         until("the open transaction is seen", lambda: self.seen(broker, "open") == ["continued"], 60)
         until("its group's offset", lambda: self.offset(broker, "open") == 1, 60)
 

@@ -193,18 +193,23 @@ def test_compacted_groups_go_there_and_back_after(ending):
 
 
 @pytest.mark.parametrize("ending", ["SIGTERM", "SIGKILL"])
-def test_transactions_go_there_and_back_after(ending):
+def test_transactions_go_there_and_back_after(ending, cleanup):
     trip = Traveller(ending)
     try:
         trip.open_with("kafka")
         outward = Transactions(trip.broker.address, "outward")
         outward.begin(trip.broker.address)
-        trip.close()
+        cleanup.callback(outward.open.kill)
+        # At the end of a controlled shutdown, a single Kafka node lists no brokers. A producer that requests metadata
+        # at that moment may never reconnect (librdkafka's issue 5301).
+        with outward.open.frozen():
+            trip.close()
 
         trip.open_with(None)  # The broker under test.
         outward.check(trip.broker.address)
         back = Transactions(trip.broker.address, "back")
         back.begin(trip.broker.address)
+        cleanup.callback(back.open.kill)
         trip.close()
 
         trip.open_with("kafka")

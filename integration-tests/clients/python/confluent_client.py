@@ -1,4 +1,4 @@
-"""Client program on confluent-kafka (librdkafka): produce | read | create | group | member, see README.md."""
+"""Client program on confluent-kafka (librdkafka): produce | read | create | group | member | transaction, see README.md."""
 
 import sys
 import threading
@@ -132,6 +132,23 @@ def create(broker: str, topic: str) -> None:
     admin.create_topics([NewTopic(topic, 1, 2)])[topic].result()
 
 
+def transaction(broker: str, topic: str, value: str, group: str, timeout_ms: str) -> None:
+    """Opens a transaction with one record and the group's offset 1, and commits it when the input ends."""
+    settings = {"bootstrap.servers": broker, **security.librdkafka()}
+    producer = Producer({**settings, "transactional.id": group, "transaction.timeout.ms": timeout_ms})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce(topic, value)
+    if producer.flush(30):
+        raise SystemExit("the transaction's record was not acknowledged within 30 s")
+    consumer = Consumer({**settings, "group.id": group})
+    producer.send_offsets_to_transaction([TopicPartition(topic, 0, 1)], consumer.consumer_group_metadata(), 30)
+    consumer.close()
+    lines.emit({"event": "open"})
+    sys.stdin.read()
+    producer.commit_transaction(60)
+
+
 def show(message):
     lines.consumed(message.topic(), message.partition(), message.offset(), message.timestamp()[1],
                    (message.key(), message.value(), message.headers()))
@@ -145,6 +162,8 @@ if __name__ == "__main__":
         create(broker, *rest)
     elif mode == "read":
         read(broker, rest)
+    elif mode == "transaction":
+        transaction(broker, *rest)
     elif mode == "member":
         member(broker, *rest)
     else:
