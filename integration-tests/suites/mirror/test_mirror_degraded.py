@@ -1,5 +1,6 @@
 """A mirror stays exact, or says what is missing, when a cluster has lost replicas, records, permissions or an address."""
 
+import itertools
 import json
 import shutil
 import threading
@@ -151,6 +152,25 @@ def test_a_restored_source_that_reuses_an_epoch_stops_the_partition(source, dest
     mirror.launch()
     assert "record at offset 10" in wait_for_status(destination, ("orders", 0), state="stopped", cause="source-truncated")["message"]
     assert destination.ends(["orders"]) == {("orders", 0): 20}
+
+
+def test_an_empty_fetch_confirms_the_history_only_if_compaction_explains_it(source, destination, start_mirror):
+    def drop_records(partition):
+        if next(is_dropped, False):
+            partition.records = b""
+
+    fill(source, "orders", "table")
+    source.alter("table", {"cleanup.policy": "compact"})
+    mirror = start_mirror()
+    until("the acknowledgements", lambda: mirror.metric("records_total") == 20, SECONDS)
+    mirror.stop()
+    source.proxy.on_fetched, is_dropped = drop_records, itertools.repeat(True)
+    words = [*proxied(source, destination), "--quiet-ms", 300]
+    assert "no record at offset 0 of orders-0" in commands.run("promote", "orders", *words, "--timeout-ms", 5000, code=1).stderr
+    commands.run("promote", "table", *words)
+    is_dropped = itertools.repeat(True, 3)
+    commands.run("promote", "orders", *words)
+    assert list(is_dropped) == [], "empty fetches that promote did not repeat"
 
 
 def test_promote_fails_if_the_destination_has_deleted_unconsumed_records(source, destination, start_mirror):

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Instant;
 
 use futures_util::future::try_join_all;
 use ottla_client::failure::{Failure, Outcome, failed};
@@ -77,7 +78,7 @@ impl Promoter<'_> {
         let records = Unconfirmed {
             name: name.clone(),
             epochs: checkpoint.unacknowledged_epochs(end),
-            sample: checkpoint.sample,
+            sample: checkpoint.sample.filter(|it| it.offset < end),
             is_compacted: self.topics.get(&name.topic)?.settings.tombstone_retention_ms().is_some(),
         };
         (records.sample.is_some() || !records.epochs.is_empty()).then_some(records)
@@ -123,18 +124,41 @@ impl Unconfirmed {
         mut sides: [(&mut Cluster, Leader); 2],
         log_start: i64,
     ) -> Outcome<Option<Stop>> {
-        if let Some(sample) = self.sample {
-            let [(source, leader), _] = &mut sides;
-            let is_replaced = match batches::fetch(source, &self.name, *leader, sample.offset).await
-            {
-                Err(failure) if failure.code() == Some(ErrorCode::OffsetOutOfRange) => false,
-                data => batches::contradicts(&data?, sample)? == Some(true),
-            };
-            if is_replaced {
-                return Ok(Some(sample.replaced()));
-            }
+        let [(source, leader), _] = &mut sides;
+        if let Some(sample) = self.sample
+            && self.is_replaced(source, *leader, sample).await?
+        {
+            return Ok(Some(sample.replaced()));
         }
         epoch_start::compare(sides, &self.name, &self.epochs, log_start, self.is_compacted).await
+    }
+
+    /// Repeats an empty fetch, which a quota or a slow remote read causes. The broker delays each attempt.
+    async fn is_replaced(
+        &self,
+        source: &mut Cluster,
+        leader: Leader,
+        sample: Sample,
+    ) -> Outcome<bool> {
+        let (name, offset, deadline) = (&self.name, sample.offset, source.deadline());
+        while Instant::now() < deadline {
+            let data = match batches::fetch(source, name, leader, offset).await {
+                Err(failure) if failure.code() == Some(ErrorCode::OffsetOutOfRange) => {
+                    return Ok(false);
+                }
+                data => data?,
+            };
+            match batches::contradicts(&data, sample)? {
+                Some(differs) => return Ok(differs),
+                // Compaction has removed the last batches. A throttled response has no high watermark.
+                None if self.is_compacted && data.high_watermark > offset => return Ok(false),
+                None => {}
+            }
+        }
+        Err(failed(format_args!(
+            "the source returns no record at offset {offset} of {name}; check its fetch quota and remote storage, \
+             or raise --timeout-ms"
+        )))
     }
 }
 
