@@ -27,6 +27,7 @@ use crate::request::api::{ErasedReply, ErasedWait};
 use crate::request::authentication::{Authenticator, Verdict};
 use crate::request::burst::Burst;
 use crate::request::context::{Context, RequestInfo};
+use crate::request::coordinator_lookups::CoordinatorLookups;
 use crate::request::forward::forward;
 use crate::request::resolved::Resolved;
 use crate::request::router::{RouteError, Routed};
@@ -129,7 +130,7 @@ pub struct Connection {
     held: Option<Routed>,
     /// The Produce batches collected between [`Connection::begin_burst`] and the next poll.
     burst: Option<Arc<Mutex<Burst>>>,
-    /// When the client's quota throttle ends. No request starts before then.
+    /// When the client's quota throttle or the delay of a coordinator lookup ends. No request starts before then.
     paused_until: Option<Monotonic>,
     /// While set, the consumer's next Fetch stays unread, because it would find no records. Reading resumes
     /// when the waiter fires or at the given time.
@@ -146,6 +147,7 @@ pub struct Connection {
     /// The client id of the last request.
     client_id: ByteString,
     transaction: TransactionWatch,
+    lookups: CoordinatorLookups,
 }
 
 impl Connection {
@@ -176,6 +178,7 @@ impl Connection {
             has_other_requests: false,
             client_id: ByteString::new(),
             transaction: TransactionWatch::default(),
+            lookups: CoordinatorLookups::default(),
         }
     }
 
@@ -247,8 +250,14 @@ impl Connection {
                     self.start(routed, now);
                 }
             }
-            Ok(routed) if self.may_start(&routed) => self.start(routed, now),
-            Ok(routed) => self.held = Some(routed),
+            Ok(routed) => {
+                if let Some(delay) =
+                    self.lookups.on_request(routed.request.row.api, &self.info.software)
+                {
+                    self.paused_until = self.paused_until.max(Some(now.monotonic.plus(delay)));
+                }
+                self.start_or_hold(routed, now);
+            }
             Err(error) => {
                 self.report_route_error(&error, now);
                 self.close(error.to_string());
@@ -380,11 +389,7 @@ impl Connection {
             }
         }
         if let Some(routed) = self.held.take() {
-            if self.may_start(&routed) {
-                self.start(routed, now);
-            } else {
-                self.held = Some(routed);
-            }
+            self.start_or_hold(routed, now);
         }
     }
 
@@ -457,6 +462,14 @@ impl Connection {
     #[must_use]
     pub fn should_close(&self) -> Option<&str> {
         self.closing.as_deref()
+    }
+
+    fn start_or_hold(&mut self, routed: Routed, now: Now) {
+        if self.may_start(&routed) {
+            self.start(routed, now);
+        } else {
+            self.held = Some(routed);
+        }
     }
 
     fn may_start(&self, routed: &Routed) -> bool {

@@ -26,6 +26,7 @@ mod burst;
 mod commands;
 pub(crate) mod connection;
 pub(crate) mod context;
+mod coordinator_lookups;
 mod forward;
 mod rejections;
 mod resolved;
