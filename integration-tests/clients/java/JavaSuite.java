@@ -1,3 +1,7 @@
+import java.io.DataInputStream;
+import java.io.IOException;
+import java.net.Socket;
+import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -27,6 +31,7 @@ import org.apache.kafka.clients.consumer.OffsetOutOfRangeException;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
+import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.RecordTooLargeException;
@@ -240,13 +245,14 @@ public final class JavaSuite {
 
     /** Of 60 records a third is accepted, a third released once and then accepted, a third rejected. */
     void shareGroup() throws Exception {
-        String topic = topic("shared", 2);
-        String group = "share-" + topic;
-        fill(topic, 60);
+        String group = fresh("share");
         ConfigResource resource = new ConfigResource(ConfigResource.Type.GROUP, group);
         ConfigEntry earliest = new ConfigEntry("share.auto.offset.reset", "earliest");
         admin.incrementalAlterConfigs(Map.of(resource, List.of(new AlterConfigOp(earliest, AlterConfigOp.OpType.SET))))
             .all().get();
+        // A broker that knows the topic also knows the earlier group setting.
+        String topic = topic("shared", 2);
+        fill(topic, 60);
         Map<Integer, Integer> deliveries = new HashMap<>();
         try (KafkaShareConsumer<String, String> member = shareConsumer(group)) {
             member.subscribe(List.of(topic));
@@ -476,7 +482,20 @@ public final class JavaSuite {
                 return false;
             }
         });
+        for (Node node : admin.describeCluster().nodes().get()) until(topic + " on " + node, () -> lists(node, topic));
         return topic;
+    }
+
+    /** Whether this broker lists the topic. The Admin client asks whichever broker it likes. */
+    static boolean lists(Node node, String topic) throws IOException {
+        try (Socket socket = new Socket(node.host(), node.port())) {
+            socket.setSoTimeout(30_000);
+            // Metadata v1 with correlation id 0 and no client id, for all topics.
+            ByteBuffer request = ByteBuffer.allocate(18).putInt(14).putShort((short) 3).putShort((short) 1);
+            socket.getOutputStream().write(request.putInt(0).putShort((short) -1).putInt(-1).array());
+            DataInputStream response = new DataInputStream(socket.getInputStream());
+            return new String(response.readNBytes(response.readInt()), StandardCharsets.ISO_8859_1).contains((char) topic.length() + topic);
+        }
     }
 
     /** Sends "0", "1", ... to partition 0, a second apart from 2001 on. */
