@@ -135,13 +135,14 @@ fn an_abort_does_not_show_that_librdkafka_reaches_its_group_coordinator() {
 #[test]
 fn only_the_second_coordinator_lookup_after_a_fetch_of_librdkafka_is_delayed() {
     let mut cluster = Cluster::start(2);
+    cluster.run_for(100);
     // An invalid key type needs no internal topic.
     let lookup = m::FindCoordinatorRequest { key_type: 9, ..Default::default() };
     for (software, is_affected) in [("librdkafka", true), ("apache-kafka-java", false)] {
         let mut client = connect(&cluster, software);
         for fetches in 0..3 {
             let delayed = [(); 3].map(|()| {
-                client.call(cluster.node(1), 12, &MetadataRequest::default());
+                client.call(cluster.node(1), 5, &m::ListOffsetsRequest::default());
                 client.ask(cluster.node(1), 2, &lookup);
                 let is_delayed = client.response().is_none();
                 cluster.run_for(50);
