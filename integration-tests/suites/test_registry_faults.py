@@ -31,16 +31,6 @@ def client(node, timeout=40):
     return Client(f"{node.host}:8081", timeout=timeout)
 
 
-def current_schemas(node):
-    """After a second without the leader, a node lists its copy, which may be outdated. Only a current copy gives a 404."""
-    registry, begun = client(node), time.monotonic()
-    schemas = registry.ok("GET", "/schemas")
-    if time.monotonic() - begun < 1:
-        return schemas
-    until("a current copy", lambda: registry.call("GET", "/subjects/absent/versions")[0] == 404)
-    return registry.ok("GET", "/schemas")
-
-
 class Workload:
     """Each schema is registered once, so every acknowledged id and version must stay its own."""
 
@@ -90,7 +80,7 @@ class Workload:
         acknowledged = self.acknowledged.copy()
         found = [f"id {number} was reused" for number, count in Counter(entry["id"] for entry in acknowledged).items() if count > 1]
         for node in self.cluster.brokers:
-            stored = {(entry["subject"], entry["version"], entry["id"], entry["schema"]) for entry in current_schemas(node)}
+            stored = {(entry["subject"], entry["version"], entry["id"], entry["schema"]) for entry in client(node).ok("GET", "/schemas")}
             found += [f"node {node.id} lost {entry}" for entry in acknowledged if entry["subject"].startswith("kept")
                       and (entry["subject"], entry["version"], entry["id"], entry["schema"]) not in stored]
             if len({schema for *_, schema in stored}) < len(stored):

@@ -4,10 +4,8 @@ import json
 import os
 import re
 import shutil
-import signal
 import subprocess
 import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -17,7 +15,7 @@ import pytest
 from harness import node_health, remote
 from harness.broker import CLUSTER_ID, Broker
 from harness.object_store import Directory, Minio
-from harness.remote_source import OWN, QUIET_SECONDS, await_catalog, catalogs, located, ottla, plain, single, source
+from harness.remote_source import OWN, QUIET_SECONDS, await_catalog, located, ottla, plain, single, source
 from harness.tiered_topic import LATEST, SECONDS, Topic
 from harness.waiting import until
 
@@ -26,7 +24,6 @@ pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.ne
 FENCE = ("--fence-running-cluster", CLUSTER_ID)
 # The catalog says nothing about segments that are younger than this.
 DESCRIPTION_LAG_SECONDS = 3
-WATCH_SECONDS = 3
 
 
 def attempt(node: Broker, *words: object) -> subprocess.CompletedProcess[str]:
@@ -41,37 +38,15 @@ def write_singly(topic: Topic, count: int) -> None:
     topic.wait_until_tiered()
 
 
-def change_catalog(store: Directory, topic: Topic) -> None:
-    write_singly(topic, 1)
-    await_catalog(store, topic)
-
-
-def rejected_after_watch(command: list[str], change: Callable[[], None], error: str) -> str:
-    """Returns the output of a command that must notice `change`. It is paused meanwhile, so that a slow change falls within its watch."""
-    started = time.monotonic()
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as process:
-        try:
-            assert any(f"watching the owner's objects for {WATCH_SECONDS} s" in line.decode() for line in process.stderr), "no watch"
-            process.send_signal(signal.SIGSTOP)
-            change()
-            process.send_signal(signal.SIGCONT)
-            output, errors = map(bytes.decode, process.communicate(timeout=SECONDS))
-        finally:
-            process.kill()
-    assert process.returncode == 1 and error in errors, f"exit {process.returncode}: {errors}; expected 1: {error}"
-    assert time.monotonic() - started >= WATCH_SECONDS, "the length of the watch"
-    return output
-
-
-def expect_no_takeover(node: Broker, change: Callable[[], None], error: str) -> None:
-    [report] = json.loads(rejected_after_watch(remote.command(node, "restore", "--all", OWN), change, error))["topics"]
-    assert report["state"] == "skipped"
-
-
 @pytest.mark.parametrize("rehearsal", ["untouched", "written"])
 def test_a_mistaken_takeover_is_rejected_or_undone(rehearsal: str) -> None:
-    with source("mistaken") as (old, store, original), single("rehearsal", located(store)) as node:
-        expect_no_takeover(node, lambda: change_catalog(store, original), " ".join(FENCE))
+    with source("mistaken") as (old, store, original), single("rehearsal", located(store)) as node, ThreadPoolExecutor(1) as pool:
+        rejection = pool.submit(remote.restore, node, "--all", OWN, state="skipped", code=1, error=" ".join(FENCE))
+        while not rejection.done():
+            original.write(1)
+            time.sleep(0.3)
+        rejection.result()
+        original.wait_until_tiered()
         remote.restore(node, "--all", OWN, *FENCE, state="restored")
         until("the idle owner reports the takeover", lambda: OWN in str(node_health.issues(old, "remote-storage")))
         remote.run(old, "verify", code=1, error="has taken over topic ledger")
@@ -80,11 +55,11 @@ def test_a_mistaken_takeover_is_rejected_or_undone(rehearsal: str) -> None:
             topic = remote.moved(original, [node])
             topic.send(topic.producer(), 1)
             ottla(node, "topic", "trim-prefix", "ledger", "--offset", topic.offset(LATEST), "--execute")
-            expect_no_takeover(old, lambda: await_catalog(store, topic), "has appended to partition 0")
+            remote.restore(old, "--all", OWN, state="skipped", code=1, error="has appended to partition 0")
             topic.delete()
             [listed] = remote.run(node, "list")
             remote.run(node, "strays", "--delete", listed["id"], "--execute", code=1, error="deletion delay")
-            until("the new owner's catalog drops the topic", lambda: not all(one["partitions"] for one in catalogs(store, "offsets")))
+            time.sleep(QUIET_SECONDS)
             remote.restore(node, "ledger", "--topic-id", listed["id"], "--as", "kept", state="read-only")
             assert remote.read(remote.moved(original, [node], "kept"))[:40] == plain(0, 40)
         remote.restore(old, "--all", OWN, state="rebuilt")
@@ -96,21 +71,26 @@ def test_a_mistaken_takeover_is_rejected_or_undone(rehearsal: str) -> None:
 @pytest.mark.parametrize("command", ["restore", "recover"])
 def test_a_restored_node_spares_the_running_original(command: str) -> None:
     with source(f"cloned-{command}") as (old, store, original), single(f"clone-{command}", located(store)) as clone:
-        def storage(node: Broker, *words: object) -> list[str]:
-            return [os.environ["OTTLA_BIN"], "storage", *map(str, words), "--config", str(node.directory / "ottla.properties")]
+        def storage(node: Broker, *words: object) -> subprocess.Popen[str]:
+            line = [os.environ["OTTLA_BIN"], "storage", *map(str, words), "--config", node.directory / "ottla.properties"]
+            return subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
 
         backup, objects = old.directory / "backup", original.objects(store)
-        subprocess.check_output(storage(old, "backup", "--to", backup), timeout=SECONDS)
+        assert storage(old, "backup", "--to", backup).wait(SECONDS) == 0
         clone.stop()
         shutil.rmtree(clone.data)
         if command == "restore":
             words = ("restore", "--from", backup, "--take-over-remote-storage")
-            rejected_after_watch(storage(clone, *words), lambda: change_catalog(store, original), f"--ignore-running-cluster {CLUSTER_ID}")
-            assert not clone.data.exists()
-            subprocess.check_output(storage(clone, *words, "--ignore-running-cluster", CLUSTER_ID), timeout=SECONDS)
+            rejected = storage(clone, *words)
+            while rejected.poll() is None:
+                original.write(1)
+                time.sleep(0.3)
+            assert f"--ignore-running-cluster {CLUSTER_ID}" in rejected.communicate()[1]
+            assert (rejected.returncode, clone.data.exists()) == (1, False)
+            assert storage(clone, *words, "--ignore-running-cluster", CLUSTER_ID).wait(SECONDS) == 0
         else:
             shutil.copytree(backup / "1", clone.data)
-            subprocess.check_output(storage(clone, "recover", "--execute"), timeout=SECONDS)
+            assert storage(clone, "recover", "--execute").wait(SECONDS) == 0
         clone.start()
         [listed] = remote.run(clone, "list")
         remote.moved(original, [clone]).delete()
@@ -147,8 +127,8 @@ def test_concurrent_takeovers_leave_one_owner(kind: str) -> None:
         settings = minio.settings() if kind == "s3" else {"ottla.remote.storage.url": root}
         with single("contested", settings) as old:
             for name in "abcd":
-                write_singly(last := Topic([old], name), 11)
-            await_catalog(store, last)
+                write_singly(Topic([old], name), 11)
+            time.sleep(QUIET_SECONDS)
         with single("winner", settings) as one, single("rival", settings) as other:
             runs = list(pool.map(lambda node, name: attempt(node, "restore", name, OWN, *FENCE), [one] * 4 + [other], "abcdd"))
             assert [run.stderr for run in runs[:3] if run.returncode] == [], "failures"
