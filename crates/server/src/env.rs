@@ -177,6 +177,7 @@ impl RealEnv {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl Env for RealEnv {
     fn now(&self) -> Now {
         self.clock.now()

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use crate::disk::DiskFile;
 
@@ -72,9 +73,18 @@ pub(crate) struct CachedFile {
     pub(crate) prefetch: Prefetch,
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl DiskFile for CachedFile {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
+    }
+
+    fn is_empty(&self) -> io::Result<bool> {
+        self.file.is_empty()
+    }
+
+    fn data_end(&self) -> io::Result<u64> {
+        self.file.data_end()
     }
 
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
@@ -89,6 +99,31 @@ impl DiskFile for CachedFile {
             }
             read => read,
         }
+    }
+
+    fn read_cached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        self.read_at(buf, position)
+    }
+
+    fn read_uncached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        self.read_at(buf, position)
+    }
+
+    fn fetch(&self, position: u64, len: u64) -> io::Result<()> {
+        self.file.fetch(position, len)
+    }
+
+    fn modified(&self) -> io::Result<Option<SystemTime>> {
+        self.file.modified()
+    }
+
+    fn set_modified(&self, _: SystemTime) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// `sendfile` would block on the disk.
+    fn raw_fd(&self) -> Option<i32> {
+        None
     }
 
     fn write_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {

@@ -125,6 +125,10 @@ impl ErasedWait for ExpensiveRequest {
         }
     }
 
+    fn is_registered(&self) -> bool {
+        false
+    }
+
     fn holds_others(&self) -> bool {
         true
     }

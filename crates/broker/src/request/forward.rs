@@ -79,6 +79,10 @@ impl ErasedWait for Forwarded {
         self.created.as_ref().map_or(self.deadline, |(_, topics)| topics.deadline)
     }
 
+    fn is_registered(&self) -> bool {
+        false
+    }
+
     fn holds_others(&self) -> bool {
         false
     }

@@ -67,6 +67,7 @@ impl ReplicaManager {
 /// Converts each job for a scheduler of the released type.
 struct ReleasedScheduler(Arc<dyn Scheduler<ReplicaJob>>);
 
+#[deny(clippy::missing_trait_methods)]
 impl Scheduler<ReplicationJob> for ReleasedScheduler {
     fn submit(&self, job: ReplicationJob) {
         self.0.submit(job.into());
@@ -75,8 +76,17 @@ impl Scheduler<ReplicationJob> for ReleasedScheduler {
     fn submit_at(&self, at: Monotonic, job: ReplicationJob) {
         self.0.submit_at(at, job.into());
     }
+
+    fn submit_after(&self, delay_ms: i64, job: ReplicationJob) {
+        self.0.submit_after(delay_ms, job.into());
+    }
+
+    fn retry(&self, job: ReplicationJob) {
+        self.0.retry(job.into());
+    }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl Runtime for ReleasedScheduler {
     fn now(&self) -> Now {
         self.0.now()
@@ -116,5 +126,13 @@ impl Runtime for ReleasedScheduler {
 
     fn exit(&self, reason: &str) {
         self.0.exit(reason);
+    }
+
+    fn random_u128(&self) -> u128 {
+        self.0.random_u128()
+    }
+
+    fn random_uuid(&self) -> ottla_protocol::Uuid {
+        self.0.random_uuid()
     }
 }

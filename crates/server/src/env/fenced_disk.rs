@@ -67,6 +67,7 @@ impl Fence {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl Disk for FencedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.fence.change(|| self.disk.open(path, mode))?;
@@ -132,9 +133,18 @@ impl Disk for FencedDisk {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl DiskFile for FencedFile {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
+    }
+
+    fn is_empty(&self) -> io::Result<bool> {
+        self.file.is_empty()
+    }
+
+    fn data_end(&self) -> io::Result<u64> {
+        self.file.data_end()
     }
 
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
@@ -203,6 +213,18 @@ mod tests {
         disk.sync_dir(dir).unwrap();
         assert!(disk.sync_tree(dir, 1).unwrap());
         assert_eq!(counts(), before.map(|count| count + 1));
+    }
+
+    #[test]
+    fn the_trailing_hole_of_a_file_is_found() {
+        let (dir, real) = (scratch("fenced-hole"), Arc::new(RealDisk::default()));
+        let disk = FencedDisk::new(Arc::clone(&real) as _, &FailStop::new());
+        let file = disk.open(&dir.join("file"), OpenMode::CreateNew).unwrap();
+        file.write_at(&[IoSlice::new(b"data")], 0).unwrap();
+        file.set_len(64 << 20).unwrap();
+        let unfenced = real.open(&dir.join("file"), OpenMode::Create).unwrap();
+        assert_eq!(file.data_end().unwrap(), unfenced.data_end().unwrap());
+        fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]

@@ -163,6 +163,7 @@ impl ottla_net::Connection for RejectedConnection {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl ottla_net::Connection for BrokerConnection {
     fn ready_for_frame(&self) -> bool {
         self.connection.ready_for_frame()
@@ -202,6 +203,10 @@ impl ottla_net::Connection for BrokerConnection {
         self.connection.defers_read()
     }
 
+    fn rests(&self) -> bool {
+        self.defers_read()
+    }
+
     fn deadline(&self) -> Option<Instant> {
         self.clock.instant(self.connection.deadline())
     }
@@ -226,6 +231,7 @@ impl Wake for NetWake {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl FileSource for SliceSource {
     /// Returns `None` once the log was truncated below the slice; `read_at` then fails.
     fn fd(&self) -> Option<BorrowedFd<'_>> {

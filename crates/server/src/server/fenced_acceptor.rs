@@ -17,6 +17,7 @@ pub(super) struct Fenced<T> {
     pub(super) fail_stop: FailStop,
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl<A: Acceptor> Acceptor for Fenced<A> {
     fn accept(&self, info: &ConnectionInfo, waker: Waker) -> Box<dyn Connection> {
         let inner = self.inner.accept(info, waker);
@@ -40,6 +41,7 @@ impl<A: Acceptor> Acceptor for Fenced<A> {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl Connection for Fenced<Box<dyn Connection>> {
     fn ready_for_frame(&self) -> bool {
         !self.fail_stop.has_ended() && self.inner.ready_for_frame()
@@ -84,6 +86,10 @@ impl Connection for Fenced<Box<dyn Connection>> {
 
     fn defers_read(&self) -> bool {
         self.inner.defers_read()
+    }
+
+    fn rests(&self) -> bool {
+        self.defers_read()
     }
 
     fn deadline(&self) -> Option<Instant> {

@@ -33,6 +33,7 @@ impl<T> Slow<T> {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl Disk for Slow<MemDisk> {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         Ok(Arc::new(Slow { inner: self.inner.open(path, mode)?, speed: self.speed }))
@@ -87,9 +88,18 @@ impl Disk for Slow<MemDisk> {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl DiskFile for Slow<Arc<dyn DiskFile>> {
     fn len(&self) -> io::Result<u64> {
         self.inner.len()
+    }
+
+    fn is_empty(&self) -> io::Result<bool> {
+        self.inner.is_empty()
+    }
+
+    fn data_end(&self) -> io::Result<u64> {
+        self.inner.data_end()
     }
 
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
@@ -98,6 +108,10 @@ impl DiskFile for Slow<Arc<dyn DiskFile>> {
 
     fn read_cached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         self.inner.read_cached(buf, position)
+    }
+
+    fn read_uncached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        self.inner.read_uncached(buf, position).inspect(|bytes| self.transfer(*bytes))
     }
 
     fn fetch(&self, position: u64, len: u64) -> io::Result<()> {
@@ -123,5 +137,9 @@ impl DiskFile for Slow<Arc<dyn DiskFile>> {
 
     fn sync(&self) -> io::Result<()> {
         self.synchronize(|| self.inner.sync())
+    }
+
+    fn raw_fd(&self) -> Option<i32> {
+        self.inner.raw_fd()
     }
 }

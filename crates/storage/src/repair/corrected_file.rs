@@ -6,6 +6,7 @@
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use ottla_locks::Mutex;
 use ottla_protocol::records::{BATCH_HEADER_LEN, correct_empty_batch};
@@ -80,9 +81,18 @@ impl Corrections {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl DiskFile for CorrectedFile {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
+    }
+
+    fn is_empty(&self) -> io::Result<bool> {
+        self.file.is_empty()
+    }
+
+    fn data_end(&self) -> io::Result<u64> {
+        self.file.data_end()
     }
 
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
@@ -94,10 +104,27 @@ impl DiskFile for CorrectedFile {
         self.read(&cached, buf, position)
     }
 
+    fn read_uncached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        // The search for batch headers reads the same range again, so it must stay cached.
+        self.read_at(buf, position)
+    }
+
     fn fetch(&self, position: u64, len: u64) -> io::Result<()> {
         // Load an extra `SCAN_CHUNK` bytes, because `scan_to` may read that far beyond the
         // requested range.
         self.file.fetch(position, len.saturating_add(SCAN_CHUNK as u64))
+    }
+
+    fn modified(&self) -> io::Result<Option<SystemTime>> {
+        self.file.modified()
+    }
+
+    fn set_modified(&self, _: SystemTime) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn raw_fd(&self) -> Option<i32> {
+        None
     }
 
     fn write_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {

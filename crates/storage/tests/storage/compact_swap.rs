@@ -43,6 +43,7 @@ impl Hooked {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl Disk for Hooked {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.call(from);
@@ -79,6 +80,12 @@ impl Disk for Hooked {
     }
     fn space(&self, path: &Path) -> io::Result<Space> {
         self.disk.space(path)
+    }
+    fn volume_id(&self, log_dir: &Path) -> Option<ottla_storage::VolumeId> {
+        self.disk.volume_id(log_dir)
+    }
+    fn looks_restored(&self, dir: &Path) -> bool {
+        self.disk.looks_restored(dir)
     }
 }
 

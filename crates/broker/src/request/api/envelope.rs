@@ -235,6 +235,7 @@ struct InnerWait {
     wait: Box<dyn ErasedWait>,
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl Wait<EnvelopeResponse> for InnerWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<EnvelopeResponse> {
         let inner = self.inner.context(ctx);
@@ -249,6 +250,19 @@ impl Wait<EnvelopeResponse> for InnerWait {
 
     fn deadline(&self) -> Monotonic {
         self.wait.deadline()
+    }
+
+    fn is_registered(&self) -> bool {
+        self.wait.is_registered()
+    }
+
+    fn holds_others(&self) -> bool {
+        self.wait.holds_others()
+    }
+
+    /// The inner request's reply has taken effect in [`ErasedWait::poll`].
+    fn reply(&self, response: EnvelopeResponse) -> Reply<EnvelopeResponse> {
+        Reply::Now(response)
     }
 }
 

@@ -61,6 +61,7 @@ pub(super) enum Chain<R> {
     Second(Box<dyn Wait<R>>),
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl<R: Send> Wait<R> for Chain<R> {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<R> {
         if let Self::First(first) = self {
@@ -81,6 +82,27 @@ impl<R: Send> Wait<R> for Chain<R> {
         match self {
             Self::First(first) => first.deadline(),
             Self::Second(second) => second.deadline(),
+        }
+    }
+
+    fn is_registered(&self) -> bool {
+        match self {
+            Self::First(first) => first.is_registered(),
+            Self::Second(second) => second.is_registered(),
+        }
+    }
+
+    fn holds_others(&self) -> bool {
+        match self {
+            Self::First(first) => first.holds_others(),
+            Self::Second(second) => second.holds_others(),
+        }
+    }
+
+    fn reply(&self, response: R) -> Reply<R> {
+        match self {
+            Self::First(_) => Reply::Now(response),
+            Self::Second(second) => second.reply(response),
         }
     }
 }

@@ -530,9 +530,7 @@ pub(super) trait ErasedWait: Send {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Result<Option<Response>, String>;
     fn deadline(&self) -> Monotonic;
     fn holds_others(&self) -> bool;
-    fn is_registered(&self) -> bool {
-        false
-    }
+    fn is_registered(&self) -> bool;
 }
 
 struct Erased<R>(Box<dyn Wait<R>>);
