@@ -66,6 +66,7 @@ impl Quorum {
         if let (Role::Candidate(candidate), Some(leader)) = (&self.role, self.state.leader)
             && candidate.rejected.iter().any(|voter| *voter != leader)
         {
+            tracing::debug!("fetching from leader {leader} again after a rejected pre-vote");
             return self.back_off(now);
         }
         self.become_prospective(now, out);

@@ -39,6 +39,8 @@ mod mutation;
 mod profile;
 mod reader;
 mod records;
+#[doc(hidden)]
+pub mod scenario;
 mod single_node;
 mod tiering;
 mod time;

@@ -7,13 +7,13 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use ottla_sim::cluster::{self, FIRST_BUSY_SEED, FaultKind, Operation};
-use ottla_sim::{Counterexample, Options, TieredCounts, ViolationKind};
+use ottla_sim::{Counterexample, Options, TieredCounts, ViolationKind, scenario};
 use parking_lot::Mutex;
 
 const USAGE: &str = "\
 usage: ottla-sim [--cluster | --cluster-3.9 | --tiered] --seed N [--trace]
        ottla-sim [--cluster | --cluster-3.9 | --tiered] (--seeds A..B | --random --minutes N)
-                 [--busy] [--threads N] [--fail-fast]
+                 [--busy] [--threads N] [--fail-fast] [--find TEXT]...
 
   --cluster      simulate a cluster instead of a single node
   --cluster-3.9  simulate a cluster at the feature levels of Kafka 3.9
@@ -25,7 +25,8 @@ usage: ottla-sim [--cluster | --cluster-3.9 | --tiered] --seed N [--trace]
   --busy         simulate a cluster under steady load: the seeds from 2000000000000 on
   --minutes N    stop starting new seeds after N minutes (may be fractional)
   --threads N    run N seeds in parallel (default: one per core)
-  --fail-fast    stop at the first violation";
+  --fail-fast    stop at the first violation
+  --find TEXT    print the seeds in which a broker logs TEXT, at any level from DEBUG on";
 
 #[derive(Default)]
 struct Arguments {
@@ -39,6 +40,7 @@ struct Arguments {
     threads: Option<std::num::NonZero<usize>>,
     fail_fast: bool,
     trace: bool,
+    find: Vec<String>,
 }
 
 #[derive(Default)]
@@ -66,6 +68,7 @@ impl Arguments {
                 "--busy" => (parsed.is_cluster, parsed.is_busy) = (true, true),
                 "--random" => parsed.is_random = true,
                 "--fail-fast" => parsed.fail_fast = true,
+                "--find" => parsed.find.push(words.next()?),
                 "--threads" => parsed.threads = Some(words.next()?.parse().ok()?),
                 "--minutes" => {
                     let minutes: f64 = words.next()?.parse().ok()?;
@@ -97,6 +100,18 @@ impl Arguments {
         (seeds.end.checked_sub(seeds.start) == Some(1)).then_some(seeds.start)
     }
 
+    /// Like [`Arguments::run_seed`], but also prints the seed if it logs a text of `--find`.
+    fn search_seed(&self, seed: u64, summary: &Mutex<Summary>) -> Result<String, Counterexample> {
+        if self.find.is_empty() {
+            return self.run_seed(seed, summary);
+        }
+        let (result, found) = scenario::logged(&self.find, || self.run_seed(seed, summary));
+        for text in found {
+            println!("seed {seed} logs {text:?}");
+        }
+        result
+    }
+
     /// Runs a seed, adds its faults to the summary and describes its outcome.
     fn run_seed(&self, seed: u64, summary: &Mutex<Summary>) -> Result<String, Counterexample> {
         let is_single = self.single_seed().is_some();
@@ -109,6 +124,9 @@ impl Arguments {
         let (is_3_9, is_tiered) = (self.is_3_9, self.is_tiered);
         let options = cluster::Options { trace, keep, is_3_9, is_tiered, ..Default::default() };
         let report = cluster::simulate(seed, &options);
+        if report.coverage.compacted_retries > 0 {
+            println!("seed {seed} has a rejected retry of a batch that compaction had removed");
+        }
         let mut summary = summary.lock();
         for (kind, count) in report.faults {
             *summary.faults.entry(kind).or_default() += count;
@@ -184,7 +202,7 @@ fn one(arguments: &Arguments, seed: u64) -> ExitCode {
         // Interleaves the brokers' logs with the events.
         tracing_subscriber::fmt().without_time().with_ansi(false).init();
     }
-    match arguments.run_seed(seed, &Mutex::default()) {
+    match arguments.search_seed(seed, &Mutex::default()) {
         Ok(outcome) => {
             println!("{outcome}");
             ExitCode::SUCCESS
@@ -216,7 +234,7 @@ fn many(arguments: &Arguments) -> ExitCode {
     };
     let work = || {
         while let Some(seed) = next_seed() {
-            let result = arguments.run_seed(seed, &summary);
+            let result = arguments.search_seed(seed, &summary);
             let mut summary = summary.lock();
             summary.seeds += 1;
             if let Err(found) = result {

@@ -99,7 +99,11 @@ impl LockedPartition<'_> {
         state.check_replica(read.leader_epoch, read.leader_only)?;
         let mut offsets = state.offsets();
         if read.isolation != Isolation::Replica {
-            offsets.log_start = state.log.consumer_start();
+            let start = state.log.consumer_start();
+            if start < offsets.log_start {
+                tracing::debug!("consumers see log start offset {start} until a repair ends");
+            }
+            offsets.log_start = start;
         }
         if read.offset < offsets.log_start || read.offset > offsets.log_end {
             return Err(PartitionError::OffsetOutOfRange {

@@ -1,6 +1,7 @@
 //! Checkers that inspect the nodes. What clients observe is checked in [`crate::model`].
 
 pub(crate) mod availability;
+pub(crate) mod compacted_retry;
 pub(crate) mod deadlines;
 pub(crate) mod expiry;
 pub(crate) mod failover;

@@ -25,6 +25,7 @@ use ottla_testkit::Rng;
 use crate::load::Load;
 use crate::model::{BrokerNumber, Model};
 use crate::mutation::Mutation;
+use crate::records::ProducerFields;
 use crate::tiering::Tiering;
 use crate::traffic::Traffic;
 use crate::violation::ViolationKind;
@@ -66,6 +67,9 @@ pub(crate) struct Context<'a> {
     pub(crate) commands: Vec<Command>,
     /// The longest network round trip, in microseconds.
     pub(crate) round_trip_max: u64,
+    /// Returns the producer fields of the batches on a broker's disk, given the topic and the partition. Only a
+    /// checker may use them.
+    pub(crate) stored_batches: &'a dyn Fn(BrokerNumber, &str, i32) -> Vec<ProducerFields>,
 }
 
 /// An action that the driver performs for a client.

@@ -308,7 +308,8 @@ impl Producer {
         if !(self.router.is_sticky && response.error_code == ErrorCode::RequestTimedOut.code()) {
             self.router.forget_leader(partition_id);
         }
-        let action = self.librdkafka_action(cx, partition_id, position, response.error_code);
+        let action =
+            self.librdkafka_action(cx, request.broker, partition_id, position, response.error_code);
         match action.unwrap_or_else(|| {
             self.action(cx, request, partition_id, position, response.error_code)
         }) {

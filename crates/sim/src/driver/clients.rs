@@ -161,6 +161,9 @@ impl Simulation {
             next_connection: &mut self.network.next_connection,
             connection,
             commands: Vec::new(),
+            stored_batches: &|broker, topic, index| {
+                self.machines[broker as NodeId].storage.producer_fields(topic, index)
+            },
         };
         call(&mut *entry.client, &mut cx);
         for command in cx.commands {

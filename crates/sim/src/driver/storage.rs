@@ -13,6 +13,7 @@ use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng};
 
 use super::startup::CLUSTER_ID;
 use crate::mutation::Mutation;
+use crate::records::ProducerFields;
 use crate::topology::{NodeId, Topology};
 
 /// The operations that fail in a failed directory. Cached data stays readable.
@@ -219,6 +220,23 @@ impl Storage {
     /// batches count too, because only a replica's leader epochs make them reachable.
     pub(crate) fn batches(&self, remote: RemoteBatches<'_>) -> BTreeMap<BatchKey, Vec<u8>> {
         self.scan(|name| name, remote)
+    }
+
+    /// The producer fields of a log's local batches.
+    pub(crate) fn producer_fields(&self, topic: &str, index: i32) -> Vec<ProducerFields> {
+        let all = self.batches(&|_, _, _| Vec::new());
+        let of_log = all.iter().filter(|(key, _)| key.topic == topic && key.index == index);
+        let fields = of_log.map(|(_, bytes)| {
+            let batch = BatchView::parse(bytes).expect("a batch that was parsed before");
+            let header = batch.header();
+            ProducerFields {
+                id: header.producer_id.0,
+                epoch: header.producer_epoch.0,
+                sequence: header.base_sequence,
+                transactional: header.is_transactional(),
+            }
+        });
+        fields.collect()
     }
 
     /// Like [`Storage::batches`], but includes logs that were renamed for deletion or set aside as strays.

@@ -9,7 +9,7 @@ mod partition;
 mod tombstones;
 mod transactions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::Uuid;
 
@@ -131,6 +131,8 @@ pub(crate) struct Model {
     pub(crate) dead_letters: DeadLetters,
     /// The latest move that a busy run has requested for each replica.
     pub(crate) directory_moves: BTreeMap<(NodeId, PartitionId), DirectoryMove>,
+    /// The replicas whose move to another directory was ever requested.
+    pub(crate) moved_replicas: BTreeSet<(NodeId, PartitionId)>,
     pub(crate) ledger: Ledger,
     pub(crate) archive: Archive,
     /// Describes what the transaction verifier still waits for. It must be `None` when the run ends.
@@ -145,7 +147,7 @@ pub(crate) struct Model {
     pub(crate) stopping: bool,
     pub(crate) counts: Counts,
     pub(crate) coverage: Coverage,
-    producer_ids: std::collections::BTreeSet<i64>,
+    producer_ids: BTreeSet<i64>,
     violation: Option<Violation>,
     next_session: u64,
 }
@@ -195,6 +197,8 @@ pub struct Coverage {
     pub expired_tombstones: u64,
     /// Records of aborted transactions that compaction had removed by then.
     pub compacted_aborts: u64,
+    /// Retries that a copied replica rejected because compaction had removed their batch.
+    pub compacted_retries: u64,
 }
 
 impl std::ops::AddAssign for Counts {

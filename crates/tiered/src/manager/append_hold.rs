@@ -62,7 +62,11 @@ impl RemoteLogManager {
         let own = self.with_repairs(key, |it| *it.unloaded_since.get_or_insert(now));
         let since = own.into_iter().chain(self.outages.lock().since(key, state)).min();
         let has_metadata = image.topic(REMOTE_LOG_METADATA_TOPIC).is_some();
-        if !has_metadata || since.is_some_and(|since| now >= since.plus_millis(HOLD_MS)) {
+        let has_expired = |since: Monotonic| now >= since.plus_millis(HOLD_MS);
+        if since.is_some_and(has_expired) && !own.is_some_and(has_expired) {
+            tracing::debug!(partition = %partition.name, "the wait for the remote log metadata began under an earlier leader, and has expired");
+        }
+        if !has_metadata || since.is_some_and(has_expired) {
             partition.hold_first_append(false);
         }
     }

@@ -265,7 +265,11 @@ impl RemoteLogManager {
             if is_held { Retention::UNLIMITED } else { Retention::of(&partition.topic_settings()) };
         let mut plan = retention::plan(&remote, leader, limits, now.wall);
         let found = self.presence.lock().found(key);
+        let obsolete = plan.obsolete.len();
         plan.keep_unreplaced(&listed, &leader.lineage, |it| found.contains_key(&it.id));
+        if plan.obsolete.len() < obsolete {
+            tracing::debug!(partition = %partition.name, "keeping a replaced copy until its replacement is found in the store");
+        }
         let status = self.status_of(&partition.name, &remote, leader, &plan, now.monotonic);
         if status.copy_lag_segments > 0 {
             self.request_copy(key);

@@ -3,11 +3,13 @@
 use ottla_protocol::ErrorCode;
 use ottla_testkit::Rng;
 
-use super::{ErrorAction, Producer, Queue, renumber};
+use super::{Batch, ErrorAction, Producer, Queue, renumber};
+use crate::checkers::compacted_retry::RejectedRetry;
 use crate::clients::Context;
 use crate::clients::router::Router;
-use crate::model::PartitionId;
+use crate::model::{BrokerNumber, PartitionId};
 use crate::mutation::ClusterMutation;
+use crate::topology::NodeId;
 
 /// The client library whose reaction to OUT_OF_ORDER_SEQUENCE_NUMBER a producer imitates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,22 +68,48 @@ impl Producer {
     pub(super) fn librdkafka_action(
         &mut self,
         cx: &mut Context<'_>,
+        broker: BrokerNumber,
         partition_id: PartitionId,
         position: usize,
         code: i16,
     ) -> Option<ErrorAction> {
-        let steady = self.steady.as_mut().filter(|it| it.library == Library::Librdkafka)?;
+        self.steady.as_ref().filter(|it| it.library == Library::Librdkafka)?;
         if code != ErrorCode::OutOfOrderSequenceNumber.code() {
             return None;
         }
         if !cx.model.survives(partition_id) {
             return Some(ErrorAction::Renew);
         }
-        if position == 0 && !self.queues[&partition_id].batches[0].is_implied {
+        let batch = &self.queues[&partition_id].batches[position];
+        if self.is_compacted_retry(cx, broker, partition_id, batch) {
+            cx.model.coverage.compacted_retries += 1;
+            // librdkafka would now duplicate the records. Dropping them keeps the check of duplicates strict.
+            return Some(ErrorAction::Renew);
+        }
+        if position == 0 && !batch.is_implied {
             cx.unexpected("Produce of librdkafka's oldest batch", code);
         }
-        steady.is_bumping_epoch = true;
+        self.steady.as_mut()?.is_bumping_epoch = true;
         Some(ErrorAction::Retry)
+    }
+
+    fn is_compacted_retry(
+        &self,
+        cx: &Context<'_>,
+        broker: BrokerNumber,
+        partition_id: PartitionId,
+        batch: &Batch,
+    ) -> bool {
+        let Some(identity) = self.identity else { return false };
+        let retry = RejectedRetry {
+            batch: identity.at(batch.sequence),
+            is_replica_copied: batch.first_broker != Some(broker)
+                || cx.model.moved_replicas.contains(&(broker as NodeId, partition_id)),
+        };
+        let topic = self.router.topic(cx.model, partition_id);
+        batch.tries > 1
+            && cx.model.cleanup(partition_id).compacts()
+            && retry.is_excused(&(cx.stored_batches)(broker, &topic, partition_id.1))
     }
 
     fn bump_epoch(&mut self, cx: &mut Context<'_>) {
