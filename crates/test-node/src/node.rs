@@ -27,6 +27,8 @@ use ottla_raft::{ControlPlace, ControlRecord, VoterSet, encode_control, snapshot
 use ottla_storage::OpenFiles;
 use ottla_storage::dirs::{FormatParams, LogDirs, MetadataDir, OpenDirs, format_dirs};
 use ottla_testkit::{MemDisk, Rng};
+use ottla_tiered::ObjectStore;
+use ottla_tiered::test_store::TestStore;
 use parking_lot::Mutex;
 
 pub const DIR: &str = "/data";
@@ -36,6 +38,7 @@ const START_MS: i64 = 1_700_000_000_000;
 /// The environment: time stands still and jobs wait until the test says otherwise.
 pub struct World {
     state: Mutex<WorldState>,
+    store: Option<Arc<TestStore>>,
     /// Runs after a job is queued, where another thread could overtake the submitter.
     pub after_submit: OnceLock<Box<dyn Fn(JobQueue) + Send + Sync>>,
     /// Milliseconds that are added to the clock, for time that passes inside a job.
@@ -58,7 +61,7 @@ struct WorldState {
 }
 
 impl World {
-    fn new() -> Arc<Self> {
+    fn new(store: Option<Arc<TestStore>>) -> Arc<Self> {
         // Every start has its own incarnation id. The seeds of one test do not depend on the other tests.
         thread_local!(static STARTS: Cell<u64> = const { Cell::new(7) });
         let state = WorldState {
@@ -74,6 +77,7 @@ impl World {
         };
         Arc::new(Self {
             state: Mutex::new(state),
+            store,
             after_submit: OnceLock::new(),
             extra_millis: OnceLock::new(),
         })
@@ -162,6 +166,10 @@ impl Env for World {
 
     fn send(&self, call: Call) {
         self.state.lock().calls.push(call);
+    }
+
+    fn object_store(&self) -> Option<Arc<dyn ObjectStore>> {
+        Some(self.store.clone()?)
     }
 
     fn limit_connections(&self, config: &BrokerConfig, _rates: &IpRates) {
@@ -330,7 +338,20 @@ impl Node {
         settings: &[(&str, &str)],
         files_max: usize,
     ) -> Result<(Self, Vec<OpenTask>), StartError> {
-        let world = World::new();
+        Self::prepare_with_store(disk, settings, files_max, None)
+    }
+
+    /// Like [`Node::prepare`], with the object store that tiered storage needs.
+    ///
+    /// # Errors
+    /// The disk's content is invalid.
+    pub fn prepare_with_store(
+        disk: &MemDisk,
+        settings: &[(&str, &str)],
+        files_max: usize,
+        store: Option<Arc<TestStore>>,
+    ) -> Result<(Self, Vec<OpenTask>), StartError> {
+        let world = World::new(store);
         let mut all = vec![
             ("log.dirs", DIR),
             ("controller.quorum.bootstrap.servers", ""),
@@ -375,6 +396,8 @@ impl Node {
         while let Some(job) = self.world.next_job() {
             self.broker.run(job);
         }
+        // The jobs that these operations submit run in the next call.
+        self.world.store.iter().for_each(|store| store.run_all());
     }
 
     /// A new connection of a client.

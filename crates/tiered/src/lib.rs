@@ -35,8 +35,8 @@ mod stats;
 mod store;
 #[cfg(test)]
 mod test_host;
-#[cfg(test)]
-mod test_store;
+#[doc(hidden)]
+pub mod test_store;
 
 pub use job::RemoteJob;
 pub use lineage::Lineage;

@@ -44,6 +44,12 @@ pub struct RemoteStats {
     pub copy_throttle_ms: Counter,
     /// Milliseconds for which the fetch quota delayed reads.
     pub fetch_throttle_ms: Counter,
+    /// Completed rounds of the periodic tasks.
+    #[doc(hidden)]
+    pub task_rounds: Counter,
+    /// Completed rounds of the catalog writer, including those that failed.
+    #[doc(hidden)]
+    pub catalog_rounds: Counter,
     /// Finished downloads.
     pub downloads: Counter,
     /// Bytes that were downloaded.

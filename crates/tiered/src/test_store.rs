@@ -11,11 +11,12 @@ use crate::{ObjectBody, ObjectStore, OnDone, StoreError, StoreErrorKind};
 
 type Operation = Box<dyn FnOnce(&TestStore) + Send>;
 
+/// The store of this crate's tests and of the broker's.
 #[derive(Default)]
-pub(crate) struct TestStore {
+pub struct TestStore {
     pub(crate) objects: Mutex<BTreeMap<String, Bytes>>,
     /// While it is set, every operation fails with this kind of error.
-    pub(crate) failure: Mutex<Option<StoreErrorKind>>,
+    pub failure: Mutex<Option<StoreErrorKind>>,
     /// The key of each `get`, in request order.
     pub(crate) gets: Mutex<Vec<String>>,
     queue: Mutex<VecDeque<Operation>>,
@@ -23,7 +24,7 @@ pub(crate) struct TestStore {
 
 impl TestStore {
     /// Runs the operations that are queued now, like one round trip, and returns their number.
-    pub(crate) fn run_queued(&self) -> usize {
+    pub fn run_queued(&self) -> usize {
         let operations = std::mem::take(&mut *self.queue.lock());
         let count = operations.len();
         for operation in operations {
@@ -33,7 +34,7 @@ impl TestStore {
     }
 
     /// Runs operations, including those that their callbacks queue, until none is left.
-    pub(crate) fn run_all(&self) {
+    pub fn run_all(&self) {
         while self.run_queued() > 0 {}
     }
 

@@ -364,6 +364,10 @@ metrics! {
         REMOTE_READER_IDLE: Gauge
             "org_apache_kafka_storage_internals_log_remotestoragethreadpool_remotelogreaderavgidle_percent" []
             "Unused fraction of the concurrent downloads (remote.log.reader.threads).";
+        REMOTE_TASK_ROUNDS: Counter "ottla_remote_task_rounds_total" []
+            "Completed rounds of the tiered storage tasks (remote.log.manager.task.interval.ms).";
+        REMOTE_CATALOG_ROUNDS: Counter "ottla_remote_catalog_rounds_total" []
+            "Completed rounds of the catalog writer, including those that failed or had no change to upload.";
         REMOTE_DOWNLOADS_RUNNING: Gauge "ottla_remote_downloads_running" []
             "Downloads in progress.";
         REMOTE_DOWNLOAD_BYTES: Counter "ottla_remote_download_bytes_total" []

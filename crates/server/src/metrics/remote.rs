@@ -121,6 +121,8 @@ fn retention(page: &mut Page, broker: &Broker, statuses: &[PartitionStatus]) {
 fn tasks(page: &mut Page, manager: &RemoteLogManager) {
     let (running, limit) = manager.task_counts();
     page.single(declared::REMOTE_TASKS_IDLE, idle_fraction(running, limit));
+    page.single(declared::REMOTE_TASK_ROUNDS, manager.stats().task_rounds.get());
+    page.single(declared::REMOTE_CATALOG_ROUNDS, manager.stats().catalog_rounds.get());
     let seconds = manager.stats().copy_throttle_ms.get() as f64 / 1000.0;
     page.single(declared::REMOTE_COPY_THROTTLE, seconds);
 }

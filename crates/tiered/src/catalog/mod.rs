@@ -324,6 +324,7 @@ impl CatalogWriter {
     }
 
     fn schedule_round(self: &Arc<Self>, state: State, delay_ms: i64) {
+        self.source.count_round();
         let delay_ms = delay_ms.max(INTERVAL_MS_MIN);
         self.deps.runtime.submit_after(delay_ms, self.job(|this| this.begin_round(state)));
     }

@@ -71,6 +71,7 @@ pub(super) struct Description {
 /// The writer's view of the broker.
 pub(super) trait Source: Send + Sync {
     fn interval_ms(&self) -> i64;
+    fn count_round(&self);
     fn store_id(&self) -> Option<Uuid>;
     /// False if the broker's metadata may be outdated.
     fn is_current(&self) -> bool;
@@ -90,6 +91,10 @@ pub(super) trait Source: Send + Sync {
 impl Source for CatalogSource {
     fn interval_ms(&self) -> i64 {
         self.cache.config().get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS)
+    }
+
+    fn count_round(&self) {
+        self.manager.stats().catalog_rounds.add(1);
     }
 
     fn store_id(&self) -> Option<Uuid> {

@@ -29,6 +29,7 @@ impl Source for Mutex<Broker> {
     fn interval_ms(&self) -> i64 {
         1
     }
+    fn count_round(&self) {}
     fn store_id(&self) -> Option<Uuid> {
         Some(Uuid::ZERO)
     }

@@ -267,6 +267,7 @@ impl RemoteLogManager {
         self.scrub.suspect(self.reader.failing_segments());
         let image = self.deps.cache.image();
         self.stats.retain(|topic| image.topic(topic).is_some());
+        self.stats.task_rounds.add(1);
         let next = self.job("run the tiered storage tasks", None, Self::run_round);
         self.deps.runtime.submit_after(self.task_interval_ms(), next);
     }

@@ -14,6 +14,7 @@ mod replication;
 mod restart_proof;
 mod shutdown;
 mod slow_metadata;
+mod tiered;
 
 use std::path::Path;
 
@@ -83,6 +84,7 @@ struct Cluster {
     /// Selects, by the sender's id, the requests that go to `held` in place of the network.
     holds: fn(i32, &Call) -> bool,
     held: Vec<(i32, Call)>,
+    store: Option<std::sync::Arc<ottla_tiered::test_store::TestStore>>,
 }
 
 fn is_api(call: &Call, key: ApiKeys) -> bool {
@@ -166,6 +168,7 @@ impl Cluster {
             overrides: Vec::new(),
             holds: |_, _| false,
             held: Vec::new(),
+            store: None,
         }
     }
 
@@ -177,7 +180,9 @@ impl Cluster {
             settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
         let own = self.overrides.iter().filter(|(node, ..)| *node == id);
         settings.extend(own.map(|(_, key, value)| (*key, *value)));
-        let (node, tasks) = Node::prepare(&self.disks[at], &settings, usize::MAX).unwrap();
+        let (node, tasks) =
+            Node::prepare_with_store(&self.disks[at], &settings, usize::MAX, self.store.clone())
+                .unwrap();
         self.nodes[at] = Some(node);
         tasks
     }

@@ -15,6 +15,7 @@ use ottla_tiered::{OnDone, RemoteSegment, StoreError, StoreErrorKind};
 use tokio::sync::oneshot;
 
 use crate::args::ConfigArgs;
+use crate::commands::cluster::messages::warn;
 use crate::failure::{Failure, Outcome, failed};
 
 pub(super) const URL: &str = "ottla.remote.storage.url";
@@ -88,10 +89,16 @@ impl Bucket {
     /// Lists the clusters' objects, and waits for a broker that has uploaded only one of its pair.
     async fn list_catalog(&self) -> Outcome<Inventory> {
         let deadline = Instant::now() + CATALOG_UPLOAD_TIMEOUT;
+        let mut has_warned = false;
         loop {
             let listing = self.list(cluster::DIRECTORY)?;
-            if listing.missing_catalog_objects().next().is_none() || Instant::now() >= deadline {
+            let missing = listing.missing_catalog_objects().next();
+            let Some(key) = missing.filter(|_| Instant::now() < deadline) else {
                 return Ok(listing);
+            };
+            if !std::mem::replace(&mut has_warned, true) {
+                let seconds = CATALOG_UPLOAD_TIMEOUT.as_secs();
+                warn(&format!("waiting up to {seconds} s for a broker to upload {key:?}"));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -1,0 +1,113 @@
+//! Tiered storage across waits that are too long for a real clock.
+
+use std::sync::Arc;
+
+use ottla_protocol::records::batches;
+use ottla_tiered::StoreErrorKind;
+use ottla_tiered::test_store::TestStore;
+
+use super::*;
+
+const TOPIC: (i8, &str) = (2, "events");
+const RECORD_BYTES: usize = 10_000;
+const SETTINGS: [(&str, &str); 7] = [
+    // The test's store replaces this one.
+    ("ottla.remote.storage.url", "file:///bucket"),
+    ("remote.log.manager.task.interval.ms", "200"),
+    ("remote.log.manager.task.retry.backoff.ms", "200"),
+    ("remote.log.manager.task.retry.backoff.max.ms", "1000"),
+    ("log.retention.check.interval.ms", "200"),
+    ("log.initial.task.delay.ms", "0"),
+    ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
+];
+
+impl Cluster {
+    fn start_tiered(store: &Arc<TestStore>) -> Self {
+        let mut cluster = Self::stopped(3, 1);
+        cluster.store = Some(Arc::clone(store));
+        for id in 1..=3 {
+            cluster.overrides.extend(SETTINGS.map(|(key, value)| (id, key, value)));
+            cluster.start_node(id);
+        }
+        cluster
+    }
+
+    /// Appends the records of these offsets. Each value is its offset, padded.
+    fn write_numbered(&mut self, offsets: std::ops::Range<i64>) {
+        for offset in offsets {
+            assert_eq!(self.produce(1, TOPIC.1, &value(offset)), Some((0, offset)));
+        }
+    }
+
+    fn local_starts(&self) -> [i64; 3] {
+        let start = |id| {
+            self.replica(id, TOPIC.1).with_replica(|log, _| log.local_log_start_offset().0).unwrap()
+        };
+        [1, 2, 3].map(start)
+    }
+
+    /// Asserts that a Fetch at `offset` begins with that offset's record.
+    fn assert_readable(&mut self, offset: i64) {
+        let partition = FetchPartition {
+            fetch_offset: offset,
+            partition_max_bytes: 1 << 20,
+            ..Default::default()
+        };
+        let topic =
+            FetchTopic { topic: TOPIC.1.into(), partitions: vec![partition], ..Default::default() };
+        let request = FetchRequest {
+            max_wait_ms: 3000,
+            min_bytes: 1,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let response = self.ask(1, 12, &request).unwrap();
+        let read = &response.responses[0].partitions[0];
+        let Some(Records::Bytes(bytes)) = &read.records else { panic!("{offset}: {read:?}") };
+        let batch = batches(bytes).next().unwrap_or_else(|| panic!("{offset}: {read:?}")).unwrap();
+        assert_eq!(batch.header().base_offset.0, offset);
+        // The value precedes the record's count of headers.
+        assert!(batch.bytes().ends_with(format!("{}\0", value(offset)).as_bytes()), "{offset}");
+    }
+}
+
+fn value(offset: i64) -> String {
+    format!("{offset:0RECORD_BYTES$}")
+}
+
+/// The outage delays the deletion of the disabled topic's objects until it is tiered again.
+#[test]
+fn records_after_a_quick_re_enabling_stay() {
+    let store = Arc::new(TestStore::default());
+    let mut cluster = Cluster::start_tiered(&store);
+    cluster.create(TOPIC.1, &[1, 2, 3]);
+    cluster.configure(
+        TOPIC,
+        &[
+            ("remote.storage.enable", "true"),
+            // Two records fill a segment.
+            ("internal.segment.bytes", "25000"),
+            ("local.retention.bytes", "40000"),
+            ("retention.ms", "-1"),
+        ],
+    );
+    cluster.run_for(2000);
+    cluster.write_numbered(0..6);
+    cluster.until(|it| it.local_starts() == [2; 3], "tiered");
+
+    *store.failure.lock() = Some(StoreErrorKind::Unavailable);
+    cluster.configure(
+        TOPIC,
+        &[("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")],
+    );
+    cluster.until(|it| it.log_start(1, TOPIC.1) == 2, "without the remote records");
+    cluster.configure(TOPIC, &[("remote.storage.enable", "true"), ("local.retention.bytes", "1")]);
+    cluster.write_numbered(6..12);
+    *store.failure.lock() = None;
+
+    cluster.run_for(45_000);
+    assert_eq!(cluster.local_starts(), [2; 3], "the deletion may still remove remote segments");
+    cluster.until(|it| it.local_starts() == [10; 3], "tiered again");
+    assert_eq!(cluster.log_start(1, TOPIC.1), 2);
+    (2..12).for_each(|offset| cluster.assert_readable(offset));
+}
