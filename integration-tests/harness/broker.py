@@ -13,10 +13,13 @@ from pathlib import Path
 
 from harness import install
 from harness.ports import PORTS, reserve
+from harness.processes import is_frozen
 from harness.wire import request_frame
 
 KINDS = ("ottla", "kafka")
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
+# In a test, the JVM's optimizing compiler costs more CPU time than it saves. benchmarks/run enables it.
+KAFKA_COMPILER = [] if os.environ.get("INTEGRATION_FULL_JIT") else ["-XX:TieredStopAtLevel=1"]
 
 _started = []
 
@@ -104,6 +107,10 @@ class Broker:
     def running(self):
         return self.process is not None and self.process.poll() is None
 
+    def is_responsive(self) -> bool:
+        """False while the harness has stopped, frozen or cut off the node."""
+        return bool(self.running()) and not is_frozen(self.process)
+
     def run_by(self, kind):
         """From the next start on another program runs the node, with its files."""
         self.kind, self.log = kind, self.directory / f"{kind}.log"
@@ -148,7 +155,7 @@ class Broker:
     def command(self, config):
         if self.kind == "kafka":
             log4j = install.CLIENTS / "java" / "log4j2.properties"
-            return [*install.JAVA, "-Xms512M", "-Xmx1G", "-XX:+UseG1GC", f"-Dlog4j2.configurationFile={log4j}",
+            return [*install.JAVA, "-Xms512M", "-Xmx1G", "-XX:+UseG1GC", *KAFKA_COMPILER, f"-Dlog4j2.configurationFile={log4j}",
                     "-cp", install.jars("broker"), "kafka.Kafka", str(config)]
         return [str(self.binary or os.environ["OTTLA_BIN"]), "start", "--config", str(config)]
 
@@ -172,6 +179,12 @@ class Broker:
             if time.monotonic() > deadline:
                 raise BrokerError(f"{self.kind} does not answer within {seconds} s:\n{self.log_tail()}")
             time.sleep(0.02)
+
+
+def is_unresponsive(address: str) -> bool:
+    """Whether the address is that of a node of this process that is not responsive."""
+    nodes = [node for node in list(_started) if node.address == address and node.process]
+    return bool(nodes) and not any(node.is_responsive() for node in nodes)
 
 
 def free_ports(count):

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from harness import install
+from harness.processes import freeze
 
 _PYTHON = install.CLIENTS / "python"
 _JAVA = [*install.JAVA, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx256M",
@@ -108,7 +109,7 @@ class Background:
 
     @contextmanager
     def frozen(self) -> Iterator[None]:
-        self.process.send_signal(signal.SIGSTOP)
+        freeze(self.process)
         try:
             yield
         finally:

@@ -10,7 +10,10 @@ import tempfile
 import uuid
 from pathlib import Path
 
+from harness import barrier
 from harness.broker import Broker, BrokerError, free_ports
+from harness.late_metadata import LateMetadataProxy
+from harness.processes import freeze
 from harness.waiting import until
 
 # The id of the first controller that is no broker; those of brokers begin with 1.
@@ -26,6 +29,7 @@ class Node(Broker):
         super().__init__(cluster.directory / f"node-{node_id}", kind, {}, (*ports, 0))
         self.cluster, self.id, self.roles = cluster, node_id, roles
         self.inside = []
+        self.proxy = None
         if cluster.network:
             self.host, self.inside = cluster.network.join(node_id)
 
@@ -39,18 +43,20 @@ class Node(Broker):
 
     @property
     def controller_address(self):
-        return f"{self.host}:{self.controller_port}"
+        """The address at which the other nodes reach the controller."""
+        return f"{self.host}:{self.proxy.port if self.proxy else self.controller_port}"
 
     def properties(self):
-        listeners = [f"PLAINTEXT://{self.address}"] * self.is_broker
-        listeners += [f"CONTROLLER://{self.controller_address}"] * self.is_controller
+        of_broker = [f"PLAINTEXT://{self.address}"] * self.is_broker
+        listeners = of_broker + [f"CONTROLLER://{self.host}:{self.controller_port}"] * self.is_controller
+        advertised = of_broker + [f"CONTROLLER://{self.controller_address}"] * self.is_controller
         copies = str(min(3, len(self.cluster.brokers) or 3))
         return {
             "process.roles": ",".join(self.roles),
             "node.id": str(self.id),
             "controller.quorum.bootstrap.servers": ",".join(node.controller_address for node in self.cluster.controllers),
             "listeners": ",".join(listeners),
-            "advertised.listeners": ",".join(listeners),
+            "advertised.listeners": ",".join(advertised),
             "inter.broker.listener.name": "PLAINTEXT",
             "controller.listener.names": "CONTROLLER",
             "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
@@ -72,15 +78,23 @@ class Node(Broker):
         super().format(config, self.cluster.quorum if self.is_controller else [])
 
     def start(self, seconds=START_SECONDS):
-        return super().start(seconds)
+        """Returns when every responsive broker knows that this one is unfenced. `launch` and `wait_ready` do not wait for that."""
+        super().start(seconds)
+        if self.is_broker:
+            barrier.await_listed(self.address, [self.id], seconds)
+            barrier.await_applied([node.address for node in self.cluster.brokers if node.process], barrier.applied_offset(self.address))
+        return self
 
     def wait_ready(self, seconds):
         if self.is_broker:
             super().wait_ready(seconds)
 
+    def is_responsive(self) -> bool:
+        return super().is_responsive() and not (self.cluster.network and self.cluster.network.impairs(self.id))
+
     def pause(self):
         """The process stands still and keeps its connections."""
-        self.process.send_signal(signal.SIGSTOP)
+        freeze(self.process)
 
     def resume(self):
         self.process.send_signal(signal.SIGCONT)
@@ -90,10 +104,11 @@ class Cluster:
     """`brokers` and `controllers` name who runs each of them, "ottla" or "kafka".
 
     Without `controllers` the brokers are controllers, too. In a `network` each node has a place of its own,
-    by its id; a second cluster there needs another `first_id`.
+    by its id; a second cluster there needs another `first_id`. The last broker applies the metadata at least
+    `late_seconds` after its commit, which turns a rare race with the metadata into a certain one.
     """
 
-    def __init__(self, brokers, controllers=("kafka",), settings=None, network=None, first_id=1):
+    def __init__(self, brokers, controllers=("kafka",), settings=None, network=None, first_id=1, late_seconds=0.0):
         self.directory = Path(tempfile.mkdtemp(prefix="integration-cluster-"))
         self.settings, self.network = settings or {}, network
         roles = ["broker"] if controllers else ["broker", "controller"]
@@ -104,6 +119,9 @@ class Cluster:
         self.brokers = [Node(self, number, kind, roles, next(ports)) for number, kind in enumerate(brokers, first_id)]
         self.nodes = [*self.controllers, *self.brokers]
         self.controllers = self.controllers or self.brokers
+        self.late = self.brokers[-1] if late_seconds else None
+        for node in self.controllers if self.late else ():
+            node.proxy = LateMetadataProxy(node.controller_port, self.late.id, late_seconds)
         self.quorum = ["--standalone"]
         if len(self.controllers) > 1:
             voters = ",".join(f"{node.id}@{node.controller_address}:{random_uuid()}" for node in self.controllers)
@@ -154,11 +172,22 @@ class Cluster:
         return re.findall(rf"\bfencing broker {broker.id}: (.*)", logs)
 
     def start(self):
-        for node in self.nodes:
-            node.launch()
-        for node in self.nodes:
-            node.wait_ready(START_SECONDS)
+        """Returns when every broker lists all brokers."""
+        # The quorum's leader fetches no metadata, so the late broker must miss the election if the others are a majority.
+        last = [self.late] if self.late and len(self.controllers) > 2 else []
+        for nodes in ([node for node in self.nodes if node not in last], last):
+            for node in nodes:
+                node.launch()
+            for node in nodes:
+                node.wait_ready(START_SECONDS)
+        brokers = [node for node in self.nodes if node.is_broker]
+        for node in brokers:
+            barrier.await_listed(node.address, [broker.id for broker in brokers], START_SECONDS)
         return self
+
+    def settle(self) -> None:
+        """Waits until every responsive broker has applied all committed metadata."""
+        barrier.settle(self.address)
 
     def stop(self):
         """The brokers first: their leaderships move while there is a controller."""
@@ -179,6 +208,8 @@ class Cluster:
     def remove(self):
         for node in self.nodes:
             node.remove()
+            if node.proxy:
+                node.proxy.close()
         shutil.rmtree(self.directory, ignore_errors=True)
 
 

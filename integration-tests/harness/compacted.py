@@ -7,10 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import patch
 
 from confluent_kafka import Producer
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import NewTopic
 
 from harness import clients
-from harness.admin import led
+from harness.admin import create_topics
 from harness.waiting import until
 
 BROKER_SETTINGS = {"log.cleaner.backoff.ms": "200"}
@@ -26,10 +26,7 @@ class CompactedTopics:
     def __init__(self, cluster):
         self.cluster = cluster
         self.latest = {f"compacted-{codec}-{mode}": {} for codec in clients.CODECS for mode in ("idempotent", "transactional")}
-        admin = AdminClient({"bootstrap.servers": cluster.address, "allow.auto.create.topics": False})
-        for created in admin.create_topics([NewTopic(topic, 1, len(cluster.brokers), config=CONFIG) for topic in self.latest]).values():
-            created.result(SECONDS)
-        until("the topics have leaders", lambda: all(led(admin, topic, 1) for topic in self.latest), SECONDS)
+        create_topics(cluster.address, [NewTopic(topic, 1, len(cluster.brokers), config=CONFIG) for topic in self.latest])
         with ThreadPoolExecutor(len(self.latest)) as pool:
             list(pool.map(self.write, self.latest))
         until("every replica has an emptied batch",

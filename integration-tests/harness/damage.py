@@ -1,13 +1,12 @@
 """A cluster on a directory store, and the ways in which an operator or a disk can damage its files."""
 
 import shutil
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from harness import node_health, tiering
+from harness import node_health, rounds, tiering
 from harness.cluster import Cluster, Node
 from harness.object_store import Directory
 from harness.tiered_topic import EARLIEST, Topic
@@ -18,8 +17,6 @@ CHANGES = ("emptied", "deleted", "older")
 SMALL_SEGMENTS = {"internal.segment.bytes": 250_000}
 SETTINGS = {"rlmm.config.remote.log.metadata.topic.num.partitions": 1, "broker.heartbeat.interval.ms": 100,
             "replica.fetch.wait.max.ms": 100, "replica.fetch.backoff.ms": 100}
-# Several task intervals: enough to see that something does not happen.
-QUIET_SECONDS = 1
 
 
 class Site:
@@ -65,6 +62,7 @@ class Site:
             node.launch()
         for node in nodes[1:]:
             node.wait_ready(60)
+        self.cluster.settle()
 
     def back_up(self, name: str) -> Path:
         """Copies the first broker's log directory."""
@@ -82,8 +80,11 @@ class Site:
         before = keys()
         assert before, "the store has no objects"
         yield
-        time.sleep(QUIET_SECONDS)
+        self.await_tasks()
         assert sorted(before - keys()) == [], "deleted objects"
+
+    def await_tasks(self) -> None:
+        rounds.await_tasks(*self.brokers)
 
     def expect_issue(self, cause: str) -> None:
         until(f"a {cause} issue", lambda: node_health.issues(self.first, cause))

@@ -10,7 +10,7 @@ from confluent_kafka import Producer
 from harness.broker import free_ports
 from harness.cluster import Cluster, Node
 from harness.command_lines import ottla, split
-from harness.waiting import until
+from harness.waiting import eventually, until
 
 SECONDS = 90
 # The ACLs of the user after whom a state is named.
@@ -106,7 +106,7 @@ class HardCluster:
         until("the metadata", lambda: all(setting in self.run("configs @ --topic barrier --describe", node) for node in self.live), SECONDS)
 
     def fill(self) -> None:
-        until("three brokers", lambda: self.run("cluster list-endpoints @").count("unfenced") == 3, SECONDS)
+        eventually("three brokers", lambda: self.run("cluster list-endpoints @").count("unfenced"), 3, SECONDS)
         for topic, replicas in (TOPICS | ({"edge": "1,3"} if self.state.startswith("offline") else {})).items():
             self.run(f"topics @ --create --topic {topic} --replica-assignment {replicas}")
         self.settle()

@@ -8,6 +8,7 @@ from confluent_kafka.admin import AdminClient, PartitionMetadata
 
 from harness.cluster import Cluster
 from harness.replicas import differences
+from harness.waiting import eventually
 
 # Longer than the sessions and transactions of the client programs.
 EXPIRY_SECONDS = 10
@@ -15,10 +16,7 @@ EXPIRY_SECONDS = 10
 
 def wait_for(problems: Callable[[], list[str]], seconds: float) -> None:
     """Polls until there is no problem; fails with those that remain."""
-    deadline = time.monotonic() + seconds
-    while found := problems():
-        assert time.monotonic() < deadline, f"after {seconds} s: {'; '.join(found)}"
-        time.sleep(0.5)
+    eventually("no problem remains", problems, lambda found: not found, seconds, 0.2)
 
 
 def wait_for_voters(cluster: Cluster, seconds: float) -> None:

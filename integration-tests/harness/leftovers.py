@@ -57,8 +57,3 @@ class Part:
             except OSError:  # It has ended, or is another user's.
                 continue
         return found
-
-
-def minutes(rows):
-    """A table of (name, seconds)."""
-    return "\n".join(["minutes", *(f"{seconds / 60:7.1f}  {name}" for name, seconds in rows)])

@@ -34,6 +34,7 @@ class Network:
         self.names = {}
         self.router: subprocess.Popen[str] | None = None
         self.dropped: list[Route] = []
+        self.cut_off: set[int] = set()
         atexit.register(self.remove)
         run("ip", "link", "add", "bridge", "type", "bridge")
         run("ip", "address", "add", f"{address(254)}/24", "dev", "bridge")
@@ -53,10 +54,16 @@ class Network:
 
     def cut(self, number):
         """What is sent to the node or by it gets lost, and nobody is told."""
+        self.cut_off.add(number)
         run("ip", "link", "set", f"node{number}", "down")
 
     def heal(self, number):
         run("ip", "link", "set", f"node{number}", "up")
+        self.cut_off.discard(number)
+
+    def impairs(self, number: int) -> bool:
+        """Whether some packets from or to the node are lost."""
+        return number in self.cut_off or any(address(number) in route[:2] for route in self.dropped)
 
     def route(self, delay: float, links: dict[tuple[int, int], float] | None = None) -> None:
         """Sends the packets between nodes through router.py, which delays them. Only clients still use the bridge.

@@ -20,6 +20,7 @@ from xml.etree import ElementTree
 
 from harness import install
 from harness.broker import free_ports
+from harness.processes import freeze
 from harness.waiting import until
 
 BUCKET, PREFIX, REGION = "tiered", "logs", "us-east-1"
@@ -125,7 +126,7 @@ class Minio(Store):
     def frozen(self) -> Iterator[None]:
         """Connections are accepted, and no request gets a response."""
         assert self.process
-        self.process.send_signal(signal.SIGSTOP)
+        freeze(self.process)
         yield
         self.process.send_signal(signal.SIGCONT)
 

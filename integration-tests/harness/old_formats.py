@@ -11,7 +11,7 @@ from kafka.record.legacy_records import LegacyRecordBatchBuilder
 from harness import clients, compacted, install
 from harness.admin import create_topic
 from harness.broker import Broker
-from harness.waiting import until
+from harness.waiting import eventually
 from harness.workloads import tool
 
 CODECS = range(3)  # None, gzip and snappy.
@@ -63,6 +63,6 @@ def check(readers):
         tool(broker.address, f"kafka-configs --alter --topic {topic} --add-config cleanup.policy=compact")
         latest = sorted({key: (offset, key) for offset, key in written}.values())
         for client in readers:
-            until(f"{client} reads the compacted log", lambda: read(client, broker, topic) == latest, 60)
+            eventually(f"{client} reads the compacted log", lambda: read(client, broker, topic), latest, 60)
     finally:
         broker.remove()

@@ -12,14 +12,13 @@ from typing import Any
 from confluent_kafka import Consumer, TopicPartition
 
 from harness import remote, tiering
+from harness.barrier import settle
 from harness.broker import Broker
 from harness.object_store import Directory, Minio
 from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, SECONDS, Topic
 from harness.waiting import until
 
 OWN = "--take-ownership"
-# Longer than the interval of the catalog, and than several task intervals.
-QUIET_SECONDS = 1.5
 
 
 @contextmanager
@@ -92,3 +91,4 @@ def await_catalog(store: Minio | Directory, topic: Topic, **groups: list[int]) -
 
 def ottla(node: Broker, *words: object) -> None:
     subprocess.run([os.environ["OTTLA_BIN"], *map(str, words), "-b", node.address], stdout=subprocess.DEVNULL, check=True, timeout=SECONDS)
+    settle(node.address)

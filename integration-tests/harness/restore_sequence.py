@@ -18,7 +18,7 @@ from tempfile import TemporaryDirectory
 
 from confluent_kafka import KafkaError, Message
 
-from harness import remote, tiering
+from harness import remote, rounds, tiering
 from harness.cluster import Cluster, Node
 from harness.tiered_topic import EARLIEST_LOCAL, LATEST, SECONDS, Topic
 from harness.waiting import until
@@ -27,8 +27,6 @@ from harness.waiting import until
 Log = dict[tuple[int, int], bytes]
 URL = "ottla.remote.storage.url"
 OWN = "--take-ownership"
-# Longer than the interval of the catalog.
-CATALOG_SECONDS = 2
 # The steps of which the operator can skip a part.
 SKIPPABLE = ("roll_back", "take_over", "move_store")
 STEPS = ("back_up", "restart", "restore", "restore", "rebuild", "drill", *SKIPPABLE)
@@ -160,11 +158,11 @@ class Sequence:
         """An idle owner looks like a lost one, so only then does the takeover succeed."""
         if is_idle := self.rng.random() < 0.5:
             self.load.stop()
-            time.sleep(CATALOG_SECONDS)
+            rounds.await_catalog_update(*self.cluster.nodes)
         with self.new_cluster(1) as other:
             if not self.restore_remotely(other, OWN, "--replication-factor", 1, may_fail="is running"):
                 remote.moved(self.topic, other.nodes).delete()
-                time.sleep(CATALOG_SECONDS)
+                rounds.await_catalog_update(*self.cluster.nodes, *other.nodes)
                 self.check(self.cluster, dict(self.acknowledged), self.acknowledged)
                 assert is_idle, "the takeover ignored a busy owner"
                 self.restore_remotely(self.cluster, OWN)
@@ -229,7 +227,7 @@ class Sequence:
 
     def copied(self) -> Log:
         """The records that the store must have. Its catalog then describes the current history."""
-        time.sleep(CATALOG_SECONDS)
+        rounds.await_catalog_update(*self.cluster.nodes)
         ends = [self.topic.offset(EARLIEST_LOCAL, partition) for partition in self.topic.partitions]
         return {at: key for at, key in dict(self.acknowledged).items() if at[1] < ends[at[0]]}
 

@@ -5,9 +5,9 @@ import subprocess
 import threading
 from pathlib import Path
 
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import NewTopic
 
-from harness import accounted, clients
+from harness import accounted, admin, clients
 
 COMPACTED, EXPIRING, TIERED, REJECTED = "steady-compacted", "steady-expiring", "steady-tiered", "steady-rejected"
 # The topics that all clients share receive one in this many of their records.
@@ -29,9 +29,7 @@ CLIENT_SETTINGS = ["enable.idempotence=true", "acks=all", "linger.ms=1", "delive
 
 
 def create_topics(address: str) -> None:
-    admin = AdminClient({"bootstrap.servers": address})
-    for created in admin.create_topics([NewTopic(name, 1, 3, config=config) for name, config in TOPIC_SETTINGS.items()]).values():
-        created.result(60)
+    admin.create_topics(address, [NewTopic(name, 1, 3, config=config) for name, config in TOPIC_SETTINGS.items()])
 
 
 class SteadyProducer:

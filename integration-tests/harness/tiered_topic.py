@@ -16,6 +16,8 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Produ
 from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
 from harness import clients
+from harness.admin import create_topics
+from harness.barrier import settle
 from harness.broker import Broker, request
 from harness.health import wait_for
 from harness.object_store import Store
@@ -31,6 +33,8 @@ LATEST, EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING
 # Values are slices of this text, which compresses to about half.
 TEXT = random.Random(0).randbytes(RECORD_BYTES).hex().encode()
 SECONDS = 60
+# The options with which a tool changes nothing.
+READING = {"--describe", "--list"}
 
 
 class Topic:
@@ -44,9 +48,7 @@ class Topic:
         self.committed: list[list[int]] = [[] for _ in replicas]
         self.sent = 0
         self.config = {key: str(value) for key, value in {**CONFIG, **(config or {})}.items()}
-        admin = AdminClient(self.client_config())
-        new = NewTopic(name, len(replicas), replica_assignment=[list(ids) for ids in replicas], config=self.config)
-        admin.create_topics([new])[name].result(SECONDS)
+        create_topics(self.address, [NewTopic(name, len(replicas), replica_assignment=[list(ids) for ids in replicas], config=self.config)])
         for partition in self.partitions:
             self.offset(LATEST, partition)
 
@@ -189,10 +191,12 @@ class Topic:
                 if key.endswith(suffix) and any(part[:-23] == self.name for part in key.split("/")[-3:-2])}
 
     def tool(self, name: str, *words: object, succeeds: bool = True) -> str:
-        """Runs one of Ottla's `kafka-*` tools."""
+        """Runs one of Ottla's `kafka-*` tools, and waits until every broker has applied its change."""
         command = [os.environ["OTTLA_BIN"], name, "--bootstrap-server", self.address, *map(str, words)]
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=2 * SECONDS)
         assert (done.returncode == 0) == succeeds, f"{name} {words}: {done.stdout}{done.stderr}: success"
+        if succeeds and not READING & set(words):
+            settle(self.address)
         return done.stdout + done.stderr
 
     def alter(self, changes: str, succeeds: bool = True) -> str:

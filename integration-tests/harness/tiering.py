@@ -6,14 +6,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 
-from confluent_kafka.admin import AdminClient
-
 from harness import health, install
 from harness.broker import free_ports
 from harness.cluster import Cluster
 from harness.object_store import Minio
 from harness.tiered_topic import RECORD_BYTES, SECONDS, SEGMENT_BYTES, Topic, Transactions
-from harness.waiting import until
+from harness.waiting import eventually
 
 LOGS = install.HOME.parent / ".build" / "integration-logs"
 # Copies and deletions follow within a fraction of a second.
@@ -47,19 +45,11 @@ def running(name: str, settings: Mapping[str, object], brokers: Sequence[str] = 
         node.admin_port = port
         node.settings["ottla.admin.listener"] = f"127.0.0.1:{port}"
     try:
-        cluster.start()
-        health.wait_for(lambda: unregistered(cluster), SECONDS)
-        yield cluster
+        yield cluster.start()
     finally:
         LOGS.mkdir(parents=True, exist_ok=True)
         cluster.keep_logs(LOGS, name)
         cluster.remove()
-
-
-def unregistered(cluster: Cluster) -> list[str]:
-    admin = AdminClient({"bootstrap.servers": cluster.address, "log_level": 0})
-    listed = admin.list_topics(timeout=SECONDS).brokers
-    return [f"broker {node.id} is not listed" for node in cluster.brokers if node.id not in listed]
 
 
 def wait_for_isr(cluster: Cluster) -> None:
@@ -87,7 +77,7 @@ def kill_under_load(name: str, megabytes: int, local_megabytes: int, laps: int) 
         with timed("deleted the topic"):
             topic.delete()
             health.wait_for(lambda: [f"the bucket keeps {key}" for key in store.objects()][:5], seconds)
-            until("no incomplete multipart upload remains", lambda: store.incomplete_uploads() == 0, seconds)
+            eventually("no incomplete multipart upload remains", lambda: store.incomplete_uploads(), 0, seconds)
         assert [node.id for node in cluster.brokers if not node.running()] == [], "nodes that ended"
 
 

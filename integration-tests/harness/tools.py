@@ -92,6 +92,15 @@ def run_in_jvm(name: str, *words: object, stdin: str = "", seconds: float = SECO
     return _tools[0].run([CLASSES[name], stdin, *map(str, words)], seconds)
 
 
+def stop_jvm() -> None:
+    """Ends the shared JVM and waits for it, so that its CPU time counts as this process's."""
+    with _lock:
+        while _tools:
+            process = _tools.pop().process
+            process.terminate()
+            process.wait()
+
+
 def run_tool(broker, name, *arguments, status=0):
     """Runs a tool against a broker and returns what it prints; `status` other than 0 expects a failure."""
     words = arguments_of(broker, name, arguments)

@@ -7,7 +7,7 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from harness import clients
 from harness.admin import create_topic
 from harness.names import fresh
-from harness.waiting import until
+from harness.waiting import eventually, until
 
 STATE_TOPIC = "__transaction_state"
 TIMEOUT_MS = 900_000  # No transaction times out by itself here.
@@ -60,8 +60,8 @@ class Transactions:
             until("the prepared transaction is complete", lambda: self.is_complete(broker), 60)
         assert self.seen(broker, "open") == [], "open: committed records"
         self.open.close()
-        until("the open transaction is seen", lambda: self.seen(broker, "open") == ["continued"], 60)
-        until("its group's offset", lambda: self.offset(broker, "open") == 1, 60)
+        eventually("the open transaction is seen", lambda: self.seen(broker, "open"), ["continued"], 60)
+        eventually("its group's offset", lambda: self.offset(broker, "open"), 1, 60)
 
     def is_complete(self, broker):
         """Whether the prepared transaction has been completed."""

@@ -14,7 +14,7 @@ from harness.admin import create_replicated
 from harness.broker import free_ports
 from harness.cluster import Cluster
 from harness.members import Watched
-from harness.waiting import until
+from harness.waiting import eventually, until
 
 PARTITIONS = 3
 SECONDS = 120
@@ -193,7 +193,7 @@ class ShareGroup:
 
     def verify(self) -> None:
         found = {(partition, offset) for partition, offsets in enumerate(account(self.address, self.loads)) for offset in offsets}
-        until("the share group receives every record", lambda: self.delivered() == found, SECONDS)
+        eventually("the share group receives every record", lambda: self.delivered(), found, SECONDS)
         self.member.kill()
         acknowledged = set()
         for line in self.member.lines:

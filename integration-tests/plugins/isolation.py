@@ -16,16 +16,19 @@ from pathlib import Path
 
 import pytest
 
-from harness.leftovers import Part, minutes
+from harness.leftovers import Part
+from harness.usage import Usage, cpu_seconds, table
+from plugins.schedule import Schedule
 from plugins.selection import dashed
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 LOG_TAIL_CHARS = 4000
-DURATIONS = pytest.StashKey[list[tuple[str, float]]]()
+USAGE = pytest.StashKey[dict[str, Usage]]()
+USAGE_FILE = "module-minutes.txt"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.getgroup("ottla").addoption("--jobs", type=int, default=2, help="concurrent modules at a time (default 2)")
+    parser.getgroup("ottla").addoption("--jobs", type=int, help=f"modules at a time (default: as many as fit, by {USAGE_FILE})")
     parser.addini("module_logs", "the directory for each module's output", default="../.build/integration-logs")
     parser.addini("kill_after", "seconds from a timeout or an interrupt until the module is killed", type="float", default=60.0)
 
@@ -39,31 +42,34 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
         signal.signal(number, interrupt_once)
     if options.usepdb:
         return None
-    modules: dict[Path, list[pytest.Item]] = {}
+    modules: dict[str, list[pytest.Item]] = {}
     for item in session.items:
-        modules.setdefault(item.path, []).append(item)
-    concurrent = [items for items in modules.values() if all(item.get_closest_marker("concurrent") for item in items)]
-    # The long modules start first, so that the jobs end at about the same time.
-    run_modules(session, sorted(concurrent, key=lambda items: -timeout_of(items[0])), max(options.jobs, 1))
-    run_modules(session, [items for items in modules.values() if items not in concurrent], 1)
+        modules.setdefault(dashed(item.path.stem), []).append(item)
+    exclusive = {name: items for name, items in modules.items() if any(item.get_closest_marker("exclusive") for item in items)}
+    recorded, cores = session.config.rootpath / USAGE_FILE, usable_cores()
+    # The exclusive modules come first, while a build in the background can use the cores that they leave idle.
+    run_modules(session, exclusive.copy(), Schedule(recorded, cores, jobs=1))
+    run_modules(session, {name: items for name, items in modules.items() if name not in exclusive}, Schedule(recorded, cores, options.jobs))
     return True
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    if durations := session.stash.get(DURATIONS, None):
-        session.config.get_terminal_writer().line(f"\n\n{minutes(durations)}\nlogs in {log_directory(session.config)}")
+    if usage := session.stash.get(USAGE, None):
+        minutes = table(dict(sorted(usage.items())))
+        (log_directory(session.config) / USAGE_FILE).write_text(f"{minutes}\n")
+        session.config.get_terminal_writer().line(f"\n\n{minutes}\nlogs in {log_directory(session.config)}")
         reporter = session.config.pluginmanager.get_plugin("terminalreporter")
         if session.exitstatus == pytest.ExitCode.OK and reporter and "skipped" in reporter.stats and "passed" not in reporter.stats:
             session.exitstatus = pytest.ExitCode.NO_TESTS_COLLECTED
 
 
-def run_modules(session: pytest.Session, waiting: list[list[pytest.Item]], jobs: int) -> None:
+def run_modules(session: pytest.Session, waiting: dict[str, list[pytest.Item]], schedule: Schedule) -> None:
     running: list[ModuleProcess] = []
     try:
         while waiting or running:
-            while waiting and len(running) < jobs:
-                running.append(ModuleProcess(waiting.pop(0)))
+            while name := schedule.next(waiting, [module.name for module in running]):
+                running.append(ModuleProcess(waiting.pop(name)))
             wait([module.reports for module in running], timeout=1)
             for module in list(running):
                 if not module.relay_reports():
@@ -88,6 +94,7 @@ class ModuleProcess:
         self.part, self.tmp_paths = Part(), tempfile.TemporaryDirectory(prefix="pytest-", ignore_cleanup_errors=True)
         self.started = self.test_started = time.monotonic()
         self.has_hung = False
+        self.cpu_seconds = multiprocessing.RawValue("d")
         self.reports, sender = multiprocessing.Pipe(duplex=False)
         self.process = multiprocessing.get_context("fork").Process(target=self.run_in_child, args=[sender])
         self.process.start()
@@ -108,6 +115,7 @@ class ModuleProcess:
         finally:
             # After an interrupt, this tears down the fixtures.
             self.config.pluginmanager.getplugin("runner").pytest_sessionfinish(self.session)
+            self.cpu_seconds.value = cpu_seconds()
 
     def relay_reports(self) -> bool:
         """Passes the new reports to the session. Returns whether more can follow."""
@@ -135,7 +143,7 @@ class ModuleProcess:
             self.fail(name, f"the module's process {cause}; {len(self.unfinished)} of its tests did not finish")
         if left:
             self.fail("nothing_is_left_behind", f"left behind: {', '.join(left)}")
-        self.session.stash.setdefault(DURATIONS, []).append((self.name, time.monotonic() - self.started))
+        self.session.stash.setdefault(USAGE, {})[self.name] = Usage(time.monotonic() - self.started, self.cpu_seconds.value)
 
     def clean_up(self) -> list[str]:
         """Waits for the process, and returns the leftovers after removing them."""
@@ -168,6 +176,10 @@ def interrupt_once(*_: object) -> None:
     for number in SIGNALS:
         signal.signal(number, lambda *_: None)
     raise KeyboardInterrupt
+
+
+def usable_cores() -> int:
+    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
 
 def timeout_of(item: pytest.Item) -> float:

@@ -15,7 +15,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("ottla")
     group.addoption("--kind", choices=KINDS, default="ottla", help="the broker to start: Ottla (default), or Apache Kafka through Maven")
     group.addoption("--nodes", type=int, default=1, help="nodes of the cluster that the client tests use (default 1)")
-    group.addoption("--install-only", action="store_true", help="install what the selected tests need, and run nothing")
+    group.addoption("--install-only", action="store_true", help="install what the selected tests need; build and run nothing")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -39,6 +39,8 @@ def prepare(session: pytest.Session) -> None:
     parts = {part for item in session.items for marker in item.iter_markers("needs") for part in marker.args}
     if not session.config.option.broker:
         parts.add(session.config.option.kind)
+    if session.config.option.install_only:
+        parts.discard("ottla")
     if "ottla" in parts:
         binary = install.ottla(is_static=all(item.get_closest_marker("static_binary") for item in session.items))
         os.environ["OTTLA_BIN"] = os.path.abspath(shutil.which(binary) or binary)

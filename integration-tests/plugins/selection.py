@@ -29,6 +29,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Func
     else:
         files = {Path(argument.partition("::")[0]).resolve() for argument in config.args}
         chosen = [item for item in usable if tier_of(item) != "on-request" or item.path in files]
+    for item in chosen:
+        if (marker := item.get_closest_marker("exclusive")) and not marker.args:
+            raise pytest.UsageError(f"{item.nodeid}: pytest.mark.exclusive needs the reason why no other module may run beside it")
     scenario = dashed(os.environ.get("SCENARIO", ""))
     chosen = [item for item in chosen if scenario in dashed(item.name) or "scenario_filter" in item.fixturenames]
     config.hook.pytest_deselected(items=[item for item in items if item not in chosen])

@@ -31,6 +31,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import health, install, pipes
 from harness.accounted import Load, check, check_compacted, read_all
+from harness.admin import create_topics
 from harness.changes import Changes
 from harness.clients import CODECS
 from harness.cluster import START_SECONDS, Cluster
@@ -68,11 +69,9 @@ class Work:
     def __init__(self, cluster, clients, logs):
         address, brokers = cluster.address, len(cluster.brokers)
         self.address = address
-        admin = AdminClient({"bootstrap.servers": address, "log_level": 0})
         new = [NewTopic(name, partitions, replicas or brokers, config=config)
                for name, (partitions, replicas, config) in TOPICS.items()]
-        for created in admin.create_topics(new).values():
-            created.result(30)
+        create_topics(address, new)
         self.loads = {
             name: [Load(number, address, name, TOPICS[name][0], 0.2, keys) for number in range(len(CODECS))]
             for name, keys in (("records", 0), ("moving", 0), ("table", KEYS))

@@ -14,9 +14,10 @@ import random
 import sys
 import time
 
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import NewTopic
 
 from harness import install
+from harness.admin import create_topics
 from harness.broker import Broker
 from harness.clients import PIPES
 from harness.pipes import INPUT, OUTPUT, PARTITIONS, Pipes
@@ -69,10 +70,7 @@ def main(arguments=None):
                     features={"transaction.version": options.transaction_version}).start()
     pipes = None
     try:
-        admin = AdminClient({"bootstrap.servers": broker.address})
-        topics = [NewTopic(name, PARTITIONS, 1, config={"segment.bytes": "1048576"}) for name in (INPUT, OUTPUT)]
-        for created in admin.create_topics(topics).values():
-            created.result(30)
+        create_topics(broker.address, [NewTopic(name, PARTITIONS, 1, config={"segment.bytes": "1048576"}) for name in (INPUT, OUTPUT)])
         pipes = Pipes(broker.address, PIPES, logs)
         kills = chaos(broker, pipes, options.seconds)
         problems = pipes.finish()

@@ -1,17 +1,14 @@
 """The fixtures that several modules use. A module overrides `node` when it needs other settings."""
 
-import socket
-import struct
 from contextlib import ExitStack
 
 import pytest
 
-from harness import install, namespaces
-from harness.broker import Broker, remove_all, request
+from harness import install, namespaces, tools
+from harness.broker import Broker, remove_all
 from harness.cluster import Cluster
-from harness.waiting import until
 
-METADATA = 3
+LATE_SECONDS = 0.3
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -19,6 +16,7 @@ def cleanup():
     """An ExitStack that closes after the module's last test. It then removes every node that is left."""
     with ExitStack() as stack:
         stack.callback(remove_all)
+        stack.callback(tools.stop_jvm)
         yield stack
 
 
@@ -33,15 +31,24 @@ def node():
 @pytest.fixture(scope="module")
 def new_cluster(cleanup):
     """Creates a Cluster, which is removed after the module's last test."""
-    def create(*arguments):
-        cluster = Cluster(*arguments)
+    def create(*arguments, **options):
+        cluster = Cluster(*arguments, **options)
         cleanup.callback(cluster.remove)
         return cluster
     return create
 
 
 @pytest.fixture(scope="module")
-def target_nodes(request, new_cluster):
+def new_target_cluster(pytestconfig, new_cluster):
+    """Starts the cluster that --kind and --nodes ask for. Of several brokers, the last applies the metadata late."""
+    def start(settings):
+        kind, nodes = pytestconfig.option.kind, pytestconfig.option.nodes
+        return new_cluster([kind] * nodes, (), settings, late_seconds=LATE_SECONDS if nodes > 1 else 0).start()
+    return start
+
+
+@pytest.fixture(scope="module")
+def target_nodes(request, new_target_cluster):
     """The running nodes that --kind and --nodes ask for, or none with --broker."""
     options = request.config.option
     if options.broker:
@@ -49,19 +56,13 @@ def target_nodes(request, new_cluster):
     elif options.nodes == 1:
         nodes = [Broker().start()]
     else:
-        nodes = new_cluster([options.kind] * options.nodes, (), {"default.replication.factor": options.nodes}).start().nodes
-        until("every node lists all brokers", lambda: all(listed_brokers(node) == len(nodes) for node in nodes))
+        nodes = new_target_cluster({"default.replication.factor": options.nodes}).nodes
     yield nodes
     ended = [f"exit status {node.process.returncode}: {node.log_tail(3)}" for node in nodes if not node.running()]
     for number, node in enumerate(nodes, 1):
         node.stop()
         (install.LOGS / f"{request.path.stem.removeprefix('test_')}-broker-{number}.log").write_bytes(node.log.read_bytes())
     assert ended == []
-
-
-def listed_brokers(node):
-    with socket.create_connection((node.host, node.port), 30) as connection:
-        return struct.unpack_from(">i", request(connection, METADATA, 1, struct.pack(">i", 0)))[0]
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from aiokafka.structs import OffsetAndMetadata
 from harness.admin import create_topic
 from harness.names import fresh
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 PAST = 1_000_000_000_000
 FOREVER = {"retention.ms": "-1"}

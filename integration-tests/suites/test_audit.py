@@ -23,7 +23,7 @@ from confluent_kafka.admin import (
 from harness import install
 from harness.broker import Broker, free_ports
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 PASSWORD = "s3cret-value"
 

@@ -17,7 +17,7 @@ import pytest
 
 from harness.broker import Broker, BrokerError, free_ports, request
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 API_VERSIONS = 18
 PASSWORD = secrets.token_hex(8)

@@ -17,12 +17,11 @@ from harness import install
 from harness.broker import free_ports
 from harness.names import fresh
 from harness.tools import arguments_of, run_in_jvm
-from harness.waiting import until
+from harness.waiting import eventually, until
 
 pytestmark = [
     pytest.mark.tier("system"),
     pytest.mark.suite("cli-cluster-tools", "command-more"),
-    pytest.mark.concurrent,
     pytest.mark.needs("tools", "ottla"),
 ]
 
@@ -295,7 +294,7 @@ def test_a_broker_is_started_and_stopped_by_kafkas_names(node):
         assert code == 0, errors
         pid = int(re.search(r"process (\d+)", errors)[1])
         answers = [str(home / "bin" / "ottla"), "health", "-b", f"127.0.0.1:{port}"]
-        until("an answer", lambda: run(answers)[0] == 0)
+        eventually("an answer", lambda: run(answers)[0], 0)
         until("the ready line", lambda: "ready after" in (home / "logs" / "kafkaServer.out").read_text())
         for words in (["--node-id=8"], ["--process-role=broker"]):
             assert run([stop, *words])[0] == 0, "exit code when another is meant"

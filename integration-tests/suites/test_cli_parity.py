@@ -16,12 +16,11 @@ from harness import install
 from harness.broker import Broker
 from harness.command_lines import comparable, kafka, ottla, split, unmatched, without_measurements
 from harness.tools import JVM
-from harness.waiting import until
+from harness.waiting import eventually, until
 
 pytestmark = [
     pytest.mark.tier("system"),
     pytest.mark.suite("cli-parity", "command-lines"),
-    pytest.mark.concurrent,
     pytest.mark.needs("tools", "ottla"),
     pytest.mark.timeout(900),
 ]
@@ -208,7 +207,7 @@ def test_a_pattern_deletes_neither_schemas_nor_internal_topics(ours) -> None:
         code, _, errors = ottla(*parse(f"topics @ --delete --topic {pattern}", ours))
         assert code == 0, errors
         assert "WARN Skipped _schemas" in errors
-    until("only protected topics", lambda: listed() == protected)
+    eventually("only protected topics", lambda: listed(), protected)
     assert ottla(*parse("topics @ --delete --topic _.*,_schemas", ours))[0] == 0
     until("the deletion by name", lambda: listed() == protected - {"_schemas"})
 

@@ -187,13 +187,13 @@ def compare_all(request):
 
 @pytest.mark.tier("system")
 @pytest.mark.suite("hard-lines-sample")
-@pytest.mark.concurrent
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("sample_state", SAMPLE_STATES)
 def test_sample(compare_sample, sample_state):
     compare_sample(sample_state)
 
 
+@pytest.mark.exclusive("compares the time of the tools")
 @pytest.mark.parametrize("state", STATES)
 def test_all_lines(compare_all, state):
     compare_all(state)

@@ -18,7 +18,7 @@ from harness import install
 from harness.names import fresh
 from harness.streams_member import StreamsMember
 from harness.tools import run_in_jvm
-from harness.waiting import until
+from harness.waiting import eventually, until
 
 pytestmark = [
     pytest.mark.tier("system"),
@@ -224,7 +224,7 @@ def test_a_group_with_a_member_is_described(node):
     )
     try:
         until("a stable group", lambda: "Stable" in ours(node, tool, *of, "--state")[0])
-        until("commits", lambda: committed(ours(node, tool, *of)[0], topic) == ["0", "0"])
+        eventually("commits", lambda: committed(ours(node, tool, *of)[0], topic), ["0", "0"])
         for more in ([], ["--members"], ["--members", "--verbose"], ["--state"]):
             same(node, tool, *of, *more, ordered=False)
         same(node, tool, "--delete", "--group", group)

@@ -13,7 +13,6 @@ from harness.admin import create_topic
 pytestmark = [
     pytest.mark.tier("system"),
     pytest.mark.suite("client-interop", "cross"),
-    pytest.mark.concurrent,
     pytest.mark.needs("kcat", "java", "go", "node"),
 ]
 

@@ -10,10 +10,16 @@ from pathlib import Path
 import pytest
 
 from harness.text import shorten
-from harness.waiting import until
+from harness.waiting import eventually
 from images.engine import running_engine
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.root, pytest.mark.static_binary, pytest.mark.needs("compose")]
+pytestmark = [
+    pytest.mark.tier("on-request"),
+    pytest.mark.root,
+    pytest.mark.static_binary,
+    pytest.mark.needs("compose"),
+    pytest.mark.exclusive("shares the Docker engine and its fixed ports"),
+]
 
 HOME = Path(__file__).resolve().parent.parent
 DOCKER = HOME.parent / "docker"
@@ -125,7 +131,7 @@ def test_killed_under_load_and_down_it_keeps_what_it_acknowledged(engine, name):
         project.run("down")
         project.run("up", "--detach")
         assert project.client("load.py", "missing", address, noted).split() == ["[]", count], "after down and up"
-        until("health", lambda: {one["Health"]["Status"] for one in project.containers().values()} == {"healthy"})
+        eventually("health", lambda: {one["Health"]["Status"] for one in project.containers().values()}, {"healthy"})
 
 
 def test_the_dashboard_shows_what_the_broker_measures(engine):

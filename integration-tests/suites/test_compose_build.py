@@ -8,18 +8,24 @@ It uses `docker-compose` where the Compose plugin is not installed.
 import re
 import shutil
 import sys
-import tomllib
 from pathlib import Path
 
 import pytest
+import tomllib
 
 from harness import install
 from harness.text import shorten
-from harness.waiting import until
+from harness.waiting import eventually
 from images import rust_image
 from images.engine import Engine
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.root, pytest.mark.needs("compose", "rust-image"), pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.tier("on-request"),
+    pytest.mark.root,
+    pytest.mark.needs("compose", "rust-image"),
+    pytest.mark.timeout(3600),
+    pytest.mark.exclusive("shares the Docker engine and its fixed ports"),
+]
 
 HOME = Path(__file__).resolve().parent.parent
 BUILD_SECONDS = 3000
@@ -46,7 +52,7 @@ def up(engine, file, count):
     builds = [*re.findall(r"^Step .*RUN binary=", out, re.M), *set(re.findall(r"^#\d+ .*RUN binary=", out, re.M))]
     assert len(builds) == 1, "builds"
     healthy = ["docker", "ps", "--quiet", "--filter", "ancestor=ottla:dev", "--filter", "health=healthy"]
-    until(f"{count} healthy containers", lambda: len(run(engine, *healthy).split()) == count, 120)
+    eventually(f"{count} healthy containers", lambda: len(run(engine, *healthy).split()), count, 120)
 
 
 def on(engine, node, command):

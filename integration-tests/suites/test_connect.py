@@ -20,7 +20,12 @@ from harness import install
 from harness.broker import Broker, free_ports
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.needs("connect", "kafka"), pytest.mark.timeout(1500)]
+pytestmark = [
+    pytest.mark.tier("on-request"),
+    pytest.mark.needs("connect", "kafka"),
+    pytest.mark.timeout(1500),
+    pytest.mark.exclusive("keeps the cores busy for minutes, under deadlines"),
+]
 
 LOGS = Path(__file__).resolve().parents[2] / ".build" / "integration-logs"
 SECONDS = 120

@@ -23,13 +23,14 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import install
+from harness.admin import create_topics
 from harness.broker import Broker, free_ports
 from harness.browser import Browser
 from harness.tools import run_tool
-from harness.waiting import until
+from harness.waiting import eventually, until
 from harness.web import Service, serving
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("tools", "browser"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("tools", "browser"), pytest.mark.timeout(600)]
 
 PICTURES = install.HOME.parent / ".build" / "console"
 ADMIN = {"quota.window.num": 2}
@@ -46,8 +47,7 @@ def token_of(node):
 
 
 def create(node, topic, partitions=1, replicas=1):
-    admin = AdminClient({"bootstrap.servers": node.address})
-    admin.create_topics([NewTopic(topic, partitions, replicas)])[topic].result(30)
+    create_topics(node.address, [NewTopic(topic, partitions, replicas)])
 
 
 def write(node, topic, count, partitions=1, **settings):
@@ -184,7 +184,7 @@ def test_records_are_read_by_the_schemas_of_a_registry(browser):
             browser.open(admin_address(node), "topics/described/messages").wait_for("4 shown")
             for record in browser.find(".record summary"):
                 record.click()
-            until("four open records", lambda: len(browser.find(".record pre")) == 4)
+            eventually("four open records", lambda: len(browser.find(".record pre")), 4)
             shown = [element.text for element in browser.find(".record pre")]
             assert shown[0] == '{\n  "long": 12345678901234567890\n}'
             assert "schema 9: http://127.0.0.1" in shown[1]
@@ -251,10 +251,8 @@ def test_a_dead_node_is_named_where_it_is_missed(node, browser):
     other.format = lambda config: Broker.format(other, config, [])
     other.start()
     browser.open(address, "nodes").wait_for("2")
-    until("two nodes", lambda: len(browser.find("tbody tr")) == 4)
-    admin = AdminClient({"bootstrap.servers": node.address})
-    spread = NewTopic("far", 1, replica_assignment=[[2]])
-    admin.create_topics([spread])["far"].result(30)
+    eventually("two nodes", lambda: len(browser.find("tbody tr")), 4)
+    create_topics(node.address, [NewTopic("far", 1, replica_assignment=[[2]])])
     write(node, "far", 20)
     commit(node, "far-readers", {("far", 0): 5})
     # What the other node holds is shown by this one.

@@ -20,9 +20,9 @@ from selenium.webdriver.support.select import Select
 from harness import install
 from harness.broker import Broker, free_ports
 from harness.browser import Browser
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("browser")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("browser")]
 
 PICTURES = install.HOME.parent / ".build" / "console"
 PASSWORD = "s3cret-value"
@@ -203,7 +203,7 @@ def test_a_late_response_for_an_earlier_view_does_not_clear_the_login_form(brows
 def test_navigation_draws_no_outline_around_the_page(browser):
     browser.visit("viewer", "").keys("2")
     browser.wait_for("Show internal topics")
-    until("the page has the focus", lambda: browser.driver.switch_to.active_element.tag_name == "main")
+    eventually("the page has the focus", lambda: browser.driver.switch_to.active_element.tag_name, "main")
     assert browser.first("main").value_of_css_property("outline-width") == "0px", "the outline of the page"
 
 

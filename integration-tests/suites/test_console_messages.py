@@ -32,12 +32,13 @@ from confluent_kafka.admin import (
 from selenium.webdriver import Keys
 
 from harness import install
+from harness.admin import create_topics
 from harness.broker import Broker, free_ports
 from harness.browser import Browser
-from harness.waiting import until
+from harness.waiting import eventually, until
 from harness.web import Service, serving
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("tools", "browser")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("tools", "browser")]
 
 PICTURES = install.HOME.parent / ".build" / "console"
 GUID = uuid.UUID(int=37)
@@ -70,9 +71,8 @@ class Registry(Service):
 
 
 def create(node, topic, partitions=1, **options):
-    admin = AdminClient({"bootstrap.servers": node.address})
     config = {"retention.ms": "-1", "message.timestamp.after.max.ms": str(LONG)}
-    admin.create_topics([NewTopic(topic, partitions, config=config, **options)])[topic].result(30)
+    create_topics(node.address, [NewTopic(topic, partitions, config=config, **options)])
 
 
 def write(node, topic, records, **settings):
@@ -158,7 +158,7 @@ def open_view(node, browser, view: str) -> Browser:
 def shows_counts(browser, *want: tuple[str, str]) -> None:
     """Waits until the topic list has these names and record counts."""
     script = "return [...document.querySelectorAll('tbody tr')].map(row => [0, 4].map(at => row.cells[at]?.innerText))"
-    until(f"the topics {want}", lambda: tuple(map(tuple, browser.driver.execute_script(script))) == want)
+    eventually(f"the topics {want}", lambda: tuple(map(tuple, browser.driver.execute_script(script))), want)
 
 
 @pytest.fixture(scope="module")

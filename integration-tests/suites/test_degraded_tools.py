@@ -12,11 +12,10 @@ from confluent_kafka.admin import AdminClient
 
 from harness import tiering
 from harness.broker import Broker
-from harness.cluster import Node
 from harness.tiered_topic import Topic
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 PLAIN = {"remote.storage.enable": "false", "local.retention.bytes": -2, "min.insync.replicas": 1}
 
@@ -29,12 +28,6 @@ def run(node: Broker, line: str, text: str = "") -> str:
     done = subprocess.run(command(node, line), input=text, capture_output=True, text=True, timeout=45)
     assert done.returncode == 0, f"{line}: {done.stderr}"
     return done.stdout
-
-
-def freeze(node: Node) -> None:
-    """On a loaded machine, some threads keep serving after the signal is sent."""
-    node.pause()
-    until("the stop", lambda: os.waitid(os.P_PID, node.pid, os.WSTOPPED | os.WNOHANG))
 
 
 @contextmanager
@@ -69,10 +62,10 @@ def test_a_frozen_coordinator_does_not_stop_the_delivery(protocol: str) -> None:
         with consuming(frozen, "--topic events --group g" + "".join(f" --consumer-property {one}" for one in settings)) as consumed:
             run(node, "kafka-console-producer --topic events", "before\n")
             until("the first record", consumed, 60)
-            freeze(frozen)
+            frozen.pause()
             time.sleep(1)
             run(node, "kafka-console-producer --topic events", "after\n")
-            until("a record before any request has timed out", lambda: consumed() == ["before", "after"], 8)
+            eventually("a record before any request has timed out", lambda: consumed(), ["before", "after"], 8)
             describe = "kafka-consumer-groups --describe --group g --timeout 40000"
             until("the fencing", lambda: cluster.fencings(frozen), 60)
             until("a commit to the next coordinator", lambda: "g events 0 2 2 0" in " ".join(run(node, describe).split()), 60)
@@ -85,7 +78,7 @@ def test_tools_get_past_a_frozen_leader() -> None:
         topic = Topic([node, frozen], "events", PLAIN, [[frozen.id, node.id]])
         topic.write(3)
         (config := node.directory / "client.properties").write_text("request.timeout.ms=2000\n")
-        freeze(frozen)
+        frozen.pause()
         assert "isFenced: false) -> ERROR" in run(node, f"kafka-broker-api-versions --command-config {config}")
         assert run(node, f"kafka-get-offsets --topic events --command-config {config}") == "events:0:3\n"
 
@@ -99,15 +92,14 @@ def test_a_frozen_leader_delays_only_its_own_partitions() -> None:
             Topic([node], name, PLAIN, [[node.id]] * 3)
         Topic([node, frozen], "events", PLAIN, [[frozen.id], [node.id]])
         run(node, "kafka-configs --alter --entity-type groups --entity-name queue --add-config share.auto.offset.reset=earliest")
-        describe = "kafka-configs --describe --entity-type groups --entity-name queue"
-        until("the setting on both leaders", lambda: all("reset=earliest" in run(leader, describe) for leader in (node, frozen)))
+        cluster.settle()
         alternating = "--producer-property partitioner.class=org.apache.kafka.clients.producer.RoundRobinPartitioner"
         line = command(frozen, f"kafka-console-producer --topic events --producer-property metadata.max.age.ms=100 {alternating}")
         with (subprocess.Popen(line, stdin=subprocess.PIPE, text=True) as producer,
               consuming(node, "--topic events --group queue", "kafka-console-share-consumer") as shared):
             print("0\n1", file=producer.stdin, flush=True)
-            until("the first records", lambda: len(shared()) == 2, 60)
-            freeze(frozen)
+            eventually("the first records", lambda: len(shared()), 2, 60)
+            frozen.pause()
             with consuming(node, "--topic events") as consumed:
                 try:
                     for number in (3, 5, 7):
@@ -128,7 +120,7 @@ def test_a_moving_partition_is_not_under_replicated() -> None:
         plan = node.directory / "plan.json"
         plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": [node.id, added.id]}]}))
         run(node, f"kafka-reassign-partitions --execute --throttle 1000 --reassignment-json-file {plan}")
-        until("the reassignment", lambda: len(topic.state().replicas) == 3)
+        eventually("the reassignment", lambda: len(topic.state().replicas), 3)
         described = run(node, "kafka-topics --describe --topic moved")
         assert "ReplicationFactor: 2" in described
         assert f"\tAdding Replicas: {added.id}\tRemoving Replicas: {other.id}\tElr" in described
@@ -140,10 +132,10 @@ def test_a_producer_without_acks_notices_a_closed_connection() -> None:
         node, leader, _ = cluster.brokers
         run(node, f"kafka-topics --create --topic quiet --replica-assignment {leader.id} --config min.insync.replicas=1")
         # Without acks, a record is lost if it arrives before the leader has created the partition.
-        until("the leader", lambda: run(node, "kafka-get-offsets --topic quiet") == "quiet:0:0\n")
+        eventually("the leader", lambda: run(node, "kafka-get-offsets --topic quiet"), "quiet:0:0\n")
         line = command(node, "kafka-console-producer --topic quiet --producer-property acks=0")
         with subprocess.Popen(line, stdin=subprocess.PIPE, text=True) as tool:
             print("before", file=tool.stdin, flush=True)
             time.sleep(4)
             tool.communicate("after\n", 45)
-        until("both records", lambda: run(node, "kafka-get-offsets --topic quiet") == "quiet:0:2\n", 10)
+        eventually("both records", lambda: run(node, "kafka-get-offsets --topic quiet"), "quiet:0:2\n", 10)

@@ -9,7 +9,7 @@ import pytest
 from harness.install import HOME
 from harness.names import fresh
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 EXAMPLES = HOME.parent / "docs" / "examples"
 PATTERNS = sorted(path.parent.name for path in EXAMPLES.glob("*/example.py"))

@@ -22,6 +22,7 @@ pytestmark = [
     pytest.mark.tier("system"),
     pytest.mark.needs("java", "go", "node"),
     pytest.mark.ottla_only("the time limits assume that a dead broker is fenced at once"),
+    pytest.mark.exclusive("measures the time of a failover"),
 ]
 
 LIBRARIES = ("java", "confluent", "aiokafka", "kafka-python", "go", "node")

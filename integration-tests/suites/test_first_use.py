@@ -14,7 +14,7 @@ from harness.broker import answers_metadata, free_ports
 from harness.install import HOME
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("java", "node")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("java", "node")]
 
 SHORT = """\
 process.roles=broker,controller

@@ -10,7 +10,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer
 
 from harness.admin import create_topic
 from harness.broker import Broker
-from harness.waiting import until
+from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.suite("full-disk", "hostile")]
 
@@ -61,7 +61,7 @@ def test_a_full_disk_refuses_produce_serves_reads_and_recovers(case):
         assert consume(broker, topic, 20) == stored, "records while full"
         assert broker.running(), "running while full"
         ballast.unlink()
-        until("produce after space is free", lambda: produce(broker, topic, ["after"]) == [None], 60)
+        eventually("produce after space is free", lambda: produce(broker, topic, ["after"]), [None], 60)
         assert consume(broker, topic, 21)[:20] == stored, "records afterwards"
     finally:
         broker.remove()

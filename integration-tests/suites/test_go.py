@@ -7,7 +7,7 @@ import pytest
 from harness import install
 from harness.client_scenarios import ScenarioProgram, scenario_names
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("go")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("go")]
 
 NAMES = scenario_names("go/suite.go", r'^\t\{"(.+?)", ')
 COMMAND = [str(install.CACHE / "go" / "client"), "suite"]

@@ -15,7 +15,7 @@ from confluent_kafka import Producer
 from harness.admin import create_topic
 from harness.broker import Broker
 from harness.members import Cast, Member
-from harness.waiting import until
+from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("java", "go", "node")]
 
@@ -130,7 +130,7 @@ class Story:
         owned = set(cast.members[name].owned)
         end(cast.members.pop(name))
         cast.start(name)
-        until(f"{name} has its partitions back", lambda: cast.members[name].owned == owned, SECONDS)
+        eventually(f"{name} has its partitions back", lambda: cast.members[name].owned, owned, SECONDS)
         after = [member.events for member in others]
         if after != before:
             cast.noticed.append(f"when {name} restarted the other member's events went from {before} to {after}")

@@ -16,11 +16,10 @@ from harness import faults, install, namespaces
 from harness.broker import free_ports
 from harness.cluster import Cluster
 from harness.health import wait_for
-from harness.waiting import until
+from harness.waiting import eventually, until
 
 pytestmark = [
     pytest.mark.tier("system"),
-    pytest.mark.concurrent,
     pytest.mark.needs("prometheus"),
     pytest.mark.ottla_only("the health model is Ottla's"),
 ]
@@ -318,11 +317,11 @@ def test_a_restarted_broker_is_ready_before_it_is_in_sync(cluster):
         ok(cluster, *throttle, "leader.replication.throttled.rate=1")
         with killed(cluster.first):
             ok(cluster, "topic", "produce", "slow", text=("x" * 100_000 + "\n") * 50)
-        until("/readyz", lambda: get(cluster.first.admin_port, "/readyz")[0] == 200, SECONDS)
+        eventually("/readyz", lambda: get(cluster.first.admin_port, "/readyz")[0], 200, SECONDS)
         until("one replica left", lambda: "waiting for 1 replica(s)" in get(cluster.first.admin_port, "/syncz")[1], SECONDS)
         assert get(cluster.first.admin_port, "/syncz")[0] == 503
         ok(cluster, *throttle, "leader.replication.throttled.rate=1000000000")
-        until("/syncz", lambda: get(cluster.first.admin_port, "/syncz")[0] == 200, SECONDS)
+        eventually("/syncz", lambda: get(cluster.first.admin_port, "/syncz")[0], 200, SECONDS)
     # The console's connection to the old process has closed, as a connection to Apache Kafka would.
     assert [row["is_ottla"] for row in get_json(cluster.witness.admin_port, "/api/v1/nodes")["rows"]] == [True] * 4
 

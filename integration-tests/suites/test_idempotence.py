@@ -20,7 +20,7 @@ from typing import NamedTuple
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from harness import accounted, clients, faults, health, install
+from harness import accounted, admin, clients, faults, health, install
 from harness.broker import request
 from harness.cluster import Cluster, Node
 from harness.network import run
@@ -143,14 +143,9 @@ def await_metadata(node: Node, field: str, values: list[object]) -> None:
 
 
 def create_topics(cluster: Cluster, leaders_change: bool) -> None:
-    admin = AdminClient({"bootstrap.servers": cluster.address})
-    until("all brokers are unfenced", lambda: len(admin.list_topics(timeout=WAIT_SECONDS).brokers) == len(cluster.brokers), WAIT_SECONDS)
     initial = [[1, 2, 3] if index in FAULTY else [2, 3, 4] for index in PARTITIONS]
     topics = [NewTopic(name, len(initial), replica_assignment=initial, config={"segment.ms": str(SEGMENT_MS)}) for name in CLIENTS]
-    for created in admin.create_topics(topics).values():
-        created.result(WAIT_SECONDS)
-    for node in cluster.brokers:
-        await_metadata(node, "replicas", initial)
+    admin.create_topics(cluster.address, topics)
     # Broker 3 becomes the preferred leader. A leader with a full disk stays only if it is the only replica.
     faulty = [3, 2, 1] if leaders_change else [1]
     reassign(cluster, [faulty if index in FAULTY else [3, 2, 4] for index in PARTITIONS])

@@ -22,7 +22,6 @@ from harness.waiting import until
 pytestmark = [
     pytest.mark.tier("system"),
     pytest.mark.suite("inherited-settings", "settings"),
-    pytest.mark.concurrent,
     pytest.mark.needs("kafka", "tools"),
 ]
 

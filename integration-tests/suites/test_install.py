@@ -16,7 +16,7 @@ import pytest
 
 from harness.wheels import ROOT, TESTS, install_in_new_venv, run, user_environment
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.timeout(14400)]
+pytestmark = [pytest.mark.tier("on-request"), pytest.mark.timeout(14400), pytest.mark.exclusive("compiles the workspace several times")]
 
 PROFILE = os.environ.get("PROFILE") or "release"
 

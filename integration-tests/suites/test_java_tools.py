@@ -17,7 +17,6 @@ from harness.waiting import until
 pytestmark = [
     pytest.mark.tier("system"),
     pytest.mark.suite("java-tools", "tools"),
-    pytest.mark.concurrent,
     pytest.mark.needs("tools"),
     pytest.mark.timeout(600),
 ]

@@ -8,9 +8,9 @@ from kafka.structs import OffsetAndMetadata
 
 from harness.admin import create_topic
 from harness.names import fresh
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 PAST = 1_000_000_000_000
 FOREVER = {"retention.ms": "-1"}
@@ -80,9 +80,9 @@ def test_topics_through_admin(bootstrap):
         raise AssertionError("created twice")
     except TopicAlreadyExistsError:
         pass
-    until("two partitions", lambda: partitions(admin, topic) == 2)
+    eventually("two partitions", lambda: partitions(admin, topic), 2)
     admin.create_partitions({topic: NewPartitions(5)})
-    until("five partitions", lambda: partitions(admin, topic) == 5)
+    eventually("five partitions", lambda: partitions(admin, topic), 5)
     admin.delete_topics([topic])
     until("deletion", lambda: topic not in admin.list_topics())
     try:

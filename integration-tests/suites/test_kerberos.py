@@ -13,9 +13,9 @@ from harness.admin import create_topic
 from harness.broker import Broker, free_ports
 from harness.cluster import Cluster
 from harness.names import fresh
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("kcat", "java", "go", "kafka", "kdc")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("kcat", "java", "go", "kafka", "kdc")]
 
 MODULE = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true"
 SERVICE = "kafka/localhost@EXAM"
@@ -57,7 +57,7 @@ class Realm:
             self.run("kadmin.local", "-r", realm, "addprinc", "-pw", "trust", "krbtgt/EXAM@OTHER")
         self.process = subprocess.Popen(["krb5kdc", "-n", "-r", "EXAM", "-r", "OTHER"], stdin=subprocess.DEVNULL,
                                         stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        until("a ticket", lambda: self.kinit("alice").returncode == 0, KDC_SECONDS)
+        eventually("a ticket", lambda: self.kinit("alice").returncode, 0, KDC_SECONDS)
 
     def run(self, *command):
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
@@ -237,7 +237,7 @@ def test_nodes_log_in(realm, node, controller):
         topic = fresh("kerberos-nodes")
         text = settings(realm, node, f"sasl.jaas.config={realm.module('alice')}")[2:]
         create = ("topic", "create", "-b", cluster.address, *text, "--partitions", 6, "--replicas", 3, topic)
-        until("a topic on three brokers", lambda: ottla(*create).returncode == 0, 90)
+        eventually("a topic on three brokers", lambda: ottla(*create).returncode, 0, 90)
         clients.produce("go", cluster.address, records(topic))
         assert len(clients.read("java", cluster.address, [topic])) == 3, "records"
     finally:

@@ -16,9 +16,15 @@ import pytest
 
 from harness import accounted
 from harness.machines import Machines, commands, unused_blocks
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.root, pytest.mark.timeout(1800), pytest.mark.usefixtures("private_network")]
+pytestmark = [
+    pytest.mark.tier("on-request"),
+    pytest.mark.root,
+    pytest.mark.timeout(1800),
+    pytest.mark.usefixtures("private_network"),
+    pytest.mark.exclusive("keeps the cores busy for minutes, under deadlines"),
+]
 
 RACKS = {1: "a", 2: "b", 3: "c", 4: "a", 5: "b", 6: "c"}
 BROKERS, CONTROLLERS = [1, 2, 3, 4, 5], [11, 12, 13]
@@ -194,7 +200,7 @@ def self_healing(site):
     """Broker 4 dies and returns; broker 1 shares its rack."""
     site.run(site.block("reference/operations", "Self-healing", delay=("delay.ms=\\d+", "delay.ms=3000")))
     site.kill(4)
-    until("self-healing replaces the dead broker", lambda: site.replicas_on(4) == 0, 120)
+    eventually("self-healing replaces the dead broker", lambda: site.replicas_on(4), 0, 120)
     site.expect_racks()
     site.run("systemctl start ottla", on=4)
     until("self-healing fills the broker again", lambda: site.replicas_on(4) > 0, 120)

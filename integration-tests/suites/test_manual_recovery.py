@@ -14,9 +14,15 @@ from pathlib import Path
 import pytest
 
 from harness.machines import Machines, commands, unused_blocks
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.root, pytest.mark.timeout(1200), pytest.mark.usefixtures("private_network")]
+pytestmark = [
+    pytest.mark.tier("on-request"),
+    pytest.mark.root,
+    pytest.mark.timeout(1200),
+    pytest.mark.usefixtures("private_network"),
+    pytest.mark.exclusive("keeps the cores busy for minutes, under deadlines"),
+]
 
 NODES = [1, 2, 3]
 RECOVERY = "DISASTER-RECOVERY"
@@ -87,7 +93,7 @@ class Site(Machines):
 
     def verify(self, records):
         assert "The cluster is healthy" in self.run("ottla cluster health --wait=90s")
-        until("all nodes are voters", lambda: sorted(voter["id"] for voter in self.quorum("CurrentVoters")) == NODES, 60)
+        eventually("all nodes are voters", lambda: sorted(voter["id"] for voter in self.quorum("CurrentVoters")), NODES, 60)
         self.run("ottla topic produce orders after")
         assert self.records() == [*records, "after"], "records"
 
@@ -126,7 +132,7 @@ def test_one_controller_continues():
         site.lose_disks([2, 3])
         show, execute, elect = site.steps(RECOVERY, "Continue with one controller")
         site.run(show + execute, on=1)
-        until("the lost brokers are down", lambda: len(re.findall(r"(?m)^ *[23] +down", site.health())) == 2, 60)
+        eventually("the lost brokers are down", lambda: len(re.findall(r"(?m)^ *[23] +down", site.health())), 2, 60)
         site.run(elect)
         site.replace_disks([2, 3])
         site.run("ottla cluster health --wait\n" + site.block("OPERATIONS", "Rolling restart"))

@@ -24,7 +24,11 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from harness.broker import Broker, free_ports
 from harness.wire import request_frame
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.suite("memory-limit", "limits")]
+pytestmark = [
+    pytest.mark.tier("system"),
+    pytest.mark.suite("memory-limit", "limits"),
+    pytest.mark.exclusive("its 700 clients must keep their deadlines"),
+]
 
 CAP = 512 << 20
 PRODUCERS, CONSUMERS, FETCH_BYTES = 500, 200, 50_000_000

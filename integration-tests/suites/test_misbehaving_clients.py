@@ -22,7 +22,11 @@ from harness.broker import Broker, request
 from harness.waiting import until
 from harness.wire import request_frame, request_header
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.suite("misbehaving-clients", "hostile")]
+pytestmark = [
+    pytest.mark.tier("system"),
+    pytest.mark.suite("misbehaving-clients", "hostile"),
+    pytest.mark.exclusive("measures the latency of a well-behaved client"),
+]
 
 MIB = 1 << 20
 # How much one attack may add. Apache Kafka's heap grows as it likes, so its bound is the heap's size.

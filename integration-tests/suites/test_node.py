@@ -7,7 +7,7 @@ import pytest
 from harness import install
 from harness.client_scenarios import ScenarioProgram, scenario_names
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("node")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("node")]
 
 NAMES = scenario_names("node/suite.js", r"^  '(.+?)': async")
 COMMAND = ["node", str(install.CLIENTS / "node" / "suite.js")]

@@ -7,7 +7,13 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.root, pytest.mark.static_binary, pytest.mark.timeout(1800)]
+pytestmark = [
+    pytest.mark.tier("on-request"),
+    pytest.mark.root,
+    pytest.mark.static_binary,
+    pytest.mark.timeout(1800),
+    pytest.mark.exclusive("compiles the release binary"),
+]
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 DIST = ROOT / ".build" / "dist"

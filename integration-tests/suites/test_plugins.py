@@ -11,7 +11,7 @@ import pytest
 from harness.install import HOME
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 PYTEST = "import sys, pytest; from harness import leftovers; leftovers.GRACE_SECONDS = 0; sys.exit(pytest.main())"
 HEADER = """import ctypes, os, pathlib, subprocess, tempfile, time, unittest, pytest

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 HOME = Path(__file__).resolve().parent.parent
 RESERVE = "from harness.broker import free_ports; print(*(free_ports(1)[0] for _ in range({})), flush=True); input()"

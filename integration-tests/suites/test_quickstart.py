@@ -8,7 +8,7 @@ import pytest
 from harness import install
 from harness.names import fresh
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("java", "go", "node")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("java", "go", "node")]
 
 EXAMPLES = install.examples()
 JAVA = [*install.JAVA, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",

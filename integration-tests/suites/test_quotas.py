@@ -17,7 +17,7 @@ from harness.names import fresh
 from harness.tools import run_tool
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("tools")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("tools"), pytest.mark.exclusive("measures the rates of clients")]
 
 MB = 1_000_000
 QUOTA = 5 * MB

@@ -11,9 +11,14 @@ import pytest
 from harness.broker import free_ports
 from harness.cluster import Cluster, Node
 from harness.network import Network, Route, address
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.root, pytest.mark.timeout(900)]
+pytestmark = [
+    pytest.mark.tier("on-request"),
+    pytest.mark.root,
+    pytest.mark.timeout(900),
+    pytest.mark.exclusive("measures how soon a probe changes"),
+]
 
 ADMIN_PORT = 9644
 SECONDS = 120
@@ -113,4 +118,4 @@ def test_the_survivor_of_a_quorum_loss_stays_ready(cluster) -> None:
     stay_ready([cluster.first])
     # The third node stays dead.
     cluster.second.launch()
-    until("a second node", lambda: probe(cluster.second) == "ready", SECONDS)
+    eventually("a second node", lambda: probe(cluster.second), "ready", SECONDS)

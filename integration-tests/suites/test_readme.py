@@ -15,7 +15,7 @@ from harness.broker import answers_metadata
 from harness.install import HOME
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.root, pytest.mark.needs("kcat"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.root, pytest.mark.needs("kcat"), pytest.mark.timeout(900)]
 
 ROOT = HOME.parent
 # Blocks that cannot run from here: `.ci/run` runs the first, and the suite `compose-build` the second.

@@ -11,7 +11,7 @@ import pytest
 
 from harness.cluster import Cluster, Node
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.ottla_only("Kafka has no such command")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.ottla_only("Kafka has no such command")]
 
 
 def ottla(*words: object, code: int = 0) -> str:

@@ -17,7 +17,7 @@ from harness.browser import Browser
 from harness.registry import RegistryBroker, fixed, schema_record
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("browser")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("browser")]
 
 MARKUP = "<img src=x onerror=document.title='run'></pre><b>"
 

@@ -22,7 +22,7 @@ from harness import install
 from harness.avro_pairs import Generator
 from harness.registry import RegistryBroker
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("schema-clients")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("schema-clients")]
 
 CLIENTS = install.CACHE / "schemas"
 PAIRS = int(os.environ.get("AVRO_PAIRS", "1500"))

@@ -17,9 +17,9 @@ from harness import install
 from harness.cluster import Cluster
 from harness.network import Network
 from harness.registry import Client, cli, fixed, schema_record
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.root, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.root, pytest.mark.timeout(900)]
 
 ROUNDS = int(os.environ.get("REGISTRY_FAULT_ROUNDS", "1"))
 SETTINGS = {"ottla.schema.registry.listener": "0.0.0.0:8081", "broker.session.timeout.ms": "3000", "broker.heartbeat.interval.ms": "500",
@@ -149,7 +149,7 @@ def test_a_deposed_leader_does_not_deny_a_new_schema():
             if node is not deposed:
                 inside = ["nsenter", f"--net=/run/netns/{cluster.network.names[deposed.id]}"]
                 install.run(*inside, "ip", "route", "add", "blackhole", node.host)
-        until("a registration", lambda: client(other).register("second", '"long"')[0] == 200, 120)
+        eventually("a registration", lambda: client(other).register("second", '"long"')[0], 200, 120)
         assert [client(deposed).call("GET", f"/schemas/ids/{number}")[0] for number in (2, 1)] == [500, 200]
 
 

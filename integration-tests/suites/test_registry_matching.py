@@ -23,7 +23,7 @@ from grpc_tools import protoc
 
 from harness.registry import RegistryBroker
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 SEEDS = int(os.environ.get("MATCHING_SEEDS", "40"))
 VARIANTS = 4

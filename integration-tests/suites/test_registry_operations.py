@@ -2,7 +2,6 @@
 
 import http.client
 import json
-import os
 import socket
 import struct
 import threading
@@ -17,7 +16,7 @@ from harness.cluster import Cluster
 from harness.registry import Client, RegistryBroker, cli, fixed, schema_record
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 PRODUCERS = 500
 
@@ -58,8 +57,6 @@ def test_producers_start_while_the_leader_is_frozen_and_while_two_nodes_are_down
         frozen, other, last = sorted(cluster.nodes, key=lambda node: node.id != leader)
         registry, new = registries[last.id], {"schema": fixed("new")}
         frozen.pause()
-        # On a loaded machine, some threads keep serving after the signal is sent.
-        until("the stop", lambda: os.waitid(os.P_PID, frozen.process.pid, os.WSTOPPED | os.WNOHANG))
         unknown = [("POST", "/subjects/orders-value", new), ("GET", "/schemas/ids/2"), ("GET", "/subjects/other/versions/latest"),
                    ("POST", "/compatibility/subjects/orders-value/versions/latest", new)]
         with ThreadPoolExecutor(len(unknown)) as pool:

@@ -14,7 +14,7 @@ from harness.registry import Client, RegistryBroker, schema_record
 from harness.waiting import until
 from harness.web import Service, serving
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 
 def record(field: str, kind: Any = "long", name: str = "R") -> dict[str, Any]:

@@ -13,9 +13,9 @@ import pytest
 from harness import install
 from harness.broker import free_ports
 from harness.registry import Client, RegistryBroker, fixed
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 MODULES = {"plain": 'plain.PlainLoginModule required user_writer="plain-secret"', "scram-sha-512": "scram.ScramLoginModule required",
            "oauthbearer": 'oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub="node"'}
@@ -59,7 +59,7 @@ def bearer(user, seconds):
 def expect_writer(broker, client):
     assert client.register("orders-value", fixed(1))[0] == 403
     broker.cli("acl", "add", "writer", "write", "topic", "orders")
-    until("the ACL", lambda: client.register("orders-value", fixed(1))[0] == 200)
+    eventually("the ACL", lambda: client.register("orders-value", fixed(1))[0], 200)
     assert client.call("DELETE", "/subjects/orders-value")[0] == 403
 
 
@@ -75,9 +75,9 @@ def test_passwords_and_tokens_are_checked_before_the_body():
         (broker.directory / "password").write_text("scram:secret")
         broker.cli("user", "add", "reader", "--password-file", broker.directory / "password")
         reader = broker.client(basic("reader:scram:secret"))
-        until("the user", lambda: reader.call("GET", "/subjects") == (200, []))
+        eventually("the user", lambda: reader.call("GET", "/subjects"), (200, []))
         broker.cli("user", "remove", "reader")
-        until("the end of the cached login", lambda: reader.call("GET", "/subjects")[0] == 401, 10)
+        eventually("the end of the cached login", lambda: reader.call("GET", "/subjects")[0], 401, 10)
 
         config = broker.directory / "client.properties"
         config.write_text(f"security.protocol=SASL_SSL\nssl.ca.location={broker.pem}\nsasl.mechanism=PLAIN\n"
@@ -119,7 +119,7 @@ def test_a_producer_uses_referenced_versions_but_adds_none() -> None:
         client, console = broker.client(basic("writer:plain-secret")), console_session(broker)
         order = {"schema": '["null","F"]', "references": [{"name": "F", "subject": "money", "version": 1}]}
         broker.cli("acl", "add", "writer", "alter", "topic", "*")
-        until("the ACL", lambda: client.register("money", fixed(1))[0] == 200)
+        eventually("the ACL", lambda: client.register("money", fixed(1))[0], 200)
         assert client.register("money", fixed(2))[0] == 200
         console.ok("POST", "/api/v1/schemas/orders-value", {**order, "apply": True})
         broker.cli("acl", "add", "writer", "write", "topic", "orders")
@@ -129,14 +129,14 @@ def test_a_producer_uses_referenced_versions_but_adds_none() -> None:
             return {client.call("GET", f"/subjects/money/versions/{version}")[0], client.call("GET", f"/schemas/ids/{version}")[0],
                     client.register("money", fixed(version))[0], console.call("GET", f"/api/v1/schemas/money/{version}")[0]}
 
-        until("the removal", lambda: statuses(2) == {403})
+        eventually("the removal", lambda: statuses(2), {403})
         assert statuses(1) == {200}
         assert console.ok("GET", "/api/v1/schemas/money/1")["versions"] == [1]
         assert client.register("orders-value", **order)[0] == 200
         assert client.register("orders-key", fixed(3))[0] == 403
         assert console.call("POST", "/api/v1/schemas/orders-key", {"schema": fixed(3), "apply": True})[0] == 403
         broker.cli("acl", "add", "*", "describe", "topic", "mon*", "--deny")
-        until("the deny ACL", lambda: statuses(1) == {403})
+        eventually("the deny ACL", lambda: statuses(1), {403})
 
 
 def test_a_deny_on_a_reference_stops_the_console_from_decoding_and_encoding() -> None:
@@ -145,17 +145,17 @@ def test_a_deny_on_a_reference_stops_the_console_from_decoding_and_encoding() ->
         broker.cli("topic", "create", "orders")
         for topic in ("orders", "*"):
             broker.cli("acl", "add", "writer", "all", "topic", topic)
-        until("the ACL", lambda: client.register("money", {"type": "enum", "name": "T0", "symbols": ["EUR"]})[0] == 200)
+        eventually("the ACL", lambda: client.register("money", {"type": "enum", "name": "T0", "symbols": ["EUR"]})[0], 200)
         for depth, (subject, inner) in enumerate((("line", "money"), ("orders-value", "line"))):
             schema = {"type": "record", "name": f"T{depth + 1}", "fields": [{"name": "f", "type": f"T{depth}"}]}
             assert client.register(subject, schema, references=[{"name": f"T{depth}", "subject": inner, "version": 1}])[0] == 200
         broker.cli("acl", "remove", "writer", "all", "topic", "*")
-        until("the removal", lambda: client.call("GET", "/subjects/money/versions")[0] == 403)
+        eventually("the removal", lambda: client.call("GET", "/subjects/money/versions")[0], 403)
         record = {"value": '{"f":{"f":"EUR"}}'}
         console.ok("POST", path, record)
         assert "EUR" in str(console.ok("GET", path))
         broker.cli("acl", "add", "writer", "read", "topic", "money", "--deny")
-        until("the deny ACL", lambda: client.call("GET", "/schemas/ids/1")[0] == 403)
+        eventually("the deny ACL", lambda: client.call("GET", "/schemas/ids/1")[0], 403)
         assert "not authorized" in str(console.ok("GET", path)["records"][0]["value"])
         assert console.call("POST", path, record)[0] == 403
 
@@ -171,10 +171,10 @@ def test_an_import_fails_if_the_source_hides_subjects() -> None:
         assert client.call("PUT", "/ottla/max-id", {"maxId": 9})[0] == 403
         broker.cli(*command, "--dry-run")
         old.cli("acl", "add", "writer", "all", "topic", "hidden", "--deny")
-        until("the deny ACL", lambda: client.ok("GET", "/subjects") == ["shown"])
+        eventually("the deny ACL", lambda: client.ok("GET", "/subjects"), ["shown"])
         assert "hides schema 2" in broker.cli(*command, code=1)
         old.cli("acl", "remove", "writer", "all", "topic", "*")
-        until("the removal", lambda: client.call("GET", "/subjects/other/versions")[0] == 403)
+        eventually("the removal", lambda: client.call("GET", "/subjects/other/versions")[0], 403)
         assert "may hide subjects" in broker.cli(*command, "--skip-conflicts", code=1)
         assert broker.registry.ok("GET", "/subjects") == ["shown"]
 
@@ -186,10 +186,10 @@ def test_the_cli_grants_any_subject_and_warns_of_likely_typos() -> None:
         def check(subject: str, add: list[str], remove: list[str], warns: bool) -> None:
             path = f"/subjects/{quote(subject, safe='')}/versions"
             broker.cli(*add)
-            until(f"the effect of {add}", lambda: client.call("GET", path)[0] == 404)
+            eventually(f"the effect of {add}", lambda: client.call("GET", path)[0], 404)
             assert ["warning" in row for row in json.loads(broker.cli("acl", "list", "-o", "json"))] == [warns], subject
             broker.cli(*remove)
-            until(f"the effect of {remove}", lambda: client.call("GET", path)[0] == 403)
+            eventually(f"the effect of {remove}", lambda: client.call("GET", path)[0], 403)
 
         assert "--literal" in broker.cli("acl", "add", "writer", "read", "topic", "a,b", "--deny", code=2)
         tool = ["kafka-acls", "--bootstrap-server", broker.address, "--allow-principal", "User:writer", "--force", "--topic"]

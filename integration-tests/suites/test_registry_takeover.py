@@ -14,7 +14,7 @@ from harness.old_registry import Entry, OldRegistry
 from harness.registry import RegistryBroker, fixed
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 SETTING = "ottla.schema.registry."
 RULES = {"domainRules": [{"name": "positive", "kind": "CONDITION", "mode": "WRITE", "type": "CEL", "expr": "true"}]}

@@ -21,6 +21,7 @@ pytestmark = [
     pytest.mark.needs("qemu"),
     pytest.mark.timeout(900),
     pytest.mark.usefixtures("private_network"),
+    pytest.mark.exclusive("runs the arm64 binary under emulation, under deadlines"),
 ]
 
 RELEASE = HOME.parent / ".build" / "release"

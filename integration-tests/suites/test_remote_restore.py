@@ -4,7 +4,6 @@ import json
 import os
 import shutil
 import subprocess
-import time
 from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -12,21 +11,21 @@ from tempfile import TemporaryDirectory
 import pytest
 from confluent_kafka import KafkaError, KafkaException
 
-from harness import remote, tiering
+from harness import remote, rounds, tiering
 from harness.broker import CLUSTER_ID
 from harness.cluster import random_uuid
 from harness.object_store import Minio
-from harness.remote_source import OWN, QUIET_SECONDS, await_catalog, commit, committed, located, member, ottla, plain, single, source
+from harness.remote_source import OWN, await_catalog, commit, committed, located, member, ottla, plain, single, source
 from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, SECONDS, Topic
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("java", "minio"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("java", "minio"), pytest.mark.timeout(600)]
 
 METADATA = "__remote_log_metadata"
 
 
 def drill(store: Minio, original: Topic, records: remote.Records) -> None:
-    time.sleep(QUIET_SECONDS)
+    rounds.await_catalog_update(*original.nodes)
     # The listing has each object's ETag and time.
     before = store.call("GET", query={"list-type": "2"})
     with single("drill", store.settings()) as node:
@@ -106,7 +105,7 @@ def test_three_nodes_lose_all_disks_twice() -> None:
 def test_absent_first_segments_and_catalog_objects_are_damage() -> None:
     with source("absent") as (old, store, original), single("absent-target", located(store)) as node:
         ottla(old, "topic", "alter", original.name, "-c", "retention.ms=604800000")
-        time.sleep(QUIET_SECONDS)
+        rounds.await_catalog_update(old)
         old.stop()
         for pattern, error in (("ledger-*/0/00000000000000000000-*", "offsets 0 to 9"), ("*/*/offsets-*", "offsets-1.json is missing")):
             for path in store.root.glob(pattern):
@@ -121,8 +120,9 @@ def test_a_restore_waits_for_the_second_object_of_a_new_catalog() -> None:
         old.stop()
         [offsets] = store.root.glob("*/*/offsets-1.json")
         upload = offsets.rename(store.root / "upload")
-        with subprocess.Popen(remote.command(node, "restore", "ledger"), stdout=subprocess.DEVNULL) as restore:
-            time.sleep(QUIET_SECONDS)
+        command = remote.command(node, "restore", "ledger")
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as restore:
+            assert any("for a broker to upload" in line for line in restore.stderr), "the restore did not wait"
             upload.rename(offsets)
             assert restore.wait(SECONDS) == 0
         assert committed(remote.moved(original, [node]), "billing") == [7]
@@ -153,7 +153,7 @@ def test_a_former_owner_without_an_identity_stops() -> None:
         old.start()
         until("the identity", (owner / "identity.json").exists, SECONDS)
         original.delete()
-        time.sleep(QUIET_SECONDS)
+        rounds.await_catalog_update(old)
         assert store.objects() == before, "the objects after the former owner's deletion"
 
 
@@ -195,7 +195,7 @@ def test_an_interrupted_restore_continues_and_the_former_owner_stops() -> None:
         before = store.objects()
         original.write(20)
         original.delete()
-        time.sleep(QUIET_SECONDS)
+        rounds.await_catalog_update(old, node)
         assert store.objects() == before, "the objects after the former owner's changes"
         assert remote.read(topic, 13) == [*plain(13, 40), (0, 40, 45)]
 

@@ -12,14 +12,14 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from harness import node_health, remote
+from harness import node_health, remote, rounds
 from harness.broker import CLUSTER_ID, Broker
 from harness.object_store import Directory, Minio
-from harness.remote_source import OWN, QUIET_SECONDS, await_catalog, located, ottla, plain, single, source
+from harness.remote_source import OWN, await_catalog, located, ottla, plain, single, source
 from harness.tiered_topic import LATEST, SECONDS, Topic
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("minio"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("minio"), pytest.mark.timeout(600)]
 
 FENCE = ("--fence-running-cluster", CLUSTER_ID)
 # The catalog says nothing about segments that are younger than this.
@@ -59,7 +59,7 @@ def test_a_mistaken_takeover_is_rejected_or_undone(rehearsal: str) -> None:
             topic.delete()
             [listed] = remote.run(node, "list")
             remote.run(node, "strays", "--delete", listed["id"], "--execute", code=1, error="deletion delay")
-            time.sleep(QUIET_SECONDS)
+            rounds.await_catalog_update(old, node)
             remote.restore(node, "ledger", "--topic-id", listed["id"], "--as", "kept", state="read-only")
             assert remote.read(remote.moved(original, [node], "kept"))[:40] == plain(0, 40)
         remote.restore(old, "--all", OWN, state="rebuilt")
@@ -100,7 +100,7 @@ def test_a_restored_node_spares_the_running_original(command: str) -> None:
         clone.stop()
         old.stop()
         old.start()
-        until("the original rewrites its catalog", lambda: attempt(old, "restore", "ledger", "--as", "x", "--dry-run").returncode == 0)
+        eventually("the original rewrites its catalog", lambda: attempt(old, "restore", "ledger", "--as", "x", "--dry-run").returncode, 0)
         old.stop()
         clone.start()
         ottla(clone, "config", "unset", "broker", "default", "ottla.remote.storage.kept.until")
@@ -114,7 +114,7 @@ def test_a_topic_with_an_open_transaction_is_taken_back() -> None:
         served = remote.read(original)
         remote.restore(node, "--all", OWN, *FENCE, state="restored")
         assert remote.read(remote.moved(original, [node])) == copied
-        time.sleep(QUIET_SECONDS)
+        rounds.await_catalog_update(old, node)
         remote.restore(old, "--all", OWN, state="rebuilt")
         assert remote.read(original) == served
         remote.run(old, "verify", "--download")
@@ -128,7 +128,7 @@ def test_concurrent_takeovers_leave_one_owner(kind: str) -> None:
         with single("contested", settings) as old:
             for name in "abcd":
                 write_singly(Topic([old], name), 11)
-            time.sleep(QUIET_SECONDS)
+            rounds.await_catalog_update(old)
         with single("winner", settings) as one, single("rival", settings) as other:
             runs = list(pool.map(lambda node, name: attempt(node, "restore", name, OWN, *FENCE), [one] * 4 + [other], "abcdd"))
             assert [run.stderr for run in runs[:3] if run.returncode] == [], "failures"

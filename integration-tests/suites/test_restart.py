@@ -15,7 +15,7 @@ from harness import clients
 from harness.admin import create_topic
 from harness.broker import Broker
 from harness.names import fresh
-from harness.waiting import until
+from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("kcat", "java", "go", "node")]
 
@@ -157,7 +157,7 @@ def test_a_consumer_lives_through_both_restarts(story, client):
     live = story.live[client]
     try:
         # A commit may have failed with the broker, so a record may come twice, but none is left out.
-        until(f"{TOTAL} records", lambda: len(set(map(value_of, list(live.lines)))) == TOTAL, RECOVERY_SECONDS)
+        eventually(f"{TOTAL} records", lambda: len(set(map(value_of, list(live.lines)))), TOTAL, RECOVERY_SECONDS)
     finally:
         print(f"{client}: {len(live.lines)} lines", file=sys.stderr)
         live.kill()

@@ -13,7 +13,7 @@ import pytest
 
 from harness.restore_sequence import SKIPPABLE, STEPS, Sequence
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.timeout(900)]
 
 LENGTH = 7
 

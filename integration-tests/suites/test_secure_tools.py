@@ -19,10 +19,10 @@ from harness import install
 from harness.broker import Broker, free_ports
 from harness.names import fresh
 from harness.tools import run_in_jvm
-from harness.waiting import until
+from harness.waiting import eventually, until
 from harness.web import Service, serving
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("kcat", "tools", "ottla")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("kcat", "tools", "ottla")]
 
 PASSWORD = "an admin's = secret"
 SECURITY = "org.apache.kafka.common.security"
@@ -73,7 +73,7 @@ def user(node, name, mechanism="SCRAM-SHA-512"):
     """A new user; returns the settings to log in with."""
     admin(node, "user", "add", name, stdin="a user's password\n")
     path = settings(node, name, mechanism, name, "a user's password")
-    until("the user", lambda: ottla("-C", path, "topic", "list")[2] == 0)
+    eventually("the user", lambda: ottla("-C", path, "topic", "list")[2], 0)
     return path
 
 
@@ -175,10 +175,10 @@ def test_a_delegation_token_logs_in_until_it_is_over(node):
     (got, want), codes, errors = tool(node, "kafka-delegation-tokens", "--describe --owner-principal User:admin")
     assert (got, codes) == (want, (0, 0)), errors
     path = settings(node, "token", "SCRAM-SHA-256", token, hmac, 'tokenauth="true"')
-    until("the log-in", lambda: ottla("-C", path, "topic", "list")[2] == 0)
+    eventually("the log-in", lambda: ottla("-C", path, "topic", "list")[2], 0)
     assert "New expiry date" in tokens("--renew", "--hmac", hmac, "--renew-time-period", 600_000)
     assert "New expiry date" in tokens("--expire", "--hmac", hmac, "--expiry-time-period", -1)
-    until("its end", lambda: ottla("-C", path, "topic", "list")[2] == 1)
+    eventually("its end", lambda: ottla("-C", path, "topic", "list")[2], 1)
 
 
 def test_a_user_may_do_what_the_rules_say_and_why_names_them(node):
@@ -190,7 +190,7 @@ def test_a_user_may_do_what_the_rules_say_and_why_names_them(node):
     assert code != 0, f"a record without a right was taken: {errors}"
     admin(node, "acl", "add", name, "write", "topic", f"{topic[:-1]}*")
     assert f"{name} may write topic {topic}: " in admin(node, "acl", "why", name, "write", "topic", topic)
-    until("the right", lambda: ottla("-C", path, "topic", "produce", topic, "taken")[2] == 0)
+    eventually("the right", lambda: ottla("-C", path, "topic", "produce", topic, "taken")[2], 0)
     admin(node, "acl", "add", name, "write", "topic", topic, "--deny")
     assert "takes precedence" in admin(node, "acl", "why", name, "write", "topic", topic)
     until("the denial", lambda: ottla("-C", path, "topic", "produce", topic, "refused")[2] != 0)
@@ -210,7 +210,7 @@ def test_a_user_who_is_removed_cannot_log_in(node):
     code, want, _ = run_in_jvm("kafka-configs", "--describe", "--user", name, *config)
     assert (sorted(described.split()), code) == (sorted(want.split()), 0), "kafka-configs"
     admin(node, "user", "remove", name)
-    until("the removal", lambda: ottla("-C", path, "topic", "list")[2] == 1)
+    eventually("the removal", lambda: ottla("-C", path, "topic", "list")[2], 1)
     assert f"failed to authenticate to {node.secure_address} as {name}" in ottla("-C", path, "topic", "list")[1]
     assert ottla("-C", settings(node, "admin", "PLAIN", "admin", PASSWORD), "user", "remove", name)[2] == 4, "exit code"
 
@@ -298,7 +298,7 @@ def test_a_secure_node_is_made_by_one_command_and_its_files_are_for_clients(node
         with open(node.directory / "secure.log", "ab") as log:
             process = subprocess.Popen([*command, *more], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         try:
-            until("the node", lambda: ottla("-C", java, "topic", "list")[2] == 0)
+            eventually("the node", lambda: ottla("-C", java, "topic", "list")[2], 0)
             # Without a default data directory, the doctor does not check the host's free space.
             out, errors, code = ottla("-C", java, "doctor", "--admin", f"127.0.0.1:{admin_port}",
                                       env={"XDG_DATA_HOME": str(node.directory / "no-data")})

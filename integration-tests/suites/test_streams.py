@@ -6,12 +6,18 @@ import os
 from collections import Counter
 
 import pytest
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import NewTopic
 
+from harness.admin import create_topics
 from harness.broker import Broker
 from harness.word_count import LOGS, PARTITIONS, Instance, Reader, changelog, write
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.needs("streams", "kafka"), pytest.mark.timeout(900)]
+pytestmark = [
+    pytest.mark.tier("on-request"),
+    pytest.mark.needs("streams", "kafka"),
+    pytest.mark.timeout(900),
+    pytest.mark.exclusive("keeps the cores busy for minutes, under deadlines"),
+]
 
 LINES = int(os.environ.get("STREAMS_LINES", "3000"))
 
@@ -36,7 +42,7 @@ def count_words(protocol, programs=()):
     broker = Broker(settings=settings, kind=next(iter(programs), None)).start()
     instances = [Instance(number, broker, protocol) for number in (1, 2)]
     try:
-        create_topics(broker.address)
+        create_topics(broker.address, [NewTopic(name, PARTITIONS, 1) for name in ("lines", "counts")])
         for instance in instances:
             instance.start()
         expected = Counter()
@@ -70,10 +76,3 @@ def count_words(protocol, programs=()):
             instance.kill()
         (LOGS / "streams-broker.log").write_bytes(broker.log.read_bytes())
         broker.remove()
-
-
-def create_topics(address):
-    admin = AdminClient({"bootstrap.servers": address})
-    new = [NewTopic(name, PARTITIONS, 1) for name in ("lines", "counts")]
-    for created in admin.create_topics(new).values():
-        created.result(30)

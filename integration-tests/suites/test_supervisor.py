@@ -13,11 +13,11 @@ import termios
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.admin import create_topic
 from harness.broker import Broker, answers_metadata
-from harness.waiting import until
+from harness.waiting import eventually, until
 
 pytestmark = pytest.mark.tier("system")
 
@@ -127,7 +127,7 @@ def test_a_service_manager_is_told_on(where):
     told = [manager.recv(4096).decode() for _ in range(3)]
     assert told == ["READY=1", "WATCHDOG=1", "WATCHDOG=1"], "told"
     node.process.send_signal(signal.SIGTERM)
-    until("STOPPING=1", lambda: manager.recv(4096) == b"STOPPING=1")
+    eventually("STOPPING=1", lambda: manager.recv(4096), b"STOPPING=1")
     assert node.process.wait(30) == 0, "exit code"
     node.remove()
 
@@ -137,10 +137,9 @@ def test_a_node_without_a_usable_directory_ends_with_1_and_says_why():
     # Every name in the directory is gone: what a disk looks like that was pulled out.
     node.data.rename(node.directory / "gone")
     node.data.write_text("")
-    try:
-        create_topic(node.address, "nowhere")
-    except Exception:
-        pass  # The node ends while it makes the topic.
+    # The node ends while it creates the topic, so no response is awaited.
+    admin = AdminClient({"bootstrap.servers": node.address, "log_level": 0})
+    admin.create_topics([NewTopic("nowhere", 1, 1)])
     assert node.process.wait(30) == 1, "exit code"
     last = node.log_tail(1)
     assert "metadata.log.dir" in last

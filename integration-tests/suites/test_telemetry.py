@@ -13,7 +13,6 @@ from harness.waiting import until
 
 pytestmark = [
     pytest.mark.tier("system"),
-    pytest.mark.concurrent,
     pytest.mark.needs("tools"),
     pytest.mark.ottla_only("Apache Kafka takes client metrics only with a plug-in"),
 ]

@@ -8,7 +8,13 @@ import pytest
 from harness import install
 from images.engine import running_engine
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.root, pytest.mark.static_binary, pytest.mark.needs("testcontainers")]
+pytestmark = [
+    pytest.mark.tier("on-request"),
+    pytest.mark.root,
+    pytest.mark.static_binary,
+    pytest.mark.needs("testcontainers"),
+    pytest.mark.exclusive("shares the Docker engine and its fixed ports"),
+]
 
 PROGRAMS = Path(__file__).resolve().parent.parent / "images" / "testcontainers"
 PLACE = install.CACHE / "testcontainers"

@@ -18,7 +18,7 @@ import pytest
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from harness import clients, node_health, tiering
+from harness import clients, node_health, rounds, tiering
 from harness.broker import Broker
 from harness.object_store import Directory
 from harness.tiered_topic import (
@@ -32,9 +32,9 @@ from harness.tiered_topic import (
     SEGMENT_BYTES,
     Topic,
 )
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("java", "minio"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("java", "minio"), pytest.mark.timeout(600)]
 
 SETTINGS = {
     **tiering.PROMPT,
@@ -47,8 +47,6 @@ SETTINGS = {
     "group.share.heartbeat.interval.ms": 500,
     "group.share.min.heartbeat.interval.ms": 500,
 }
-# Several task intervals: enough to see that something does not happen.
-QUIET_SECONDS = 1
 HOUR_MS = 3_600_000
 
 
@@ -150,7 +148,7 @@ def test_an_open_transaction_is_not_copied(node) -> None:
     producer = topic.producer("open")
     producer.begin_transaction()
     numbers = topic.send(producer, 30)
-    time.sleep(QUIET_SECONDS)
+    rounds.await_tasks(node)
     assert (topic.objects(node.store), topic.offset(EARLIEST_LOCAL)) == ({}, 0), "objects and the local start"
     producer.commit_transaction(30)
     topic.expect_records(numbers)
@@ -176,7 +174,7 @@ def test_retention_by_size_counts_both_tiers_once(node) -> None:
     limit = 3 * SEGMENT_BYTES
     topic.alter(f"retention.bytes={limit}")
     until("the log shrinks", lambda: sum(topic.objects(node.store, ".log").values()) + topic.local_bytes(node) < limit + SEGMENT_BYTES)
-    time.sleep(QUIET_SECONDS)
+    rounds.await_tasks(node)
     assert sum(topic.objects(node.store, ".log").values()) + topic.local_bytes(node) >= limit, "retention deleted too much"
     assert topic.offset(EARLIEST) == remote_bases(node, topic)[0], "the log start"
     topic.verify(topic.offset(EARLIEST))
@@ -198,7 +196,7 @@ def test_retention_by_time_in_both_tiers(node) -> None:
 def test_an_idle_partition_is_tiered_completely(node) -> None:
     topic = Topic([node], "idle", {"local.retention.bytes": -2, "local.retention.ms": 100})
     topic.write(3)
-    until("no record is local", lambda: topic.offset(EARLIEST_LOCAL) == 3)
+    eventually("no record is local", lambda: topic.offset(EARLIEST_LOCAL), 3)
     topic.verify()
 
 
@@ -206,10 +204,10 @@ def test_copying_is_disabled_and_resumed(node) -> None:
     topic = tiered(node, "read-only", 30)
     assert "local.retention" in topic.alter("remote.log.copy.disable=true", succeeds=False)
     topic.alter("remote.log.copy.disable=true,local.retention.bytes=-2,local.retention.ms=-2")
-    time.sleep(QUIET_SECONDS)
+    rounds.await_tasks(node)
     before = topic.objects(node.store), topic.offset(EARLIEST_LOCAL)
     topic.write(30)
-    time.sleep(QUIET_SECONDS)
+    rounds.await_tasks(node)
     assert (topic.objects(node.store), topic.offset(EARLIEST_LOCAL)) == before, "objects and the local start"
     topic.verify()
     topic.alter("remote.log.copy.disable=false,local.retention.bytes=1")
@@ -223,7 +221,7 @@ def test_tiering_is_disabled_with_deletion_and_enabled_again(node) -> None:
     assert "remote.log.delete.on.disable" in topic.alter("remote.storage.enable=false", succeeds=False)
     topic.alter("remote.storage.enable=false,remote.log.delete.on.disable=true")
     until("the objects are deleted", lambda: not topic.objects(node.store))
-    until("the log starts at the local start", lambda: topic.offset(EARLIEST) == local)
+    eventually("the log starts at the local start", lambda: topic.offset(EARLIEST), local)
     assert is_out_of_range(topic, 0)
     topic.write(30)
     topic.verify(local)
@@ -343,12 +341,12 @@ def test_deleted_metadata_records_are_reported_and_pause_retention() -> None:
         for future in admin.delete_records([TopicPartition("__remote_log_metadata", 0, 2)]).values():
             future.result(30)
         until("a health issue", lambda: node_health.issues(node, "remote-metadata"), 15)
-        until("no copy is relied on", lambda: topic.offset(LATEST_TIERED) == -1)
+        eventually("no copy is relied on", lambda: topic.offset(LATEST_TIERED), -1)
         topic.alter("local.retention.bytes=1")
         node.stop()
         node.start()
         until("a health issue after a restart", lambda: node_health.issues(node, "remote-metadata"), 15)
-        time.sleep(QUIET_SECONDS)
+        rounds.await_tasks(node)
         assert (topic.objects(node.store), topic.segments(node)) == (objects, segments), "objects and local segments"
         topic.verify()
 
@@ -387,7 +385,7 @@ def test_the_cli_protects_the_metadata_topic_while_a_topic_is_tiered() -> None:
             assert "tiered topics such as indexed" in done.stderr
         topic.verify()
         topic.delete()
-        until("the metadata topic is deleted", lambda: ottla_topic("delete").returncode == 0)
+        eventually("the metadata topic is deleted", lambda: ottla_topic("delete").returncode, 0)
 
 
 @pytest.mark.ottla_only("not for Apache Kafka")
@@ -403,12 +401,12 @@ def test_a_node_that_restarts_with_another_store_keeps_its_segments() -> None:
         node.start()
         topic.write(25)
         topic.alter("local.retention.bytes=1")
-        time.sleep(QUIET_SECONDS)
+        rounds.await_tasks(node)
         assert min(topic.segments(node)) == 0, "the first local segment"
         node_health.expect_reported(node, "remote-storage", "the same store and prefix")
         assert list(other.root.iterdir()) == [], "the other store"
         shutil.copytree(node.store.root, other.root, dirs_exist_ok=True)
-        until("local retention resumes", lambda: len(topic.segments(node)) == 1)
+        eventually("local retention resumes", lambda: len(topic.segments(node)), 1)
         topic.verify()
         node_health.expect_resolved(node, "remote-storage")
 
@@ -429,7 +427,7 @@ def test_followers_with_a_store_of_their_own_keep_their_segments() -> None:
         tiered(leader, "first", 11)
         topic = Topic(cluster.brokers, "scattered", replicas=[(1, 2, 3)])
         topic.write(30)
-        until("the leader deletes its segments", lambda: len(topic.segments(leader)) == 1)
+        eventually("the leader deletes its segments", lambda: len(topic.segments(leader)), 1)
         for node in followers:
             node_health.expect_reported(node, "remote-storage", "the same store and prefix")
             assert min(topic.segments(node)) == 0, f"the first segment of node {node.id}"

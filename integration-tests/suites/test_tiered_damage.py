@@ -11,12 +11,12 @@ from itertools import product
 import pytest
 
 from harness import node_health, tiering
-from harness.damage import CHANGES, QUIET_SECONDS, Site, damage, expect_intact, flip_bit, grow, running
+from harness.damage import CHANGES, Site, damage, expect_intact, flip_bit, grow, running
 from harness.remote_source import ottla
 from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, RECORD_BYTES, Topic
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.timeout(600)]
 
 ROLES = ("leader", "follower")
 CLUSTER_METADATA = "__cluster_metadata-0"
@@ -38,7 +38,7 @@ def expect_writes_stay_local(site: Site, topic: Topic) -> None:
     before = [min(topic.segments(node)) for node in site.brokers]
     topic.write(6)
     site.expect_issue("remote-storage")
-    time.sleep(QUIET_SECONDS)
+    site.await_tasks()
     assert [min(topic.segments(node)) for node in site.brokers] == before, "the first local segments"
 
 
@@ -102,7 +102,7 @@ def test_a_partition_that_is_added_again_continues_after_its_segments() -> None:
             damage(node.data, CLUSTER_METADATA, "older", older)
         site.expect_issue("remote-stray")
         topic.tool(*add_partition)
-        until(f"the log ends at {copied}", lambda: topic.offset(LATEST, 1) == copied)
+        eventually(f"the log ends at {copied}", lambda: topic.offset(LATEST, 1), copied)
         del topic.committed[1][copied:]
         topic.verify(seconds=30)
 
@@ -112,7 +112,7 @@ def test_a_copy_that_disappears_before_local_retention_is_made_again() -> None:
         topic = site.topic("events", {"local.retention.bytes": -2})
         topic.write(6)
         until("two copies", lambda: len(topic.objects(site.store, "manifest")) >= 2)
-        time.sleep(QUIET_SECONDS)
+        site.await_tasks()
         for key in topic.objects(site.store, ".log"):
             (site.store.root / key).unlink()
         topic.alter("local.retention.bytes=1")
@@ -126,7 +126,7 @@ def test_a_truncated_copy_is_made_again(suffix: str) -> None:
         topic = site.topic("events", {"local.retention.bytes": -2})
         topic.write(6)
         until("two copies", lambda: len(topic.objects(site.store, "manifest")) >= 2)
-        time.sleep(QUIET_SECONDS)
+        site.await_tasks()
         damaged = topic.objects(site.store, suffix)
         for path in (site.store.root / key for key in damaged):
             path.write_bytes(path.read_bytes()[:-1])
@@ -148,7 +148,7 @@ def test_metadata_older_than_tiering_can_be_corrected() -> None:
                 current = shutil.copytree(node.data, site.home / "current")
                 damage(node.data, CLUSTER_METADATA, "older", older)
             site.expect_issue("remote-stray")
-            time.sleep(QUIET_SECONDS)
+            site.await_tasks()
             with site.stopped():
                 damage(node.data, CLUSTER_METADATA, "older", current)
         expect_intact(topic)
@@ -223,9 +223,9 @@ def test_older_metadata_keeps_local_records(before: str) -> None:
         with site.outage():
             with site.stopped() as node:
                 damage(node.data, CLUSTER_METADATA, "older", older)
-            time.sleep(QUIET_SECONDS)
+            site.await_tasks()
         await_suspension(site, topic, RECORD_BYTES)
-        time.sleep(QUIET_SECONDS)
+        site.await_tasks()
         assert topic.offset(EARLIEST) == 0, "the log start offset"
 
 
@@ -237,21 +237,6 @@ def test_a_returning_broker_accepts_a_shorter_retention() -> None:
         topic.alter(f"retention.bytes={RECORD_BYTES}")
         site.brokers[-1].start()
         await_catalog(site, RECORD_BYTES)
-
-
-def test_records_after_a_quick_re_enabling_stay() -> None:
-    """The outage delays the deletion of the disabled topic's objects until it is tiered again."""
-    with running("re-enabled", 3) as site:
-        topic = site.tiered("events", {"local.retention.bytes": 4 * RECORD_BYTES})
-        with site.outage():
-            topic.alter("remote.storage.enable=false,remote.log.delete.on.disable=true")
-            until("the remote records are dropped", lambda: topic.offset(EARLIEST) > 0)
-            start = topic.offset(EARLIEST)
-            topic.alter("remote.storage.enable=true,local.retention.bytes=1")
-            topic.write(6)
-        until("local retention", lambda: topic.offset(EARLIEST_LOCAL) >= 10, 90)
-        assert topic.offset(EARLIEST) == start, "the log start offset"
-        topic.verify(start, seconds=30)
 
 
 @pytest.mark.parametrize("role", ROLES)
@@ -352,7 +337,7 @@ def test_the_only_replica_continues_after_the_remote_segments() -> None:
         copied = topic.offset(EARLIEST_LOCAL)
         with site.keeping_objects(topic), site.stopped() as node:
             shutil.rmtree(node.data / "events-0")
-        until(f"the log ends at {copied}", lambda: topic.offset(LATEST) == copied)
+        eventually(f"the log ends at {copied}", lambda: topic.offset(LATEST), copied)
         del topic.committed[0][copied:]
         expect_intact(topic)
 

@@ -16,7 +16,12 @@ from harness.object_store import PREFIX, Directory, Minio
 from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, SECONDS, Topic
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.needs("java", "aiven", "minio"), pytest.mark.timeout(1800)]
+pytestmark = [
+    pytest.mark.tier("on-request"),
+    pytest.mark.needs("java", "aiven", "minio"),
+    pytest.mark.timeout(1800),
+    pytest.mark.exclusive("keeps the cores busy for minutes, under deadlines"),
+]
 
 # With `--kind kafka`, Kafka plays both parts, which checks the scenarios themselves.
 KIND = os.environ.get("INTEGRATION_KIND", "ottla")

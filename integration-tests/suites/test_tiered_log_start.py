@@ -11,13 +11,13 @@ import pytest
 from confluent_kafka import KafkaError, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from harness import tiering
+from harness import rounds, tiering
 from harness.broker import Broker, request
-from harness.damage import QUIET_SECONDS, SMALL_SEGMENTS, Site, damage, expect_intact, grow, running
+from harness.damage import SMALL_SEGMENTS, Site, damage, expect_intact, grow, running
 from harness.tiered_topic import EARLIEST, LATEST, Topic
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("system")
 
 
 @pytest.mark.parametrize("files", ["log-start", "all"])
@@ -59,7 +59,7 @@ def test_followers_ignore_a_log_start_from_older_leader_epochs() -> None:
                 (epochs := node.data / "events-0" / "leader-epoch-checkpoint").write_text("0\n1\n1 3\n")
             tiering.wait_for_isr(site.cluster)
             with site.stopped("follower"):
-                time.sleep(QUIET_SECONDS)
+                site.await_tasks()
                 epochs.unlink()
             tiering.wait_for_isr(site.cluster)
             with site.stopped():
@@ -148,7 +148,7 @@ def test_requests_before_a_repair(api: str) -> None:
         is_out_of_range = fetch_error(site.first, topic, 1) == KafkaError.OFFSET_OUT_OF_RANGE
         assert is_out_of_range == (start > 1), "whether offset 1 is out of range"
         before, reading = topic.offset(EARLIEST), pool.submit(topic.verify, start)
-        time.sleep(3 * QUIET_SECONDS)
+        rounds.await_tasks(*site.brokers, count=3 * rounds.TASK_ROUNDS)
         other.start()
         reading.result()
         assert (before, topic.offset(EARLIEST)) == (start, start), "the log start offset before and after the repair"
@@ -162,7 +162,7 @@ def test_a_timestamp_lookup_waits_for_a_repair() -> None:
         restart_with_epochs(site, topic, 0, min(topic.segments(site.first)))
         topic.offset(LATEST)
         found = pool.submit(topic.offset, 0)
-        time.sleep(QUIET_SECONDS)
+        site.await_tasks()
         other.start()
         assert found.result() == 0, "the offset for timestamp 0"
 

@@ -23,7 +23,6 @@ from harness.waiting import until
 pytestmark = [
     pytest.mark.tier("system"),
     pytest.mark.suite("tiered-outages", "tiered"),
-    pytest.mark.concurrent,
     pytest.mark.needs("java", "minio"),
     pytest.mark.timeout(600),
     pytest.mark.ottla_only("not for Apache Kafka"),

@@ -24,7 +24,6 @@ from plugins.selection import selected_values
 pytestmark = [
     pytest.mark.tier("system"),
     pytest.mark.suite("tiered-s3", "tiered"),
-    pytest.mark.concurrent,
     pytest.mark.needs("java", "minio"),
     pytest.mark.timeout(600),
     pytest.mark.ottla_only("not for Apache Kafka"),

@@ -7,7 +7,12 @@ import pytest
 
 from harness.tiering import kill_under_load
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.needs("java", "minio"), pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.tier("on-request"),
+    pytest.mark.needs("java", "minio"),
+    pytest.mark.timeout(3600),
+    pytest.mark.exclusive("keeps the cores busy for minutes, under deadlines"),
+]
 
 
 def test_every_committed_record_is_read_once_and_deletion_empties_the_bucket() -> None:

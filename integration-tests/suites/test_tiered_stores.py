@@ -15,7 +15,7 @@ from harness.object_store import BUCKET, Minio, create_certificate
 from harness.tiered_topic import SECONDS, Topic
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("minio", "azurite")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("minio", "azurite")]
 
 RATE_LIMIT = "rsm.config.upload.rate.limit.bytes.per.second"
 

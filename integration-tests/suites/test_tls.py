@@ -25,14 +25,14 @@ from confluent_kafka.admin import (
 )
 
 from harness import clients
-from harness.admin import await_listed, create_topic
+from harness.admin import applied, create_topic
 from harness.broker import Broker, BrokerError, free_ports, request
 from harness.cluster import Cluster
 from harness.names import fresh
 from harness.tools import run_in_jvm
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("kcat", "java", "go", "node", "tools", "kafka")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("kcat", "java", "go", "node", "tools", "kafka")]
 
 SECURITY = "org.apache.kafka.common.security"
 AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
@@ -344,9 +344,9 @@ def test_nodes_talk_over_sasl_ssl(files, first_kind, second_kind):
         first.start()
         second.start()
         admin = AdminClient({"bootstrap.servers": first.address})
-        until("both brokers", lambda: len(admin.list_topics(timeout=10).brokers) == 2)
+        eventually("both brokers", lambda: len(admin.list_topics(timeout=10).brokers), 2)
         topic = fresh("tls-nodes")
-        admin.create_topics([NewTopic(topic, 4, 2, config={"min.insync.replicas": "2"})])[topic].result(30)
+        applied(first.address, admin.create_topics([NewTopic(topic, 4, 2, config={"min.insync.replicas": "2"})]))
         # Requests that brokers forward, and records that they copy.
         records = [{"topic": topic, "key": f"{n:02x}", "value": "ab" * 5000, "headers": []} for n in range(50)]
         clients.produce("confluent", second.address, records)
@@ -381,9 +381,8 @@ def test_three_nodes_get_new_keys_under_load(files):
         settings = {**librdkafka(files, cluster.address, "client"), "log_level": 0}
         admin = AdminClient(settings)
         topic = fresh("tls-three")
-        until("three brokers", lambda: len(admin.list_topics(timeout=10).brokers) == 3)
-        admin.create_topics([NewTopic(topic, 6)])[topic].result(30)
-        await_listed(cluster.address, topic, tls=client_context(files, "client"))  # The producer does not retry.
+        eventually("three brokers", lambda: len(admin.list_topics(timeout=10).brokers), 3)
+        applied(cluster.address, admin.create_topics([NewTopic(topic, 6)]), client_context(files, "client"))
         errors, sent = [], 0
         producer = Producer({**settings, "linger.ms": 5, "retries": 0, "error_cb": errors.append})
         with connecting(CLIENT_TLS=str(files.path)):

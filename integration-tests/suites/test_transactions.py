@@ -4,7 +4,11 @@ import pytest
 
 from programs import txn_chaos
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.needs(*txn_chaos.PARTS)]
+pytestmark = [
+    pytest.mark.tier("on-request"),
+    pytest.mark.needs(*txn_chaos.PARTS),
+    pytest.mark.exclusive("keeps the cores busy for minutes, under deadlines"),
+]
 
 
 def test_every_input_is_in_the_output_exactly_once():

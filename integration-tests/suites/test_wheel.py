@@ -1,7 +1,4 @@
-"""Builds the wheel, installs it outside the checkout and runs the Python package's tests against it.
-
-maturin moves target/optimized/ottla away while it builds, so no other module may run at the same time.
-"""
+"""Builds the wheel, installs it outside the checkout and runs the Python package's tests against it."""
 
 import shutil
 import subprocess
@@ -13,7 +10,11 @@ import pytest
 from harness.wheels import ROOT, TESTS, install_in_new_venv, run, user_environment
 from plugins import fail_on_skip
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.timeout(900)]
+pytestmark = [
+    pytest.mark.tier("system"),
+    pytest.mark.timeout(900),
+    pytest.mark.exclusive("maturin moves the binary under test away while it builds"),
+]
 
 
 def test_the_installed_package_passes_its_tests(scenario_filter):

@@ -8,7 +8,7 @@ from unittest.mock import patch
 from harness import clients
 from harness.health import wait_for
 from harness.mirror.side import SECONDS, Side
-from harness.waiting import until
+from harness.waiting import eventually
 
 FOLLOWED_SETTINGS = (
     "cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms", "max.compaction.lag.ms",
@@ -71,7 +71,7 @@ def wait_for_round(source: Side, destination: Side, topic: str) -> None:
 
 def wait_for_end(side: Side, topic: str, offset: int) -> None:
     """A transaction's marker follows the response to its commit, so a test waits for it."""
-    until(f"{topic}-0 ends at {offset}", lambda: side.ends([topic]).get((topic, 0)) == offset, SECONDS)
+    eventually(f"{topic}-0 ends at {offset}", lambda: side.ends([topic]).get((topic, 0)), offset, SECONDS)
 
 
 def assert_mirrored(source: Side, destination: Side, topics: Collection[str], readers: Sequence[str] = ()) -> None:

@@ -13,6 +13,7 @@ from harness import install
 from harness.broker import free_ports
 from harness.health import wait_for
 from harness.mirror.side import SECONDS, Partition, Side
+from harness.processes import freeze
 
 Row = dict[str, Any]
 
@@ -44,7 +45,7 @@ class Mirror:
             self.process.wait()
 
     def pause(self) -> None:
-        self.process.send_signal(signal.SIGSTOP)
+        freeze(self.process)
 
     def resume(self) -> None:
         self.process.send_signal(signal.SIGCONT)

@@ -9,12 +9,12 @@ from typing import NamedTuple, TypeVar
 from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic, OffsetSpec
 
-from harness import groups, health
+from harness import groups
+from harness.admin import applied
 from harness.cluster import Cluster, random_uuid
 from harness.mirror.proxy import SECONDS, Proxy
 from harness.pipes import retried
-from harness.tiering import unregistered
-from harness.waiting import until
+from harness.waiting import eventually, until
 
 SETTINGS = {
     "auto.create.topics.enable": "false",
@@ -67,7 +67,6 @@ class Side:
 
     def start(self) -> "Side":
         self.cluster.start()
-        health.wait_for(lambda: unregistered(self.cluster), SECONDS)
         return self
 
     def disconnect(self) -> None:
@@ -80,27 +79,26 @@ class Side:
 
     def create(self, topic: str, partitions: int = 1, config: Mapping[str, object] | None = None) -> None:
         new = NewTopic(topic, partitions, len(self.cluster.brokers), config={key: str(value) for key, value in (config or {}).items()})
-        self.admin.create_topics([new])[topic].result(SECONDS)
+        applied(self.address, self.admin.create_topics([new]))
         self.wait_for_leaders(topic, partitions)
 
     def delete(self, topic: str) -> None:
-        self.admin.delete_topics([topic])[topic].result(SECONDS)
-        until(f"{topic} is deleted", lambda: topic not in self.topics(), SECONDS)
+        applied(self.address, self.admin.delete_topics([topic]))
         self.disconnect()  # librdkafka remembers the topic's id and leader epochs.
 
     def grow(self, topic: str, partitions: int) -> None:
-        self.admin.create_partitions([NewPartitions(topic, partitions)])[topic].result(SECONDS)
+        applied(self.address, self.admin.create_partitions([NewPartitions(topic, partitions)]))
         self.wait_for_leaders(topic, partitions)
 
     def wait_for_leaders(self, topic: str, partitions: int) -> None:
-        until(f"the leaders of {topic}", lambda: len(self.ends([topic])) == partitions, SECONDS)
+        eventually(f"the leaders of {topic}", lambda: len(self.ends([topic])), partitions, SECONDS)
 
     def alter(self, topic: str, config: Mapping[str, object]) -> None:
         """`None` deletes a setting."""
         entries = [ConfigEntry(key, str(value), incremental_operation=AlterConfigOpType["DELETE" if value is None else "SET"])
                    for key, value in config.items()]
         resource = ConfigResource("topic", topic, incremental_configs=entries)
-        self.admin.incremental_alter_configs([resource])[resource].result(SECONDS)
+        applied(self.address, self.admin.incremental_alter_configs([resource]))
 
     def config(self, topic: str) -> dict[str, str]:
         resource = ConfigResource("topic", topic)

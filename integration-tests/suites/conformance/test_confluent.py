@@ -5,11 +5,11 @@ from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaExcepti
 from confluent_kafka import ConsumerGroupTopicPartitions as GroupPartitions
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, OffsetSpec
 
-from harness.admin import addresses, await_listed, create_topic
+from harness.admin import applied, create_topic
 from harness.names import fresh
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("conformance"), pytest.mark.concurrent]
+pytestmark = pytest.mark.tier("conformance")
 
 PAST = 1_000_000_000_000
 FOREVER = {"retention.ms": "-1"}
@@ -117,10 +117,10 @@ def test_two_members_share_partitions_cooperatively(bootstrap):
             member.poll(0.05)
         return sorted(len(member.assignment()) for member in members)
 
-    until("two partitions each", lambda: shares() == [2, 2])
+    eventually("two partitions each", lambda: shares(), [2, 2])
     members[0].close()
     del members[0]
-    until("four partitions for the last", lambda: shares() == [4])
+    eventually("four partitions for the last", lambda: shares(), [4])
     members[0].close()
 
 
@@ -149,11 +149,11 @@ def test_consuming_a_missing_topic_is_an_error(bootstrap):
 
 def test_partitions_and_configs_through_admin(bootstrap, admin):
     topic = create_topic(bootstrap, "confluent-admin")
-    admin.create_partitions([NewPartitions(topic, 3)])[topic].result(30)
-    until("three partitions", lambda: len(admin.list_topics(topic, 10).topics[topic].partitions) == 3)
+    applied(bootstrap, admin.create_partitions([NewPartitions(topic, 3)]))
+    eventually("three partitions", lambda: len(admin.list_topics(topic, 10).topics[topic].partitions), 3)
     entry = ConfigEntry("retention.ms", "7000000", incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource(ConfigResource.Type.TOPIC, topic, incremental_configs=[entry])
-    admin.incremental_alter_configs([resource])[resource].result(30)
+    applied(bootstrap, admin.incremental_alter_configs([resource]))
 
     def described():
         wanted = ConfigResource(ConfigResource.Type.TOPIC, topic)
@@ -242,10 +242,8 @@ def test_an_exactly_once_application_skips_nothing_of_topics_made_anew(bootstrap
         one.assign([TopicPartition(sink, 0, OFFSET_BEGINNING)])
         assert take(one, count) == numbers(0, count)
         one.close()
-        for topic, deleted in admin.delete_topics([source, sink]).items():
-            deleted.result(30)
-            until(f"{topic} is gone", lambda topic=topic: topic not in admin.list_topics(timeout=10).topics)
-            await_listed(addresses(admin), topic, is_listed=False)
+        applied(bootstrap, admin.delete_topics([source, sink]))
+        assert not {source, sink} & admin.list_topics(timeout=10).topics.keys(), "deleted topics"
 
 
 def test_deleting_a_missing_topic_is_an_error(admin):

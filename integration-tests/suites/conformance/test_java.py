@@ -7,7 +7,7 @@ import pytest
 from harness import install
 from harness.client_scenarios import ScenarioProgram, scenario_names
 
-pytestmark = [pytest.mark.tier("conformance"), pytest.mark.concurrent, pytest.mark.needs("java")]
+pytestmark = [pytest.mark.tier("conformance"), pytest.mark.needs("java")]
 
 NAMES = scenario_names("java/JavaSuite.java", r'^ +all\.put\("(.+?)"')
 COMMAND = [*install.JAVA, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",

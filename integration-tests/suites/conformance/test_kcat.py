@@ -8,7 +8,7 @@ import pytest
 from harness.admin import create_topic
 from harness.names import fresh
 
-pytestmark = [pytest.mark.tier("conformance"), pytest.mark.concurrent, pytest.mark.needs("kcat")]
+pytestmark = [pytest.mark.tier("conformance"), pytest.mark.needs("kcat")]
 
 PROPERTIES = ["-X", "fetch.wait.max.ms=50", "-X", "reconnect.backoff.max.ms=500"]
 

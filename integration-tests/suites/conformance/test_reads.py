@@ -41,8 +41,8 @@ def backlog(cluster):
 
 
 @pytest.fixture(scope="module")
-def cluster(pytestconfig, new_cluster):
-    return new_cluster([pytestconfig.option.kind] * pytestconfig.option.nodes, (), compacted.BROKER_SETTINGS).start()
+def cluster(new_target_cluster):
+    return new_target_cluster(compacted.BROKER_SETTINGS)
 
 
 @pytest.mark.parametrize("client", READERS)

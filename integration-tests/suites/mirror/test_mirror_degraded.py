@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from confluent_kafka.admin import NewTopic
 
+from harness.admin import create_topics
 from harness.broker import free_ports
 from harness.health import wait_for
 from harness.mirror import checks, commands
@@ -16,9 +17,9 @@ from harness.mirror.checks import assert_mirrored
 from harness.mirror.commands import between, wait_for_status
 from harness.mirror.side import SECONDS, Side
 from harness.registry import cli
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("ottla")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla")]
 on_request = pytest.mark.tier("on-request")
 
 LIST_OFFSETS, METADATA, OFFSET_FETCH = 2, 3, 9
@@ -31,7 +32,7 @@ GROUPS = ("a", "b", "c")
 def fill(source: Side, *topics: str, replicas: tuple[int, ...] = (1,)) -> None:
     for topic in topics:
         new = NewTopic(topic, 1, replica_assignment=[list(replicas)], config={"min.insync.replicas": str(len(replicas))})
-        source.admin.create_topics([new])[topic].result(SECONDS)
+        create_topics(source.address, [new])
         source.wait_for_leaders(topic, 1)
         source.write(topic)
 
@@ -137,7 +138,7 @@ def test_a_restored_source_that_reuses_an_epoch_stops_the_partition(source, dest
     source.start().write("orders", 10, b"lost")
     mirror = start_mirror()
     wait_for_status(destination, ("orders", 0), position=20, source_end=20)
-    until("the acknowledgement", lambda: mirror.metric("records_total") == 20, SECONDS)
+    eventually("the acknowledgement", lambda: mirror.metric("records_total"), 20, SECONDS)
     if lease == "released":
         mirror.stop()
     else:
@@ -162,7 +163,7 @@ def test_an_empty_fetch_confirms_the_history_only_if_compaction_explains_it(sour
     fill(source, "orders", "table")
     source.alter("table", {"cleanup.policy": "compact"})
     mirror = start_mirror()
-    until("the acknowledgements", lambda: mirror.metric("records_total") == 20, SECONDS)
+    eventually("the acknowledgements", lambda: mirror.metric("records_total"), 20, SECONDS)
     mirror.stop()
     source.proxy.on_fetched, is_dropped = drop_records, itertools.repeat(True)
     words = [*proxied(source, destination), "--quiet-ms", 300]

@@ -9,7 +9,7 @@ from harness.mirror import chaos
 from harness.mirror.commands import between
 from harness.network import Network
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.root, pytest.mark.concurrent, pytest.mark.needs("ottla", "kafka", "java"),
+pytestmark = [pytest.mark.tier("on-request"), pytest.mark.root, pytest.mark.needs("ottla", "kafka", "java"),
               pytest.mark.timeout(1200)]
 
 # Longer than a broker's session and a mirror's lease.

@@ -8,7 +8,7 @@ from harness.mirror import checks, commands, proxy
 from harness.mirror.checks import Difference, assert_mirrored, assert_same, snapshot
 from harness.mirror.side import SECONDS
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("ottla")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla")]
 
 # A change on the source, and the API and a part of the request that copies it.
 CHANGES = {

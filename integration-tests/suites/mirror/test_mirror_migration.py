@@ -10,9 +10,9 @@ from harness.mirror import checks, commands
 from harness.mirror.checks import OTHER_CLIENTS, assert_mirrored
 from harness.mirror.history import GROUP, History
 from harness.mirror.side import SECONDS
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("on-request"), pytest.mark.concurrent, pytest.mark.needs("ottla", "kafka", "java", "streams"),
+pytestmark = [pytest.mark.tier("on-request"), pytest.mark.needs("ottla", "kafka", "java", "streams"),
               pytest.mark.timeout(900)]
 
 # The client and the assignor of each group.
@@ -41,7 +41,7 @@ def consume(side, meanwhile=lambda: None):
                for group, (client, assignor) in GROUPS.items()}
     try:
         for group in GROUPS:
-            until(f"{group} commits {ends}", lambda: side.offsets(group, "orders") == ends, SECONDS)
+            eventually(f"{group} commits {ends}", lambda: side.offsets(group, "orders"), ends, SECONDS)
         meanwhile()
         return {group: [(line["partition"], line["offset"]) for line in member.close() if "event" not in line]
                 for group, member in members.items()}

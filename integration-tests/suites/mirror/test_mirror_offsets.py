@@ -8,9 +8,9 @@ from confluent_kafka import TopicPartition
 
 from harness.mirror import checks, commands
 from harness.mirror.side import SECONDS
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("ottla")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla")]
 
 
 def test_selected_groups_keep_their_metadata_and_follow_a_reset(source, destination, start_mirror):
@@ -80,7 +80,7 @@ def test_the_offset_of_a_client_is_never_overwritten(source, destination, start_
     destination.start()
     commit_on_source(6)
     mirror.launch()
-    until("the new offset", lambda: destination.offsets("billing", "orders")[2] == 6, SECONDS)
+    eventually("the new offset", lambda: destination.offsets("billing", "orders")[2], 6, SECONDS)
     rejected = commands.run("promote", "orders", *commands.between(source, destination), "--quiet-ms", 300, code=1)
     assert "billing" in rejected.stderr
     assert destination.offsets("billing", "orders") == {0: 4, 1: 9, 2: 6}

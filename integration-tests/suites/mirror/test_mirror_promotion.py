@@ -15,7 +15,7 @@ from harness.mirror.proxy import INCREMENTAL_ALTER_CONFIGS, OFFSET_COMMIT, PRODU
 from harness.mirror.side import SECONDS
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("ottla")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla")]
 
 
 @pytest.fixture

@@ -14,9 +14,9 @@ from harness.mirror.commands import between, wait_for_status
 from harness.mirror.history import DAY_MS, now_ms
 from harness.mirror.proxy import batches
 from harness.mirror.side import SECONDS
-from harness.waiting import until
+from harness.waiting import eventually, until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("ottla", "java"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla", "java"), pytest.mark.timeout(600)]
 
 
 def test_three_clients_read_a_generated_history_after_kills(new_side, new_mirror, kind):
@@ -85,7 +85,7 @@ def test_large_offsets_and_logs_without_records_survive_a_crash(source, destinat
     source.write("aborted", producer=producer)
     producer.abort_transaction(SECONDS)
     checks.wait_for_end(source, "aborted", 11)
-    until("the start offsets", lambda: source.starts(topics[:2]) == {("far", 0): first, ("expired", 0): 10}, SECONDS)
+    eventually("the start offsets", lambda: source.starts(topics[:2]), {("far", 0): first, ("expired", 0): 10}, SECONDS)
     mirror = start_mirror()
     assert_mirrored(source, destination, topics, checks.OTHER_CLIENTS)
     commands.promote(source, destination, "--all")
@@ -116,7 +116,7 @@ def test_a_group_stays_in_range_if_retention_passes_an_aborted_transaction(sourc
     start_mirror()
     checks.wait_for_offsets(source, destination, "billing", "orders")
     source.alter("orders", {"retention.ms": DAY_MS})
-    until("retention", lambda: [side.starts(["orders"])["orders", 0] for side in (source, destination)] == [10, 21], SECONDS)
+    eventually("retention", lambda: [side.starts(["orders"])["orders", 0] for side in (source, destination)], [10, 21], SECONDS)
     commands.force(destination, "orders") if is_forced else commands.promote(source, destination, "orders")
     assert_mirrored(source, destination, ["orders"])
     assert destination.offsets("billing", "orders") == {0: 21}
@@ -133,7 +133,7 @@ def test_effective_settings_are_followed_except_those_of_replication(new_side, n
     new_mirror("--all", *between(source, destination)).launch()
     checks.wait_for_settings(source, destination, "orders")
     source.alter("orders", {"retention.bytes": None, "cleanup.policy": "compact,delete"})
-    until("the new settings", lambda: destination.config("orders")["retention.bytes"] == "-1", SECONDS)
+    eventually("the new settings", lambda: destination.config("orders")["retention.bytes"], "-1", SECONDS)
     checks.wait_for_settings(source, destination, "orders")
     assert_mirrored(source, destination, ["orders"])
     config = destination.config("orders")
@@ -164,7 +164,7 @@ def test_status_verify_and_metrics_report_the_lag(source, destination, start_mir
     mirror = start_mirror()
     wait_for_status(destination, ("orders", 0), state="mirroring", position=10, source_end=10, lag_records=0)
     expected = {"records_total": 20, 'partitions{state="mirroring"}': 2, 'lag_records{topic="orders"}': 0, "problems": 0}
-    until(f"the metrics {expected}", lambda: {series: mirror.metric(series) for series in expected} == expected, SECONDS)
+    eventually(f"the metrics {expected}", lambda: {series: mirror.metric(series) for series in expected}, expected, SECONDS)
     assert mirror.metric("bytes_total") > 2000
     assert mirror.metric('lag_seconds{topic="orders"}') >= 0
     until("the age of the offsets", lambda: mirror.metric("group_offsets_age_seconds") >= 0, SECONDS)

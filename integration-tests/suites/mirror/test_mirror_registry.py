@@ -12,7 +12,7 @@ from harness.mirror.side import SECONDS, Side
 from harness.registry import Client, cli, fixed, schema_record
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("ottla")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla")]
 
 
 def test_the_registry_is_read_only_until_the_promotion(source: Side, new_side: Callable[..., Side],

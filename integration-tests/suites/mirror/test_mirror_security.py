@@ -13,7 +13,7 @@ from harness.object_store import create_certificate
 from harness.registry import cli
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("ottla")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla")]
 
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
 SOURCE_ACLS = ["read,describe-configs topic orders", "describe group *"]

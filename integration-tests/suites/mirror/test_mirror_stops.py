@@ -5,14 +5,15 @@ import time
 import pytest
 from confluent_kafka.admin import NewTopic
 
+from harness.admin import create_topics
 from harness.health import wait_for
 from harness.mirror import checks, commands, proxy
 from harness.mirror.checks import assert_mirrored
 from harness.mirror.commands import between, wait_for_status
 from harness.mirror.side import SECONDS
-from harness.waiting import until
+from harness.waiting import eventually
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.concurrent, pytest.mark.needs("ottla")]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla")]
 
 
 def fill(source, *topics):
@@ -33,7 +34,7 @@ def assert_continues(source, destination, topic, partition=0):
 
     source.write(topic, partition=partition)
     expected = read(source)
-    until(f"{topic}-{partition} continues", lambda: read(destination) == expected, SECONDS)
+    eventually(f"{topic}-{partition} continues", lambda: read(destination), expected, SECONDS)
 
 
 @pytest.mark.parametrize("is_running", [True, False], ids=["running", "down"])
@@ -42,7 +43,7 @@ def test_source_truncated(new_side, destination, new_mirror, kind, is_running):
     source = new_side("source", [kind] * 2, [kind]).start()
     leader, follower = source.cluster.brokers
     topic = NewTopic("orders", 2, replica_assignment=[[1, 2], [1, 2]], config={"unclean.leader.election.enable": "true"})
-    source.admin.create_topics([topic])["orders"].result(SECONDS)
+    create_topics(source.address, [topic])
     source.write("orders")
     follower.stop()
     source.write("orders", 10, b"lost", partition=0)
@@ -157,7 +158,7 @@ def test_log_start_passed_except_in_a_repartition_topic(source, destination, sta
     assert_continues(source, destination, "orders", 1)
     wait_for_status(destination, (purged, 0), state="mirroring", skipped_offsets=5)
     assert_mirrored(source, destination, [purged])
-    until("the metric", lambda: mirror.metric('partitions{state="stopped"}') == 1, SECONDS)
+    eventually("the metric", lambda: mirror.metric('partitions{state="stopped"}'), 1, SECONDS)
     commands.run("promote", "orders", *between(source, destination), "--quiet-ms", 300, code=1)
     assert [record.offset for record in destination.read(["orders"]) if record.partition == 0] == list(range(10))
     mirror.stop()
@@ -186,7 +187,7 @@ def test_compaction_passed_while_the_mirror_was_down(source, destination, start_
     wait_for_status(destination, ("table", 1), state="mirroring", lag_ms=0)
     producer.produce("table", b"value", "new key", 1)
     producer.flush(SECONDS)
-    until("only partition 1 continues", lambda: destination.ends(["table"]) == {("table", 0): 1, ("table", 1): 2}, SECONDS)
+    eventually("only partition 1 continues", lambda: destination.ends(["table"]), {("table", 0): 1, ("table", 1): 2}, SECONDS)
     mirror.stop()
     start_mirror("--all", "--skip-gaps")
     checks.wait_for_ends(source, destination, ["table"])
