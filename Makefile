@@ -3,7 +3,7 @@ CARGO ?= cargo
 ARGS ?=
 # Selecting the whole workspace keeps the features, and so the build, the same for every test target.
 PACKAGES = --workspace --exclude ottla-fuzz
-UNIT = $(CARGO) test $(PACKAGES) --quiet
+UNIT = $(CARGO) test $(PACKAGES)
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 PARTS = PYTHONPATH="$(CURDIR)/integration-tests" python3 scripts/test/parts.py
 HELP = awk -F ':.*\#\# ' '/^\#\#@ / { print "\n" substr($$0, 5) } /^[a-z0-9-]+:.*\#\# / { printf "  %-20s %s\n", $$1, $$2 }'
@@ -44,24 +44,25 @@ wheel:          ## the Python wheel with the binary, in .build/dist; PROFILE=opt
 ##@ Test
 .PHONY: test check unit conformance test-system bench
 
-# Incremental compilation slows a first build down. The lints and rustdoc use the time in which the build and the tests wait.
-test: export CARGO_INCREMENTAL ?= 0
-test:           ## check, unit and conformance, without root; prints the minutes of each part
+test:           ## unit and conformance, without root; prints the minutes of each part
 	scripts/setup/prerequisites test
-	BUILT=1 $(PARTS) --background lint-and-rustdoc unit-tests conformance
-	$(PARTS) doctests stability
+	$(PARTS) unit-build unit-tests conformance doctests
 
-check: lint stability ## lints, and the comparison with the released interfaces
+check:          ## lints, and the comparison with the released interfaces
+	scripts/setup/prerequisites test
+	$(PARTS) lint stability
 
 unit: unit-tests doctests ## unit, property, crash and simulation tests
 
-# Even a build with nothing to do would wait for Clippy, which locks the target directory.
-conformance: $(if $(BUILT),,unit-build) ## kcat, Java and librdkafka against one node and three
+conformance: unit-build ## kcat, Java and librdkafka against one node and three
 	OTTLA_BIN=$${OTTLA_BIN:-$(TARGET)/debug/ottla} integration-tests/run --tier conformance
 	OTTLA_BIN=$${OTTLA_BIN:-$(TARGET)/debug/ottla} integration-tests/run --tier conformance --nodes 3
 
+# Downloads and the system tests mostly wait. IDLE_PARTS names further targets that use the idle cores.
 test-system:    ## the slow tests, and those that need root, a browser or a KDC
-	$(PARTS) --background unit-slow licenses system differential-short kafka-suites-short
+	scripts/setup/prerequisites test
+	$(PARTS) --background system-build system-install licenses
+	$(PARTS) $(addprefix --background=,$(IDLE_PARTS) unit-slow) system differential-short kafka-suites-short
 
 bench:          ## benchmarks beside Apache Kafka; see integration-tests/benchmarks/README.md
 	integration-tests/benchmarks/run $(ARGS)
@@ -70,7 +71,7 @@ bench:          ## benchmarks beside Apache Kafka; see integration-tests/benchma
 .PHONY: docs record-interfaces site
 
 docs:           ## regenerate docs/reference from the code, and docker/kubernetes.yaml from the Helm chart
-	OTTLA_BLESS=1 $(UNIT) reference
+	OTTLA_BLESS=1 $(UNIT) --quiet reference
 	scripts/check-chart --write
 
 record-interfaces: ## adds new public items, flags, settings, metrics, routes and JSON fields to the released interfaces

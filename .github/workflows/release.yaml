@@ -8,7 +8,6 @@ permissions:
   contents: read
 
 env:
-  CARGO_INCREMENTAL: "0"
   # The toolchain action would force colors into output that tests parse.
   CARGO_TERM_COLOR: never
   OTTLA_FAIL_ON_SKIP: "1"
@@ -22,7 +21,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: make test advisories
+      - run: make test check advisories
       - uses: ./.github/actions/junit
         if: always()
         with:

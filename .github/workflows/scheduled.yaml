@@ -9,7 +9,6 @@ permissions:
   contents: read
 
 env:
-  CARGO_INCREMENTAL: "0"
   # The toolchain action would force colors into output that tests parse.
   CARGO_TERM_COLOR: never
   OTTLA_FAIL_ON_SKIP: "1"

@@ -9,7 +9,6 @@ permissions:
   contents: read
 
 env:
-  CARGO_INCREMENTAL: "0"
   # The toolchain action would force colors into output that tests parse.
   CARGO_TERM_COLOR: never
   OTTLA_FAIL_ON_SKIP: "1"
@@ -23,7 +22,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: make test
+      - run: make test check
       - uses: ./.github/actions/junit
         if: always()
         with:

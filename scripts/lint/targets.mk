@@ -1,5 +1,5 @@
 ##@ Single checks
-.PHONY: lint lint-c lint-python lint-java lint-javascript lint-and-rustdoc licenses advisories check-workflows check-macos check-arm64
+.PHONY: lint lint-c lint-python lint-java lint-javascript clippy check-build licenses advisories check-workflows check-macos check-arm64
 
 lint:           ## formatting, lints, types, crate graph and links
 	scripts/lint/run
@@ -16,8 +16,13 @@ lint-java:      ## only Checkstyle
 lint-javascript: ## only TypeScript and ESLint
 	PYTHONPATH=integration-tests python3 scripts/lint/lint_javascript.py
 
-# The rest of `stability` starts a node, which could time out at the background's priority.
-lint-and-rustdoc: lint
+# The workspace enables every feature, so only the second command compiles the code that replaces the optional ones.
+clippy:         ## only Clippy
+	scripts/lint/toolchain-check $(CARGO) clippy --workspace --all-targets -- -D warnings
+	scripts/lint/toolchain-check $(CARGO) clippy --package ottla-embedded --no-default-features -- -D warnings
+
+# What `check` compiles. It reuses the results, and starts a node, which could time out at the background's priority.
+check-build: clippy
 	scripts/lint/toolchain-check scripts/stability/check --prepare
 
 licenses:       ## licenses and sources of the dependencies

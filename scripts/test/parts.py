@@ -1,58 +1,122 @@
-"""Runs parts of the tests (targets of the Makefile) one after the other and prints the minutes that each took.
+"""Runs parts of the tests (targets of the Makefile) one after the other, and prints the wall and CPU minutes of each.
 
 Ends with 1 at the first part that fails, or that leaves a process or a file in the temporary directory.
 """
 
 import argparse
+import os
+import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import IO
 
-from harness.leftovers import Part, minutes
+from harness.leftovers import Part
+from harness.usage import Usage, table
 
 ROOT = Path(__file__).resolve().parents[2]
 
-Times = list[tuple[str, float]]
+
+class Run:
+    """One running part. With `output`, it runs in the background at the lowest priority."""
+
+    def __init__(self, name: str, output: IO[str] | None = None) -> None:
+        self.name, self.label = name, f"{name}, in the background" if output else name
+        self.part, self.began = Part(), time.monotonic()
+        self.is_cancelled = False
+        command = ["nice", "-n", "19" if output else "0", "make", "--no-print-directory", name]
+        self.process = subprocess.Popen(command, cwd=ROOT, env=self.part.env, stdout=output, stderr=output, start_new_session=bool(output))
+        if output:
+            # Linux may share the CPU equally between sessions, whatever the priority of their processes. Each broker has its own.
+            with suppress(OSError):
+                Path(f"/proc/{self.process.pid}/autogroup").write_text("19")
+
+    def finish(self, usage: dict[str, Usage]) -> bool:
+        """Waits for the part, adds it to `usage`, and returns False if it failed. A cancelled part has not failed."""
+        try:
+            _, status, resources = os.wait4(self.process.pid, 0)
+            self.process.returncode = os.waitstatus_to_exitcode(status)
+        finally:
+            left = self.part.end()
+        if self.is_cancelled:
+            return True
+        usage[self.label] = Usage(time.monotonic() - self.began, resources.ru_utime + resources.ru_stime)
+        for what in left:
+            print(f"error: {self.name} left {what} behind", file=sys.stderr)
+        if self.process.returncode != 0 or left:
+            print(f"error: {self.name} failed", file=sys.stderr)
+        return self.process.returncode == 0 and not left
+
+    def cancel(self) -> None:
+        """Ends a part in the background. It has a session of its own, so Ctrl-C does not reach it."""
+        if self.process.returncode is None:
+            self.is_cancelled = True
+            with suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGTERM)
 
 
-def run(name: str, times: Times, niceness: int = 0, output: IO[str] | None = None) -> bool:
-    """Runs one part, and returns whether it passed."""
-    part, began = Part(), time.monotonic()
-    command = ["nice", "-n", str(niceness), "make", "--no-print-directory", name]
-    try:
-        code = subprocess.run(command, cwd=ROOT, env=part.env, stdout=output, stderr=output).returncode
-    finally:
-        left = part.end()
-    times.append((f"{name}, in the background" if output else name, time.monotonic() - began))
-    for what in left:
-        print(f"error: {name} left {what} behind", file=sys.stderr)
-    if code != 0 or left:
-        print(f"error: {name} failed", file=sys.stderr)
-    return code == 0 and not left
+class Sequence:
+    """Parts that run one after the other."""
+
+    def __init__(self, names: list[str], keep_going: bool, output: IO[str] | None = None) -> None:
+        self.names, self.keep_going, self.output = names, keep_going, output
+        self.current: Run | None = None
+        self.is_cancelled, self.lock = False, threading.Lock()
+
+    def run(self, usage: dict[str, Usage]) -> bool:
+        """Returns whether no part has failed."""
+        passed = True
+        for name in self.names:
+            with self.lock:
+                if self.is_cancelled or not (passed or self.keep_going):
+                    break
+                self.current = Run(name, self.output)
+            passed &= self.current.finish(usage)
+        return passed
+
+    def cancel(self) -> None:
+        with self.lock:
+            self.is_cancelled = True
+            if self.current:
+                self.current.cancel()
+
+
+def run(names: list[str], in_background: list[str], keep_going: bool, usage: dict[str, Usage]) -> bool:
+    with tempfile.TemporaryFile("w+", errors="replace") as output, ThreadPoolExecutor(1) as pool:
+        background = Sequence(in_background, keep_going, output)
+        result = pool.submit(background.run, usage)
+        try:
+            passed = Sequence(names, keep_going).run(usage)
+            if passed or keep_going:
+                result.result()
+        finally:
+            background.cancel()
+        # The output of a part that has not failed must not bury another's failure.
+        if not result.result() or passed:
+            output.seek(0)
+            print(output.read(), end="")
+        return passed and result.result()
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="+", metavar="PART")
-    parser.add_argument("--background", metavar="PART", help="run beside the others at the lowest priority; its output comes last")
+    parser.add_argument("--background", action="append", default=[], metavar="PART",
+                        help="run beside the others at the lowest priority, in turn if repeated; the output comes last")
     parser.add_argument("--keep-going", action="store_true", help="run the remaining parts after a failure")
     options = parser.parse_args()
-    times: Times = []
-    with tempfile.TemporaryFile("w+", errors="replace") as output, ThreadPoolExecutor(1) as pool:
-        background = pool.submit(run, options.background, times, 19, output) if options.background else None
-        results = (run(name, times) for name in options.parts)
-        passed = all(list(results) if options.keep_going else results)
-        if background:
-            # The output of a part that passed must not bury another's failure.
-            if not background.result() or passed:
-                output.seek(0)
-                print(output.read(), end="")
-            passed &= background.result()
-    print(minutes(times), flush=True)
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
+    usage: dict[str, Usage] = {}
+    began = time.monotonic()
+    passed = run(options.parts, options.background, options.keep_going, usage)
+    total = Usage(time.monotonic() - began, sum(part.cpu for part in usage.values()))
+    print(table(usage | {"total": total}), flush=True)
     return 0 if passed else 1
 
 

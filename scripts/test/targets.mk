@@ -1,21 +1,27 @@
 ##@ Parts and variants of the tests
-.PHONY: unit-build unit-tests doctests unit-slow system integration test-minimal test-portable test-arm64
+.PHONY: unit-build unit-tests doctests unit-slow system-build system-install system integration test-minimal test-portable test-arm64
 
 unit-build:
-	$(UNIT) --no-run
+	$(UNIT) --tests --no-run
 
 unit-tests:     ## `unit` without the doctests; ARGS=NAME selects tests
 	scripts/test/unit $(PACKAGES) $(ARGS)
 
-# A part of its own: directly after `unit-tests`, it would wait for Clippy and delay `conformance`.
+# `--doc` would also run rustdoc on the libraries with `doctest = false`. Only a doctest has a path in its name.
 doctests:       ## the examples in the Rust API's documentation
-	$(UNIT) --doc
+	$(UNIT) --quiet -- crates/
 
 unit-slow:      ## the tests that `unit` reports as ignored, among them the short fuzz run
 	NEXTEST_PROFILE=slow scripts/test/unit --workspace -- --ignored
 
+system-build:
+	$(if $(OTTLA_BIN),true,$(CARGO) build --profile optimized --bin ottla)
+
+system-install:
+	integration-tests/run --tier system --install-only
+
 system:         ## the integration suites that `conformance` leaves out
-	integration-tests/run --tier system --jobs 3
+	integration-tests/run --tier system
 
 integration:    ## the suites of `conformance` and `system`, on one node
 	integration-tests/run
@@ -98,7 +104,7 @@ schema-collections: ## registers the schemas in DIRS='a b', and round-trips gene
 	tiered-soak restore-sequences mirror-tests
 
 # The released commits that can run a cluster. Add each new release.
-RELEASES = 68123797 4044a3be 25eb35df
+RELEASES = 68123797 4044a3be 25eb35df b8471a47
 
 test-long:      ## upgrades from each release, Streams, Connect, transaction chaos, the manual and the rehearsal; needs root
 	$(PARTS) --keep-going $(RELEASES:%=upgrade-from-%) streams connect txn-chaos manual rehearsal
