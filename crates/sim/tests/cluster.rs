@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ottla_sim::cluster::{
-    FIRST_BUSY_SEED, FaultKind, Mutation, Operation, Options, Outcome, run, simulate,
+    FIRST_BUSY_SEED, FaultKind, Mutation, Operation, Options, Outcome, Report, run, simulate,
     tests_fast_failover, tests_frozen_leader,
 };
 use ottla_sim::{
@@ -176,15 +176,16 @@ fn a_busy_seed_interleaves_its_jobs_in_the_same_way_again() {
 
 /// Asserts that a pinned seed passes, and that a broker logs `message` in it, which marks the test's scenario.
 #[track_caller]
-fn assert_passes_through(message: &str, seed: u64, options: &Options) {
-    let (result, found) = scenario::logged(&[message.to_owned()], || run(seed, options));
-    assert_eq!(result.err().map(|failure| failure.to_string()), None);
+fn assert_passes_through(message: &str, seed: u64, options: &Options) -> Report {
+    let (report, found) = scenario::logged(&[message.to_owned()], || simulate(seed, options));
+    assert_eq!(report.result.as_ref().err().map(ToString::to_string), None);
     let profile = if options.is_tiered { "--tiered" } else { "--cluster" };
     assert!(
         found.contains(message),
         "seed {seed} no longer reaches its scenario; pin one that \
          `ottla-sim {profile} --random --minutes 10 --find {message:?}` prints"
     );
+    report
 }
 
 fn tiered() -> Options {
@@ -199,35 +200,20 @@ fn an_election_does_not_prolong_the_wait_of_an_empty_tiered_partition() {
 }
 
 #[test]
-fn the_last_copy_of_a_tiered_log_survives_the_loss_of_its_topic_id() {
-    assert_passes_through("only a checkpoint identifies the topic", 753_329_544_726, &tiered());
-}
-
-#[test]
 fn an_interrupted_copy_outlives_a_replacement_that_went_to_another_store() {
-    assert_passes_through("keeping a replaced copy", 809_751_235_817, &tiered());
-}
-
-#[test]
-fn a_rebuilt_follower_has_leader_epochs_from_its_log_start_offset() {
-    assert_passes_through("leader epochs begin after the log start", 37_520_268_799, &tiered());
+    let report = assert_passes_through("keeping a replaced copy", 809_751_235_817, &tiered());
+    assert!(report.tiered.wrong_stores > 0, "no broker had another store");
 }
 
 #[test]
 fn a_repair_does_not_lower_the_log_start_offset_that_consumers_see() {
-    assert_passes_through("until a repair ends", 358_001_933_898, &tiered());
+    assert_passes_through("until a repair ends", 139, &tiered());
 }
 
 #[test]
 fn a_voter_fetches_again_from_a_leader_whose_hung_disk_blocks_its_votes() {
-    assert_passes_through("again after a rejected pre-vote", 314_171_661_645, &Options::default());
-}
-
-#[test]
-fn a_moved_replica_may_reject_the_retry_of_a_batch_that_compaction_removed() {
-    let report = simulate(2_182_680_101_579, &Options::default());
-    assert_eq!(report.result.err().map(|found| found.to_string()), None);
-    assert!(report.coverage.compacted_retries > 0, "the seed no longer reaches its scenario");
+    let report = assert_passes_through("again after a rejected pre-vote", 146, &Options::default());
+    assert!(report.faults.contains_key(&FaultKind::HungDisk), "no disk hung");
 }
 
 #[test]

@@ -225,13 +225,9 @@ impl LogManager {
         // this replica is outside the ISR and ELR, set the log aside and fetch from the leader. Otherwise
         // keep the log: it may be the last copy, because the leader may have crashed too.
         let node = self.ctx.cache.node_id();
-        let mut is_unknown = found.is_none()
+        let is_unknown = found.is_none()
+            && !recovery.log_starts_by_id.as_ref().is_some_and(|by_id| by_id.lists(topic, index))
             && !self.known_topics.identifies(topic.id, directory.id, state.directory_of(node));
-        if is_unknown && recovery.log_starts_by_id.as_ref().is_some_and(|it| it.lists(topic, index))
-        {
-            tracing::debug!("only a checkpoint identifies the topic of {}", path.display());
-            is_unknown = false;
-        }
         let is_redundant =
             state.leader().is_some() && !state.isr.contains(&node) && !state.elr.contains(&node);
         let is_stray = !is_new && is_unknown && is_redundant && self.log_bytes(path) > 0;

@@ -170,6 +170,11 @@ impl Simulation {
                     continue;
                 }
                 self.trace.note(self.now, format_args!("{name}-{index}: {}", describe(new)));
+                for id in
+                    new.isr.iter().filter(|id| old.is_some_and(|old| has_copied(old, new, **id)))
+                {
+                    self.model.copied_at.insert((id.0, (topic.id, index.0)), self.now);
+                }
                 let is_recovering =
                     new.leader_recovery == LeaderRecovery::Recovering && new.leader().is_some();
                 let Some(old) =
@@ -260,6 +265,11 @@ impl Simulation {
             }
         }
     }
+}
+
+/// Whether an ISR member of `new` has caught up, or has moved to another directory, since `old`.
+fn has_copied(old: &PartitionImage, new: &PartitionImage, id: BrokerId) -> bool {
+    !old.isr.contains(&id) || old.directory_of(id) != new.directory_of(id)
 }
 
 pub(crate) fn describe(partition: &PartitionImage) -> String {

@@ -131,8 +131,8 @@ pub(crate) struct Model {
     pub(crate) dead_letters: DeadLetters,
     /// The latest move that a busy run has requested for each replica.
     pub(crate) directory_moves: BTreeMap<(NodeId, PartitionId), DirectoryMove>,
-    /// The replicas whose move to another directory was ever requested.
-    pub(crate) moved_replicas: BTreeSet<(NodeId, PartitionId)>,
+    /// When each replica last finished a copy of the log: it joined the ISR, or was assigned to another directory.
+    pub(crate) copied_at: BTreeMap<(BrokerNumber, PartitionId), u64>,
     pub(crate) ledger: Ledger,
     pub(crate) archive: Archive,
     /// Describes what the transaction verifier still waits for. It must be `None` when the run ends.

@@ -65,9 +65,6 @@ impl RemoteLogManager {
             return false;
         }
         let lacks_epochs = remembered.is_some() || lineage.lacks_first_epochs();
-        if lacks_epochs && remembered.is_none() {
-            tracing::debug!(partition = %partition.name, "the leader epochs begin after the log start offset");
-        }
         if lacks_epochs || !is_whole {
             let has_gap = retention::has_gap(remote, &lineage);
             self.with_repairs(key, |it| it.is_lineage_whole = !has_gap);

@@ -1,8 +1,9 @@
-//! Tiered storage across waits that are too long for a real clock.
+//! Tiered storage on a virtual clock: long waits, and states that random seeds rarely reach.
 
 use std::sync::Arc;
 
 use ottla_protocol::records::batches;
+use ottla_storage::EpochCache;
 use ottla_tiered::StoreErrorKind;
 use ottla_tiered::test_store::TestStore;
 
@@ -10,18 +11,20 @@ use super::*;
 
 const TOPIC: (i8, &str) = (2, "events");
 const RECORD_BYTES: usize = 10_000;
-const SETTINGS: [(&str, &str); 7] = [
+const SETTINGS: [(&str, &str); 8] = [
     // The test's store replaces this one.
     ("ottla.remote.storage.url", "file:///bucket"),
     ("remote.log.manager.task.interval.ms", "200"),
     ("remote.log.manager.task.retry.backoff.ms", "200"),
     ("remote.log.manager.task.retry.backoff.max.ms", "1000"),
     ("log.retention.check.interval.ms", "200"),
+    ("log.flush.start.offset.checkpoint.interval.ms", "1000"),
     ("log.initial.task.delay.ms", "0"),
     ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
 ];
 
 impl Cluster {
+    /// Starts three brokers whose topic has six records, of which the first two are only remote.
     fn start_tiered(store: &Arc<TestStore>) -> Self {
         let mut cluster = Self::stopped(3, 1);
         cluster.store = Some(Arc::clone(store));
@@ -29,6 +32,20 @@ impl Cluster {
             cluster.overrides.extend(SETTINGS.map(|(key, value)| (id, key, value)));
             cluster.start_node(id);
         }
+        cluster.create(TOPIC.1, &[1, 2, 3]);
+        cluster.configure(
+            TOPIC,
+            &[
+                ("remote.storage.enable", "true"),
+                // Two records fill a segment.
+                ("internal.segment.bytes", "25000"),
+                ("local.retention.bytes", "40000"),
+                ("retention.ms", "-1"),
+            ],
+        );
+        cluster.run_for(2000);
+        cluster.write_numbered(0..6);
+        cluster.until(|it| it.local_starts() == [2; 3], "tiered");
         cluster
     }
 
@@ -80,21 +97,6 @@ fn value(offset: i64) -> String {
 fn records_after_a_quick_re_enabling_stay() {
     let store = Arc::new(TestStore::default());
     let mut cluster = Cluster::start_tiered(&store);
-    cluster.create(TOPIC.1, &[1, 2, 3]);
-    cluster.configure(
-        TOPIC,
-        &[
-            ("remote.storage.enable", "true"),
-            // Two records fill a segment.
-            ("internal.segment.bytes", "25000"),
-            ("local.retention.bytes", "40000"),
-            ("retention.ms", "-1"),
-        ],
-    );
-    cluster.run_for(2000);
-    cluster.write_numbered(0..6);
-    cluster.until(|it| it.local_starts() == [2; 3], "tiered");
-
     *store.failure.lock() = Some(StoreErrorKind::Unavailable);
     cluster.configure(
         TOPIC,
@@ -110,4 +112,34 @@ fn records_after_a_quick_re_enabling_stay() {
     cluster.until(|it| it.local_starts() == [10; 3], "tiered again");
     assert_eq!(cluster.log_start(1, TOPIC.1), 2);
     (2..12).for_each(|offset| cluster.assert_readable(offset));
+}
+
+/// The replica is outside the ISR, but the leader may have crashed too.
+#[test]
+fn a_log_survives_the_loss_of_its_topic_id_and_of_the_metadata_log() {
+    let mut cluster = Cluster::start_tiered(&Arc::default());
+    cluster.run_for(2000);
+    cluster.kill(3);
+    cluster.until(|it| it.isr(TOPIC.1) == [1, 2], "without broker 3");
+    let disk = cluster.disks[2].clone();
+    disk.remove_file(Path::new("/data/events-0/partition.metadata")).unwrap();
+    disk.remove_dir_all(Path::new("/data/__cluster_metadata-0")).unwrap();
+    cluster.holds = |id, call| id == 3 && call.line == TrafficClass::Replicas;
+    cluster.start_node(3);
+    assert_eq!(cluster.replica(3, TOPIC.1).log_end_offset(), Offset(6));
+}
+
+/// A rebuilt follower takes its epochs from a segment whose leader may have had a higher log start offset.
+#[test]
+fn a_follower_regains_the_leader_epochs_from_its_log_start_offset() {
+    let mut cluster = Cluster::start_tiered(&Arc::default());
+    cluster.run_for(2000);
+    let follower = cluster.replica(2, TOPIC.1);
+    let epochs = || follower.with_replica(|log, _| log.epochs().to_vec()).unwrap();
+    let whole = epochs();
+    let mut from_local_start = EpochCache::default();
+    from_local_start.assign(whole[0].epoch, Offset(2));
+    follower.update_log(|log, _| log.replace_lineage(from_local_start)).unwrap();
+    assert_ne!(epochs(), whole);
+    cluster.until(|_| epochs() == whole, "repaired");
 }

@@ -104,7 +104,6 @@ impl ReassignmentAdmin {
                     cx.model
                         .directory_moves
                         .insert((node, id), DirectoryMove { target, is_accepted: false });
-                    cx.model.moved_replicas.insert((node, id));
                 }
             }
         }

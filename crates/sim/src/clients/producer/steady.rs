@@ -9,7 +9,6 @@ use crate::clients::Context;
 use crate::clients::router::Router;
 use crate::model::{BrokerNumber, PartitionId};
 use crate::mutation::ClusterMutation;
-use crate::topology::NodeId;
 
 /// The client library whose reaction to OUT_OF_ORDER_SEQUENCE_NUMBER a producer imitates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,8 +102,8 @@ impl Producer {
         let Some(identity) = self.identity else { return false };
         let retry = RejectedRetry {
             batch: identity.at(batch.sequence),
-            is_replica_copied: batch.first_broker != Some(broker)
-                || cx.model.moved_replicas.contains(&(broker as NodeId, partition_id)),
+            first_sent_at: batch.first_sent_at,
+            copied_at: cx.model.copied_at.get(&(broker, partition_id)).copied(),
         };
         let topic = self.router.topic(cx.model, partition_id);
         batch.tries > 1
