@@ -48,7 +48,7 @@ def measure(workload: Workload, sides: dict[str, load.Side], plan: Plan) -> dict
     for index in range(1, plan.rounds + 1):
         for name in random.sample(list(sides), len(sides)):
             samples = workload(sides[name], plan)
-            sides[name].settle()
+            sides[name].quiesce()
             schedule.log(f"round {index}, {name}", samples)
             for sample in samples:
                 found[sample.workload][name].append(sample)

@@ -7,8 +7,9 @@ import socket
 import ssl
 import struct
 from collections.abc import Callable, Iterable
-from functools import partial
 from io import BytesIO
+from itertools import cycle
+from typing import TypeVar
 
 from harness.broker import is_unresponsive, request
 from harness.waiting import eventually
@@ -17,18 +18,28 @@ METADATA, API_VERSIONS, DESCRIBE_QUORUM = 3, 18, 55
 METADATA_TOPIC = b"__cluster_metadata"
 # The tag of FinalizedFeaturesEpoch, in which a broker reports the offset of its metadata.
 APPLIED_OFFSET_TAG = 1
+CLUSTER_AUTHORIZATION_FAILED = 31
 SECONDS = 60
 
+T = TypeVar("T")
 Tls = ssl.SSLContext | None
 
 
 def settle(bootstrap: str, tls: Tls = None) -> None:
-    """Waits until every broker has applied all committed metadata. Brokers that the harness has stopped, frozen or cut off are exempt."""
-    given = [address for address in bootstrap.split(",") if not is_unresponsive(address)]
-    committed = _poll(f"the metadata quorum's high watermark, from {given[0]}", partial(_high_watermark, given[0], tls), lambda _: True)
-    await_applied(given, committed - 1, tls)
-    listed = listed_brokers(given[0], tls).values()
-    await_applied([address for address in listed if address not in given and not is_unresponsive(address)], committed - 1, tls)
+    """Waits until every broker has applied all committed metadata. Brokers that the harness has stopped, frozen or cut off are exempt.
+
+    With an authorizer, the caller needs Describe on the cluster.
+    """
+    given = bootstrap.split(",")
+    turns = cycle(given)
+
+    def ask_next() -> tuple[int, list[str]]:
+        if is_unresponsive(address := next(turns)):
+            raise ConnectionError(f"{address} is stopped, frozen or cut off")
+        return _high_watermark(address, tls), list(listed_brokers(address, tls).values())
+
+    committed, listed = _poll(f"the metadata quorum's high watermark, from {bootstrap}", ask_next, lambda _: True)
+    await_applied(dict.fromkeys(given + listed), committed - 1, tls)
 
 
 def await_applied(addresses: Iterable[str], offset: int, tls: Tls = None) -> None:
@@ -83,16 +94,16 @@ def _high_watermark(address: str, tls: Tls) -> int:
     return high_watermark
 
 
-def _poll(what: str, read: Callable[[], int], accepts: Callable[[int], bool]) -> int:
+def _poll(what: str, read: Callable[[], T], accepts: Callable[[T], bool]) -> T:
     """Like `eventually`, but an error is a value that is not accepted."""
-    def attempt() -> int | OSError:
+    def attempt() -> T | OSError:
         try:
             return read()
         except OSError as error:
             return error
 
-    found = eventually(what, attempt, lambda value: isinstance(value, int) and accepts(value), SECONDS, 0.02)
-    assert isinstance(found, int)
+    found = eventually(what, attempt, lambda value: not isinstance(value, OSError) and accepts(value), SECONDS, 0.02)
+    assert not isinstance(found, OSError)
     return found
 
 
@@ -104,7 +115,9 @@ def _send(address: str, tls: Tls, api_key: int, version: int, body: bytes) -> By
 
 
 def _check(response: BytesIO) -> None:
-    if code := _integer(response, 2):
+    code = _integer(response, 2)
+    assert code != CLUSTER_AUTHORIZATION_FAILED, "DescribeQuorum was denied; allow the test's principal to Describe the cluster"
+    if code:
         raise ConnectionError(f"the response has error code {code}")
 
 

@@ -22,7 +22,8 @@ class Part:
         # What belongs to a part within a part belongs to the outer one, too.
         self.mark = f"{os.environ.get(MARK, '')}/{os.getpid()}.{next(_numbers)}"
         # Removed at the exit at the latest, also when `end` is interrupted.
-        self.files = tempfile.TemporaryDirectory(prefix="ottla-part-", ignore_cleanup_errors=True)
+        # Parts nest, and the path of a Unix socket in the directory may have only 107 bytes, so the prefix is short.
+        self.files = tempfile.TemporaryDirectory(prefix="p-", ignore_cleanup_errors=True)
         self.directory = Path(self.files.name)
         # Maven's Java does not look at $TMPDIR.
         maven = f"{os.environ.get('MAVEN_OPTS', '')} -XX:-UsePerfData -Djava.io.tmpdir={self.directory}".strip()

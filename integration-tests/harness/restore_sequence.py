@@ -100,7 +100,6 @@ class Sequence:
             self.command(node, "storage", "backup", "--to", backup.directory / f"backup-{node.id}")
         for node in self.cluster.nodes:
             node.pause()
-            os.waitpid(node.pid, os.WUNTRACED)
         for node in self.cluster.nodes:
             shutil.copytree(node.data, backup.directory / f"snapshot-{node.id}")
         for node in self.cluster.nodes:

@@ -143,7 +143,7 @@ class Deployment(Cluster):
                 len(list(node.data.glob(f"{name}-*"))) for node in self.nodes) == partitions * len(replicas or self.nodes))
             fill(name)
             self.shared_topics[key] = name
-            self.settle()
+            self.quiesce()
         return self.shared_topics[key]
 
     def delete_shared_topics(self) -> None:
@@ -151,7 +151,7 @@ class Deployment(Cluster):
             while self.shared_topics:
                 probe.delete_topic(self.nodes[0].address, self.shared_topics.popitem()[1])
             probe.wait_for("the deletion of the topics", lambda: not self.has_topic_data())
-            self.settle()
+            self.quiesce()
 
     @contextmanager
     def topic(self, partitions: int, replicas: Sequence[int] = ()) -> Iterator[str]:
@@ -168,7 +168,7 @@ class Deployment(Cluster):
         return any(name.startswith(("bench-", "ottla-bench-")) and not name.startswith(shared)
                    for node in self.nodes for name in os.listdir(node.data))
 
-    def settle(self) -> None:
+    def quiesce(self) -> None:
         """Waits up to 20 s for deletions and other background work, which would disturb the next measurement."""
         deadline = time.monotonic() + 20
         while self.has_topic_data() and time.monotonic() < deadline:

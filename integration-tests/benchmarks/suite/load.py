@@ -173,7 +173,7 @@ class HighestRate:
                                                   producer=SMALL_BATCHES) as client:
             machine.touch_memory(1.25 * rate * seconds / 1024 * len(side.nodes))
             result, meter = run_client(side, client)
-        side.settle()
+        side.quiesce()
         return Sample(str(self), "records/s", THROUGHPUT, rate, meter.noise) if result["p99_ms"] < self.P99_MS or plan.smoke else None
 
 
@@ -247,7 +247,7 @@ def on_floor(size: int, workload: Workload, plan: Plan) -> list[Sample]:
         return []
     side = floor.Floor(size)
     samples = workload(side, plan)
-    side.settle()
+    side.quiesce()
     return samples
 
 

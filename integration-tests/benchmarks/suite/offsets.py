@@ -125,7 +125,7 @@ class CoordinatorFailover:
         coordinator.prefer(order)
         probe.elect_preferred(victim.address, OFFSETS_TOPIC, PARTITION)
         coordinator.wait_for_load(victim)
-        side.settle()
+        side.quiesce()
         try:
             with machine.Meter([node.pid for node in order[1:]]) as meter:
                 victim.kill()

@@ -89,7 +89,7 @@ def warm_up(section: Section, sides: dict[str, Deployment], workloads: Sequence[
             section.warm_up.setdefault(f"{sample.workload}: {sample.metric}", []).append(sample.value)
         done += 1
     section.warm_up_seconds += time.monotonic() - start
-    kafka.settle()
+    kafka.quiesce()
 
 
 def run_round(side: Deployment, workload: Workload, plan: Plan) -> Round:
@@ -99,7 +99,7 @@ def run_round(side: Deployment, workload: Workload, plan: Plan) -> Round:
         compiled = sum(machine.compiler_seconds([pid]) - before[pid] for pid in side.pids if pid in before)
         return Round(samples, compiled / (time.monotonic() - start))
     finally:
-        side.settle()
+        side.quiesce()
 
 
 def measure(section: Section, sides: dict[str, Deployment], workloads: Sequence[Workload], plan: Plan,

@@ -56,5 +56,5 @@ class Floor:
                 self.pids.append(process.pid)
             yield TOPIC
 
-    def settle(self) -> None:
+    def quiesce(self) -> None:
         os.sync()

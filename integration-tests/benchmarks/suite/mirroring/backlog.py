@@ -105,7 +105,7 @@ def started(name: str, pair: Clusters, workload: Workload, link_pid: int) -> Ite
             copiers.verify(pair, backlog.records * PARTITIONS)
     for side in (pair.source, pair.destination):
         probe.delete_topic(side.address, backlog.topic)
-        side.settle()
+        side.quiesce()
 
 
 def measure(workload: Workload) -> dict[int, dict[str, list[Round]]]:

@@ -85,7 +85,7 @@ def measure(count: int, steady_seconds: int) -> Cost:
           socket.create_connection((pair.source.nodes[0].host, pair.source.nodes[0].port), probe.TIMEOUT_SECONDS) as connection):
         writer = Writer(connection, topics)
         fill(pair.source.address, writer)
-        pair.source.settle()
+        pair.source.quiesce()
         with copiers.running(pair, copiers.mirror_command(pair, "run", "--all"), name) as copier:
             start, pid = time.monotonic(), copier.process.pid
             copier.wait_for(writer.ends, POLL_SECONDS)
