@@ -49,7 +49,7 @@ test:           ## unit and conformance, without root; prints the minutes of eac
 	$(PARTS) unit-build unit-tests conformance doctests
 
 check:          ## lints, and the comparison with the released interfaces
-	scripts/setup/prerequisites test
+	scripts/setup/prerequisites check
 	$(PARTS) lint stability
 
 unit: unit-tests doctests ## unit, property, crash and simulation tests
