@@ -44,9 +44,11 @@ wheel:          ## the Python wheel with the binary, in .build/dist; PROFILE=opt
 ##@ Test
 .PHONY: test check unit conformance test-system bench
 
+# The conformance tests and the first unit tests mostly wait, so they run together.
 test:           ## unit and conformance, without root; prints the minutes of each part
 	scripts/setup/prerequisites test
-	$(PARTS) unit-build unit-tests conformance doctests
+	$(PARTS) unit-build
+	$(PARTS) --background conformance --nice 0 unit-tests doctests
 
 check:          ## lints, and the comparison with the released interfaces
 	scripts/setup/prerequisites check

@@ -23,18 +23,18 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 class Run:
-    """One running part. With `output`, it runs in the background at the lowest priority."""
+    """One running part. With `output`, it runs in the background."""
 
-    def __init__(self, name: str, output: IO[str] | None = None) -> None:
+    def __init__(self, name: str, output: IO[str] | None, niceness: int) -> None:
         self.name, self.label = name, f"{name}, in the background" if output else name
         self.part, self.began = Part(), time.monotonic()
         self.is_cancelled = False
-        command = ["nice", "-n", "19" if output else "0", "make", "--no-print-directory", name]
+        command = ["nice", "-n", str(niceness), "make", "--no-print-directory", name]
         self.process = subprocess.Popen(command, cwd=ROOT, env=self.part.env, stdout=output, stderr=output, start_new_session=bool(output))
         if output:
             # Linux may share the CPU equally between sessions, whatever the priority of their processes. Each broker has its own.
             with suppress(OSError):
-                Path(f"/proc/{self.process.pid}/autogroup").write_text("19")
+                Path(f"/proc/{self.process.pid}/autogroup").write_text(str(niceness))
 
     def finish(self, usage: dict[str, Usage]) -> bool:
         """Waits for the part, adds it to `usage`, and returns False if it failed. A cancelled part has not failed."""
@@ -63,8 +63,9 @@ class Run:
 class Sequence:
     """Parts that run one after the other."""
 
-    def __init__(self, names: list[str], keep_going: bool, output: IO[str] | None = None) -> None:
-        self.names, self.keep_going, self.output = names, keep_going, output
+    def __init__(self, names: list[str], keep_going: bool, output: IO[str] | None = None, niceness: int = 0) -> None:
+        self.names, self.keep_going = names, keep_going
+        self.output, self.niceness = output, niceness
         self.current: Run | None = None
         self.is_cancelled, self.lock = False, threading.Lock()
 
@@ -75,7 +76,7 @@ class Sequence:
             with self.lock:
                 if self.is_cancelled or not (passed or self.keep_going):
                     break
-                self.current = Run(name, self.output)
+                self.current = Run(name, self.output, self.niceness)
             passed &= self.current.finish(usage)
         return passed
 
@@ -86,13 +87,13 @@ class Sequence:
                 self.current.cancel()
 
 
-def run(names: list[str], in_background: list[str], keep_going: bool, usage: dict[str, Usage]) -> bool:
+def run(options: argparse.Namespace, usage: dict[str, Usage]) -> bool:
     with tempfile.TemporaryFile("w+", errors="replace") as output, ThreadPoolExecutor(1) as pool:
-        background = Sequence(in_background, keep_going, output)
+        background = Sequence(options.background, options.keep_going, output, options.nice)
         result = pool.submit(background.run, usage)
         try:
-            passed = Sequence(names, keep_going).run(usage)
-            if passed or keep_going:
+            passed = Sequence(options.parts, options.keep_going).run(usage)
+            if passed or options.keep_going:
                 result.result()
         finally:
             background.cancel()
@@ -107,14 +108,15 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="+", metavar="PART")
     parser.add_argument("--background", action="append", default=[], metavar="PART",
-                        help="run beside the others at the lowest priority, in turn if repeated; the output comes last")
+                        help="run beside the others, in turn if repeated; the output comes last")
+    parser.add_argument("--nice", type=int, default=19, help="the niceness of the background (default: 19, the lowest priority)")
     parser.add_argument("--keep-going", action="store_true", help="run the remaining parts after a failure")
     options = parser.parse_args()
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     usage: dict[str, Usage] = {}
     began = time.monotonic()
-    passed = run(options.parts, options.background, options.keep_going, usage)
+    passed = run(options, usage)
     total = Usage(time.monotonic() - began, sum(part.cpu for part in usage.values()))
     print(table(usage | {"total": total}), flush=True)
     return 0 if passed else 1
