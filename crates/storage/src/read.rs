@@ -1,12 +1,17 @@
 //! Resolves a fetch to a range of a segment file and its aborted transactions, like Kafka's
 //! `LocalLog.read`.
 
+mod empty_batches;
+mod spliced_file;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use ottla_protocol::ids::{Offset, Timestamp};
+use ottla_protocol::records::BATCH_HEADER_LEN;
 
+pub(crate) use self::empty_batches::EmptyBatches;
 use crate::disk::DiskFile;
 use crate::error::{ReadError, StorageError};
 use crate::location::LogLocation;
@@ -37,6 +42,10 @@ pub struct LogSlice {
     /// the high watermark.
     pub is_last: bool,
     continues: bool,
+    /// Whether the first batch has the size of an empty one.
+    may_start_empty: bool,
+    /// The index of the slice's segment in the log, at the time of the read.
+    segment: usize,
     trimmed_bytes: u32,
     tail: Option<Arc<TailBytes>>,
     truncations: Arc<AtomicU32>,
@@ -53,8 +62,8 @@ impl LogSlice {
         self.continues
     }
 
-    /// The bytes of an incomplete last batch that [`LogReader::read_trimmed`] removed. Kafka sends
-    /// them, so they count towards a fetch's size limits.
+    /// The bytes that the read removed: an incomplete last batch, and for a consumer the empty batches
+    /// behind the first record. Kafka sends them, so they count towards a fetch's size limits.
     #[doc(hidden)]
     #[must_use]
     pub const fn trimmed_bytes(&self) -> u32 {
@@ -224,7 +233,7 @@ impl LogReader<'_> {
         while let Some(segment) = self.log.segments.get(at).filter(|_| from < upper_bound) {
             let last = at + 1 == self.log.segments.len();
             if let Some(slice) = self.read_segment(segment, last, &request)? {
-                return Ok(slice);
+                return Ok(LogSlice { segment: at, ..slice });
             }
             // Compaction may have removed the segment's last records, so continue in the next
             // segment.
@@ -281,6 +290,7 @@ impl LogReader<'_> {
         let mut slice = self.slice(segment, position, max.min(end - position), base)?;
         slice.recent = recent.is_some();
         slice.first_batch_incomplete = slice.len < first_len;
+        slice.may_start_empty = first_len as usize == BATCH_HEADER_LEN;
         slice.is_last = last && slice.len == end - position;
         slice.continues = !last && end == segment.size;
         let limit = position + slice.len;
@@ -342,6 +352,8 @@ impl LogReader<'_> {
             first_batch_incomplete: false,
             is_last: false,
             continues: false,
+            may_start_empty: false,
+            segment: 0,
             trimmed_bytes: 0,
             tail: None,
             truncations: Arc::clone(&self.log.truncations),

@@ -77,6 +77,12 @@ impl Entry {
         self.header.is_some_and(|header| header.records_count == 0)
     }
 
+    /// Whether the batch is empty by both its record count and its length, so that one corrupt field cannot hide
+    /// its records.
+    pub(crate) fn is_header_only(&self) -> bool {
+        self.size as usize == BATCH_HEADER_LEN && self.is_empty()
+    }
+
     /// Whether this is an empty batch that compaction left only to preserve a segment's last
     /// offset.
     pub(crate) fn is_placeholder(&self) -> bool {

@@ -12,6 +12,7 @@ use crate::error::{Context, StorageError};
 use crate::index_file::{IndexFile, OffsetEntry, TimeEntry};
 use crate::location::{LogLocation, ext};
 use crate::open_files::LazyFile;
+use crate::read::EmptyBatches;
 use crate::read_end::ReadEnd;
 use crate::scan::{Entry, SEEK_CHUNK, Scanner, Step};
 
@@ -35,6 +36,7 @@ pub(crate) struct Segment {
     /// that clients cannot parse. See [`crate::repair`].
     pub(crate) unrepaired_bytes: u32,
     pub(crate) read_end: ReadEnd,
+    pub(crate) empty_batches: EmptyBatches,
     log: LazyFile,
     largest: OnceLock<TimeEntry>,
     /// The largest timestamp of the batches after the last offset index entry. It is set only if
@@ -79,6 +81,7 @@ impl Segment {
             snapshot_durable: true,
             unrepaired_bytes: 0,
             read_end: ReadEnd::new(),
+            empty_batches: EmptyBatches::unseen(size),
             log: LazyFile::new(),
             largest: OnceLock::new(),
             tail_largest: None,
@@ -281,6 +284,7 @@ impl Segment {
     /// Tracks the largest timestamp of the batches after the last index entry, which are read when
     /// the log is opened.
     pub(crate) fn on_tail_entry(&mut self, entry: &Entry) {
+        self.empty_batches.on_sample(entry);
         if self.tail_largest.is_none_or(|tail| entry.max_timestamp > tail.timestamp) {
             self.tail_largest =
                 Some(TimeEntry { timestamp: entry.max_timestamp, offset: entry.last_offset });
@@ -305,7 +309,7 @@ impl Segment {
         if let Some(first) = self.first_timestamp.get() {
             return Ok(*first);
         }
-        // Every append asks, and a mirror of aborted transactions appends nothing but empty batches.
+        // Every append asks, and a mirror may append nothing but empty batches.
         if self.largest.get().is_some_and(|largest| largest.timestamp == Timestamp::NONE) {
             return Ok(Timestamp::NONE);
         }
@@ -353,6 +357,7 @@ impl Segment {
             self.set_largest(Some(largest));
         }
         self.size = position + entry.size;
+        self.empty_batches.on_entry(position, entry);
         let mut since = indexing.since;
         if since > indexing.interval && position > 0 {
             self.index.push(OffsetEntry { offset: entry.last_offset, position });

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_runtime::wait::lock_and_wake;
-use ottla_storage::{AbortedTxn, ColdRead, Log, LogSlice, ReadError, StorageError};
+use ottla_storage::{AbortedTxn, ColdRead, Log, LogReader, LogSlice, ReadError, StorageError};
 
 use super::{LockedPartition, Offsets, Partition, PartitionError, State};
 
@@ -125,19 +125,24 @@ impl LockedPartition<'_> {
             return Ok(ReadOutcome::nothing(offsets));
         }
         let reader = if read.waits { state.log.reader() } else { state.log.cached_reader() };
-        let result = reader
-            .read_trimmed(read.offset, read.bytes_max, upper_bound, read.at_least_one_batch)
-            .and_then(|slice| {
-                // The Java consumer fails on records that lack a whole first batch (KIP-74).
-                if slice.len == 0 || slice.first_batch_incomplete {
-                    return Ok((None, Vec::new()));
-                }
-                let aborted = match read.isolation {
-                    Isolation::Committed => reader.aborted_in(&slice, upper_bound)?,
-                    _ => Vec::new(),
-                };
-                Ok((Some(slice), aborted))
-            });
+        // A follower must get the stored bytes.
+        let read_log = match read.isolation {
+            Isolation::Replica => LogReader::read_trimmed,
+            Isolation::Uncommitted | Isolation::Committed => LogReader::read_for_consumer,
+        };
+        let result =
+            read_log(&reader, read.offset, read.bytes_max, upper_bound, read.at_least_one_batch)
+                .and_then(|slice| {
+                    // The Java consumer fails on records that lack a whole first batch (KIP-74).
+                    if slice.len == 0 || slice.first_batch_incomplete {
+                        return Ok((None, Vec::new()));
+                    }
+                    let aborted = match read.isolation {
+                        Isolation::Committed => reader.aborted_in(&slice, upper_bound)?,
+                        _ => Vec::new(),
+                    };
+                    Ok((Some(slice), aborted))
+                });
         match result {
             Ok((slice, aborted)) => Ok(ReadOutcome { offsets, slice, aborted, cold: None }),
             Err(ReadError::Storage(StorageError::Cold(cold))) => {

@@ -16,6 +16,7 @@ mod compact_model;
 mod compact_rules;
 mod compact_swap;
 mod compat;
+mod consumer_reads;
 mod crash;
 mod crash_recovery;
 mod dirs;

@@ -229,7 +229,19 @@ impl Stream {
             let located = view.locate(self.next, self.cursor.map(|cursor| cursor.segment))?;
             let cursor = Cursor::seek(view, &located.segment, self.cursor, self.next)?;
             let mut scanner = Scanner::new(view, &located, self.cursor.insert(cursor), block_bytes);
-            let Some(first) = scanner.find(self.next)? else {
+            let mut found = scanner.find(self.next)?;
+            // Some clients make no progress on a response without records.
+            while let Some(empty) = found.filter(|it| it.is_empty && it.last.plus(1) < fetch.bound)
+            {
+                let after = empty.last.plus(1);
+                if after >= view.lineage.local_start {
+                    // The stream stays before the batch, because a consumer whose bound is here needs it.
+                    return Ok(Step::Done(Fetched::Local(after)));
+                }
+                self.next = after;
+                found = scanner.find(after)?;
+            }
+            let Some(first) = found else {
                 // Compaction may have emptied the end of the segment's range (KAFKA-15388).
                 scanner.close();
                 self.next = located.end.plus(1);

@@ -43,6 +43,8 @@ pub(super) struct Batch {
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) is_transactional: bool,
     pub(super) is_legacy: bool,
+    /// Whether the batch has no records.
+    pub(super) is_empty: bool,
 }
 
 /// Consecutive batches.
@@ -156,19 +158,29 @@ impl<'a> Scanner<'a> {
     }
 
     /// Returns `first`, which [`Scanner::find`] returned, and the valid batches after it in the same block
-    /// that end below `bound` and fit into `bytes_max`.
+    /// that end below `bound` and fit into `bytes_max`. Like a consumer's local read, it omits the empty batches
+    /// that are not the last.
     pub(super) fn run(&self, first: &Batch, bound: Offset, bytes_max: u32) -> Run {
         let (start, bound) = (self.cursor.position, bound.min(self.located.end.plus(1)));
         let (mut next, mut is_transactional) = (self.cursor.after(first), first.is_transactional);
+        let (mut kept, mut kept_from, mut previous) = (Vec::new(), start, *first);
         while let Ok(Parsed::Batch(batch)) =
             self.parse(next, bytes_max.saturating_sub(next.position - start))
             && batch.last < bound
         {
+            if previous.is_empty {
+                kept.extend_from_slice(&self.slice(kept_from..next.position - previous.size));
+                kept_from = next.position;
+            }
+            previous = batch;
             next = next.after(&batch);
             is_transactional |= batch.is_transactional;
         }
-        let skip = (start - self.window.start) as usize;
-        let records = self.window.bytes.slice(skip..skip + (next.position - start) as usize);
+        let mut records = self.slice(kept_from..next.position);
+        if !kept.is_empty() {
+            kept.extend_from_slice(&records);
+            records = kept.into();
+        }
         // A topic may have been compacted before it was tiered, and remote objects are never modified.
         let records = match correct_empty_batches(&records) {
             Cow::Owned(corrected) => Bytes::from(corrected),
@@ -176,6 +188,11 @@ impl<'a> Scanner<'a> {
         };
         let positions = start..next.position;
         Run { records, positions, next_offset: next.offset_min, next, is_transactional }
+    }
+
+    fn slice(&self, positions: Range<u32>) -> Bytes {
+        let skip = (positions.start - self.window.start) as usize;
+        self.window.bytes.slice(skip..skip + positions.len())
     }
 
     /// Tells the cache that the reader has passed the bytes before the cursor.
@@ -277,6 +294,7 @@ fn verify(bytes: &[u8], size: u32, magic: i8) -> Result<Batch, String> {
                 leader_epoch: header.partition_leader_epoch,
                 is_transactional: header.is_transactional(),
                 is_legacy: false,
+                is_empty: header.records_count == 0,
             })
         })
     } else {
@@ -289,6 +307,7 @@ fn verify(bytes: &[u8], size: u32, magic: i8) -> Result<Batch, String> {
                 leader_epoch: LeaderEpoch::NONE,
                 is_transactional: false,
                 is_legacy: true,
+                is_empty: false,
             })
         })
     };

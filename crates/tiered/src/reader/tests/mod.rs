@@ -340,6 +340,24 @@ fn a_follower_gets_the_state_or_an_error() {
 
 #[test]
 fn an_unreadable_empty_batch_is_corrected_on_read() {
-    let rig = Rig::new(LIMITS, None, vec![Files::of_log(raw::empty_batch(0, 1))]);
+    let mut rig = Rig::new(LIMITS, None, vec![Files::of_log(0..1, raw::empty_batch(0, 1))]);
+    rig.lineage.log_end = Offset(1);
     assert_eq!(rig.read(&uncommitted(0, 1000)).unwrap().records, raw::empty_batch(0, 0));
+}
+
+#[test]
+fn a_consumer_gets_an_empty_batch_only_as_the_last_one() {
+    let files =
+        [(0, "--"), (2, "-r--r--"), (9, "--")].map(|(start, it)| Files::of_layout(start, it));
+    let mut rig = Rig::new(LIMITS, None, files.into());
+    assert_eq!(offsets_of(&rig.read(&uncommitted(0, 1)).unwrap()), [3]);
+    assert_eq!(offsets_of(&rig.read(&uncommitted(0, 20_000)).unwrap()), [3, 6, 8]);
+    let continued = rig.wait(|view| rig.fetch(view, &uncommitted(7, 1))).unwrap();
+    assert!(matches!(continued, Fetched::Local(Offset(11))));
+    rig.lineage.log_end = Offset(11);
+    assert_eq!(
+        offsets_of(&rig.read(&uncommitted(7, 1)).unwrap()),
+        [10],
+        "the bound must be reachable"
+    );
 }

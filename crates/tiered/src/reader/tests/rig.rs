@@ -48,14 +48,25 @@ impl Files {
         Self::with(offsets, 1000, |offset| Some(offset * 10))
     }
 
-    /// A segment for offset 0 with this log file.
-    pub(super) fn of_log(log: Vec<u8>) -> Self {
-        let files = Self::new(0..1);
+    /// A segment for these offsets with this log file.
+    pub(super) fn of_log(offsets: Range<i64>, log: Vec<u8>) -> Self {
+        let files = Self::new(offsets);
         Self {
             segment: RemoteSegment { size_bytes: log.len() as u32, ..files.segment },
             log,
+            offset_index: Vec::new(),
             ..files
         }
+    }
+
+    /// A segment with a batch for each character, of which `-` is an empty one.
+    pub(super) fn of_layout(start: i64, layout: &str) -> Self {
+        let batch = |(offset, kind)| match kind {
+            '-' => ottla_testkit::raw::empty_batch(offset, 0),
+            _ => Self::new(offset..offset + 1).log,
+        };
+        let log = (start..).zip(layout.chars()).flat_map(batch).collect();
+        Self::of_log(start..start + layout.len() as i64, log)
     }
 
     /// `timestamp` returns `None` for the offsets that compaction has removed.
