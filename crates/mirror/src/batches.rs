@@ -12,8 +12,8 @@ use ottla_protocol::messages::FetchRequest;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::records::{
-    BatchBuilder, BatchOptions, BatchView, Record, TimestampType, clear_producer, crc32c,
-    crc32c_append, entries, magic_of, records, upconvert,
+    BatchBuilder, BatchOptions, BatchView, EndTxnMarker, Record, TimestampType, batches,
+    clear_producer, crc32c, crc32c_append, entries, magic_of, records, upconvert,
 };
 
 use crate::checkpoint::Sample;
@@ -33,6 +33,9 @@ pub(crate) struct Converted {
     pub(crate) bytes: Vec<u8>,
     /// The destination's log end after the append.
     pub(crate) end: i64,
+    /// The offset after the fetched batches. The offsets from `end` to here have nothing to copy.
+    pub(crate) fetched_end: i64,
+    /// The number of records, without markers.
     pub(crate) records: u64,
     /// The source's leader epochs, each with its offsets.
     pub(crate) epochs: Vec<(i32, Range<i64>)>,
@@ -42,21 +45,51 @@ pub(crate) struct Converted {
     pub(crate) sample: Option<Sample>,
 }
 
+/// How the destination stores the offsets of transaction markers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Markers {
+    /// As control batches without a producer id, which end no transaction.
+    Copied,
+    /// As gaps and empty batches, because release 0.2.1 rejects control batches.
+    Omitted,
+}
+
 /// A batch of a fetch response.
-struct Fetched<'a> {
-    batch: BatchView<'a>,
+pub(crate) struct Fetched<'a> {
+    pub(crate) batch: BatchView<'a>,
     epoch: i32,
     /// From the end of the previous batch to the end of this one.
-    offsets: Range<i64>,
+    pub(crate) offsets: Range<i64>,
     /// Whether a `read_committed` consumer receives its records.
-    is_visible: bool,
+    pub(crate) is_visible: bool,
+}
+
+impl Fetched<'_> {
+    pub(crate) fn is_marker(&self) -> bool {
+        EndTxnMarker::from_batch(&self.batch).is_some()
+    }
+
+    /// Visits the records that a `read_committed` consumer receives from this batch.
+    pub(crate) fn visit_committed(&self, visit: &mut dyn FnMut(&Record<'_>) -> Outcome) -> Outcome {
+        if self.is_visible { visit_records(&self.batch, self.offsets.start, visit) } else { Ok(()) }
+    }
 }
 
 /// Converts the response to a fetch at offset `from`, for a destination log that ends at or before that offset.
-pub(crate) fn convert(data: &PartitionData, from: i64, log_end: i64) -> Outcome<Converted> {
+///
+/// Some clients spin or rewind at an empty batch that ends the log. So aborted records at the response's end get their
+/// empty batch only together with the next batch to copy, which is their abort marker at the latest.
+pub(crate) fn convert(
+    data: &PartitionData,
+    from: i64,
+    log_end: i64,
+    markers: Markers,
+) -> Outcome<Converted> {
     let bytes = Vec::with_capacity(fetched_bytes(data).len());
     let mut out = Converted { bytes, end: log_end, ..Converted::default() };
-    let end = for_each_batch(data, from, &mut |Fetched { batch, epoch, offsets, is_visible }| {
+    let end = for_each_batch(data, from, &mut |fetched| {
+        let is_copied = fetched.is_visible || (markers == Markers::Copied && fetched.is_marker());
+        let Fetched { batch, epoch, offsets, .. } = fetched;
         let header = batch.header();
         let first = offsets.start.min(header.base_offset.0);
         out.is_compacted |= i64::from(header.records_count) < offsets.end - first;
@@ -64,15 +97,21 @@ pub(crate) fn convert(data: &PartitionData, from: i64, log_end: i64) -> Outcome<
             Some((last, known)) if *last == epoch => known.end = offsets.end,
             _ => out.epochs.push((epoch, offsets)),
         }
-        match is_visible {
+        match is_copied {
             false => Ok(()),
             true if first >= from => out.push(&batch),
             true => out.push(&BatchView::parse(&trim(&batch, from)?).map_err(failed)?),
         }
     })?;
-    let last = entries(&out.bytes).flatten().last().and_then(|bytes| BatchView::parse(bytes).ok());
+    let last = batches(&out.bytes).flatten().filter(|it| !it.header().is_control()).last();
     out.sample = last.and_then(|batch| Some(sample(&records(&batch, &LIMITS).ok()?.next()?.ok()?)));
-    out.cover_until(end)?;
+    out.fetched_end = end;
+    if markers == Markers::Omitted || (0..=end).contains(&data.high_watermark) {
+        out.cover_until(end)?;
+    } else {
+        // The log start offset can follow the source's only below the log end offset.
+        out.cover_until(data.log_start_offset.min(end).max(out.end))?;
+    }
     Ok(out)
 }
 
@@ -114,7 +153,9 @@ impl Converted {
         }
         self.bytes.extend_from_slice(&clear_producer(header));
         self.bytes.extend_from_slice(batch.records_payload());
-        self.records += u64::try_from(header.records_count).unwrap_or(0);
+        if !header.is_control() {
+            self.records += u64::try_from(header.records_count).unwrap_or(0);
+        }
         self.end = header.next_offset().0;
         Ok(())
     }
@@ -161,10 +202,7 @@ pub(crate) async fn fetch_records(
     visit: &mut dyn FnMut(&Record<'_>) -> Outcome,
 ) -> Outcome<i64> {
     let data = &fetch(cluster, name, leader, from).await?;
-    for_each_batch(data, from, &mut |fetched| match fetched.is_visible {
-        true => visit_records(&fetched.batch, from, visit),
-        false => Ok(()),
-    })
+    for_each_batch(data, from, &mut |fetched| fetched.visit_committed(visit))
 }
 
 /// Fetches one partition once, without a session.
@@ -219,7 +257,7 @@ pub(crate) fn fetched_bytes(data: &PartitionData) -> &[u8] {
 
 /// Visits the complete batches that reach `from`, and returns their end. A corrupt batch is an error once it is
 /// the first, so that the batches before it are not lost.
-fn for_each_batch(
+pub(crate) fn for_each_batch(
     data: &PartitionData,
     from: i64,
     visit: &mut dyn FnMut(Fetched<'_>) -> Outcome,

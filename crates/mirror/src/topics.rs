@@ -37,6 +37,10 @@ const SEGMENT_BYTES_MIN: i64 = 1 << 20;
 /// A controller accepts 10,000 metadata records per request, and each setting is one.
 const TOPICS_PER_REQUEST: usize = 500;
 const TOPIC_RESOURCE: i8 = 2;
+/// Kafka Streams deletes the records of these topics once it has processed them.
+const PURGED_SUFFIXES: [&str; 3] =
+    ["-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
+const PURGED_INFIX: &str = "-FK-JOIN-SUBSCRIPTION-RE";
 
 /// A topic's effective values of the followed settings and of the mirror's own.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -94,6 +98,28 @@ impl Settings {
         Some(self.0.get("delete.retention.ms").and_then(|ms| ms.parse().ok()).unwrap_or(86_400_000))
     }
 
+    /// The age at which retention deletes a segment; `None` if there is no such limit.
+    pub(crate) fn retention_ms(&self) -> Option<i64> {
+        self.retention_limit("retention.ms")
+    }
+
+    /// The size above which retention deletes segments; `None` if there is no such limit.
+    pub(crate) fn retention_bytes(&self) -> Option<u64> {
+        self.retention_limit("retention.bytes").map(i64::unsigned_abs)
+    }
+
+    fn retention_limit(&self, key: &str) -> Option<i64> {
+        self.0.get("cleanup.policy").filter(|policy| policy.contains("delete"))?;
+        self.0.get(key)?.parse().ok().filter(|limit| *limit >= 0)
+    }
+
+    /// These settings with the changes that make them follow the source's.
+    pub(crate) fn following(&self, source: &Self) -> Self {
+        let changes =
+            self.changes_for(source).into_iter().filter_map(|(key, value)| Some((key, value?)));
+        Self(self.0.clone().into_iter().chain(changes).collect())
+    }
+
     /// The changes that make these settings follow the source's.
     pub(crate) fn changes_for(&self, source: &Self) -> Changes {
         let change = |key: &'static str| {
@@ -105,6 +131,10 @@ impl Settings {
         };
         FOLLOWED.into_iter().filter_map(change).collect()
     }
+}
+
+pub(crate) fn is_purged_by_streams(topic: &str) -> bool {
+    PURGED_SUFFIXES.iter().any(|suffix| topic.ends_with(suffix)) || topic.contains(PURGED_INFIX)
 }
 
 /// Describes topics at one broker, or at any.

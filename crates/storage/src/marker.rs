@@ -21,6 +21,11 @@ pub(crate) fn marker_of(batch: &BatchView<'_>) -> Option<TxnMarker> {
     parse_marker(batch.header(), batch.records_payload())
 }
 
+/// Whether `batch` is a mirror's copy of a transaction marker. It has no producer id, so it ends no transaction.
+pub(crate) fn is_mirrored_marker(batch: &BatchView<'_>) -> bool {
+    !batch.header().has_producer_id() && EndTxnMarker::from_batch(batch).is_some()
+}
+
 /// Decodes the transaction marker of a control batch. Such a batch has one uncompressed record,
 /// with the key (version, type) and the value (version, coordinator epoch).
 pub(crate) fn parse_marker(header: &BatchHeader, payload: &[u8]) -> Option<TxnMarker> {

@@ -12,17 +12,14 @@ use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::messages::fetch_response::PartitionData;
 
 use super::shared::{Claim, Route, Shared};
-use crate::batches::{self, Converted};
+use crate::batches::{self, Converted, Markers};
 use crate::checkpoint::{Cause, Sample, Stop};
 use crate::epochs::{self, EpochEnd};
+use crate::topics::is_purged_by_streams;
 
 const BACKOFF: ExponentialBackoff = ExponentialBackoff::from_millis(100, 5000);
 /// A healthy mirror can be this far behind. A shorter `delete.retention.ms` stops it only if offsets are missing.
 const USUAL_DELAY_MS: i64 = 5000;
-/// Kafka Streams deletes the records of these topics once it has processed them.
-const PURGED_SUFFIXES: [&str; 3] =
-    ["-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
-const PURGED_INFIX: &str = "-FK-JOIN-SUBSCRIPTION-RE";
 
 pub(super) struct Cursor {
     shared: Rc<Shared>,
@@ -30,6 +27,10 @@ pub(super) struct Cursor {
     pub(super) route: Route,
     /// The destination's log end; `None` while the cursor is closed.
     position: Option<i64>,
+    /// The end of the fetched offsets. Those above `position` have nothing to copy. It is not stored, because
+    /// opening validates the source's history only up to `position`.
+    fetched_end: i64,
+    pub(super) markers: Markers,
     /// The fetch offset that the source's fetch session has.
     pub(super) in_session: Option<i64>,
     /// The mirrored record that the first fetch after opening must return again.
@@ -88,6 +89,8 @@ impl Cursor {
             claim,
             route,
             position: None,
+            fetched_end: 0,
+            markers: Markers::Copied,
             in_session: None,
             expected: None,
             source_end: None,
@@ -117,11 +120,16 @@ impl Cursor {
     }
 
     fn next_to_copy(&self) -> Option<i64> {
-        Some(self.position?.max(self.claim.checkpoint.borrow().first_offset))
+        Some(self.copied_end()?.max(self.claim.checkpoint.borrow().first_offset))
+    }
+
+    /// The offset below which the destination has all committed records, between two rounds.
+    fn copied_end(&self) -> Option<i64> {
+        Some(self.position?.max(self.fetched_end))
     }
 
     pub(super) fn is_behind(&self) -> bool {
-        self.position.is_some() && self.source_end > self.position
+        self.position.is_some() && self.source_end > self.copied_end()
     }
 
     pub(super) fn epoch_before(&self, position: i64) -> Option<i32> {
@@ -161,6 +169,7 @@ impl Cursor {
         (checkpoint.position, checkpoint.validated_epoch) =
             (position, Some(self.route.source.epoch));
         self.position = Some(position);
+        self.fetched_end = position;
         self.expected =
             checkpoint.sample.filter(|it| (source_start..position).contains(&it.offset));
         Ok(())
@@ -213,11 +222,12 @@ impl Cursor {
         };
         check("failed to fetch", data.error_code, None).map_err(Halt::source)?;
         self.check_sample(data)?;
-        let converted = batches::convert(data, from, position).map_err(Halt::source)?;
+        let converted =
+            batches::convert(data, from, position, self.markers).map_err(Halt::source)?;
         let stable =
             if data.last_stable_offset < 0 { data.high_watermark } else { data.last_stable_offset };
         // Some brokers omit both offsets while they wait for remote storage.
-        self.source_end = (stable >= 0).then_some(stable.max(converted.end));
+        self.source_end = (stable >= 0).then_some(stable.max(converted.fetched_end));
         if self.expected.is_none() {
             self.claim.source_start.update(|start| start.max(data.log_start_offset));
         }
@@ -236,6 +246,7 @@ impl Cursor {
             }
             self.check_tombstones(&converted, now_ms)?;
         }
+        self.fetched_end = converted.fetched_end;
         let epochs = &mut self.claim.checkpoint.borrow_mut().epochs;
         converted.epochs.iter().for_each(|(epoch, offsets)| epochs.assign(*epoch, offsets.clone()));
         Ok(converted)
@@ -291,7 +302,7 @@ impl Cursor {
 
     /// Ends a round. `fetched_ms` is when its fetch was sent, unless the round was throttled.
     pub(super) fn on_round(&mut self, fetched_ms: Option<i64>, now_ms: i64) {
-        let Some(position) = self.position else { return };
+        let Some(position) = self.copied_end() else { return };
         let mut checkpoint = self.claim.checkpoint.borrow_mut();
         let fetched = self.source_end.zip(fetched_ms);
         if fetched.is_some() {
@@ -338,10 +349,6 @@ impl Cursor {
             }
         }
     }
-}
-
-fn is_purged_by_streams(topic: &str) -> bool {
-    PURGED_SUFFIXES.iter().any(|suffix| topic.ends_with(suffix)) || topic.contains(PURGED_INFIX)
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use super::cursor::{Cursor, Halt, Lookup};
 use super::fetcher::{Cursors, Fetcher};
 use super::shared::{Claim, Route, Shared};
-use crate::batches::{Converted, fetched_bytes};
+use crate::batches::{Converted, Markers, fetched_bytes};
 use crate::offsets::{self, Bound, Found};
 use crate::{epoch_start, nest, store};
 
@@ -34,6 +34,8 @@ const COMPARISON_TIME: Duration = Duration::from_secs(1);
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
 /// A round visits every cursor, so a large lane that has caught up must not run one for each new record.
 const PAUSE_PER_CURSOR: Duration = Duration::from_micros(100);
+/// The end of the error message with which a broker of release 0.2.1 rejects a marker.
+const MARKER_REJECTION: &str = "has a producer id, or is a transactional or control batch";
 
 #[derive(Default)]
 pub(super) struct Assignment {
@@ -49,6 +51,7 @@ pub(super) struct Lane {
     assignment: watch::Receiver<Assignment>,
     cursors: Cursors,
     heartbeat_at: Instant,
+    has_reported_rejected_markers: bool,
 }
 
 type Batches = BTreeMap<TopicPartition, Converted>;
@@ -69,6 +72,7 @@ impl Lane {
             assignment,
             cursors: Cursors::new(),
             heartbeat_at: Instant::now(),
+            has_reported_rejected_markers: false,
         };
         tokio::task::spawn_local(lane.run());
         sender
@@ -310,8 +314,29 @@ impl Lane {
                     self.shared.copied_records.update(|total| total + converted.records);
                     self.shared.copied_bytes.update(|total| total + size);
                 }
-                Err(halt) => cursor.close(halt),
+                Err(halt) => {
+                    // After any other error, the broker may have been upgraded.
+                    let message = result.and_then(|it| it.error_message.as_deref());
+                    let rejects_markers = message.is_some_and(|it| it.ends_with(MARKER_REJECTION));
+                    cursor.markers =
+                        if rejects_markers { Markers::Omitted } else { Markers::Copied };
+                    cursor.close(halt);
+                    if rejects_markers {
+                        self.report_rejected_markers();
+                    }
+                }
             }
+        }
+    }
+
+    fn report_rejected_markers(&mut self) {
+        if !std::mem::replace(&mut self.has_reported_rejected_markers, true) {
+            self.shared.log(&format!(
+                "destination broker {} rejects transaction markers, so the mirror omits them. Some clients cannot \
+                 read such a copy, and its records can expire too early; upgrade the broker, and copy the \
+                 transactional topics again",
+                self.destination_broker
+            ));
         }
     }
 

@@ -13,7 +13,7 @@ const KEYS_MAX: usize = 10_000_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Digest {
     pub(super) offset: i64,
-    timestamp_ms: i64,
+    pub(super) timestamp_ms: i64,
     key: Option<u64>,
     is_tombstone: bool,
     value_and_headers: u64,

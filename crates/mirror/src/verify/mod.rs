@@ -1,6 +1,7 @@
 //! `ottla mirror verify`: compares the committed records of both clusters.
 
 mod comparison;
+mod expiry;
 mod reader;
 
 use std::cell::RefCell;
@@ -17,6 +18,7 @@ use crate::inventory::{Inventory, Phase, Topic};
 use crate::layout::Layout;
 use crate::offsets::Bound;
 use crate::store::Store;
+use crate::topics::{self, Settings, is_purged_by_streams};
 
 /// The number of partitions that are compared at a time.
 const WORKERS: usize = 8;
@@ -57,6 +59,7 @@ pub async fn verify(
     store.refresh(destination).await?;
     let inventory = Inventory::read(destination, selection, &store).await?;
     let (layout, unmirrored_topics) = inventory.source_layout(source, selection).await?;
+    let source_settings = topics::describe_at_leaders(source, &layout).await?;
     let queue = RefCell::new(inventory.topics.iter().flat_map(|(name, topic)| {
         let count = topic.origin.find(&layout, name).ok().or(inventory.layout.topics.get(name));
         (0..count.map_or(0, |it| it.partition_count()))
@@ -76,8 +79,11 @@ pub async fn verify(
                 .layout
                 .leader(&name)
                 .map(|it| Reader::new(&mut destination, &name, Some(it)));
-            result.problem =
-                result.check(topic, &layout, original, copy).await.err().map(|it| it.to_string());
+            // The destination's settings stand in for those that the user may not describe on the source.
+            let copied = source_settings.get(&name.topic).and_then(|it| it.as_ref().ok());
+            let copied = topic.settings.following(copied.unwrap_or(&topic.settings));
+            let checked = result.check(topic, &copied, &layout, original, copy).await;
+            result.problem = checked.err().map(|it| it.to_string());
             results.push(result);
         }
         results
@@ -92,6 +98,7 @@ impl Verified {
     async fn check(
         &mut self,
         topic: &Topic,
+        copied_settings: &Settings,
         source: &Layout,
         mut original: Reader<'_>,
         copy: Option<Reader<'_>>,
@@ -128,6 +135,10 @@ impl Verified {
         original.seek(start);
         copy.seek(start);
         self.compare(topic, &mut original, &mut copy, end).await?;
+        if self.expired_offsets > 0 && !is_purged_by_streams(&self.topic) {
+            expiry::check(copied_settings, &mut original, &mut copy, source_start..start.min(end))
+                .await?;
+        }
         if matches!(topic.phase, Phase::Promoted(_)) {
             let log_end = match original.offset(Bound::LogEnd).await {
                 Err(failure) if is_retriable(&failure) => return Err(failure),
@@ -178,23 +189,11 @@ impl Verified {
                 }
             }
         }
-        explain(at_destination, copy).await?;
-        explain(at_source, original).await
+        copy.find_replacements(&mut at_destination).await?;
+        at_destination.finish(copy.log_start)?;
+        original.find_replacements(&mut at_source).await?;
+        at_source.finish(original.log_start)
     }
-}
-
-/// Reads on for the records that have replaced the missing ones.
-async fn explain(mut missing: Missing, reader: &mut Reader<'_>) -> Outcome {
-    if !missing.is_empty() {
-        let end = reader.offset(Bound::LastStable).await?;
-        while !missing.is_empty()
-            && let Some(record) = reader.peek(end).await?
-        {
-            reader.take(record.offset);
-            missing.on_present(&record);
-        }
-    }
-    missing.finish(reader.log_start)
 }
 
 /// Checks that the source's `offsets` after a promotion hold only markers and aborted records.

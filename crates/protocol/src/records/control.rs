@@ -1,7 +1,8 @@
 //! Control records: transaction markers (KIP-98) and those of the metadata log (KIP-595, 630, 853).
 
 use super::builder::{BatchBuilder, BatchOptions, BuildError};
-use super::header::Fields;
+use super::header::{Compression, Fields};
+use super::{BatchView, WalkLimits, records};
 use crate::ids::Timestamp;
 
 /// What a control record says: the type in its key.
@@ -106,6 +107,20 @@ impl EndTxnMarker {
         let version = f.i16()?;
         let coordinator_epoch = f.i32()?;
         (version >= 0).then_some(Self { committed, coordinator_epoch })
+    }
+
+    /// The marker in a control batch with one offset and one uncompressed record; `None` for any other batch.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn from_batch(batch: &BatchView<'_>) -> Option<Self> {
+        let header = batch.header();
+        let is_single = header.records_count == 1 && header.last_offset_delta == 0;
+        if !header.is_control() || !is_single || header.compression() != Ok(Compression::None) {
+            return None;
+        }
+        let limits = WalkLimits { inflated_bytes_max: batch.size() as u64 };
+        let record = records(batch, &limits).ok()?.next()?.ok()?;
+        Self::from_record(record.key.as_deref()?, record.value.as_deref()?)
     }
 
     /// The marker's batch: attributes 0x30, no sequence. `options` gives place and producer.

@@ -14,6 +14,7 @@ use ottla_protocol::records::{
 use super::Run;
 use crate::error::{AppendError, StorageError};
 use crate::log::Log;
+use crate::marker::is_mirrored_marker;
 use crate::scan::Entry;
 use crate::validate::{InvalidBatch, ProduceError};
 
@@ -22,12 +23,13 @@ const BASE_OFFSET_MAX: Offset = Offset(i64::MAX / 2);
 /// The most batches in one write. Each takes two of the 1,024 buffers of a `pwritev`.
 const WRITE_BATCHES_MAX: u32 = 512;
 
-/// Zero or more valid batches with ascending offsets and without producer state.
+/// Zero or more valid batches with ascending offsets and without producer state. They may include transaction
+/// markers without a producer id.
 #[derive(Debug, Clone, Copy)]
 pub struct MirrorBatches<'a> {
     bytes: &'a [u8],
     base_offset: Offset,
-    /// The number of records.
+    /// The number of records, without transaction markers.
     pub records: u64,
 }
 
@@ -58,8 +60,11 @@ impl<'a> MirrorBatches<'a> {
                 let (min, max) = expected.into_inner();
                 return invalid(&format!("must begin at an offset from {min} to {max}"));
             }
-            if header.has_producer_id() || header.is_transactional() || header.is_control() {
-                return invalid("has a producer id, or is a transactional or control batch");
+            if header.has_producer_id() || header.is_transactional() {
+                return invalid("has a producer id or is transactional");
+            }
+            if header.is_control() && !is_mirrored_marker(&batch) {
+                return invalid("is a control batch, but no transaction marker");
             }
             let (count, last_offset_delta) = (header.records_count, header.last_offset_delta);
             if last_offset_delta < 0 || count.saturating_sub(1) > last_offset_delta {
@@ -70,7 +75,7 @@ impl<'a> MirrorBatches<'a> {
                 let summary = walk(&batch, &WalkLimits { inflated_bytes_max });
                 let summary = summary.map_err(ProduceError::Records)?;
                 *budget = budget.saturating_sub(summary.inflated_bytes);
-                records += u64::from(summary.records);
+                records += if header.is_control() { 0 } else { u64::from(summary.records) };
             }
             expected = header.next_offset()..=BASE_OFFSET_MAX;
             rest = rest.get(batch.size()..).unwrap_or_default();

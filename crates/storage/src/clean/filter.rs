@@ -26,6 +26,8 @@ pub(crate) struct Filter<'a> {
     /// The delete horizon (KIP-534) to set on a batch that has a tombstone or an obsolete
     /// transaction marker, and no horizon yet. With `None`, such records are retained forever.
     pub(crate) horizon: Option<Timestamp>,
+    /// The oldest timestamp that keeps a segment from expiring; `None` if the log has no time-based retention.
+    pub(crate) retained_since: Option<Timestamp>,
 }
 
 /// The part of a batch that compaction retains.
@@ -69,6 +71,10 @@ impl Filter<'_> {
                     false
                 }
                 Control::Obsolete => true,
+                // On the source, the marker stays with its records and delays their expiry.
+                Control::Timestamp => {
+                    self.retained_since.is_none_or(|since| header.max_timestamp < since)
+                }
             };
             let expired = header.delete_horizon().is_some_and(|horizon| horizon <= self.now);
             // An empty control batch has no delete horizon, and can be removed at once.

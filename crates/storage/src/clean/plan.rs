@@ -192,6 +192,9 @@ impl Log {
                 index_interval: settings.topic.index_interval_bytes,
                 now: now.wall,
                 horizon: now.wall.0.checked_add(rules.delete_retention_ms.max(0)).map(Timestamp),
+                retained_since: (settings.topic.cleanup_policy.delete
+                    && settings.topic.retention_ms >= 0)
+                    .then(|| Timestamp(now.wall.0.saturating_sub(settings.topic.retention_ms))),
                 buffer_bytes: rules.buffer_bytes,
                 load_factor: rules.load_factor,
             },

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use ottla_protocol::ids::{Offset, ProducerId};
 use ottla_protocol::records::{BatchHeader, BatchView};
 
-use crate::marker::marker_of;
+use crate::marker::{is_mirrored_marker, marker_of};
 use crate::producers::TxnEnd;
 use crate::txn_index::AbortedTxn;
 
@@ -22,6 +22,8 @@ pub(crate) struct Transactions {
     /// The producers for which the cleaner has read a batch of a committed transaction, but not yet
     /// the commit marker.
     committed: BTreeSet<ProducerId>,
+    /// Whether the cleaner has read a record since the last mirrored marker.
+    has_unmarked_records: bool,
 }
 
 /// Whether compaction must retain a control batch.
@@ -33,6 +35,9 @@ pub(crate) enum Control {
     /// The control batch is no longer needed, because it is empty or compaction has removed all
     /// batches of its transaction.
     Obsolete,
+    /// The control batch is a mirrored marker after records, which may be those of its transaction on the source.
+    /// Only its timestamp is needed.
+    Timestamp,
 }
 
 impl Transactions {
@@ -48,6 +53,7 @@ impl Transactions {
     pub(crate) fn on_data(&mut self, header: &BatchHeader) -> bool {
         self.begin_up_to(header.last_offset());
         if !header.is_transactional() {
+            self.has_unmarked_records |= header.records_count > 0;
             return false;
         }
         match self.aborted.get_mut(&header.producer_id) {
@@ -70,6 +76,12 @@ impl Transactions {
             return Control::Obsolete;
         }
         match marker_of(batch).map(|marker| marker.end) {
+            None if is_mirrored_marker(batch) => {
+                match std::mem::take(&mut self.has_unmarked_records) {
+                    true => Control::Timestamp,
+                    false => Control::Obsolete,
+                }
+            }
             None => Control::Needed(None),
             Some(TxnEnd::Abort) => match self.aborted.remove(&header.producer_id) {
                 Some((txn, true)) => Control::Needed(Some(txn)),

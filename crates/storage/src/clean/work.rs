@@ -101,6 +101,7 @@ pub(super) struct Settings {
     pub(super) index_interval: u32,
     pub(super) now: Timestamp,
     pub(super) horizon: Option<Timestamp>,
+    pub(super) retained_since: Option<Timestamp>,
     pub(super) buffer_bytes: u64,
     pub(super) load_factor: f64,
 }
@@ -476,6 +477,7 @@ impl CleanWork {
             latest: self.latest,
             now: self.settings.now,
             horizon: self.settings.horizon,
+            retained_since: self.settings.retained_since,
         };
         let filtered = filter.batch(&batch, &mut self.transactions, producer_end, ends_segment);
         let mut filtered = filtered.map_err(|error| error.to_string())?;

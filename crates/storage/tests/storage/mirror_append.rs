@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use ottla_config::TopicSettings;
-use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
+use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{
-    BatchHeader, BatchOptions, CRC_START, Compression, WalkLimits, clear_producer, crc32c,
-    placeholder,
+    BatchHeader, BatchOptions, CRC_START, Compression, EndTxnMarker, WalkLimits, batches,
+    clear_producer, crc32c, placeholder,
 };
 use ottla_storage::inspect::LogSummary;
 use ottla_storage::{
@@ -39,6 +39,19 @@ fn data(offset: i64) -> Vec<u8> {
 
 fn empty(offset: i64) -> Vec<u8> {
     placeholder(&BatchHeader::parse(&data(offset)).unwrap()).to_vec()
+}
+
+fn source_marker(offset: i64, millis: i64) -> Vec<u8> {
+    let (producer_id, producer_epoch) = (ProducerId(7), ProducerEpoch(0));
+    let marker = EndTxnMarker { committed: offset % 2 == 0, coordinator_epoch: 1 };
+    let options = BatchOptions { producer_id, producer_epoch, ..options(offset) };
+    marker.build(options, Timestamp(T0 + millis)).unwrap()
+}
+
+fn marker(offset: i64, millis: i64) -> Vec<u8> {
+    let bytes = source_marker(offset, millis);
+    let header = clear_producer(&BatchHeader::parse(&bytes).unwrap());
+    [&header, &bytes[header.len()..]].concat()
 }
 
 fn validate(bytes: &[u8], end: Offset) -> Result<MirrorBatches<'_>, InvalidBatch> {
@@ -183,6 +196,48 @@ fn a_compacted_log_is_searched_cleaned_and_deleted_around_a_raised_log_start() {
 }
 
 #[test]
+fn the_only_valid_control_batch_is_a_marker_without_a_producer() {
+    let other = build(BatchOptions { control: true, ..options(0) }, 0, &["v"]);
+    for bytes in [source_marker(0, 0), other, raw::empty_batch(0, 0x20)] {
+        assert!(validate(&bytes, Offset(0)).is_err());
+    }
+    let history = [data(0), marker(1, 0), marker(2, 0)];
+    assert_eq!(validate(&history.concat(), Offset(0)).unwrap().records, 1);
+    let disk = disk();
+    mirror(&mut open_mirror(&disk, &small()), &history).unwrap();
+    let log = open_mirror(&disk.crash_keep_all(), &small());
+    assert_eq!((log.producer_count(), log.log_end_offset()), (0, Offset(3)));
+    assert_eq!(log.aborted_transactions(Offset(0), Offset(3)).unwrap(), []);
+}
+
+#[test]
+fn a_marker_expires_unless_its_timestamp_keeps_records_from_retention() {
+    for (name, cleanup_delete, retention_ms, expected) in [
+        ("compact", false, 1000, &[][..]),
+        ("unlimited retention", true, -1, &[]),
+        ("within the retention", true, 1000, &[1]),
+        ("beyond the retention", true, 10, &[]),
+    ] {
+        let config = LogConfig { cleanup_compact: true, cleanup_delete, retention_ms, ..small() };
+        let disk = disk();
+        let mut log = open_mirror(&disk, &config);
+        mirror(&mut log, &[data(0), marker(1, 0), marker(2, 0), marker(3, 0)]).unwrap();
+        log.roll(at(0)).unwrap();
+        flush(&mut log);
+        let rules = CleanRules { min_dirty_ratio: 0.0, delete_retention_ms: 50, ..<_>::default() };
+        for (now, expected) in [(20, &[1, 2, 3][..]), (69, &[1, 2, 3]), (70, expected)] {
+            let work = compaction::start(&mut log, &rules, None, now).unwrap();
+            compaction::finish(&mut log, work, now);
+            let bytes = stored(&log, &disk);
+            let headers = batches(&bytes).map(|batch| *batch.unwrap().header());
+            let markers: Vec<_> =
+                headers.filter(BatchHeader::is_control).map(|it| it.base_offset.0).collect();
+            assert_eq!(markers, expected, "{name} at {now}");
+        }
+    }
+}
+
+#[test]
 fn batches_keep_all_but_their_leader_epoch_and_an_unreadable_empty_header() {
     let disk = disk();
     let mut log = open_mirror(&disk, &small());
@@ -209,9 +264,9 @@ fn mutated_batches_are_rejected_or_survive_recovery() {
     for seed in 0..2000 {
         let rng = &mut Rng::new(seed);
         let compression = *rng.pick(&Compression::ALL);
-        let mut batches =
-            [data(0), empty(4), build(BatchOptions { compression, ..options(9) }, 0, &["a", "b"])];
-        let batch = &mut batches[rng.below(3) as usize];
+        let compressed = build(BatchOptions { compression, ..options(9) }, 0, &["a", "b"]);
+        let mut batches = [data(0), empty(4), compressed, marker(11, 0)];
+        let batch = &mut batches[rng.below(4) as usize];
         for _ in 0..=rng.below(3) {
             let at = rng.below(batch.len() as u64) as usize;
             batch[at] = *rng.pick(&[0, 1, 0x10, 0x20, 0x7f, 0x80, 0xff]);

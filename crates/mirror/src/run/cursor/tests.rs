@@ -1,5 +1,7 @@
 use ottla_client::TopicPartition;
 use ottla_protocol::Uuid;
+use ottla_protocol::messages::fetch_response::AbortedTransaction;
+use ottla_protocol::records::BatchOptions;
 
 use super::*;
 use crate::Selection;
@@ -44,7 +46,7 @@ fn copy(
     end: i64,
     now_ms: i64,
 ) -> Result<(), Halt> {
-    let options = ottla_protocol::records::BatchOptions {
+    let options = BatchOptions {
         leader_epoch: ottla_protocol::ids::LeaderEpoch(epoch),
         ..Default::default()
     };
@@ -77,6 +79,30 @@ fn only_the_first_log_start_is_no_gap() {
         assert_eq!(cause(cursor.open(lookup(51, 71), 0)), stop, "{topic}");
         assert_eq!(cursor.claim.checkpoint.borrow().skipped_offsets, skipped);
     }
+}
+
+#[test]
+fn the_fetches_pass_a_long_aborted_run_before_its_marker_arrives() {
+    let mut cursor = cursor("t", false);
+    cursor.open(lookup(0, 0), 0).unwrap();
+    let producer_id = ottla_protocol::ids::ProducerId(7);
+    let options = BatchOptions { transactional: true, producer_id, ..Default::default() };
+    for offset in 0..3 {
+        assert_eq!(cursor.fetch_offset(), Some(offset));
+        let aborted = AbortedTransaction { producer_id: 7, ..Default::default() };
+        let data = PartitionData {
+            aborted_transactions: Some(vec![aborted]),
+            last_stable_offset: 3,
+            high_watermark: 9,
+            ..response(batch(options, &[offset]))
+        };
+        assert!(cursor.on_fetched(&data, offset).unwrap().bytes.is_empty());
+        cursor.on_round(Some(offset), offset);
+        assert_eq!(cursor.is_behind(), offset < 2);
+    }
+    assert_eq!(cursor.claim.checkpoint.borrow().behind_ms(2), 0);
+    cursor.open(lookup(0, 0), 0).unwrap();
+    assert_eq!(cursor.fetch_offset(), Some(0), "a new leader may have other records there");
 }
 
 #[test]
