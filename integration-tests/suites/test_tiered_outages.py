@@ -79,6 +79,15 @@ def fetch_error(node: Broker, topic: Topic) -> int:
         return struct.unpack_from(">h", request(connection, 1, 4, body), 18 + len(name))[0]
 
 
+def kafka_go_error(node: Broker, topic: Topic) -> int:
+    """The same for version 10, which kafka-go's Reader sends."""
+    name = topic.name.encode()
+    body = struct.pack(f">iiiibiiih{len(name)}si", -1, 100, 1, SEGMENT_BYTES, 0, 0, -1, 1, len(name), name, 1)
+    body += struct.pack(">iiqqii", 0, -1, 0, -1, SEGMENT_BYTES, 0)
+    with socket.create_connection((node.host, node.port), 10) as connection:
+        return struct.unpack_from(">h", request(connection, 1, 10, body), 24 + len(name))[0]
+
+
 def delete_records(topic: Topic, below: int, node: Broker) -> None:
     admin = AdminClient({**topic.client_config(), "bootstrap.servers": node.address})
     for deleted in admin.delete_records([TopicPartition(topic.name, 0, below)]).values():
@@ -133,6 +142,7 @@ def test_outage_an_object_is_lost_only_if_the_store_is_mounted() -> None:
         away = store.root.rename(node.directory / "away")
         store.root.mkdir()
         assert until("an error", lambda: fetch_error(node, topic)) == KafkaError.REPLICA_NOT_AVAILABLE, "the error code"
+        assert kafka_go_error(node, topic) == KafkaError.NOT_LEADER_FOR_PARTITION
         assert node_health.issues(node, "remote-object") == [], "issues"
         (away / "ottla-clusters").rename(store.root / "ottla-clusters")
         until("the object counts as lost", lambda: fetch_error(node, topic) == KafkaError.UNKNOWN)

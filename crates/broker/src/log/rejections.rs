@@ -30,6 +30,10 @@ const BATCHES_BEHIND_MAX: u32 = 4;
 /// count, because a connection that the producer has replaced may deliver the same batches.
 const RETRY_TIMEOUT_MS: i64 = 5000;
 
+/// After this long, no rejection still waits to be sent. Another leader may have accepted the retry, and retention may
+/// have removed the evidence; Sarama would then use up its retries on the old error.
+const REJECTION_LIFETIME_MS: i64 = 300_000;
+
 const TEMPORARY_ERRORS: [ErrorCode; 4] = [
     ErrorCode::KafkaStorageError,
     ErrorCode::NotLeaderOrFollower,
@@ -136,8 +140,12 @@ impl Rejection {
     /// Returns the first rejected sequence that the log lacks, unless the producer will not retry it. The log's
     /// `state` decides, because another leader may have accepted the retry.
     fn awaited(&self, state: Option<&ProducerState>, now: Monotonic) -> Option<i32> {
-        let is_given_up =
-            self.repeats >= BATCHES_BEHIND_MAX && now >= self.at.plus_millis(RETRY_TIMEOUT_MS);
+        let timeout_ms = if self.repeats >= BATCHES_BEHIND_MAX {
+            RETRY_TIMEOUT_MS
+        } else {
+            REJECTION_LIFETIME_MS
+        };
+        let is_given_up = now >= self.at.plus_millis(timeout_ms);
         if is_given_up || state.is_some_and(|state| state.epoch > self.epoch) {
             return None;
         }
@@ -161,6 +169,14 @@ mod tests {
     use ottla_protocol::ids::PartitionIndex;
 
     use super::*;
+
+    #[test]
+    fn an_old_rejection_awaits_no_retry() {
+        let (epoch, error, at) = (ProducerEpoch(0), ErrorCode::NotLeaderOrFollower, Monotonic(0));
+        let rejection = Rejection { epoch, first: 7, last: 7, error, at, repeats: 0 };
+        let awaited = [299_000, 300_000].map(|ms| rejection.awaited(None, at.plus_millis(ms)));
+        assert_eq!(awaited, [Some(7), None]);
+    }
 
     #[test]
     fn the_oldest_entries_are_evicted_and_expire() {

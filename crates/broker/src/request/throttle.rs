@@ -12,7 +12,7 @@ use crate::clients::quotas::{Quota, Requester};
 use crate::request::api::Throttle;
 use crate::request::context::Context;
 
-/// After this many empty responses in a row, a Fetch gets records even if its quota is overdrawn. Share
+/// After this many empty responses in a row, a Fetch may get records even if its quota is overdrawn. Share
 /// consumers can keep a quota overdrawn, because their responses always have records.
 const THROTTLED_FETCHES_MAX: u8 = 3;
 
@@ -97,8 +97,10 @@ impl Context<'_> {
         self.count_time();
         let (entity, counter) = (self.quota_entity(), &self.connection.trail.throttled_fetches);
         let throttled = counter.swap(0, Ordering::Relaxed);
-        if throttled >= THROTTLED_FETCHES_MAX
-            || (throttled > 0 && !quotas.has_fetch_debt(entity, now))
+        if (throttled > 0 && !quotas.has_fetch_debt(entity, now))
+            || (throttled >= THROTTLED_FETCHES_MAX
+                && bytes > 0
+                && quotas.claim_fetch_overdraft(entity, bytes, now))
         {
             self.count_sent_bytes(bytes);
             return false;
@@ -108,7 +110,7 @@ impl Context<'_> {
         }
         let is_throttled = self.pause_ms() > 0;
         if is_throttled {
-            counter.store(throttled + 1, Ordering::Relaxed);
+            counter.store(throttled.saturating_add(1), Ordering::Relaxed);
         }
         is_throttled
     }

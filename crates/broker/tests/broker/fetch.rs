@@ -194,6 +194,11 @@ fn a_caught_up_consumers_next_request_is_read_when_records_arrive() {
     small.topics[0].partitions[0].partition_max_bytes = 1;
     assert_eq!(found(&consumer.call(&node, 11, &small)), [0]);
     assert!(!consumer.connection.defers_read(), "the next records are there");
+    assert_eq!(
+        found(&consumer.call(&node, 11, &FetchRequest { max_wait_ms: 10, ..next(21) })),
+        [0]
+    );
+    assert!(!consumer.connection.defers_read(), "the client's deadline is too close");
     assert_eq!(found(&consumer.call(&node, 11, &next(21))), [0]);
     assert!(consumer.connection.defers_read());
     // A request of another API ends the deferred reads.

@@ -324,3 +324,28 @@ fn a_consumer_gets_records_although_others_keep_the_quota_overdrawn() {
         bench.pass(21_000);
     }
 }
+
+#[test]
+fn the_throttle_time_does_not_grow_with_the_number_of_consumers() {
+    let mut bench = Bench::new();
+    bench.create(7, "t", 1);
+    bench.call(9, &produce(900, 1));
+    bench.limit("consumer_byte_rate", 1000.0);
+    let mut consumers: Vec<_> = (0..40).map(|_| (bench.node.connect(), 0)).collect();
+    let (mut bytes, mut longest_ms) = (0, 0);
+    for now_ms in (0..120_000).step_by(100) {
+        for (client, resume_ms) in
+            consumers.iter_mut().filter(|(_, resume_ms)| *resume_ms <= now_ms)
+        {
+            std::mem::swap(&mut bench.client, client);
+            let response = bench.call(12, &fetch(0, 0));
+            std::mem::swap(&mut bench.client, client);
+            *resume_ms = now_ms + response.throttle_time_ms + 1;
+            longest_ms = longest_ms.max(response.throttle_time_ms);
+            bytes += size(&response);
+        }
+        bench.pass(100);
+    }
+    assert!(longest_ms < 4000, "{longest_ms}");
+    assert!((110_000..140_000).contains(&bytes), "{bytes}");
+}

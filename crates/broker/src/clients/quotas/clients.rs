@@ -18,6 +18,8 @@ pub(super) const ENTITIES_MAX: usize = 10_000;
 pub(super) struct Meter {
     pub(super) rate: Windows,
     pub(super) bucket: TokenBucket,
+    /// When the debt of the last [`Quotas::claim_fetch_overdraft`](super::Quotas::claim_fetch_overdraft) is repaid.
+    pub(super) overdraft_until: Monotonic,
     /// The total throttle time in milliseconds, and the number of throttled requests.
     throttled: (Windows, Windows),
     last_used: Monotonic,

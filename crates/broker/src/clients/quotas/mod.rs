@@ -135,6 +135,27 @@ impl Quotas {
         })
     }
 
+    /// Whether a response may add `bytes` to the fetch quota's debt. Only one at a time may, or the throttle time
+    /// would grow with the number of consumers until their sessions expire.
+    pub(crate) fn claim_fetch_overdraft(
+        &self,
+        requester: Requester<'_>,
+        bytes: u64,
+        now: Monotonic,
+    ) -> bool {
+        self.limits.load().find(Quota::Fetch, requester).is_none_or(|(scope, bound)| {
+            let mut meters = self.meters_of(Quota::Fetch).lock();
+            let meter = meters.meter(requester, scope, now, self.span);
+            if now < meter.overdraft_until {
+                return false;
+            }
+            let seconds =
+                meter.bucket.debt_seconds(self.token_rate(bound), now) + bytes as f64 / bound;
+            meter.overdraft_until = now.plus_millis((seconds * 1e3) as i64);
+            true
+        })
+    }
+
     /// Records the bytes of a fetch response, even beyond the quota. Returns the throttle time in
     /// milliseconds.
     pub(crate) fn record_sent_bytes(

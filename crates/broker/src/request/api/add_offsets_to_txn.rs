@@ -27,7 +27,7 @@ impl ApiHandler for AddOffsetsToTxn {
             return Reply::Now(error_response(error));
         }
         // Create the topic here: a producer sends FindCoordinator only after this request succeeds.
-        first_use::with_topic(ctx, OFFSETS_TOPIC, move |ctx| add_offsets(ctx, &request))
+        first_use::await_topic(ctx, OFFSETS_TOPIC, move |ctx| add_offsets(ctx, &request))
     }
 }
 

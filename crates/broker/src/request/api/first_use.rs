@@ -1,7 +1,8 @@
 //! Creates a coordinator's internal topic on its first use.
 //!
 //! As in Kafka, the request that causes the creation fails, and the client backs off for up to a second. A test
-//! fixture would pay that in every test, so it parks the request until the coordinator is ready.
+//! fixture would pay that in every test, so it parks the request until the coordinator is ready. AddOffsetsToTxn
+//! always waits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use super::{Reply, Wait};
 use crate::observability::health::NodeCause;
 use crate::request::context::Context;
 
-/// How long a request waits at most. It then gets the same response as in production.
+/// How long a request waits at most. It then gets the response for a missing topic.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const METADATA_VERSION: i16 = 12;
@@ -31,13 +32,26 @@ pub(super) fn with_topic<R: Send + 'static>(
     topic: &'static str,
     handle: impl FnOnce(&Context<'_>) -> Reply<R> + Send + 'static,
 ) -> Reply<R> {
+    if ctx.is_fixture() {
+        return await_topic(ctx, topic, handle);
+    }
+    if ctx.image.topic(topic).is_none() {
+        ctx.create_automatically(vec![topic.into()]);
+    }
+    handle(ctx)
+}
+
+/// Like [`with_topic`], but always waits for the creation. It is for a request that Kafka serves without the topic,
+/// and that clients therefore do not retry.
+pub(super) fn await_topic<R: Send + 'static>(
+    ctx: &Context<'_>,
+    topic: &'static str,
+    handle: impl FnOnce(&Context<'_>) -> Reply<R> + Send + 'static,
+) -> Reply<R> {
     if ctx.image.topic(topic).is_some() {
         return handle(ctx);
     }
     ctx.create_automatically(vec![topic.into()]);
-    if !ctx.is_fixture() {
-        return handle(ctx);
-    }
     let now = ctx.now.monotonic;
     let ready = BTreeSet::from([ctx.cache.node_id()]);
     let creation = Creation { topic, deadline: now.plus(WAIT_MAX), ready, probe: None };

@@ -261,10 +261,11 @@ fn partition(
     };
     let replica_nodes = listed(&partition.replicas);
     let leader = reachable_leader(ctx, partition);
+    let lacks_listener = |id| ctx.image.is_alive(id) && !is_reachable(ctx, id);
     let error = match leader {
         Some(_) if replica_nodes.len() < partition.replicas.len() => ErrorCode::ReplicaNotAvailable,
         Some(_) => ErrorCode::None,
-        None if ctx.version() >= LISTENER_NOT_FOUND && ctx.image.is_alive(partition.leader) => {
+        None if ctx.version() >= LISTENER_NOT_FOUND && lacks_listener(partition.leader) => {
             ErrorCode::ListenerNotFound
         }
         None => ErrorCode::LeaderNotAvailable,
@@ -281,9 +282,10 @@ fn partition(
     }
 }
 
-/// The partition's leader, if the client can reach it.
+/// The partition's leader, if the client can reach its log. The controller leaves an only replica the leader when
+/// its log directory fails, but producers must choose other partitions, as with Kafka.
 pub(super) fn reachable_leader(ctx: &Context<'_>, partition: &PartitionImage) -> Option<BrokerId> {
-    partition.leader().filter(|leader| is_reachable(ctx, *leader))
+    partition.leader().filter(|leader| is_online(ctx, partition, *leader))
 }
 
 fn is_reachable(ctx: &Context<'_>, id: BrokerId) -> bool {
@@ -305,14 +307,12 @@ pub(super) fn ids(brokers: &[BrokerId]) -> Vec<i32> {
 
 /// The replicas whose broker is unreachable or whose log directory has failed (KIP-858).
 pub(super) fn offline(ctx: &Context<'_>, partition: &PartitionImage) -> Vec<i32> {
-    let is_online = |id: BrokerId| {
-        let Some(broker) = reachable_broker(ctx, id) else {
-            return false;
-        };
-        let directory = partition.directory_of(id);
-        let directory =
-            directory.filter(|dir| is_directory_id(*dir) || *dir == Uuid::LOST_DIRECTORY);
-        broker.log_dirs.is_empty() || directory.is_none_or(|dir| broker.log_dirs.contains(&dir))
-    };
-    partition.replicas.iter().filter(|id| !is_online(**id)).map(|id| id.0).collect()
+    partition.replicas.iter().filter(|id| !is_online(ctx, partition, **id)).map(|id| id.0).collect()
+}
+
+fn is_online(ctx: &Context<'_>, partition: &PartitionImage, id: BrokerId) -> bool {
+    let Some(broker) = reachable_broker(ctx, id) else { return false };
+    let directory = partition.directory_of(id);
+    let directory = directory.filter(|dir| is_directory_id(*dir) || *dir == Uuid::LOST_DIRECTORY);
+    broker.log_dirs.is_empty() || directory.is_none_or(|dir| broker.log_dirs.contains(&dir))
 }

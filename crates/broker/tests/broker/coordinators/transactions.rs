@@ -188,7 +188,18 @@ fn markers_carry_the_leader_epoch_that_a_reassignment_bumped() {
 #[test]
 fn add_offsets_to_txn_creates_the_offsets_topic() {
     let mut cluster = start();
-    cluster.call(2, 3, &m::AddOffsetsToTxnRequest { group_id: "g".into(), ..Default::default() });
-    cluster.pass(200);
+    let producer = Producer::init(&mut cluster, 0);
+    let request = m::AddOffsetsToTxnRequest {
+        transactional_id: producer.name.into(),
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        group_id: "g".into(),
+        ..Default::default()
+    };
+    assert_eq!(
+        code(cluster.call(2, 3, &request).error_code),
+        ErrorCode::None,
+        "KafkaJS does not retry"
+    );
     assert!(cluster.node(2).broker.image().topic(OFFSETS_TOPIC).is_some());
 }

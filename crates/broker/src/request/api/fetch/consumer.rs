@@ -23,6 +23,9 @@ use crate::request::context::Context;
 /// How long a caught-up consumer's next Fetch stays unread, unless new records arrive first. This saves one
 /// wake-up of the connection. It applies only if the previous Fetch returned records within this time.
 const READ_DEFERRAL: Duration = Duration::from_millis(2);
+/// The shortest `max_wait_ms` whose next request may be deferred. kafka-go reconnects if the response is late by a
+/// third of that time.
+const DEFERRED_WAIT_MIN: Duration = Duration::from_millis(30);
 
 struct Consumer {
     isolation: Isolation,
@@ -157,7 +160,9 @@ impl DelayedFetch<Consumer> {
     /// fetch would wait.
     fn is_tailing(&self, ctx: &Context<'_>, pass: &ReadPass) -> bool {
         let is_frequent = pass.bytes > 0 && ctx.now.monotonic.since(self.started) < READ_DEFERRAL;
-        if !is_frequent || pass.is_urgent || pass.has_cold || ctx.waiter.has_fired() {
+        let is_patient = self.deadline.since(self.started) >= DEFERRED_WAIT_MIN;
+        if !is_frequent || !is_patient || pass.is_urgent || pass.has_cold || ctx.waiter.has_fired()
+        {
             return false;
         }
         self.targets.iter().zip(&pass.results).all(|(target, result)| {

@@ -130,6 +130,10 @@ fn with_error(
     data.error_code = match error {
         // Clients of these versions do not know the error, and would not look for the new leader.
         ErrorCode::KafkaStorageError if ctx.version() < 6 => ErrorCode::NotLeaderOrFollower.code(),
+        // This is the version of kafka-go's Reader, which would return the error to the application.
+        ErrorCode::ReplicaNotAvailable if ctx.version() == 10 => {
+            ErrorCode::NotLeaderOrFollower.code()
+        }
         error => error.code(),
     };
     if target.found.is_err() {
