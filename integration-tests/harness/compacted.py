@@ -79,14 +79,19 @@ def live(values):
 
 def empty_batches(node, topic):
     """The attributes of a replica's batches that have no records."""
+    return [attributes for attributes, count in batch_headers(node, topic) if count == 0]
+
+
+def batch_headers(node, topic):
+    """The attributes and the record count of each batch of a replica."""
     found = []
     for segment in (node.data / f"{topic}-0").glob("*.log"):
         try:
             data = segment.read_bytes()
         except FileNotFoundError:  # A compaction has replaced it.
-            return empty_batches(node, topic)
+            return batch_headers(node, topic)
         while len(data) >= 61:
             length, attributes, count = struct.unpack_from(">8xi9xh34xi", data)
-            found += [attributes] if count == 0 else []
+            found.append((attributes, count))
             data = data[12 + length:]
     return found

@@ -338,6 +338,26 @@ def install_schema_clients():
     stamped(target, *sorted(source.iterdir()), build=build)
 
 
+def install_readers():
+    """The programs of the reader matrix. Two releases of Sarama need two builds of the Go program."""
+    need("go")
+    install_venv()
+    resolve_jars("clients")
+    source, target = CLIENTS / "readers", CACHE / "readers"
+
+    def build():
+        run("mvn", "-q", "-B", "-f", source / "pom.xml", f"-DoutputDirectory={target / 'jars'}", "dependency:copy-dependencies")
+        run("javac", "-J-XX:-UsePerfData", "-cp", f"{target / 'jars'}/*", "-d", target, source / "Reader.java")
+        for name in ("go", "sarama-1.43"):
+            run("go", "build", "-buildvcs=false", f"-modfile={name}.mod", "-o", target / name, ".", cwd=source,
+                env={**os.environ, "CGO_ENABLED": "0"})
+        run("go", "vet", ".", cwd=source, env={**os.environ, "CGO_ENABLED": "0"})
+        run(venv_python().with_name("pip"), "install", "--disable-pip-version-check", "--target", target / "python",
+            "-r", source / "requirements.txt")
+
+    stamped(target, *sorted(path for path in source.iterdir() if path.is_file()), build=build)
+
+
 def install_testcontainers():
     need("java", "javac", "mvn", "node", "npm", "go", "dockerd")
     source = HOME / "images" / "testcontainers"
@@ -422,6 +442,7 @@ PARTS = {
     "kubernetes": install_kubernetes,
     "go": install_go,
     "node": install_node,
+    "readers": install_readers,
     "schema-libraries": install_schema_libraries,
     "schema-clients": install_schema_clients,
     "browser": install_browser,

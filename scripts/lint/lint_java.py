@@ -9,7 +9,8 @@ from harness import install
 ROOT = Path(__file__).resolve().parents[2]
 
 # New Java code belongs here.
-CHECKED = ["integration-tests/differential", "integration-tests/kafka_suites", "integration-tests/clients/schemas"]
+CHECKED = ["integration-tests/differential", "integration-tests/kafka_suites", "integration-tests/clients/schemas",
+           "integration-tests/clients/readers"]
 
 
 def main() -> int:

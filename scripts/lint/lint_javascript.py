@@ -19,7 +19,7 @@ def main():
     typed = subprocess.run([tools / "node_modules" / ".bin" / "tsc", "-p", settings])
     # ESLint looks only at files below its settings, and finds its parts beside them.
     with tempfile.TemporaryDirectory(dir=tools) as folder:
-        for path in [settings / "eslint.config.js", *PAGE.glob("*.js"), install.CLIENTS / "schemas" / "client.mjs"]:
+        for path in [settings / "eslint.config.js", *PAGE.glob("*.js"), *install.CLIENTS.glob("*/*.mjs")]:
             shutil.copy(path, folder)
         linted = subprocess.run([tools / "node_modules" / ".bin" / "eslint", "."], cwd=folder)
     return typed.returncode or linted.returncode

@@ -63,7 +63,7 @@ sync-mutations: ## takes each fsync out of the code; a test has to fail
 
 ##@ Compatibility with Apache Kafka
 .PHONY: differential differential-short kafka-suites kafka-suites-short kafka-system-tests streams connect hard-lines tiered-kafka \
-	schema-collections
+	schema-collections reader-matrix
 
 differential:   ## 20 minutes of generated histories against Ottla and Apache Kafka; see integration-tests/differential/README.md
 	integration-tests/differential/run $(ARGS)
@@ -81,6 +81,9 @@ kafka-suites-short: ## a fixed selection of the cluster, Streams and Connect tes
 
 kafka-system-tests: ## Kafka's ducktape tests, from the source tree KAFKA_SOURCE; takes hours
 	integration-tests/system_tests/run $(KAFKA_SOURCE) $(ARGS)
+
+reader-matrix:  ## twelve clients read generated logs from Apache Kafka, and from Ottla in every stored form; SEED=N
+	integration-tests/run --only reader-matrix
 
 streams:        ## Kafka Streams with exactly_once_v2, killed in the middle
 	integration-tests/run --only streams
@@ -150,7 +153,7 @@ restore-sequences: ## drawn sequences of backups, restores, takeovers and store 
 	SEEDS=1..41 integration-tests/run --only restore-sequences
 
 mirror-tests:   ## mirrors from Kafka 3.9, Kafka 4.4 and Ottla under faults, and promotes groups and Streams; SEED=N; needs root
-	integration-tests/run --only mirror-degraded,mirror-faults,mirror-migration
+	integration-tests/run --only mirror-degraded,mirror-faults,mirror-migration,mirror-upgrade
 
 ##@ More benchmarks
 .PHONY: bench-tiered bench-fixtures failure-schedules busy-operations

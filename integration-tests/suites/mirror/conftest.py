@@ -1,6 +1,7 @@
 """Each test has its own clusters and mirrors. `--kind kafka` makes Apache Kafka the source."""
 
 import itertools
+import os
 import shutil
 from contextlib import ExitStack
 
@@ -11,8 +12,11 @@ from harness.cluster import Cluster
 from harness.mirror.commands import Mirror, between
 from harness.mirror.side import Side
 from plugins.selection import dashed
+from programs import upgrade_test
 
 KAFKA_3 = "3.9.1"
+# Release 0.2.1, whose mirror omits transaction markers.
+WITHOUT_MARKERS = "b8471a47"
 
 
 @pytest.fixture
@@ -31,6 +35,11 @@ def kind(request, monkeypatch):
         monkeypatch.setenv("KAFKA_BROKER_VERSION", KAFKA_3)
         install.install(["kafka"])
     return name.partition("-")[0]
+
+
+@pytest.fixture
+def old_binary():
+    return os.environ.get("OTTLA_OLD_BIN") or str(upgrade_test.build(upgrade_test.resolve(WITHOUT_MARKERS)))
 
 
 @pytest.fixture

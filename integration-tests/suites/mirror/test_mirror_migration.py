@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 
 from harness import clients, old_formats, word_count
+from harness.compacted import CONTROL_BIT, batch_headers, empty_batches
 from harness.health import wait_for
 from harness.mirror import checks, commands
 from harness.mirror.checks import OTHER_CLIENTS, assert_mirrored
@@ -139,6 +140,56 @@ def test_a_streams_application_counts_exactly(source, destination, start_mirror,
     reader.drain()
     assert reader.counts == {word: list(range(1, count + 1)) for word, count in expected.items()}
     assert word_count.changelog(destination.address) == expected
+
+
+@from_kafka
+def test_a_streams_application_restores_a_compacted_changelog(source, destination, start_mirror, cleanup):
+    """Each instance starts without local state, after the cleaner has removed the earlier records and markers."""
+    changelog, expected = "counting-counts-changelog", Counter()
+    compact_at_once = {"segment.ms": 200, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 0}
+
+    def count_on(side, name):
+        instance = word_count.Instance(name, side.node, "classic").start()
+        cleanup.callback(instance.kill)
+        reader = word_count.Reader(side.address)
+        for _ in range(6):
+            word_count.write(side.address, 200, expected)
+            reader.wait_for(expected.total())
+            if side is destination:
+                side.alter(changelog, compact_at_once)
+        instance.stop()
+        reader.drain()
+        assert reader.counts == {word: list(range(1, count + 1)) for word, count in expected.items()}
+
+    for topic in ("lines", "counts"):
+        source.create(topic, word_count.PARTITIONS)
+    start_mirror()
+    count_on(source, "compacted-source")
+    words = ["promote", "--all", *commands.between(source, destination)]
+    wait_for(lambda: [done.stderr] if (done := commands.run(*words, code=None)).returncode else [], SECONDS)
+    source.node.kill()
+    count_on(destination, "compacted-promoted")
+    until("an empty batch", lambda: empty_batches(destination.node, changelog), SECONDS)
+    count_on(destination, "compacted-again")
+    assert word_count.changelog(destination.address) == expected
+
+
+def test_kafka_compacts_mirrored_markers(source, destination, start_mirror):
+    def count_markers():
+        return sum(bool(attributes & CONTROL_BIT) and count for attributes, count in batch_headers(destination.node, "orders"))
+
+    source.create("orders")
+    mirror = start_mirror()
+    write_transactions(source, 5)
+    commands.promote(source, destination, "--all")
+    mirror.stop()
+    assert count_markers() == 5
+    hand_to_kafka(destination)
+    assert_mirrored(source, destination, ["orders"], OTHER_CLIENTS)
+    destination.alter("orders", {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 0})
+    eventually("Kafka removes the markers", lambda: destination.write("orders", 1) or count_markers(), 0, SECONDS, interval=0.5)
+    kept = [record for record in destination.read(["orders"]) if record.key != b"0"]
+    assert kept == source.read(["orders"])[-9:]
 
 
 def test_kafka_serves_a_mirrored_history_from_the_directory(source, destination, start_mirror):

@@ -116,10 +116,48 @@ def test_a_group_stays_in_range_if_retention_passes_an_aborted_transaction(sourc
     start_mirror()
     checks.wait_for_offsets(source, destination, "billing", "orders")
     source.alter("orders", {"retention.ms": DAY_MS})
-    eventually("retention", lambda: [side.starts(["orders"])["orders", 0] for side in (source, destination)], [10, 21], SECONDS)
+    eventually("retention", lambda: [side.starts(["orders"])["orders", 0] for side in (source, destination)], [10, 20], SECONDS)
     commands.force(destination, "orders") if is_forced else commands.promote(source, destination, "orders")
     assert_mirrored(source, destination, ["orders"])
-    assert destination.offsets("billing", "orders") == {0: 21}
+    assert destination.offsets("billing", "orders") == {0: 20}
+    assert commands.verify(source, destination)["orders", 0]["expired_offsets"] == 10
+
+
+def test_verify_fails_if_the_copied_retention_does_not_explain_deleted_records(source, destination, start_mirror):
+    old_ms, day = now_ms() - 30 * DAY_MS, {"retention.ms": DAY_MS}
+    compacted = {**day, "cleanup.policy": "compact,delete"}
+    # The settings, the first batch's timestamp, whether a transaction wrote it, and whether the destination may delete it.
+    cases = {
+        "recent": (day, 0, False, False),
+        "unlimited": ({"retention.ms": -1}, old_ms, False, False),
+        "expired": (day, old_ms, False, True),
+        "marked": (day, old_ms, True, False),
+        "above-the-size": ({"retention.bytes": 5000}, 0, False, True),
+        "below-the-size": ({"retention.bytes": 50_000}, 0, False, False),
+        "replaced": (compacted, 0, False, True),
+        "not-replaced": (compacted, old_ms, True, False),
+        "app-repartition": (day, 0, False, True),
+    }
+    producer = source.begin("orders")
+    for topic, (config, timestamp, is_transactional, _) in cases.items():
+        source.create(topic, 1, config)
+        source.write(topic, 1)  # Keeps the source's only segment from expiring.
+        source.delete_records(topic, 1)
+        source.write(topic, 10, producer=producer if is_transactional else None, timestamp=timestamp)
+    producer.commit_transaction(SECONDS)
+    source.begin("orders")  # Waits for the markers.
+    ends = source.ends(cases)
+    for topic in cases:
+        source.write(topic, 10 if topic == "replaced" else 5, bytes(1500))
+    mirror = start_mirror()
+    checks.wait_for_ends(source, destination, cases)
+    commands.promote(source, destination, "--all")
+    mirror.stop()
+    for topic in cases:
+        destination.delete_records(topic, ends[topic, 0])
+    found = commands.verify(source, destination, code=1)
+    assert {topic: not found[topic, 0]["problem"] for topic in cases} == {topic: case[3] for topic, case in cases.items()}
+    assert "has deleted offsets 1 to 11" in found["marked", 0]["problem"]
 
 
 def test_effective_settings_are_followed_except_those_of_replication(new_side, new_mirror, kind):

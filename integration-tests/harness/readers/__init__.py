@@ -1,0 +1,1 @@
+"""The reader matrix: many clients read generated logs from Apache Kafka and from Ottla."""
