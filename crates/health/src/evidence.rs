@@ -39,9 +39,13 @@ impl Throttle {
 }
 
 impl ClusterState {
-    /// The brokers that hold a replica of the partition but are outside its ISR or down.
+    /// The brokers that hold a replica of the partition but are outside its ISR or down. An only replica that does
+    /// not lead counts too, because it stays in the ISR when its log directory fails.
     pub fn out_of_sync(&self, part: &Partition) -> impl Iterator<Item = i32> {
-        part.replicas.iter().copied().filter(|node| !part.isr.contains(node) || self.is_down(*node))
+        let is_offline = part.leader < 0 && part.replicas.len() == 1;
+        let is_missing =
+            move |node: &i32| is_offline || !part.isr.contains(node) || self.is_down(*node);
+        part.replicas.iter().copied().filter(is_missing)
     }
 
     /// Fills in the missing replicas of every partition.
@@ -84,6 +88,17 @@ impl ClusterState {
 mod tests {
     use super::*;
     use crate::{LogDir, Node, Observed};
+
+    #[test]
+    fn an_only_replica_that_does_not_lead_is_out_of_sync() {
+        let nodes = [(1, Node::broker(Broker::Up))].into();
+        let state = ClusterState { nodes, ..ClusterState::default() };
+        for (leader, expected) in [(1, 0), (-1, 1)] {
+            let part =
+                Partition { leader, replicas: vec![1], isr: vec![1], ..Partition::default() };
+            assert_eq!(state.out_of_sync(&part).count(), expected);
+        }
+    }
 
     #[test]
     fn each_replica_is_missing_for_a_reason() {

@@ -1,6 +1,7 @@
 //! A `.log` file with its indexes, like Kafka's `LogSegment`. The files are opened on first use.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::UNIX_EPOCH;
 
@@ -37,11 +38,13 @@ pub(crate) struct Segment {
     pub(crate) unrepaired_bytes: u32,
     pub(crate) read_end: ReadEnd,
     pub(crate) empty_batches: EmptyBatches,
+    /// Whether an append or a scan has come across an empty batch in this segment.
+    pub(crate) has_shown_empty: AtomicBool,
     log: LazyFile,
     largest: OnceLock<TimeEntry>,
-    /// The largest timestamp of the batches after the last offset index entry. It is set only if
+    /// The largest timestamp of the batches after the last offset index entry. It is -1 unless
     /// those batches were read when the log was opened.
-    tail_largest: Option<TimeEntry>,
+    tail_largest: TimeEntry,
     first_timestamp: OnceLock<Timestamp>,
 }
 
@@ -82,9 +85,10 @@ impl Segment {
             unrepaired_bytes: 0,
             read_end: ReadEnd::new(),
             empty_batches: EmptyBatches::unseen(size),
+            has_shown_empty: AtomicBool::new(false),
             log: LazyFile::new(),
             largest: OnceLock::new(),
-            tail_largest: None,
+            tail_largest: TimeEntry { timestamp: Timestamp::NONE, offset: base },
             first_timestamp: OnceLock::new(),
         }
     }
@@ -241,7 +245,7 @@ impl Segment {
         let none = TimeEntry { timestamp: Timestamp::NONE, offset: self.base };
         let last = if self.size == 0 { None } else { self.time_index.last(loc)? };
         let last = last.unwrap_or(none);
-        let tail = self.tail_largest.filter(|tail| tail.timestamp > last.timestamp);
+        let tail = Some(self.tail_largest).filter(|tail| tail.timestamp > last.timestamp);
         Ok(*self.largest.get_or_init(|| tail.unwrap_or(last)))
     }
 
@@ -278,16 +282,23 @@ impl Segment {
     /// Sets the cached largest timestamp. With `None`, the next use reloads it from the time index.
     pub(crate) fn set_largest(&mut self, largest: Option<TimeEntry>) {
         self.largest = largest.map_or_else(OnceLock::new, OnceLock::from);
-        self.tail_largest = None;
+        self.tail_largest.timestamp = Timestamp::NONE;
     }
 
     /// Tracks the largest timestamp of the batches after the last index entry, which are read when
     /// the log is opened.
     pub(crate) fn on_tail_entry(&mut self, entry: &Entry) {
-        self.empty_batches.on_sample(entry);
-        if self.tail_largest.is_none_or(|tail| entry.max_timestamp > tail.timestamp) {
+        self.on_sample(entry);
+        if entry.max_timestamp > self.tail_largest.timestamp {
             self.tail_largest =
-                Some(TimeEntry { timestamp: entry.max_timestamp, offset: entry.last_offset });
+                TimeEntry { timestamp: entry.max_timestamp, offset: entry.last_offset };
+        }
+    }
+
+    /// Observes a batch at any position.
+    pub(crate) fn on_sample(&self, entry: &Entry) {
+        if entry.is_header_only() {
+            self.has_shown_empty.store(true, Ordering::Relaxed);
         }
     }
 
@@ -296,7 +307,8 @@ impl Segment {
         if self.index.needs_trim() || self.time_index.needs_trim() {
             return Ok(true);
         }
-        let Some(largest) = self.largest.get().or(self.tail_largest.as_ref()) else {
+        let tail = Some(&self.tail_largest).filter(|tail| tail.timestamp > Timestamp::NONE);
+        let Some(largest) = self.largest.get().or(tail) else {
             return Ok(false);
         };
         let indexed = self.time_index.last(loc)?;
@@ -358,6 +370,7 @@ impl Segment {
         }
         self.size = position + entry.size;
         self.empty_batches.on_entry(position, entry);
+        self.on_sample(entry);
         let mut since = indexing.since;
         if since > indexing.interval && position > 0 {
             self.index.push(OffsetEntry { offset: entry.last_offset, position });

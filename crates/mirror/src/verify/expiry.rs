@@ -23,12 +23,14 @@ struct Expired {
     last_recent_marker: Option<i64>,
 }
 
-/// Fails if `settings` should have kept records at the `expired` offsets. `copy` has read from its log start offset.
+/// Fails if `settings` should have kept records at the `expired` offsets. `copy` has read from its log start offset
+/// to the mirrored `end`.
 pub(super) async fn check(
     settings: &Settings,
     original: &mut Reader<'_>,
     copy: &mut Reader<'_>,
     expired: Range<i64>,
+    end: i64,
 ) -> Outcome {
     let since_ms = settings.retention_ms().map_or(i64::MIN, |ms| now_millis().saturating_sub(ms));
     let tombstone_retention_ms = settings.tombstone_retention_ms();
@@ -59,7 +61,7 @@ pub(super) async fn check(
             }
         }
         // The comparison has covered the later records.
-        original.find_replacements(&mut missing).await?;
+        original.find_replacements(&mut missing, end).await?;
         missing.is_empty()
     } else {
         false

@@ -136,8 +136,8 @@ impl Verified {
         copy.seek(start);
         self.compare(topic, &mut original, &mut copy, end).await?;
         if self.expired_offsets > 0 && !is_purged_by_streams(&self.topic) {
-            expiry::check(copied_settings, &mut original, &mut copy, source_start..start.min(end))
-                .await?;
+            let expired = source_start..start.min(end);
+            expiry::check(copied_settings, &mut original, &mut copy, expired, end).await?;
         }
         if matches!(topic.phase, Phase::Promoted(_)) {
             let log_end = match original.offset(Bound::LogEnd).await {
@@ -189,9 +189,9 @@ impl Verified {
                 }
             }
         }
-        copy.find_replacements(&mut at_destination).await?;
+        copy.find_replacements(&mut at_destination, i64::MAX).await?;
         at_destination.finish(copy.log_start)?;
-        original.find_replacements(&mut at_source).await?;
+        original.find_replacements(&mut at_source, i64::MAX).await?;
         at_source.finish(original.log_start)
     }
 }

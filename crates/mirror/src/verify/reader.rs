@@ -76,10 +76,10 @@ impl<'a> Reader<'a> {
         self.fetched.pop_front_if(|record| record.offset == offset)
     }
 
-    /// Reads on for the records that have replaced the missing ones.
-    pub(super) async fn find_replacements(&mut self, missing: &mut Missing) -> Outcome {
+    /// Reads on for the records below `end` that have replaced the missing ones.
+    pub(super) async fn find_replacements(&mut self, missing: &mut Missing, end: i64) -> Outcome {
         if !missing.is_empty() {
-            let end = self.offset(Bound::LastStable).await?;
+            let end = self.offset(Bound::LastStable).await?.min(end);
             while !missing.is_empty()
                 && let Some(record) = self.peek(end).await?
             {

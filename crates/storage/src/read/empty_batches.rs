@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use ottla_protocol::ids::Offset;
 
@@ -23,23 +23,15 @@ use crate::segment::Segment;
 pub(crate) struct EmptyBatches {
     /// A batch boundary before which there is no empty batch. Reads advance it.
     none_before: AtomicU32,
-    /// The end of the batches that the file had when the log was opened or compacted.
-    unseen_end: u32,
-    /// The end of the last empty batch that was appended or recovered.
-    seen_end: u32,
-    /// Whether another scan has come across an empty batch below `unseen_end`.
-    is_suspect: AtomicBool,
+    /// The end of the last empty batch that was appended or recovered. Without one, it is the end of the batches that
+    /// the file had when the log was opened or compacted.
+    end: u32,
 }
 
 impl EmptyBatches {
     /// Creates the state of a file with `size` bytes of unknown batches.
     pub(crate) const fn unseen(size: u32) -> Self {
-        Self {
-            none_before: AtomicU32::new(0),
-            unseen_end: size,
-            seen_end: 0,
-            is_suspect: AtomicBool::new(false),
-        }
+        Self { none_before: AtomicU32::new(0), end: size }
     }
 
     /// Observes the segment's new last batch. After a truncation, it replaces the batches from `position` on.
@@ -48,22 +40,12 @@ impl EmptyBatches {
         if *none_before >= position {
             *none_before = if entry.is_header_only() { position } else { end };
         }
-        self.unseen_end = self.unseen_end.min(position);
-        self.seen_end = if entry.is_header_only() { end } else { self.seen_end.min(position) };
-    }
-
-    /// Observes a batch at any position.
-    pub(crate) fn on_sample(&self, entry: &Entry) {
-        if entry.is_header_only() {
-            self.is_suspect.store(true, Ordering::Relaxed);
-        }
+        self.end = if entry.is_header_only() { end } else { self.end.min(position) };
     }
 
     /// Narrows `positions` to those at which an empty batch may start.
-    fn within(&self, positions: Range<u32>, suspects_unseen: bool) -> Range<u32> {
-        let suspects_unseen = suspects_unseen || self.is_suspect.load(Ordering::Relaxed);
-        let end = self.seen_end.max(if suspects_unseen { self.unseen_end } else { 0 });
-        positions.start.max(self.none_before.load(Ordering::Relaxed))..positions.end.min(end)
+    fn within(&self, positions: Range<u32>) -> Range<u32> {
+        positions.start.max(self.none_before.load(Ordering::Relaxed))..positions.end.min(self.end)
     }
 
     fn on_scanned(&self, without_empty: Range<u32>) {
@@ -119,7 +101,7 @@ impl LogReader<'_> {
                             && entry.offset_error(segment.base, next).is_none() =>
                     {
                         found = from.max(entry.base_offset);
-                        segment.empty_batches.on_sample(&entry);
+                        segment.on_sample(&entry);
                         if !entry.is_header_only() {
                             return Ok(found);
                         }
@@ -139,9 +121,11 @@ impl LogReader<'_> {
         let Some(segment) = self.log.segments.get(slice.segment) else { return Ok(()) };
         let (start, topic) = (slice.position as u32, &self.log.settings.topic);
         let end = start + slice.len;
-        let suspects_unseen = topic.cleanup_policy.compact || topic.ottla_mirror_state.is_some();
-        let suspect = segment.empty_batches.within(start..end, suspects_unseen);
-        if suspect.is_empty() {
+        let may_have_empty = topic.cleanup_policy.compact
+            || topic.ottla_mirror_state.is_some()
+            || segment.has_shown_empty.load(Ordering::Relaxed);
+        let suspect = segment.empty_batches.within(start..end);
+        if !may_have_empty || suspect.is_empty() {
             return Ok(());
         }
         let file = segment.file(self.loc)?;

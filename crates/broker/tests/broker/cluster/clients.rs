@@ -13,6 +13,13 @@ fn connect(cluster: &Cluster, software: &str) -> Client {
     client
 }
 
+/// Starts two brokers. AddOffsetsToTxn would wait without the offsets topic.
+fn with_offsets_topic() -> Cluster {
+    let mut cluster = Cluster::start(2);
+    cluster.create(ottla_broker::coordinator::group::OFFSETS_TOPIC, &[1]);
+    cluster
+}
+
 fn create_automatically(cluster: &Cluster, name: &str) {
     let topics = Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
     let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
@@ -74,7 +81,7 @@ fn librdkafka_is_disconnected_when_it_stalls_in_a_transaction_after_a_fencing() 
         ("librdkafka", false, false),
         ("apache-kafka-java", true, false),
     ] {
-        let mut cluster = Cluster::start(2);
+        let mut cluster = with_offsets_topic();
         let mut client = connect(&cluster, software);
         client.call(cluster.node(1), 0, &m::AddOffsetsToTxnRequest::default());
         client.call(
@@ -97,7 +104,7 @@ fn librdkafka_is_disconnected_when_it_stalls_in_a_transaction_after_a_fencing() 
 
 #[test]
 fn a_transaction_without_offsets_shows_progress_only_after_a_forced_reconnect() {
-    let mut cluster = Cluster::start(2);
+    let mut cluster = with_offsets_topic();
     for (id, is_closed) in [("slow", true), ("slow", false), ("other", true)] {
         let mut client = connect(&cluster, "librdkafka");
         let end =
@@ -113,7 +120,7 @@ fn a_transaction_without_offsets_shows_progress_only_after_a_forced_reconnect() 
 
 #[test]
 fn an_abort_does_not_show_that_librdkafka_reaches_its_group_coordinator() {
-    let mut cluster = Cluster::start(2);
+    let mut cluster = with_offsets_topic();
     let mut client = connect(&cluster, "librdkafka");
     let mut is_closed_after_a_pause = |has_aborted| {
         client.call(cluster.node(1), 0, &m::AddOffsetsToTxnRequest::default());

@@ -162,7 +162,8 @@ fn a_broker_starts_with_an_unreadable_directory_and_reports_its_replicas_offline
         let offline: Vec<_> =
             topics.iter().flat_map(|topic| &topic.partitions[0].offline_replicas).collect();
         assert_eq!(offline, [&2], "{file}");
-        let partition = &topics[0].partitions[0];
+        let partition =
+            &topics.iter().find(|it| it.name.as_deref() == Some("t")).unwrap().partitions[0];
         let no_leader = (-1, ottla_protocol::ErrorCode::LeaderNotAvailable.code());
         assert_eq!((partition.leader_id, partition.error_code), no_leader, "{file}");
     }
