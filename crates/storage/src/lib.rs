@@ -67,6 +67,8 @@ pub use open_files::OpenFiles;
 pub use producers::{
     CompletedTxn, ProducerBatch, ProducerState, TxnEnd, TxnMarker, Unverified, VerificationGuard,
 };
+#[doc(hidden)]
+pub use read::is_exhausted_at;
 pub use read::{LogReader, LogSlice};
 pub use recovery::{Cut, RecoveryReport};
 pub use renames::NamesWork;

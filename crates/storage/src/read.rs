@@ -12,6 +12,7 @@ use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::BATCH_HEADER_LEN;
 
 pub(crate) use self::empty_batches::EmptyBatches;
+pub use self::empty_batches::is_exhausted_at;
 use crate::disk::DiskFile;
 use crate::error::{ReadError, StorageError};
 use crate::location::LogLocation;
@@ -42,7 +43,7 @@ pub struct LogSlice {
     /// the high watermark.
     pub is_last: bool,
     continues: bool,
-    /// Whether the first batch has the size of an empty one.
+    /// Whether the first batch may lack records at and above the requested offset.
     may_start_empty: bool,
     /// The index of the slice's segment in the log, at the time of the read.
     segment: usize,
@@ -270,10 +271,12 @@ impl LogReader<'_> {
     ) -> Result<Option<LogSlice>, StorageError> {
         let recent =
             if last { self.log.active.tail.find(request.from, segment.size) } else { None };
-        let (position, first_end, base) = match recent {
-            Some(recent) => (recent.position, recent.end, recent.base_offset),
+        let (position, first_end, base, may_be_compacted) = match recent {
+            Some(recent) => (recent.position, recent.end, recent.base_offset, true),
             None => match segment.find_for_read(self.loc, request.from)? {
-                Some((position, entry)) => (position, position + entry.size, entry.base_offset),
+                Some((position, entry)) => {
+                    (position, position + entry.size, entry.base_offset, entry.is_compacted())
+                }
                 None => return Ok(None),
             },
         };
@@ -290,7 +293,8 @@ impl LogReader<'_> {
         let mut slice = self.slice(segment, position, max.min(end - position), base)?;
         slice.recent = recent.is_some();
         slice.first_batch_incomplete = slice.len < first_len;
-        slice.may_start_empty = first_len as usize == BATCH_HEADER_LEN;
+        slice.may_start_empty =
+            first_len as usize == BATCH_HEADER_LEN || (may_be_compacted && base < request.from);
         slice.is_last = last && slice.len == end - position;
         slice.continues = !last && end == segment.size;
         let limit = position + slice.len;

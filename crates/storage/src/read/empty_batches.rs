@@ -3,13 +3,15 @@
 //! Compaction and the mirror store such batches to hold offsets. KafkaJS, kafka-go, Sarama 1.43 and kafka-python 2.0
 //! make no progress on a response that has nothing else, and kafka-go panics at two in a row. A consumer therefore
 //! gets an empty batch only at the end of a slice, and gets it alone only if no readable batch follows. It needs that
-//! one to reach the log end.
+//! one to reach the log end. A batch counts as empty too if compaction has removed its records from the fetch offset on,
+//! because kafka-go cannot pass it if it is compressed.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use ottla_protocol::ids::Offset;
+use ottla_protocol::records::{BatchView, WalkLimits, records};
 
 use super::spliced_file::SplicedFile;
 use super::{LogReader, LogSlice, ReadRequest};
@@ -17,6 +19,26 @@ use crate::error::{Context, ReadError, StorageError};
 use crate::location::ext;
 use crate::scan::{Entry, SEEK_CHUNK, Scanner, Step};
 use crate::segment::Segment;
+
+/// The largest batch, stored or decompressed, whose records a read examines. It holds the partition lock meanwhile.
+const EXAMINED_BYTES_MAX: u32 = 2 << 20;
+
+/// Whether `bytes` begin with an intact, compacted batch whose records are all below `offset`. Returns false for a batch
+/// above 2 MiB.
+#[must_use]
+pub fn is_exhausted_at(bytes: &[u8], offset: Offset) -> bool {
+    let limits = WalkLimits { inflated_bytes_max: EXAMINED_BYTES_MAX.into() };
+    BatchView::parse(bytes).is_ok_and(|batch| {
+        may_be_exhausted_at(&Entry::from(batch.header()), offset)
+            && batch.verify_crc().is_ok()
+            && records(&batch, &limits)
+                .is_ok_and(|mut all| all.all(|it| it.is_ok_and(|record| record.offset < offset)))
+    })
+}
+
+fn may_be_exhausted_at(entry: &Entry, offset: Offset) -> bool {
+    entry.base_offset < offset && entry.is_compacted() && entry.size <= EXAMINED_BYTES_MAX
+}
 
 /// The part of a segment that may contain empty batches. Reads outside it examine no batch headers.
 #[derive(Debug)]
@@ -96,13 +118,23 @@ impl LogReader<'_> {
             let mut next = segment.base;
             loop {
                 match self.checked(segment, start, scanner.step())? {
-                    Step::Entry { entry, .. }
+                    Step::Entry { position, entry }
                         if entry.last_offset < bound
                             && entry.offset_error(segment.base, next).is_none() =>
                     {
                         found = from.max(entry.base_offset);
                         segment.on_sample(&entry);
-                        if !entry.is_header_only() {
+                        let is_empty = entry.is_header_only()
+                            || (may_be_exhausted_at(&entry, from)
+                                && is_exhausted_at(
+                                    self.checked(
+                                        segment,
+                                        start,
+                                        scanner.read_entry(position, &entry),
+                                    )?,
+                                    from,
+                                ));
+                        if !is_empty {
                             return Ok(found);
                         }
                         next = entry.next_offset();
@@ -157,13 +189,13 @@ impl LogReader<'_> {
     }
 
     /// Converts the error of a scan that began at `start`, and that restarts there after a page cache miss.
-    fn checked(
+    fn checked<T>(
         &self,
         segment: &Segment,
         start: u32,
-        step: std::io::Result<Step>,
-    ) -> Result<Step, StorageError> {
-        step.at("read", || self.loc.path(segment.base, ext::LOG)).map_err(|error| match error {
+        read: std::io::Result<T>,
+    ) -> Result<T, StorageError> {
+        read.at("read", || self.loc.path(segment.base, ext::LOG)).map_err(|error| match error {
             StorageError::Cold(cold) => StorageError::Cold(cold.doubled_from(start.into())),
             error => error,
         })

@@ -1,7 +1,9 @@
 //! The reads of consumers, which omit empty batches.
 
-use ottla_protocol::ids::Offset;
-use ottla_protocol::records::{BatchHeader, BatchOptions, batches, placeholder};
+use ottla_protocol::ids::{Offset, Timestamp};
+use ottla_protocol::records::{
+    BatchBuilder, BatchHeader, BatchOptions, Compression, batches, placeholder,
+};
 use ottla_storage::{Log, LogConfig, LogSlice, ReadError, StorageError};
 use ottla_testkit::{MemDisk, OpKind, Rng};
 
@@ -63,6 +65,24 @@ fn a_consumer_gets_an_empty_batch_only_as_the_last_one() {
         assert_eq!(offsets(&log, 0, max_bytes, bound), expected, "{name}");
         let log = restart(&disk, log, &small_compacted());
         assert_eq!(offsets(&log, 0, max_bytes, bound), expected, "{name} after a restart");
+    }
+}
+
+#[test]
+fn a_batch_is_skipped_if_compaction_has_removed_its_records_from_the_fetch_offset_on() {
+    for (compression, rest) in Compression::ALL.into_iter().zip(["r", "|r", "-|r", "r", "|r"]) {
+        let mut batch =
+            BatchBuilder::new(BatchOptions { compression, leader_epoch: EPOCH, ..<_>::default() });
+        for _ in 0..2 {
+            batch.append(Timestamp(T0), None, Some(b"v")).unwrap();
+        }
+        batch.set_last_offset(Offset(4)).unwrap();
+        let (_, mut log) = new_log(&small(), "");
+        log.append_as_follower(&batch.build().unwrap(), at(0)).unwrap();
+        extend(&mut log, rest);
+        let last = log.log_end_offset().0 - 1;
+        let found = [(1, 9), (2, 9), (2, 5)].map(|(from, bound)| offsets(&log, from, 1, bound));
+        assert_eq!(found, [[0], [last], [0]], "{compression:?}");
     }
 }
 

@@ -6,7 +6,7 @@ use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_replication::PartitionKey;
 use ottla_replication::partition::{Isolation, Read};
-use ottla_storage::EpochEntry;
+use ottla_storage::{EpochEntry, is_exhausted_at};
 
 use super::RemoteRecords;
 use super::aborts::{AbortSearch, LocalAborts};
@@ -231,7 +231,8 @@ impl Stream {
             let mut scanner = Scanner::new(view, &located, self.cursor.insert(cursor), block_bytes);
             let mut found = scanner.find(self.next)?;
             // Some clients make no progress on a response without records.
-            while let Some(empty) = found.filter(|it| it.is_empty && it.last.plus(1) < fetch.bound)
+            while let Some(empty) = found.filter(|it| it.last.plus(1) < fetch.bound)
+                && (empty.is_empty || is_exhausted_at(scanner.bytes(&empty), self.next))
             {
                 let after = empty.last.plus(1);
                 if after >= view.lineage.local_start {
