@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from harness import clients, old_formats, word_count
-from harness.compacted import CONTROL_BIT, batch_headers, empty_batches
+from harness.compacted import CONTROL_BIT, batch_headers
 from harness.health import wait_for
 from harness.mirror import checks, commands
 from harness.mirror.checks import OTHER_CLIENTS, assert_mirrored
@@ -169,7 +169,8 @@ def test_a_streams_application_restores_a_compacted_changelog(source, destinatio
     wait_for(lambda: [done.stderr] if (done := commands.run(*words, code=None)).returncode else [], SECONDS)
     source.node.kill()
     count_on(destination, "compacted-promoted")
-    until("an empty batch", lambda: empty_batches(destination.node, changelog), SECONDS)
+    end = destination.ends([changelog])[changelog, 0]
+    eventually("compaction", lambda: sum(count for _, count in batch_headers(destination.node, changelog)), lambda n: n < end / 2, SECONDS)
     count_on(destination, "compacted-again")
     assert word_count.changelog(destination.address) == expected
 
