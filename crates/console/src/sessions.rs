@@ -1,5 +1,6 @@
 //! The console's login sessions and their expiry.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ottla_broker::ForwardedClient;
@@ -8,7 +9,7 @@ use ottla_metadata::Image;
 use ottla_protocol::ids::Monotonic;
 use ring::digest::{SHA256, digest};
 
-/// The limit on a node's sessions. Beyond the limit, the least recently used session is evicted.
+/// The limit on a node's sessions. Beyond it, the user with the most sessions loses the least recently used one.
 const SESSIONS_MAX: usize = 1000;
 
 /// The maximum lifetime of a session. Use does not extend it.
@@ -70,13 +71,23 @@ impl Sessions {
             reason.is_none()
         });
         if self.0.len() >= SESSIONS_MAX {
-            let oldest =
-                self.0.iter().min_by_key(|(_, existing)| existing.last_used).map(|(key, _)| *key);
-            let oldest = oldest.and_then(|key| self.0.remove(&key));
+            let oldest = self.eviction_candidate().and_then(|key| self.0.remove(&key));
             ended.extend(oldest.map(|oldest| (oldest.identity, "the node has too many sessions")));
         }
         self.0.insert(key(cookie), session);
         ended
+    }
+
+    /// Selects a session of the user who has the most, so that one user's logins cannot end the others' sessions.
+    fn eviction_candidate(&self) -> Option<Key> {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for session in self.0.values() {
+            *counts.entry(&*session.identity.principal).or_default() += 1;
+        }
+        let rank = |session: &Session| {
+            (Reverse(counts.get(&*session.identity.principal).copied()), session.last_used)
+        };
+        self.0.iter().min_by_key(|(_, session)| rank(session)).map(|(key, _)| *key)
     }
 
     /// Looks up the session of a cookie. If the session has ended, removes it and returns it as the error.
@@ -130,5 +141,22 @@ mod tests {
             assert_eq!(at(lifetime_ms), Err("it expired"), "{reauth_ms:?}");
             assert_eq!(at(lifetime_ms), Ok(false), "{reauth_ms:?}");
         }
+    }
+
+    #[test]
+    fn one_users_logins_do_not_end_the_session_of_another() {
+        let (image, mut sessions) = (Image::default(), Sessions::default());
+        let session = |principal: &str, micros: usize| {
+            let address = [127, 0, 0, 1].into();
+            let identity =
+                ForwardedClient { principal: principal.into(), is_by_token: false, address };
+            Session::new(identity, None, Monotonic(micros as u64), None)
+        };
+        sessions.open("alice", session("User:alice", 0), &image);
+        for number in 1..=SESSIONS_MAX {
+            sessions.open(&number.to_string(), session("User:bob", number), &image);
+        }
+        let exists = |cookie: &str| sessions.0.contains_key(&key(cookie));
+        assert_eq!(["alice", "1", "2"].map(exists), [true, false, true]);
     }
 }

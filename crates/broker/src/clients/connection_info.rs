@@ -8,6 +8,7 @@ use ottla_protocol::ids::BrokerId;
 
 use crate::clients::ConnectionStats;
 use crate::clients::listener::{Endpoint, Listener};
+use crate::observability::names::shortened;
 
 /// The addresses, listener and identity of a connection.
 #[derive(Debug, Clone)]
@@ -44,9 +45,9 @@ impl ConnectionInfo {
 pub struct Software(Arc<OnceLock<(String, String)>>);
 
 impl Software {
-    /// Stores the name and version, unless they are already set.
+    /// Stores the [`shortened`] name and version, unless they are already set.
     pub(crate) fn set(&self, name: &str, version: &str) {
-        self.0.get_or_init(|| (name.to_owned(), version.to_owned()));
+        self.0.get_or_init(|| (shortened(name).into_owned(), shortened(version).into_owned()));
     }
 
     /// Returns the name and version; both are empty if the client sent none.

@@ -1,5 +1,6 @@
 //! The registry of open connections and their statistics, for operators.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use ottla_protocol::ids::{Now, Timestamp};
 
 use crate::clients::{ConnectionInfo, Software};
 use crate::observability::health::printable;
+use crate::observability::names::shortened;
 
 /// The number of lock stripes, so that connections rarely contend when they open and close.
 const STRIPES: usize = 16;
@@ -35,7 +37,7 @@ struct ClientIdentity {
     client_id: ByteString,
 }
 
-/// A snapshot of one open connection.
+/// A snapshot of one open connection. A name above 256 bytes is shortened.
 #[derive(Debug, Clone)]
 pub struct Client {
     /// The connection id.
@@ -87,7 +89,13 @@ impl ConnectionStats {
     }
 
     pub(crate) fn set_identity(&self, user: &ByteString, client_id: &ByteString) {
-        *self.identity.lock() = ClientIdentity { user: user.clone(), client_id: client_id.clone() };
+        // A report copies the identities of thousands of connections.
+        let short = |name: &ByteString| match shortened(name) {
+            Cow::Borrowed(_) => name.clone(),
+            Cow::Owned(short) => short.into(),
+        };
+        let identity = ClientIdentity { user: short(user), client_id: short(client_id) };
+        *self.identity.lock() = identity;
     }
 
     pub(crate) fn record_rejection(&self, reason: &str, now: Now) {

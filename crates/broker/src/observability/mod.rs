@@ -9,6 +9,8 @@ pub mod health;
 pub mod histogram;
 pub(crate) mod loggers;
 pub mod metrics;
+#[doc(hidden)]
+pub mod names;
 mod replica_changes;
 
 use std::sync::Arc;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_broker::observability::names::shortened;
 use ottla_client::admin::groups::{Group, GroupMember};
 use ottla_client::admin::transactions::ActiveProducer;
 use ottla_client::{Cluster as Kafka, TopicPartition};
@@ -188,9 +189,10 @@ impl Evidence<'_> {
 
     fn throttle(&self, member: &GroupMember) -> Option<LagCause> {
         let host = member.host.trim_start_matches('/');
+        let client_id = shortened(&member.client_id);
         let is_member = |ClientReport { connection: client, .. }: &&ClientReport| {
             let address = client.address.rsplit_once(':').map_or("", |(address, _)| address);
-            client.client_id == member.client_id && address.trim_matches(['[', ']']) == host
+            client.client_id == client_id && address.trim_matches(['[', ']']) == host
         };
         let mut clients = self.clients.iter().filter(is_member);
         clients.find(|client| client.throttled_until > self.now - THROTTLED_MS)?;

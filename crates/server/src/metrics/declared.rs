@@ -496,7 +496,7 @@ metrics! {
         TELEMETRY_SERIES: Gauge "ottla_telemetry_series" []
             "Client telemetry series stored.";
         TELEMETRY_DROPPED: Counter "ottla_telemetry_dropped_total" []
-            "Client telemetry samples dropped by the series or name length limit.";
+            "Client telemetry samples dropped by a limit on the number or the size of series.";
     }
 
     /// Only nodes that run the registry have these series.

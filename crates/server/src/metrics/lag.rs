@@ -72,19 +72,18 @@ impl Rows {
                 rest.add(positions, now);
                 continue;
             }
-            let (group, topic) = (&*group.summary.id, &**topic);
-            let labels = |partition: &str| Labels::new([group, topic, partition]);
-            rows.by_topic.push((Labels::new([group, topic]), Sums::of(positions, now)));
+            let labels = Labels::new([&*group.summary.id, &**topic]);
             let (shown, other) = positions.split_at(positions.len().min(left));
             left -= shown.len();
             for position in shown {
                 let sums = Sums::of(std::slice::from_ref(position), now);
-                rows.by_partition.push((labels(&position.id.1.to_string()), sums));
+                rows.by_partition.push((labels.and(&position.id.1.to_string()), sums));
             }
             if !other.is_empty() {
                 rows.not_shown += other.len();
-                rows.by_partition.push((labels(OTHER), Sums::of(other, now)));
+                rows.by_partition.push((labels.and(OTHER), Sums::of(other, now)));
             }
+            rows.by_topic.push((labels, Sums::of(positions, now)));
         }
         if rest.positions > 0 {
             rows.not_shown += rest.positions;

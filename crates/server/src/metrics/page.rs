@@ -2,6 +2,8 @@
 
 use std::fmt::{Display, Write};
 
+use ottla_broker::observability::names::shortened;
+
 use crate::metrics::declared::{Declaration, Kind, Metric};
 
 /// The response body of a scrape.
@@ -114,6 +116,14 @@ impl<const N: usize> Labels<N> {
     }
 }
 
+impl Labels<2> {
+    /// Appends a label without escaping the others again.
+    pub(super) fn and(&self, value: &str) -> Labels<3> {
+        let [first, second] = self.0.clone();
+        Labels([first, second, Some(escape(value))])
+    }
+}
+
 impl PushedFamily {
     /// `name` gets a prefix that no declared metric has.
     pub(super) fn new(name: &str, kind: Kind) -> Self {
@@ -151,14 +161,15 @@ fn finish_sample<'a>(
     let _ = writeln!(text, "{value}");
 }
 
+/// Escapes a label value. It also shortens a long one, which thousands of series may repeat.
 fn escape(text: &str) -> String {
     if text.bytes().all(|byte| byte.is_ascii_graphic() && !matches!(byte, b'\\' | b'"')) {
-        return text.to_owned();
+        return shortened(text).into_owned();
     }
     // Escape a literal `\u{` too, so that two different names never yield the same label.
     let text = text.replace("\\u{", "\\u{5c}u{").replace('\r', "\\u{d}");
     let text = ottla_client::text::escape_lines(&text);
-    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+    shortened(&text).replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
 #[cfg(test)]
@@ -185,6 +196,16 @@ mod tests {
         let mut page = Page::default();
         page.family(declared::GROUPS).sample(["\u{1b}[2J\r\n"], 1);
         assert_eq!(samples(&page), [r#"ottla_groups{state="\\u{1b}[2J\\u{d}\n"} 1"#]);
+    }
+
+    #[test]
+    fn long_names_get_short_and_different_labels() {
+        let names = ["a", "\u{1b}", "\\"].map(|letter| letter.repeat(30_000));
+        let names = names.iter().flat_map(|start| [format!("{start}1"), format!("{start}2")]);
+        let mut page = Page::default();
+        page.family(declared::GROUP_MEMBERS).samples(names.map(|name| (name, 0)));
+        assert_eq!(BTreeSet::from_iter(samples(&page)).len(), 6);
+        assert!(samples(&page).iter().all(|line| line.len() < 700));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The recent usage of each quota entity.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use hashbrown::{Equivalent, HashMap};
@@ -8,6 +9,7 @@ use ottla_runtime::TokenBucket;
 
 use super::limits::{Requester, Scope};
 use super::windows::{Span, Windows};
+use crate::observability::names::shortened;
 
 /// The maximum entities tracked per quota. At the limit, idle entities are evicted. If that frees too few,
 /// the least recently used 25% are evicted too.
@@ -31,7 +33,7 @@ pub(super) struct Meters {
     meters: HashMap<Entity, Meter, crate::Hasher>,
 }
 
-/// The user and client id that share a quota; a part that the quota does not depend on is `None`.
+/// The [`shortened`] user and client id that share a quota; a part that the quota does not depend on is `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Entity {
     pub(super) user: Option<Box<str>>,
@@ -40,14 +42,25 @@ pub(super) struct Entity {
 
 /// A borrowed [`Entity`], for lookups without allocation. Both types must produce the same hash.
 #[derive(Hash)]
-struct EntityRef<'a> {
-    user: Option<&'a str>,
-    client: Option<&'a str>,
+pub(super) struct EntityRef<'a> {
+    user: Option<Cow<'a, str>>,
+    client: Option<Cow<'a, str>>,
+}
+
+impl<'a> EntityRef<'a> {
+    /// Computes the digest of a long name, so the caller must not hold the meters' lock yet.
+    pub(super) fn new(requester: Requester<'a>, scope: Scope) -> Self {
+        Self {
+            user: scope.user.then(|| shortened(requester.user)),
+            client: scope.client.then(|| shortened(requester.client)),
+        }
+    }
 }
 
 impl Equivalent<Entity> for EntityRef<'_> {
     fn equivalent(&self, entity: &Entity) -> bool {
-        self.user == entity.user.as_deref() && self.client == entity.client.as_deref()
+        self.user.as_deref() == entity.user.as_deref()
+            && self.client.as_deref() == entity.client.as_deref()
     }
 }
 
@@ -72,21 +85,11 @@ impl Meter {
 
 impl Meters {
     /// Returns the meter of the client's entity, creating it if necessary.
-    pub(super) fn meter(
-        &mut self,
-        requester: Requester<'_>,
-        scope: Scope,
-        now: Monotonic,
-        span: Span,
-    ) -> &mut Meter {
-        let key = EntityRef {
-            user: scope.user.then_some(requester.user),
-            client: scope.client.then_some(requester.client),
-        };
-        if self.meters.len() >= ENTITIES_MAX && !self.meters.contains_key(&key) {
+    pub(super) fn meter(&mut self, key: &EntityRef<'_>, now: Monotonic, span: Span) -> &mut Meter {
+        if self.meters.len() >= ENTITIES_MAX && !self.meters.contains_key(key) {
             self.evict(now, span);
         }
-        let meter = self.meters.entry_ref(&key).or_default();
+        let meter = self.meters.entry_ref(key).or_default();
         meter.last_used = now;
         meter
     }
@@ -114,7 +117,10 @@ impl Meters {
 
 impl From<&EntityRef<'_>> for Entity {
     fn from(key: &EntityRef<'_>) -> Self {
-        Self { user: key.user.map(Into::into), client: key.client.map(Into::into) }
+        Self {
+            user: key.user.as_deref().map(Into::into),
+            client: key.client.as_deref().map(Into::into),
+        }
     }
 }
 
@@ -128,7 +134,7 @@ mod tests {
         let scope = Scope { user: false, client: true };
         let used = |clients: &mut Meters, name: &str, micros| {
             let (requester, now) = (Requester { user: "u", client: name }, Monotonic(micros));
-            let meter = clients.meter(requester, scope, now, span);
+            let meter = clients.meter(&EntityRef::new(requester, scope), now, span);
             meter.rate.record(1.0, now, span);
             meter.rate.total(now, span)
         };
@@ -148,13 +154,22 @@ mod tests {
         let (mut clients, span) = (Meters::default(), Span::new(11, 1));
         let scope = Scope { user: true, client: false };
         for client in ["a", "b"] {
-            let requester = Requester { user: "u", client };
-            clients.meter(requester, scope, Monotonic(0), span).rate.record(
-                1.0,
-                Monotonic(0),
-                span,
-            );
+            let entity = EntityRef::new(Requester { user: "u", client }, scope);
+            clients.meter(&entity, Monotonic(0), span).rate.record(1.0, Monotonic(0), span);
         }
         assert_eq!(clients.meters.len(), 1);
+    }
+
+    #[test]
+    fn a_long_client_id_has_its_own_meter_under_a_short_name() {
+        let (mut clients, span) = (Meters::default(), Span::new(11, 1));
+        let scope = Scope { user: false, client: true };
+        for end in ["1", "2", "1"] {
+            let client = "c".repeat(30_000) + end;
+            let entity = EntityRef::new(Requester { user: "u", client: &client }, scope);
+            clients.meter(&entity, Monotonic(0), span);
+        }
+        assert_eq!(clients.meters.len(), 2);
+        assert!(clients.meters.keys().all(|entity| entity.client.as_ref().unwrap().len() < 300));
     }
 }

@@ -27,8 +27,8 @@ use ottla_metadata::{Image, MutationQuota, QuotaExceeded};
 use ottla_protocol::ids::Monotonic;
 use ottla_runtime::TokenRate;
 
-use self::clients::Meters;
-use self::limits::{Limits, Scope};
+use self::clients::{EntityRef, Meters};
+use self::limits::Limits;
 use self::windows::Span;
 
 /// The configured client quotas and their usage.
@@ -50,7 +50,7 @@ pub struct IpRates {
     pub by_ip: BTreeMap<IpAddr, f64>,
 }
 
-/// One entity's recent usage of one quota.
+/// One entity's recent usage of one quota. A name above 256 bytes is shortened.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Usage {
     /// The quota type.
@@ -112,8 +112,9 @@ impl Quotas {
         let Some((scope, bound)) = self.limits.load().find(Quota::Fetch, requester) else {
             return 0;
         };
+        let entity = EntityRef::new(requester, scope);
         let mut meters = self.meters_of(Quota::Fetch).lock();
-        let meter = meters.meter(requester, scope, now, self.span);
+        let meter = meters.meter(&entity, now, self.span);
         // Lowering a quota turns earlier usage into debt. As in Kafka, only the quota windows count.
         let recent_seconds = meter.rate.total(now, self.span) / bound;
         meter.bucket.limit_debt(recent_seconds, self.token_rate(bound), now);
@@ -129,8 +130,9 @@ impl Quotas {
     /// Whether earlier responses have overdrawn the client's fetch quota.
     pub(crate) fn has_fetch_debt(&self, requester: Requester<'_>, now: Monotonic) -> bool {
         self.limits.load().find(Quota::Fetch, requester).is_some_and(|(scope, bound)| {
+            let entity = EntityRef::new(requester, scope);
             let mut meters = self.meters_of(Quota::Fetch).lock();
-            let meter = meters.meter(requester, scope, now, self.span);
+            let meter = meters.meter(&entity, now, self.span);
             meter.bucket.debt_seconds(self.token_rate(bound), now) > 0.0
         })
     }
@@ -144,8 +146,9 @@ impl Quotas {
         now: Monotonic,
     ) -> bool {
         self.limits.load().find(Quota::Fetch, requester).is_none_or(|(scope, bound)| {
+            let entity = EntityRef::new(requester, scope);
             let mut meters = self.meters_of(Quota::Fetch).lock();
-            let meter = meters.meter(requester, scope, now, self.span);
+            let meter = meters.meter(&entity, now, self.span);
             if now < meter.overdraft_until {
                 return false;
             }
@@ -182,8 +185,9 @@ impl Quotas {
     /// token bucket, but at least the bytes allowed per quota window. `None` if no quota applies.
     pub(crate) fn fetch_bytes_max(&self, requester: Requester<'_>, now: Monotonic) -> Option<u64> {
         let (scope, bound) = self.limits.load().find(Quota::Fetch, requester)?;
+        let entity = EntityRef::new(requester, scope);
         let mut meters = self.meters_of(Quota::Fetch).lock();
-        let meter = meters.meter(requester, scope, now, self.span);
+        let meter = meters.meter(&entity, now, self.span);
         let tokens = meter.bucket.tokens(self.token_rate(bound), now);
         Some(tokens.max(bound * self.span.window_seconds()) as u64)
     }
@@ -197,7 +201,8 @@ impl Quotas {
         now: Monotonic,
     ) -> Option<impl MutationQuota + use<'a>> {
         let (scope, bound) = self.limits.load().find(Quota::Mutation, requester)?;
-        Some(Mutations { quotas: self, requester, scope, bound, strict, now, throttle_ms: 0 })
+        let entity = EntityRef::new(requester, scope);
+        Some(Mutations { quotas: self, entity, bound, strict, now, throttle_ms: 0 })
     }
 
     /// Returns the connection creation rate limits.
@@ -234,8 +239,9 @@ impl Quotas {
         throttle_max_ms: f64,
     ) -> u32 {
         let Some((scope, bound)) = self.limits.load().find(quota, requester) else { return 0 };
+        let entity = EntityRef::new(requester, scope);
         let mut meters = self.meters_of(quota).lock();
-        let meter = meters.meter(requester, scope, now, self.span);
+        let meter = meters.meter(&entity, now, self.span);
         if quota == Quota::Produce {
             // Each new connection adds debt without waiting. As in Kafka, only the quota windows count.
             let recent_seconds = meter.rate.total(now, self.span) / bound;
@@ -269,8 +275,7 @@ impl Quotas {
 /// The controller mutation quota as applied to one request.
 struct Mutations<'a> {
     quotas: &'a Quotas,
-    requester: Requester<'a>,
-    scope: Scope,
+    entity: EntityRef<'a>,
     bound: f64,
     strict: bool,
     now: Monotonic,
@@ -282,7 +287,7 @@ impl MutationQuota for Mutations<'_> {
         let (now, span) = (self.now, self.quotas.mutation_span);
         let token_rate = TokenRate { per_second: self.bound, burst: self.bound * span.seconds() };
         let mut meters = self.quotas.meters_of(Quota::Mutation).lock();
-        let meter = meters.meter(self.requester, self.scope, now, span);
+        let meter = meters.meter(&self.entity, now, span);
         if self.strict {
             let seconds = meter.bucket.debt_seconds(token_rate, now);
             if seconds > 0.0 {

@@ -10,6 +10,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use super::Push;
 use super::otlp::{self, Kind, OtlpError, Point};
 use super::subscriptions::{ClientFacts, Subscription, Subscriptions};
+use crate::observability::names::shortened;
 
 /// The maximum client instances. At the limit, expired instances are evicted. If that frees too few, the
 /// least recently seen 25% are evicted too.
@@ -18,6 +19,8 @@ const CLIENTS_MAX: usize = 10_000;
 const SERIES_PER_CLIENT_MAX: usize = 500;
 /// The maximum series stored for all clients; further ones are dropped.
 const SERIES_MAX: usize = 20_000;
+/// The maximum text of all series, counted as a scrape shows it: with the client's id and software in each.
+const SERIES_BYTES_MAX: usize = 8 << 20;
 /// The maximum length of a metric name, attribute key or attribute value; a longer one drops the point.
 const TEXT_BYTES_MAX: usize = 256;
 /// The number of push intervals without a request after which a client and its series expire.
@@ -62,6 +65,8 @@ pub(super) struct Client {
     terminating: bool,
     last_seen: Monotonic,
     series: BTreeMap<SeriesKey, (SampleKind, f64)>,
+    /// This client's part of [`SERIES_BYTES_MAX`].
+    series_bytes: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,6 +80,7 @@ struct SeriesKey {
 pub(super) struct Clients {
     clients: BTreeMap<Uuid, Client>,
     series: usize,
+    series_bytes: usize,
     dropped: u64,
 }
 
@@ -94,13 +100,18 @@ impl Clients {
         let client = self.clients.entry(id).or_insert_with(|| Client {
             subscription: subscriptions.for_client(id, facts),
             version,
-            facts: facts.clone(),
+            // The software is already shortened.
+            facts: ClientFacts {
+                client_id: shortened(&facts.client_id).into_owned(),
+                ..facts.clone()
+            },
             last_subscribe: None,
             last_push: None,
             last_error: ErrorCode::None,
             terminating: false,
             last_seen: now,
             series: BTreeMap::new(),
+            series_bytes: 0,
         });
         client.last_seen = now;
         if client.version != version {
@@ -113,15 +124,19 @@ impl Clients {
 
     /// Stores the data points of an OTLP message.
     pub(super) fn store(&mut self, id: Uuid, metrics: &[u8]) -> Result<(), OtlpError> {
-        let Self { clients, series, dropped } = self;
+        let Self { clients, series, series_bytes, dropped } = self;
         let Some(client) = clients.get_mut(&id) else { return Ok(()) };
         otlp::read(metrics, &mut |point| {
             let before = client.series.len();
-            let has_room = before < SERIES_PER_CLIENT_MAX && *series < SERIES_MAX;
+            let bytes_before = client.series_bytes;
+            let has_room = before < SERIES_PER_CLIENT_MAX
+                && *series < SERIES_MAX
+                && *series_bytes < SERIES_BYTES_MAX;
             if !client.store_point(point, has_room) {
                 *dropped += 1;
             }
             *series += client.series.len() - before;
+            *series_bytes += client.series_bytes - bytes_before;
         })
     }
 
@@ -157,6 +172,7 @@ impl Clients {
 
     fn count(&mut self) {
         self.series = self.clients.values().map(|client| client.series.len()).sum();
+        self.series_bytes = self.clients.values().map(|client| client.series_bytes).sum();
     }
 
     fn evict(&mut self, now: Monotonic) {
@@ -248,6 +264,12 @@ impl Client {
         let known = self.series.get(&key).map(|(_, value)| *value);
         if known.is_none() && !has_room {
             return false;
+        }
+        if known.is_none() {
+            let ClientFacts { client_id, software_name, software_version, .. } = &self.facts;
+            let own = [&key.name, client_id, software_name, software_version];
+            let attributes = key.attributes.iter().flat_map(|(key, value)| [key, value]);
+            self.series_bytes += attributes.chain(own).map(String::len).sum::<usize>();
         }
         let number = match point.kind {
             Kind::Gauge => (SampleKind::Gauge, point.value),

@@ -286,4 +286,27 @@ mod tests {
         let (clients, series, _) = telemetry.counts();
         assert!(clients <= 10_000 && series == 0, "{clients} clients, {series} numbers");
     }
+
+    #[test]
+    fn the_text_of_clients_and_series_is_bounded() {
+        let telemetry = subscribed(&[("a", "1000", "*", "client_id=c+end")]);
+        let facts = ClientFacts { client_id: "c".repeat(1000) + "end", ..facts() };
+        let many: Vec<u8> = (0..500).flat_map(|n| sum(&format!("{n:0256}"), 1.0, false)).collect();
+        for number in 0..40u128 {
+            let client = Uuid::from_u128(1000 + number);
+            let subscription = telemetry.subscribe(client, &facts, at(0)).unwrap();
+            assert_eq!(
+                subscription.interval_ms, 1000,
+                "the whole client id selects the subscription"
+            );
+            let push = Push { client, ..push(subscription.id, many.clone()) };
+            telemetry.push(&push, &facts, 1 << 20, at(1)).unwrap();
+        }
+        let mut bytes = 0;
+        telemetry.samples(at(1), &mut |sample| {
+            assert!(sample.facts.client_id.len() < 300);
+            bytes += sample.name.len() + sample.facts.client_id.len();
+        });
+        assert!((7 << 20..8 << 20).contains(&bytes), "{bytes}");
+    }
 }

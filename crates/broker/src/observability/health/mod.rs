@@ -15,6 +15,7 @@ use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 
 pub use crate::compat::health::{Cause, HealthIssue};
+use crate::observability::names::shortened;
 
 /// The tagged field of DescribeLogDirs and DescribeQuorum that asks for a health report, and carries it.
 pub const REPORT_TAG: u32 = ottla_protocol::private_tags::HEALTH_REPORT;
@@ -31,6 +32,9 @@ const OTHERS: &str = "others";
 
 /// The length at which client-supplied text is truncated in a message.
 const TEXT_CHARS_MAX: usize = 80;
+
+/// The length at which the message of an issue that clients cause is truncated. It may relay their text.
+const MESSAGE_BYTES_MAX: usize = 1500;
 
 /// An unresolved problem that affects clients, or soon will.
 #[derive(Debug, Clone)]
@@ -191,7 +195,11 @@ impl Registry {
         now: Now,
         message: impl FnOnce() -> String,
     ) -> Option<String> {
-        let mut key = (cause, subject.to_owned());
+        // Clients cause the issues that resolve by themselves. A health check finds the others by their subject.
+        let is_from_client = cause.quiet_ms().is_some();
+        let subject =
+            if is_from_client { shortened(subject).into_owned() } else { subject.to_owned() };
+        let mut key = (cause, subject);
         let is_known = self.0.contains_key(&key);
         let subjects = self.0.keys().filter(|(other, _)| *other == cause).count();
         let is_full = !is_known && subjects >= SUBJECTS_MAX;
@@ -203,13 +211,17 @@ impl Registry {
             known.last_seen = now.monotonic;
             return None;
         }
-        let message = match is_full {
+        let mut message = match is_full {
             true => format!(
                 "more than {SUBJECTS_MAX} health issues have this cause; further ones are only \
                  counted"
             ),
             false => message(),
         };
+        if is_from_client && message.len() > MESSAGE_BYTES_MAX {
+            message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+            message.push('…');
+        }
         let issue = Issue {
             cause,
             subject: key.1.clone(),
@@ -299,6 +311,17 @@ mod tests {
             registry.upsert(NodeCause::UnsupportedVersion, "x", 1, at(0), String::new).is_some(),
             "another cause"
         );
+    }
+
+    #[test]
+    fn an_issue_keeps_little_of_a_clients_long_name() {
+        let (mut registry, group) = (Registry::default(), "é".repeat(16_000));
+        for _ in 0..2 {
+            registry.upsert(NodeCause::DeadLetters, &group, 1, at(0), || group.clone());
+        }
+        let issue = registry.0.values().next().unwrap();
+        assert_eq!(issue.count, 2);
+        assert!(issue.subject.len() + issue.message.len() < 2000, "{issue:?}");
     }
 
     #[test]
