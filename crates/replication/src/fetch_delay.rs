@@ -21,6 +21,7 @@ pub struct Followers {
     /// When this broker last became a leader, in monotonic microseconds; 0 if never. Fetches parked before
     /// that time return early, so that followers start to fetch the new partition without delaying producers.
     became_leader_at: AtomicU64,
+    /// The paces of followers without a fetch session. Bounded by the brokers that ever registered.
     paces: Mutex<BTreeMap<BrokerId, Pace>>,
 }
 
@@ -30,7 +31,7 @@ impl Followers {
         self.paces.lock().get(&id).map_or(Duration::ZERO, Pace::pause)
     }
 
-    /// Records a response to the follower `id` with `bytes` of records.
+    /// Records a response to the follower `id` with `bytes` of records. `id` must be a registered broker.
     pub fn record_response(&self, id: BrokerId, bytes: u64, now: Monotonic) {
         self.paces.lock().entry(id).or_default().answered(bytes, now);
     }

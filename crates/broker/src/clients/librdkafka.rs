@@ -16,6 +16,7 @@ use ottla_metadata::Image;
 use ottla_protocol::ids::{BrokerId, Monotonic};
 
 use crate::clients::Software;
+use crate::observability::names::shortened;
 
 /// How long Metadata lists a broker after it was fenced.
 const LISTED_FOR: Duration = Duration::from_secs(10);
@@ -48,7 +49,7 @@ impl FencedBrokers {
     }
 }
 
-/// The transactional ids whose connection this broker closed. An id is removed at its next EndTxn.
+/// The [`shortened`] transactional ids whose connection this broker closed. An id is removed at its next EndTxn.
 #[derive(Default)]
 pub(crate) struct DisconnectedProducers(Mutex<BTreeSet<String>>);
 
@@ -56,16 +57,18 @@ pub(crate) struct DisconnectedProducers(Mutex<BTreeSet<String>>);
 const DISCONNECTED_MAX: usize = 10_000;
 
 impl DisconnectedProducers {
-    pub(crate) fn insert(&self, transactional_id: String) {
+    pub(crate) fn insert(&self, transactional_id: &str) {
+        let id = shortened(transactional_id).into_owned();
         let mut ids = self.0.lock();
         if ids.len() >= DISCONNECTED_MAX {
             ids.pop_first();
         }
-        ids.insert(transactional_id);
+        ids.insert(id);
     }
 
     /// Removes a transactional id. Returns whether this broker had disconnected its producer.
     pub(crate) fn remove(&self, transactional_id: &str) -> bool {
-        self.0.lock().remove(transactional_id)
+        let id = shortened(transactional_id);
+        self.0.lock().remove(&*id)
     }
 }

@@ -74,8 +74,15 @@ impl Context<'_> {
         .with_acls(self.image.acl_revision().clone())
     }
 
+    /// Whether the node itself sent the request, in process. No ACL and no quota restricts it.
+    pub(super) fn is_from_this_node(&self) -> bool {
+        let connection = self.connection;
+        // The creator of a delegation token chooses its owner.
+        connection.id == INSIDE && connection.principal == NODE_PRINCIPAL && !connection.is_by_token
+    }
+
     fn decide(&self, operation: Operation, resource: Resource<'_>, log_if_denied: bool) -> bool {
-        if self.connection.id == INSIDE && self.connection.principal == NODE_PRINCIPAL {
+        if self.is_from_this_node() {
             return true;
         }
         let query = self.acl_query(operation, resource);

@@ -23,6 +23,8 @@ pub(super) struct Usage {
     pub(super) handler_us: u64,
     /// Whether the handler time has been charged to the request quota, or is exempt from it.
     is_counted: bool,
+    /// Whether the sender lacks the cluster permission of the API, so that it is not a node.
+    is_denied: bool,
     /// Whether a replica sent the request.
     pub(super) is_from_replica: bool,
     /// When the connection's throttle ends.
@@ -34,6 +36,11 @@ pub(super) struct Usage {
 }
 
 impl Context<'_> {
+    /// Whether a quota of this type may apply to the request. None applies to the node's own requests.
+    fn is_metered(&self, quota: Quota) -> bool {
+        self.quotas.is_set(quota) && !self.is_from_this_node()
+    }
+
     /// Returns the user and client id that select the quotas.
     fn quota_entity(&self) -> Requester<'_> {
         let principal = &self.connection.principal;
@@ -44,7 +51,7 @@ impl Context<'_> {
     /// Charges a Produce request's size to the produce quota, before the request is handled.
     pub(super) fn count_request(&self) {
         let quotas = self.quotas;
-        if self.request.row.throttle == Throttle::Produce && quotas.is_set(Quota::Produce) {
+        if self.request.row.throttle == Throttle::Produce && self.is_metered(Quota::Produce) {
             let bytes = self.request.size as u64;
             self.pause(quotas.record_produce(self.quota_entity(), bytes, self.now.monotonic));
         }
@@ -66,8 +73,8 @@ impl Context<'_> {
     fn count_time(&self) {
         let quotas = self.quotas;
         let mut usage = self.usage.get();
-        let counts = self.request.row.throttle != Throttle::Exempt && !usage.is_counted;
-        if counts && quotas.is_set(Quota::Request) {
+        let is_exempt = self.request.row.throttle == Throttle::Exempt && !usage.is_denied;
+        if !is_exempt && !usage.is_counted && self.is_metered(Quota::Request) {
             let micros = usage.handler_us.saturating_add(self.elapsed_us());
             usage.is_counted = true;
             self.usage.set(usage);
@@ -78,7 +85,7 @@ impl Context<'_> {
     /// Returns the largest Fetch response that the client's quota allows.
     pub(super) fn fetch_bytes_max(&self) -> u32 {
         let quotas = self.quotas;
-        if !quotas.is_set(Quota::Fetch) {
+        if !self.is_metered(Quota::Fetch) {
             return u32::MAX;
         }
         let bytes = quotas.fetch_bytes_max(self.quota_entity(), self.now.monotonic);
@@ -91,7 +98,7 @@ impl Context<'_> {
     /// its retries, or another consumer with smaller responses, could starve it.
     pub(super) fn throttles_fetch(&self, bytes: u64) -> bool {
         let (quotas, now) = (self.quotas, self.now.monotonic);
-        if !quotas.is_set(Quota::Fetch) && !quotas.is_set(Quota::Request) {
+        if !self.is_metered(Quota::Fetch) && !self.is_metered(Quota::Request) {
             return false;
         }
         self.count_time();
@@ -105,7 +112,7 @@ impl Context<'_> {
             self.count_sent_bytes(bytes);
             return false;
         }
-        if self.pause_ms() == 0 && quotas.is_set(Quota::Fetch) {
+        if self.pause_ms() == 0 && self.is_metered(Quota::Fetch) {
             self.pause(quotas.record_fetch(entity, bytes, now));
         }
         let is_throttled = self.pause_ms() > 0;
@@ -119,7 +126,7 @@ impl Context<'_> {
     /// its records would otherwise stay locked and use up a delivery attempt.
     pub(super) fn count_sent_bytes(&self, bytes: u64) {
         let quotas = self.quotas;
-        if quotas.is_set(Quota::Fetch) {
+        if self.is_metered(Quota::Fetch) {
             self.pause(quotas.record_sent_bytes(self.quota_entity(), bytes, self.now.monotonic));
         }
     }
@@ -137,11 +144,16 @@ impl Context<'_> {
         self.usage.set(usage);
     }
 
+    /// Marks the request as denied. As in Kafka, the request quota then applies even to an API between nodes.
+    pub(super) fn mark_denied(&self) {
+        self.usage.set(Usage { is_denied: true, ..self.usage.get() });
+    }
+
     /// Returns the client's controller mutation quota (KIP-599), if one applies to this request.
     pub(super) fn mutation_quota(&self) -> Option<impl MutationQuota> {
         let quotas = self.quotas;
         let Throttle::Mutation { strict_from } = self.request.row.throttle else { return None };
-        if !quotas.is_set(Quota::Mutation) {
+        if !self.is_metered(Quota::Mutation) {
             return None;
         }
         let strict = self.version() >= strict_from;

@@ -5,11 +5,11 @@ use std::time::Duration;
 use ottla_protocol::ApiKeys;
 use ottla_protocol::codec::Decoder;
 use ottla_protocol::ids::Monotonic;
+use ottla_security::{Operation, Resource};
 
 use crate::broker::Components;
-use crate::clients::Software;
 use crate::clients::librdkafka::is_librdkafka;
-use crate::request::context::RequestInfo;
+use crate::request::context::{Context, RequestInfo};
 
 /// A producer counts as stuck if it sends no EndTxn within this time after AddOffsetsToTxn.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
@@ -26,29 +26,24 @@ pub(super) struct TransactionWatch {
 }
 
 impl TransactionWatch {
-    pub(super) fn on_request(
-        &mut self,
-        components: &Components<'_>,
-        software: &Software,
-        request: &RequestInfo,
-        body: Option<&Decoder>,
-        now: Monotonic,
-    ) {
+    pub(super) fn on_request(&mut self, ctx: &Context<'_>, body: Option<&Decoder>) {
+        let (request, software, now) = (ctx.request, &ctx.connection.software, ctx.now.monotonic);
+        let may_write =
+            |id: &str| ctx.authorize_quietly(Operation::Write, Resource::TransactionalId(id));
         match request.row.api {
-            ApiKeys::AddOffsetsToTxn
-                if is_librdkafka(software) && components.cache.image().broker_count() > 1 =>
-            {
-                let fenced = components.fenced;
-                let is_at_risk = self.progressed_at.is_none_or(|at| fenced.may_be_omitted(at));
-                self.stuck_at = is_at_risk.then(|| now.plus(STUCK_AFTER));
+            ApiKeys::AddOffsetsToTxn if is_librdkafka(software) && ctx.image.broker_count() > 1 => {
                 self.id = transactional_id(request, body);
+                let fenced = ctx.fenced;
+                let is_at_risk = self.progressed_at.is_none_or(|at| fenced.may_be_omitted(at));
+                self.stuck_at = (is_at_risk && may_write(&self.id)).then(|| now.plus(STUCK_AFTER));
             }
             ApiKeys::EndTxn if is_librdkafka(software) => {
                 // AddOffsetsToTxn arrived either on this connection or on one that the broker closed to wake
                 // the producer.
+                let was_disconnected = |id: String| may_write(&id) && ctx.disconnected.remove(&id);
                 let has_offsets = self.stuck_at.take().is_some()
                     || (self.progressed_at.is_none()
-                        && components.disconnected.remove(&transactional_id(request, body)));
+                        && was_disconnected(transactional_id(request, body)));
                 // A producer also aborts if it fails to reach its group coordinator.
                 if has_offsets && is_commit(request, body) {
                     self.progressed_at = Some(now);
@@ -67,7 +62,7 @@ impl TransactionWatch {
 
     /// Records that the broker closes the connection to wake the producer.
     pub(super) fn on_disconnect(&mut self, components: &Components<'_>) {
-        components.disconnected.insert(std::mem::take(&mut self.id));
+        components.disconnected.insert(&std::mem::take(&mut self.id));
     }
 
     /// Returns when the producer counts as stuck; `None` if no transaction is being watched.

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
-use ottla_broker::Env;
+use ottla_broker::{Connection, ConnectionInfo, Env, ForwardedClient, INSIDE, NODE_PRINCIPAL};
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame;
-use ottla_protocol::ids::Timestamp;
+use ottla_protocol::ids::{BrokerId, Timestamp};
 use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use ottla_protocol::messages::*;
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_protocol::{ErrorCode, Records, Uuid};
-use ottla_test_node::node::{Client, Node, formatted};
+use ottla_test_node::node::{Client, Flag, Node, formatted};
 
 /// A broker and one client, called `c`.
 struct Bench {
@@ -75,6 +75,16 @@ impl Bench {
         self.node.pass(millis);
         self.client.connection.poll(self.node.world.now());
     }
+}
+
+/// Sets a default quota of users.
+pub(crate) fn limit_every_user(node: &Node, admin: &mut Client, key: &str, value: f64) {
+    let entity =
+        EntityData { entity_type: "user".into(), entity_name: None, ..EntityData::default() };
+    let op = OpData { key: key.into(), value, ..OpData::default() };
+    let entry = EntryData { entity: vec![entity], ops: vec![op], ..EntryData::default() };
+    let request = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
+    assert_eq!(admin.call(node, 1, &request).entries[0].error_code, 0);
 }
 
 fn produce(bytes: usize, acks: i16) -> ProduceRequest {
@@ -348,4 +358,50 @@ fn the_throttle_time_does_not_grow_with_the_number_of_consumers() {
     }
     assert!(longest_ms < 4000, "{longest_ms}");
     assert!((110_000..140_000).contains(&bytes), "{bytes}");
+}
+
+#[test]
+fn only_the_nodes_own_requests_in_process_are_exempt_from_all_quotas() {
+    let keys = [
+        "producer_byte_rate",
+        "consumer_byte_rate",
+        "request_percentage",
+        "controller_mutation_rate",
+    ];
+    for (id, principal, is_by_token, meters) in [
+        (INSIDE, NODE_PRINCIPAL, false, 0),
+        (INSIDE, NODE_PRINCIPAL, true, 4),
+        (INSIDE, "User:self", false, 4),
+        (1, NODE_PRINCIPAL, false, 4),
+    ] {
+        let mut bench = Bench::new();
+        for key in keys {
+            limit_every_user(&bench.node, &mut bench.client, key, 1e6);
+        }
+        let (usual, flag) = (bench.client.connection.info().clone(), Arc::new(Flag::default()));
+        let info = ConnectionInfo { id, principal: principal.into(), is_by_token, ..usual };
+        let connection = Connection::new(bench.node.broker.clone(), info, flag.clone());
+        bench.client = Client { connection, flag };
+        assert_eq!(bench.create(7, "t", 1), (0, 0));
+        bench.call(9, &produce(100, 1));
+        assert!(size(&bench.call(12, &fetch(0, 0))) > 0);
+        let usage = bench.node.broker.quotas.usage(bench.node.world.now().monotonic);
+        let own = usage.iter().filter(|usage| usage.user.as_deref() == Some("self"));
+        assert_eq!(own.count(), meters, "{principal} on connection {id}, token: {is_by_token}");
+    }
+}
+
+#[test]
+fn a_record_from_another_nodes_console_counts_towards_its_users_quota() {
+    let mut bench = Bench::new();
+    bench.create(7, "t", 1);
+    limit_every_user(&bench.node, &mut bench.client, "producer_byte_rate", 1000.0);
+    let address = [127, 0, 0, 9].into();
+    let alice = ForwardedClient { principal: "User:alice".into(), is_by_token: false, address };
+    let request = frame::encode_request(9, 7, None, &produce(50_000, -1)).unwrap().bytes.slice(4..);
+    bench.client.send(&bench.node, alice.envelope(BrokerId(2), request).unwrap().slice(4..));
+    let response = bench.receive::<EnvelopeRequest>(0).unwrap().response_data.unwrap();
+    let (_, response) = frame::decode_response::<ProduceRequest>(response, 9).unwrap();
+    assert!(response.throttle_time_ms >= 40_000, "{response:?}");
+    assert!(bench.client.connection.ready_for_frame(), "the connection between the nodes is muted");
 }

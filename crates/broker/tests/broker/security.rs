@@ -1,5 +1,6 @@
 //! Who is let in, and who may do what: each guard, by a client that tries to get around it.
 
+mod denials;
 mod envelope;
 mod group_topics;
 mod tokens;

@@ -343,3 +343,37 @@ fn an_offset_fetch_of_too_many_groups_is_rejected() {
     let reason = client.connection.should_close().unwrap();
     assert!(reason.contains("more than 50000 groups"), "{reason}");
 }
+
+#[test]
+fn fetches_with_many_replica_ids_keep_no_memory() {
+    let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    for settings in [&[("authorizer.class.name", class)][..], &[]] {
+        let node = Node::start_with(&formatted(), settings).unwrap();
+        let (mut client, before) = (node.connect(), HELD.get());
+        for replica_id in 100..5100 {
+            let request = m::FetchRequest { replica_id, ..Default::default() };
+            client.call(&node, 4, &request);
+        }
+        let kept = HELD.get() - before;
+        assert!(kept < 100_000, "{kept} bytes with {settings:?}");
+    }
+}
+
+#[test]
+fn the_statistics_of_a_connection_keep_short_names() {
+    let node = Node::start(&formatted()).unwrap();
+    let long = "a".repeat(30_000);
+    let request = m::ApiVersionsRequest {
+        client_software_name: long.as_str().into(),
+        client_software_version: long.as_str().into(),
+        ..Default::default()
+    };
+    let frame = encode_request(3, 5, Some(&long.as_str().into()), &request).unwrap().bytes;
+    let mut client = node.connect();
+    client.send(&node, frame.slice(4..));
+    let known = node.broker.clients.all().remove(0);
+    let (name, version) = known.software.get();
+    for text in [&*known.client_id, name, version] {
+        assert!(text.starts_with("aaa") && text.len() < 300, "{} bytes", text.len());
+    }
+}

@@ -26,6 +26,7 @@ use crate::request::connection::{Part, Response};
 use crate::request::context::{Context, RequestInfo};
 use crate::request::router;
 use crate::request::router::{RouteError, Routed};
+use crate::request::throttle::Usage;
 
 /// The prefix of a console query. No API has this key.
 pub const QUESTION: [u8; 2] = (-1_i16).to_be_bytes();
@@ -45,6 +46,7 @@ const CONSOLE_APIS: &[ApiKeys] = &[
     ApiKeys::DescribeLogDirs,
     ApiKeys::DescribeProducers,
     ApiKeys::DescribeShareGroupOffsets,
+    ApiKeys::DescribeUserScramCredentials,
     ApiKeys::Fetch,
     ApiKeys::InitProducerId,
     ApiKeys::ListOffsets,
@@ -207,11 +209,13 @@ fn address(bytes: &[u8]) -> Option<SocketAddr> {
 impl Inner {
     fn run(self, ctx: &Context<'_>, body: Decoder) -> Reply<EnvelopeResponse> {
         let inner = self.context(ctx);
+        inner.count_request();
         match (self.request.row.run)(&inner, body) {
             Ok(ErasedReply::Ready(response)) => Reply::Now(wrap_response(&inner, response)),
             Ok(ErasedReply::Wait(wait)) => {
+                let usage = inner.current_usage();
                 drop(inner);
-                Reply::wait(InnerWait { inner: self, wait })
+                Reply::wait(InnerWait { inner: self, wait, usage })
             }
             Ok(ErasedReply::Silent) => Reply::Now(error_response(ErrorCode::InvalidRequest)),
             Ok(ErasedReply::Close(reason)) => {
@@ -233,13 +237,17 @@ impl Inner {
 struct InnerWait {
     inner: Inner,
     wait: Box<dyn ErasedWait>,
+    usage: Usage,
 }
 
 #[deny(clippy::missing_trait_methods)]
 impl Wait<EnvelopeResponse> for InnerWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<EnvelopeResponse> {
         let inner = self.inner.context(ctx);
-        match self.wait.poll(&inner, expired) {
+        inner.usage.set(self.usage);
+        let polled = self.wait.poll(&inner, expired);
+        self.usage = inner.current_usage();
+        match polled {
             Ok(response) => response.map(|response| wrap_response(&inner, response)),
             Err(reason) => {
                 tracing::debug!("rejected a forwarded request: {reason}");

@@ -184,6 +184,13 @@ impl<R: FetchRules> DelayedFetch<R> {
         Ok(fetch)
     }
 
+    /// Removes the session if this request has created it. The client continues with full requests.
+    fn discard_new_session(&mut self, ctx: &Context<'_>) {
+        if let Some(session) = self.session.take_if(|session| !session.is_incremental) {
+            ctx.sessions.remove(session.id);
+        }
+    }
+
     /// Ends the handler's call after the first pass.
     fn respond_or_park(
         mut self: Box<Self>,

@@ -274,7 +274,8 @@ pub enum Throttle {
         /// The first version that is rejected when over the quota. Older versions succeed and are throttled.
         strict_from: i16,
     },
-    /// No quota, not even `request_percentage`: the API is for requests between nodes.
+    /// No quota, not even `request_percentage`: the API is for requests between nodes. A denied request is not
+    /// exempt.
     Exempt,
 }
 
@@ -598,8 +599,11 @@ fn handle<H: ApiHandler>(ctx: &Context<'_>, request: H::Request) -> ErasedReply 
     };
     let reply = match checked {
         Ok(()) => H::handle(ctx, request),
-        Err(error) => H::refused(ctx, &request, error)
-            .map_or_else(|| Reply::Close(NOT_AUTHORIZED.to_owned()), Reply::Now),
+        Err(error) => {
+            ctx.mark_denied();
+            H::refused(ctx, &request, error)
+                .map_or_else(|| Reply::Close(NOT_AUTHORIZED.to_owned()), Reply::Now)
+        }
     };
     match reply {
         Reply::Now(mut response) => {

@@ -11,7 +11,8 @@ Generated from `crates/broker/src/request/api/mod.rs` by `make docs`; do not edi
 
 - *Listeners*: whether broker listeners, controller listeners or both serve the API.
 - *ACL*: the permission that the request requires when an authorizer is configured.
-- *Quota*: what counts towards a client quota in addition to request handler time, which counts unless the API is exempt.
+- *Quota*: what counts towards a client quota in addition to request handler time, which counts unless the API is exempt and
+  the request is authorized.
 - *Max items*: the maximum number of array elements in one request, summed over all nesting levels. See
   [Resource limits](limits.md).
 

@@ -224,7 +224,8 @@ fn add_rows(
     use describe_share_group_offsets_response as r;
     let mut positions = BTreeMap::new();
     for (row, state) in rows {
-        let topic = ctx.image.topic(&row.topic);
+        // The id would reveal that a denied topic exists.
+        let topic = ctx.image.topic(&row.topic).filter(|_| row.rejected.is_none());
         let error = row.rejected.unwrap_or(state.error);
         let is_ok = error == ErrorCode::None;
         let data = r::DescribeShareGroupOffsetsResponsePartition {
@@ -314,7 +315,10 @@ fn alter(
     let mut partitions = Vec::new();
     for topic in request.topics {
         let rejected = ctx.check(Operation::Read, Resource::Topic(&topic.topic_name)).err();
-        let known = ctx.image.topic(&topic.topic_name);
+        // The id would reveal that a denied topic exists.
+        let may_see = rejected.is_none()
+            || ctx.authorize_quietly(Operation::Describe, Resource::Topic(&topic.topic_name));
+        let known = ctx.image.topic(&topic.topic_name).filter(|_| may_see);
         for partition in topic.partitions {
             let index = PartitionIndex(partition.partition_index);
             let exists = known.filter(|topic| topic.partition(index).is_some());

@@ -119,6 +119,31 @@ fn a_transaction_without_offsets_shows_progress_only_after_a_forced_reconnect() 
 }
 
 #[test]
+fn a_denied_producer_is_not_watched() {
+    let mut cluster = Cluster::stopped(2, 1);
+    for id in [1, 2] {
+        let (key, class) = crate::security::SETTINGS[0];
+        cluster.overrides.extend([(id, key, class), (id, "super.users", "User:ANONYMOUS")]);
+        cluster.start_node(id);
+    }
+    cluster.run_for(100);
+    assert_eq!(cluster.node(1).broker.image().broker_count(), 2);
+    let mut client = crate::security::connect(cluster.node(1), "mallory");
+    let software = m::ApiVersionsRequest {
+        client_software_name: "librdkafka".into(),
+        client_software_version: "2.16.0".into(),
+        ..Default::default()
+    };
+    client.call(cluster.node(1), 3, &software);
+    let add = m::AddOffsetsToTxnRequest { transactional_id: "pay".into(), ..Default::default() };
+    let denied = ErrorCode::TransactionalIdAuthorizationFailed.code();
+    assert_eq!(client.call(cluster.node(1), 0, &add).error_code, denied);
+    cluster.run_for(2100);
+    client.settle(cluster.node(1));
+    assert_eq!(client.connection.should_close(), None);
+}
+
+#[test]
 fn an_abort_does_not_show_that_librdkafka_reaches_its_group_coordinator() {
     let mut cluster = with_offsets_topic();
     let mut client = connect(&cluster, "librdkafka");

@@ -43,6 +43,9 @@ pub(super) fn handle(
         Ok(fetch) => fetch,
         Err(error) => return Reply::Now(error_response(error)),
     };
+    if fetch.is_denied() {
+        fetch.discard_new_session(ctx);
+    }
     // A larger response would exceed the quota no matter how long the client waits.
     fetch.bytes_max = fetch.bytes_max.min(ctx.fetch_bytes_max());
     fetch.bytes_min = fetch.bytes_min.min(fetch.bytes_max);
@@ -156,6 +159,13 @@ impl Consumer {
 }
 
 impl DelayedFetch<Consumer> {
+    /// Whether the request has partitions, and the consumer may read none of them.
+    fn is_denied(&self) -> bool {
+        let is_denied =
+            |target: &Target| matches!(target.found, Err(ErrorCode::TopicAuthorizationFailed));
+        !self.targets.is_empty() && self.targets.iter().all(is_denied)
+    }
+
     /// Whether the consumer got records promptly and has reached the end of every partition, so that its next
     /// fetch would wait.
     fn is_tailing(&self, ctx: &Context<'_>, pass: &ReadPass) -> bool {
@@ -176,14 +186,10 @@ impl DelayedFetch<Consumer> {
 
     /// Builds the empty response for a throttled consumer, which then repeats its fetch (KIP-219). Removes
     /// the session if this request created it, since the client never learns the session's id.
-    fn throttled(&self, ctx: &Context<'_>) -> FetchResponse {
-        let mut response = FetchResponse::default();
-        match &self.session {
-            Some(session) if session.is_incremental => response.session_id = session.id,
-            Some(session) => ctx.sessions.remove(session.id),
-            None => {}
-        }
-        response
+    fn throttled(&mut self, ctx: &Context<'_>) -> FetchResponse {
+        self.discard_new_session(ctx);
+        let session_id = self.session.as_ref().map_or(0, |session| session.id);
+        FetchResponse { session_id, ..FetchResponse::default() }
     }
 }
 

@@ -45,7 +45,11 @@ pub(super) fn handle(
             Ok(fetch) => fetch,
             Err(error) => return Reply::Now(error_response(error)),
         };
-    ctx.exempt();
+    if is_authorized {
+        ctx.exempt();
+    } else {
+        fetch.discard_new_session(ctx);
+    }
     let (followers, now) = (ctx.replicas.followers(), ctx.now.monotonic);
     fetch.deadline = ctx.deadline(followers.wait_ms(now, request.max_wait_ms));
     let pause = match &fetch.session {
@@ -172,9 +176,13 @@ impl FetchRules for Follower {
 
     fn respond(fetch: &mut DelayedFetch<Self>, ctx: &Context<'_>, pass: ReadPass) -> FetchResponse {
         let (now, bytes) = (ctx.now.monotonic, pass.available_bytes());
+        let id = fetch.rules.id;
         match &fetch.session {
+            _ if !fetch.rules.is_authorized => {}
             Some(session) => session.state.lock().pace.answered(bytes, now),
-            None => ctx.replicas.followers().record_response(fetch.rules.id, bytes, now),
+            // The client chooses the replica id, so only registered brokers get an entry.
+            None if ctx.image.broker(id).is_none() => {}
+            None => ctx.replicas.followers().record_response(id, bytes, now),
         }
         let results = fetch.targets.iter().zip(&pass.results);
         let sent = results.filter_map(|(target, result)| match (&target.found, result) {
