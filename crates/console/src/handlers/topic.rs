@@ -53,7 +53,7 @@ pub(super) async fn get(ctx: Context<'_>, name: &str) -> Handled<TopicDetail> {
         id: topic.id.to_string(),
         reassigning: topics::reassigning(&image, name),
         tiered: topics::is_tiered(&image, name),
-        mirror: topics::mirror(&image, name),
+        mirror: topics::mirror(ctx, &image, name),
         partitions,
         groups: groups.collect(),
         settings: settings(ctx, name).await.ok(),

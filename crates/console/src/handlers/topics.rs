@@ -7,6 +7,7 @@ use ottla_config::{REMOTE_LOG_METADATA_TOPIC, enables_tiering};
 use ottla_metadata::names::is_internal_topic;
 use ottla_metadata::{ConfigResource, Image};
 use ottla_protocol::mirror::{SOURCE_KEY, STATE_KEY};
+use ottla_security::{Operation, Resource};
 
 use super::health::{Degraded, degradation};
 use super::{Context, Handled, record_count};
@@ -25,10 +26,15 @@ pub(super) fn is_tiered(image: &Image, topic: &str) -> bool {
     image.config(&ConfigResource::topic(topic)).is_some_and(enables_tiering)
 }
 
-/// Describes a mirror topic; `None` for any other.
-pub(super) fn mirror(image: &Image, topic: &str) -> Option<Mirror> {
+fn may_describe_configs(ctx: Context<'_>, topic: &str) -> bool {
+    ctx.may(Operation::DescribeConfigs, Resource::Topic(topic))
+}
+
+/// Describes a mirror topic; `None` for any other, or if the caller may not see its configuration.
+pub(super) fn mirror(ctx: Context<'_>, image: &Image, topic: &str) -> Option<Mirror> {
     let resource = ConfigResource::topic(topic);
-    let state = image.config_value(&resource, STATE_KEY)?;
+    let state =
+        image.config_value(&resource, STATE_KEY).filter(|_| may_describe_configs(ctx, topic))?;
     let source = image.config_value(&resource, SOURCE_KEY).unwrap_or_default();
     let cluster_id = source.rsplit_once('/').map_or(source, |(cluster_id, _)| cluster_id);
     Some(Mirror { state: state.to_owned(), source_cluster_id: cluster_id.to_owned() })
@@ -118,16 +124,17 @@ pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<TopicRow>> {
         other => return Err(ApiError::bad_request(format!("unknown sort column {other}"))),
     }
     ctx.page(rows, |topic| {
-        let settings = ottla_broker::log::topic_config::config(&image, &config, &topic.name);
+        let settings = may_describe_configs(ctx, &topic.name)
+            .then(|| ottla_broker::log::topic_config::config(&image, &config, &topic.name));
         TopicRow {
             count: count(&topic),
             reassigning: reassigning(&image, &topic.name),
-            mirror: mirror(&image, &topic.name),
+            mirror: mirror(ctx, &image, &topic.name),
             topic,
-            retention_ms: settings.retention_ms,
-            retention_bytes: settings.retention_bytes,
-            compacts: settings.compact,
-            deletes: settings.delete,
+            retention_ms: settings.as_ref().map(|settings| settings.retention_ms),
+            retention_bytes: settings.as_ref().map(|settings| settings.retention_bytes),
+            compacts: settings.as_ref().map(|settings| settings.compact),
+            deletes: settings.as_ref().map(|settings| settings.delete),
         }
     })
 }

@@ -25,11 +25,15 @@ const records = (data, partitions) => (data.records == null ? sign("warn", "unkn
 const COUNT_NOTE = "Records are counted from offsets, so they include transaction markers and aborted or compacted records. "
   + "≤ marks a topic with compaction or recent transactions.";
 
+const hiddenSetting = () => h("span", { class: "soft", title: "Needs DescribeConfigs on the topic" }, "hidden");
+
 /** @param {any} row */
-const cleanupPolicy = (row) => [row.compacts && "compact", row.deletes && "delete"].filter(Boolean).join(", ");
+const cleanupPolicy = (row) => (row.deletes == null ? hiddenSetting()
+  : [row.compacts && "compact", row.deletes && "delete"].filter(Boolean).join(", "));
 
 /** @param {any} row */
 const retention = (row) => {
+  if (row.deletes == null) return hiddenSetting();
   if (!row.deletes) return "–";
   const size = row.retention_bytes >= 0 && `${bytes(row.retention_bytes)} per partition`;
   return [span(row.retention_ms), size].filter(Boolean).join(", ");

@@ -466,3 +466,18 @@ fn a_setting_names_its_source_and_a_throttle_is_not_a_secret() {
         assert_eq!(json!([found["value"], found["source"], found["read_only"]]), want, "{name}");
     }
 }
+
+#[test]
+fn the_list_of_topics_shows_settings_only_with_describe_configs() {
+    let node = secured("console-topic-settings", &[]);
+    let (root, alice) = (log_in(&node, "root"), log_in(&node, "alice"));
+    for (operation, is_shown) in [("DESCRIBE", false), ("DESCRIBE_CONFIGS", true)] {
+        root.ok("POST acls", &acl("User:alice", operation, "TOPIC", "orders"));
+        let topics = alice.get("topics");
+        let row = &topics["rows"][0];
+        assert_eq!(row["name"], "orders");
+        for field in ["retention_ms", "retention_bytes", "compacts", "deletes"] {
+            assert_eq!(!row[field].is_null(), is_shown, "{field} with {operation}");
+        }
+    }
+}
