@@ -15,7 +15,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
 pub(crate) use self::capture::capture_warnings;
-use self::fields::EscapedFields;
+use self::fields::{EscapedFields, EscapedJson};
 
 /// The handle for changing log levels at runtime; unset until [`init`] installs the subscriber.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
@@ -44,19 +44,27 @@ pub(crate) fn init_on(config: &BrokerConfig, stream: Stream) {
         Stream::Stdout => (BoxMakeWriter::new(io::stdout), io::stdout().is_terminal()),
         Stream::Stderr => (BoxMakeWriter::new(io::stderr), io::stderr().is_terminal()),
     };
-    let has_color = is_terminal && allows_color();
-    let layer = tracing_subscriber::fmt::layer().with_writer(writer);
-    // A failed write, for example to a closed terminal, must not stop the node.
-    let layer = layer.log_internal_errors(false);
-    let layer = match config.get(keys::OTTLA_LOG_FORMAT) {
-        "json" => layer.json().flatten_event(true).boxed(),
-        _ => layer.with_ansi(has_color).with_target(false).fmt_fields(EscapedFields).boxed(),
-    };
+    let layer = layer(config.get(keys::OTTLA_LOG_FORMAT), writer, is_terminal && allows_color());
     let (filter, handle) = reload::Layer::new(filter);
     let started = tracing_subscriber::registry().with(layer.with_filter(filter)).try_init();
     if started.is_ok() {
         // This runs at most once, because a second `try_init` fails.
         let _first = FILTER.set(handle);
+    }
+}
+
+/// Returns the layer that writes events in the `format` of `ottla.log.format`.
+fn layer(
+    format: &str,
+    writer: BoxMakeWriter,
+    has_color: bool,
+) -> Box<dyn Layer<Registry> + Send + Sync> {
+    let layer = tracing_subscriber::fmt::layer::<Registry>().with_writer(writer);
+    // A failed write, for example to a closed terminal, must not stop the node.
+    let layer = layer.log_internal_errors(false);
+    match format {
+        "json" => layer.json().flatten_event(true).map_writer(EscapedJson).boxed(),
+        _ => layer.with_ansi(has_color).with_target(false).fmt_fields(EscapedFields).boxed(),
     }
 }
 

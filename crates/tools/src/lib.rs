@@ -6,6 +6,8 @@
 //! The exit codes are in docs/CLI.md: 0 success, 1 failure, 2 usage error, 3 no broker reachable, 4 not
 //! found, 70 internal error, and 128 plus the number of a terminating signal.
 #![allow(clippy::disallowed_methods, reason = "a command reads clocks and files")]
+// Errors and warnings may relay a client's text, which the functions of `failure` escape.
+#![warn(clippy::print_stderr)]
 
 mod args;
 mod client_properties;

@@ -8,6 +8,7 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_broker::observability::health::Cause;
+use ottla_client::text::{escape, escape_json};
 use ottla_health::{Finding, cause};
 use serde_json::json;
 
@@ -55,7 +56,6 @@ impl AdminState {
         let is_ready = self.status.is_ready.load(Ordering::Acquire);
         let (mut findings, _) = self.findings(peer, head);
         findings.retain(|finding| is_ready || finding.cause == cause::NO_ACTIVE_CONTROLLER.name);
-        let line = |one: &Finding| format!("{}: {}\n", one.cause, one.message_with_remedy());
         let mut lines: Vec<String> = findings.iter().map(line).collect();
         lines.dedup();
         let waiting = self.status.waiting.line(|| self.console.may_see_health_issues(peer, head));
@@ -74,6 +74,12 @@ impl AdminState {
             || broker.directories().iter().any(|dir| dir.offline().is_some() || dir.is_hung());
         if is_offline && stops_clients { Err(lines) } else { Ok(lines) }
     }
+}
+
+/// Formats a finding as one line. Its message may contain a client's text, or another node's.
+fn line(finding: &Finding) -> String {
+    let text = format!("{}: {}", finding.cause, finding.message_with_remedy());
+    format!("{}\n", escape(&text))
 }
 
 /// The readiness check: 200 once the node serves clients and every log directory is online, otherwise 503.
@@ -98,7 +104,9 @@ pub(super) async fn syncz(
     let status = &state.status;
     let checked = state.readiness(peer, &head).and_then(|lines| {
         let synced = status.health.check_sync(&status.broker);
-        synced.map(|()| format!("in sync\n{lines}")).map_err(|why| format!("{why}\n{lines}"))
+        synced
+            .map(|()| format!("in sync\n{lines}"))
+            .map_err(|why| format!("{}\n{lines}", escape(&why)))
     });
     checked.map_err(|lines| (StatusCode::SERVICE_UNAVAILABLE, lines)).into_response()
 }
@@ -133,5 +141,26 @@ pub(super) async fn show_health_issues(
         "troubles": findings.iter().map(to_json).collect::<Vec<_>>(),
         "redacted": is_redacted,
     });
-    ([(header::CONTENT_TYPE, "application/json")], format!("{page}\n")).into_response()
+    let page = format!("{}\n", escape_json(&page.to_string()));
+    ([(header::CONTENT_TYPE, "application/json")], page).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_finding_is_one_line_without_control_characters() {
+        let finding = Finding {
+            cause: "dead-letters".to_owned(),
+            severity: ottla_health::Severity::Critical,
+            nodes: Vec::new(),
+            partitions: Vec::new(),
+            partition_count: 0,
+            message: "a\nready\u{9b}\u{202e}".to_owned(),
+            remedy: "Wait",
+            issue: None,
+        };
+        assert_eq!(line(&finding), "dead-letters: a\\nready\\u{9b}\\u{202e}. Wait\n");
+    }
 }

@@ -12,6 +12,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ottla_broker::observability::audit::{AuditEvent, AuditKind, AuditOutcome, Forwarder};
+use ottla_client::text::escape_json;
 use parking_lot::{Condvar, Mutex};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
@@ -262,7 +263,7 @@ fn line(event: &AuditEvent<'_>, forwarder: Option<&Forwarder>, node_id: i32) -> 
             json!({"principal": field(&sender.principal), "address": sender.address.to_string()});
         object.insert("forwarded_by".to_owned(), sender);
     }
-    format!("{object}\n")
+    format!("{}\n", escape_json(&object.to_string()))
 }
 
 #[cfg(test)]
@@ -322,6 +323,14 @@ mod tests {
         assert!(lines.iter().any(|line| line["resource_name"] == "line\n\"break"));
         assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o600);
         std::fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_line_has_no_control_character_and_keeps_its_meaning() {
+        let name = "a\u{1b}\u{7f}\u{9b}\u{202e}";
+        let text = line(&event(AuditKind::Authorization, name), None, 1);
+        assert!(text.trim_end().bytes().all(|byte| matches!(byte, b' '..=b'~')), "{text:?}");
+        assert_eq!(serde_json::from_str::<Value>(&text).unwrap()["resource_name"], name);
     }
 
     #[test]

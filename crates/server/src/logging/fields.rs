@@ -1,14 +1,18 @@
-//! Escapes the fields of text log lines, so that a name chosen by a client cannot add a line or a terminal
-//! escape sequence.
+//! Escapes the fields of log lines, so that a name chosen by a client cannot add a line or a terminal escape
+//! sequence.
 
-use std::fmt;
+use std::{fmt, io};
 
-use ottla_client::text::escape;
+use ottla_client::text::{escape, escape_json};
 use tracing_subscriber::field::RecordFields;
-use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 
+/// Formats the fields of the text format.
 pub(crate) struct EscapedFields;
+
+/// Wraps the destination of the JSON format, whose serializer leaves DEL, C1 controls and bidirectional overrides.
+pub(crate) struct EscapedJson<W>(pub(crate) W);
 
 impl<'writer> FormatFields<'writer> for EscapedFields {
     fn format_fields<R: RecordFields>(
@@ -22,10 +26,34 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     }
 }
 
+impl<'a, M: MakeWriter<'a>> MakeWriter<'a> for EscapedJson<M> {
+    type Writer = EscapedJson<M::Writer>;
+
+    fn make_writer(&'a self) -> Self::Writer {
+        EscapedJson(self.0.make_writer())
+    }
+}
+
+impl<W: io::Write> io::Write for EscapedJson<W> {
+    /// The formatter passes a whole line at once.
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(line);
+        self.0.write_all(escape_json(&text).as_bytes())?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::Read;
     use std::sync::Arc;
+
+    use tracing_subscriber::fmt::writer::BoxMakeWriter;
+    use tracing_subscriber::layer::SubscriberExt;
 
     use super::*;
 
@@ -43,5 +71,19 @@ mod tests {
             line.ends_with("user a\\r\\nERROR\\u{202e} group=a\\r\\nERROR\\u{202e}\n"),
             "{line}"
         );
+    }
+
+    #[test]
+    fn a_json_line_has_no_control_character_and_keeps_its_meaning() {
+        let (mut reader, writer) = std::io::pipe().unwrap();
+        let layer = crate::logging::layer("json", BoxMakeWriter::new(Arc::new(writer)), false);
+        let name = "a\u{1b}\u{7f}\u{9b}\u{202e}";
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
+            tracing::error!(group = %name, "joined");
+        });
+        let mut line = String::new();
+        reader.read_to_string(&mut line).unwrap();
+        assert!(line.trim_end().bytes().all(|byte| matches!(byte, b' '..=b'~')), "{line:?}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&line).unwrap()["group"], name);
     }
 }

@@ -1,7 +1,6 @@
 //! `kafka-acls`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 
 use ottla_console::acl_check;
 use ottla_protocol::Uuid;
@@ -15,7 +14,7 @@ use crate::client::Cluster;
 use crate::client::admin::acls::{ANY_FILTER, supported_operations};
 use crate::client::admin::validate::is_operation_of;
 use crate::failed;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_tool_error};
 use crate::io::output::Out;
 
 pub(super) const SPEC: Spec = Spec {
@@ -81,8 +80,11 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         Ok(()) | Err(Failure::OutputClosed) => Ok(()),
         Err(Failure::Usage(error)) => usage(&SPEC, &error),
         Err(failure) => {
-            println!("Error while executing ACL command: {}", with_class(&failure));
-            eprintln!("ERROR {}", message_of(&failure));
+            let line = format!("Error while executing ACL command: {}", with_class(&failure));
+            let mut out = Out::for_kafka_tool();
+            // The tool fails whether or not its output is still open.
+            let _ = out.line(&line).and_then(|()| out.flush());
+            print_tool_error(format_args!("ERROR {}", message_of(&failure)));
             Err(1)
         }
     }
@@ -132,9 +134,9 @@ fn run(options: &Options) -> Outcome {
     }
     let rules = rules(options, pattern)?;
     if options.has("remove") {
-        return with_cluster(options, async |cluster, _| {
+        return with_cluster(options, async |cluster, out| {
             for (resource, entries) in &rules {
-                if options.has("force") || confirm(&question(resource, entries))? {
+                if options.has("force") || confirm(&question(resource, entries), out)? {
                     cluster.delete_acls(&filters(resource, entries)).await?;
                 }
             }
@@ -160,7 +162,7 @@ fn run(options: &Options) -> Outcome {
 fn warn(acls: &Acls) {
     let all = acls.iter().flat_map(|(resource, all)| all.iter().map(|one| acl(resource, one)));
     for warning in all.filter_map(|acl| acl_check::warning(&acl)).collect::<BTreeSet<_>>() {
-        eprintln!("WARN An ACL may never match: {warning}");
+        print_tool_error(format_args!("WARN An ACL may never match: {warning}"));
     }
 }
 
@@ -237,9 +239,9 @@ fn question(resource: &Resource, entries: &BTreeSet<Entry>) -> String {
     )
 }
 
-fn confirm(question: &str) -> Outcome<bool> {
-    println!("{question}");
-    let _ = std::io::stdout().flush();
+fn confirm(question: &str, out: &mut Out) -> Outcome<bool> {
+    out.line(question)?;
+    out.flush()?;
     let mut response = String::new();
     match std::io::stdin().read_line(&mut response) {
         Ok(0) => Err(failed("failed to read a confirmation, so no ACL was removed; add --force")),

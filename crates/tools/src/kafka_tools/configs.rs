@@ -11,7 +11,7 @@ use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Opt
 use super::{Exit, error, exit, invalid, join_with, parse, quotas, scram, usage, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_tool_error};
 use crate::io::output::Out;
 use crate::kafka_tools::configs::entity::entities;
 use crate::properties::Properties;
@@ -64,7 +64,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
     let action = options.action(&["describe", "alter"]).or_else(|error| usage(&SPEC, &error))?;
     let entities = checked(&options, action).map_err(|error| {
-        eprintln!("{error}");
+        print_tool_error(error);
         1
     })?;
     let done = with_cluster(&options, async |cluster, out| {
@@ -84,7 +84,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     });
     if done.is_err() {
         let words = scram::without_passwords(&arguments.join(" "));
-        eprintln!("Error while executing config command with args '{words}'");
+        print_tool_error(format_args!("Error while executing config command with args '{words}'"));
     }
     exit(done.map_err(wrapped))
 }

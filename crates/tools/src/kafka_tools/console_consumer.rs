@@ -93,7 +93,7 @@ fn run(options: &Options) -> Outcome {
             Some(0) => Ok(()),
             _ => read_topics(cluster, &reading, &mut printer).await,
         };
-        eprintln!("Processed a total of {} messages", printer.count);
+        print_tool_error(format_args!("Processed a total of {} messages", printer.count));
         if options.has("enable-systest-events") {
             return done.and(out.line("shutdown_complete"));
         }

@@ -8,7 +8,7 @@ use super::group_tool::{self, ACTIONS, GroupKind};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{Exit, parse, usage, validate};
 use crate::client::Cluster;
-use crate::failure::Outcome;
+use crate::failure::{Outcome, print_tool_error};
 use crate::io::offsets_file::Offsets;
 use crate::io::output::Out;
 
@@ -109,7 +109,7 @@ async fn reset_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) 
     let is_for_all = options.has("all-topics");
     let scopes = if is_for_all { Vec::new() } else { group_tool::scopes(options, "topic")? };
     if !options.has("execute") && !options.has("dry-run") {
-        eprintln!("{NO_EXECUTE}");
+        print_tool_error(NO_EXECUTE);
     }
     for group in &KIND.select(options, cluster).await? {
         let state = cluster.describe_group_or_none(group).await?.map(|found| found.state);

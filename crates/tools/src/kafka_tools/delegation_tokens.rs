@@ -8,7 +8,7 @@ use ottla_protocol::messages::describe_delegation_token_response::DescribedDeleg
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{Exit, error, exit_with, invalid, parse, usage, with_cluster};
 use crate::client::Cluster;
-use crate::failure::Outcome;
+use crate::failure::{Outcome, print_tool_error};
 use crate::io::output::Out;
 use crate::time::show_millis;
 
@@ -63,7 +63,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         "expire" => expire(&options, cluster, out).await,
         _ => describe(&options, cluster, out).await,
     });
-    exit_with(done, |failure| eprintln!("{}", error::with_class(failure)))
+    exit_with(done, |failure| print_tool_error(error::with_class(failure)))
 }
 
 fn action(options: &Options) -> Result<&'static str, String> {

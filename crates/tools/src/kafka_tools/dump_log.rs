@@ -15,7 +15,7 @@ use super::options::{Options, Spec};
 use super::{Exit, exit, parse, usage};
 use crate::client::consume::LIMITS;
 use crate::failed;
-use crate::failure::Outcome;
+use crate::failure::{Outcome, print_tool_error};
 use crate::io::output::Out;
 use crate::logdump::segment::Entries;
 
@@ -120,7 +120,7 @@ fn dump(path: &Path, options: &Options, config: &DumpConfig, out: &mut Out) -> O
 
 fn unknown(path: &Path, out: &mut Out) -> Outcome {
     out.flush()?;
-    eprintln!("Ignoring unknown file {}", path.display());
+    print_tool_error(format_args!("Ignoring unknown file {}", path.display()));
     Ok(())
 }
 
@@ -173,8 +173,9 @@ fn print_gaps(path: &Path, gaps: &[(i64, i64)], out: &mut Out) -> Outcome {
         return Ok(());
     }
     out.flush()?;
-    eprintln!("Non-consecutive offsets in {}", path.display());
-    gaps.iter().for_each(|(last, next)| eprintln!("  {last} is followed by {next}"));
+    print_tool_error(format_args!("Non-consecutive offsets in {}", path.display()));
+    gaps.iter()
+        .for_each(|(last, next)| print_tool_error(format_args!("  {last} is followed by {next}")));
     Ok(())
 }
 

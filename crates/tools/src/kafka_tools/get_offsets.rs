@@ -7,7 +7,7 @@ use super::options::{BOOTSTRAP_SERVER, BROKER_LIST, COMMAND_CONFIG, Options, Spe
 use super::{Exit, exit_with, invalid, parse, validate, with_cluster};
 use crate::client::admin::offsets::{IsolationLevel, OffsetListing, OffsetSpec};
 use crate::client::{Cluster, TopicPartition};
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Failure, Outcome, check, print_tool_error};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
 
@@ -52,7 +52,9 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         let rules = Rules::new(&options)?;
         with_cluster(&options, async |cluster, out| print(cluster, at, &rules, out).await)
     });
-    exit_with(done, |failure| eprintln!("Error occurred: {}", with_class(failure)))
+    exit_with(done, |failure| {
+        print_tool_error(format_args!("Error occurred: {}", with_class(failure)))
+    })
 }
 
 fn time(options: &Options) -> Outcome<OffsetSpec> {
@@ -177,7 +179,9 @@ async fn print(cluster: &mut Cluster, at: OffsetSpec, rules: &Rules, out: &mut O
     for (partition, code) in errors {
         if let Err(failure) = check("", code, None) {
             let why = with_class(&failure);
-            eprintln!("Skip getting offsets for topic-partition {partition} due to error: {why}");
+            print_tool_error(format_args!(
+                "Skip getting offsets for topic-partition {partition} due to error: {why}"
+            ));
         }
     }
     unreachable.map_or(Ok(()), Err)

@@ -10,7 +10,7 @@ use ottla_server::Options as Configuration;
 
 use super::options::{Options, Spec};
 use super::{Exit, exit, parse, usage};
-use crate::failure::{Failure, Outcome, file_error};
+use crate::failure::{Failure, Outcome, file_error, print_tool_error};
 
 pub(super) const SPEC: Spec = Spec {
     about: "usage: kafka-server-start [-daemon] server.properties [--override key=value]*\nRuns \
@@ -103,7 +103,11 @@ fn daemon(configuration: &Configuration, file: &str, options: &Options) -> Outco
         let why = new.lines().last().unwrap_or("the broker exited during startup");
         return Err(Failure::Failed(format!("{why}\nSee {} for the full log", path.display())));
     }
-    eprintln!("Started as process {}; it logs to {}", child.id(), path.display());
+    print_tool_error(format_args!(
+        "Started as process {}; it logs to {}",
+        child.id(),
+        path.display()
+    ));
     Ok(())
 }
 

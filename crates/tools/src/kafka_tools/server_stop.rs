@@ -13,7 +13,7 @@ use ottla_server::Options as Configuration;
 use super::options::{Options, Spec};
 use super::{Exit, exit, parse};
 use crate::failed;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_tool_error};
 
 pub(super) const SPEC: Spec = Spec {
     about: "usage: kafka-server-stop [--process-role=<role>] [--node-id=<id>]\nSends SIGTERM, \
@@ -68,7 +68,7 @@ fn stop(options: &Options) -> Outcome<u8> {
     }
     if stopped == 0 {
         // Kafka's script also exits with 0 here, but prints nothing.
-        eprintln!("No running broker matches the given options");
+        print_tool_error("No running broker matches the given options");
     }
     Ok(0)
 }

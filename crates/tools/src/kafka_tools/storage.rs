@@ -9,7 +9,7 @@ use ottla_storage::dirs::MetaProperties;
 
 use super::options::{Options, Spec};
 use super::{Exit, exit, usage};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_tool_error};
 use crate::scram::parse_add_scram;
 use crate::storage_format::{first_voters, level_of, levels};
 
@@ -168,7 +168,7 @@ fn format(options: &Options) -> Outcome {
         controller: None,
     };
     if let Some(warning) = what.join_existing_quorum(&loaded.config).map_err(crate::failed)? {
-        eprintln!("Warning: {warning}");
+        print_tool_error(format_args!("Warning: {warning}"));
     }
     let done = ottla_server::format(&RealDisk::default(), &loaded.config, &what);
     let (_, done) = done.map_err(crate::failed)?;

@@ -11,7 +11,7 @@ use self::syntax::{AclRow, ResourceArgs, principal};
 use super::{Common, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::acls::{ANY_FILTER, exact_filter};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::Out;
 
 const EXAMPLES: &str = "\
@@ -176,7 +176,7 @@ async fn add(rule: &AddArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let acls = syntax::new_acls(&rule.user, &rule.operations, &rule.subject, host, permission)?;
     cluster.create_acls(&acls).await?;
     if let Some(warning) = acls.iter().find_map(acl_check::warning) {
-        eprintln!("warning: the ACL may never match: {warning}");
+        print_error(format_args!("warning: the ACL may never match: {warning}"));
     }
     let descriptions: Vec<_> = acls.iter().map(syntax::describe_acl).collect();
     out.report(&json!(descriptions), || descriptions.join("\n"))

@@ -6,7 +6,7 @@ use ottla_protocol::ids::Offset;
 use ottla_storage::inspect::{offset_index, producer_snapshot, time_index, txn_index};
 use serde_json::{Value, json};
 
-use crate::failure::Outcome;
+use crate::failure::{Outcome, print_error};
 use crate::io::output::{Format, Out};
 use crate::time::show_millis;
 
@@ -77,7 +77,7 @@ pub(super) fn dump(path: &Path, name: &str, bytes: Vec<u8>, out: &mut Out) -> Ou
     match rows {
         Ok((columns, rows)) => print(path, columns, rows, out).map(|()| true),
         Err(why) => {
-            eprintln!("ottla: {}: {why}", path.display());
+            print_error(format_args!("ottla: {}: {why}", path.display()));
             Ok(false)
         }
     }
@@ -111,7 +111,7 @@ fn print(path: &Path, columns: &[&str], rows: Vec<Value>, out: &mut Out) -> Outc
 /// Prints a plain-text file, such as a checkpoint.
 fn text(path: &Path, bytes: &[u8], out: &mut Out) -> Outcome<bool> {
     let Ok(text) = std::str::from_utf8(bytes) else {
-        eprintln!("ottla: {} is not a recognized log file type", path.display());
+        print_error(format_args!("ottla: {} is not a recognized log file type", path.display()));
         return Ok(false);
     };
     if out.format == Format::Table {

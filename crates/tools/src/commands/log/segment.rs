@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::DumpArgs;
 use crate::client::consume::LIMITS;
-use crate::failure::Outcome;
+use crate::failure::{Outcome, print_error};
 use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
 use crate::io::record::{bytes_value, header_value};
@@ -51,7 +51,11 @@ pub(super) fn dump(
 
 fn report_corrupt(location: &Location<'_>, why: &str, out: &mut Out) -> Outcome<bool> {
     out.flush()?;
-    eprintln!("ottla: {}: at position {}: {why}", location.path.display(), location.position);
+    print_error(format_args!(
+        "ottla: {}: at position {}: {why}",
+        location.path.display(),
+        location.position
+    ));
     Ok(false)
 }
 

@@ -17,7 +17,7 @@ use ottla_storage::dirs::MetaProperties;
 use serde_json::json;
 
 use crate::args::{ConfigArgs, FormatArgs, StandaloneArgs, StorageArgs, StorageCommand};
-use crate::failure::{Failure, Outcome, failed};
+use crate::failure::{Failure, Outcome, failed, print_error};
 use crate::io::output::Out;
 use crate::scram::parse_add_scram;
 use crate::storage_format::{first_voters, levels};
@@ -58,7 +58,7 @@ fn format(args: &FormatArgs, out: &mut Out) -> Outcome {
         controller: None,
     };
     if let Some(warning) = what.join_existing_quorum(&config).map_err(failed)? {
-        eprintln!("ottla: {warning}");
+        print_error(format_args!("ottla: {warning}"));
     }
     let (cluster_id, done) =
         ottla_server::format(&RealDisk::default(), &config, &what).map_err(failed)?;

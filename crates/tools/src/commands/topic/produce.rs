@@ -208,7 +208,7 @@ impl Writer<'_> {
     async fn write_lines(&mut self) -> Outcome {
         let (args, stdin) = (self.args, std::io::stdin());
         if stdin.is_terminal() {
-            eprintln!("ottla: enter one record per line; press Ctrl-D to finish");
+            print_error("ottla: enter one record per line; press Ctrl-D to finish");
         }
         let mut input = Lines::new(stdin);
         let mut progress = Progress::of_input();

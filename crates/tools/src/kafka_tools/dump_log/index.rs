@@ -8,7 +8,7 @@ use ottla_protocol::records::BatchView;
 use ottla_storage::inspect::{offset_index, producer_snapshot, time_index, txn_index};
 
 use super::super::options::Options;
-use crate::failure::{Failure, Outcome, file_error};
+use crate::failure::{Failure, Outcome, file_error, print_tool_error};
 use crate::io::output::Out;
 use crate::logdump::segment::Entries;
 
@@ -37,7 +37,7 @@ fn differences(head: &str, path: &Path, lines: &[String], out: &mut Out) -> Outc
         return Ok(());
     }
     out.flush()?;
-    eprintln!("{head} :{}\n  {}", path.display(), lines.join("\n  "));
+    print_tool_error(format_args!("{head} :{}\n  {}", path.display(), lines.join("\n  ")));
     Ok(())
 }
 

@@ -286,11 +286,11 @@ fn warn_about_adjustments(moves: &[OffsetReset], out: &mut Out) -> Outcome {
         if let Some(requested) = one.outside {
             let (what, end) =
                 if requested > one.to { ("higher", "latest") } else { ("lower", "earliest") };
-            eprintln!(
+            print_tool_error(format_args!(
                 "WARN New offset ({requested}) is {what} than {end} offset for topic partition {}. Value \
                  will be set to {}",
                 one.partition, one.to
-            );
+            ));
         }
         if one.nothing_since {
             out.line(&format!(

@@ -9,7 +9,7 @@ use crate::client::admin::log_dirs::Replica;
 use crate::client::admin::reassignments::Assignment;
 use crate::client::admin::validate;
 use crate::failed;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_tool_error};
 use crate::kafka_tools::{join, join_with};
 
 /// The `log_dirs` value that lets the broker choose the directory.
@@ -32,7 +32,7 @@ impl Plan {
         let names = items.iter().filter_map(Value::as_object).flat_map(|item| item.keys());
         let known = ["topic", "partition", "replicas", "log_dirs"];
         if let Err(error) = validate::fields("field", names, &known) {
-            eprintln!("WARN Ignoring the {error}");
+            print_tool_error(format_args!("WARN Ignoring the {error}"));
         }
         for item in items {
             let index = field(&item, "partition")?;
