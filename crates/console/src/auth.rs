@@ -191,16 +191,14 @@ impl Authenticator {
             is_token: false,
         };
         let is_complete = !user.is_empty() && !password.is_empty();
-        for LoginListener { listener, mechanisms } in self.listeners.iter().filter(|_| is_complete)
-        {
-            for &mechanism in mechanisms {
-                if let Some((identity, lifetime_ms)) =
-                    log_in(&self.broker, listener, mechanism, address, &credentials).await
-                {
-                    let now = self.broker.env().monotonic();
-                    let session = Session::new(identity, Some(checked), now, lifetime_ms);
-                    return Ok(self.open(session));
-                }
+        let attempts = if is_complete { attempts(&self.listeners, &checked) } else { Vec::new() };
+        for (listener, mechanism) in attempts {
+            if let Some((identity, lifetime_ms)) =
+                log_in(&self.broker, listener, mechanism, address, &credentials).await
+            {
+                let now = self.broker.env().monotonic();
+                let session = Session::new(identity, Some(checked), now, lifetime_ms);
+                return Ok(self.open(session));
             }
         }
         let claimed: String = user.chars().take(USER_CHARS_MAX).collect();
@@ -308,6 +306,21 @@ fn password_mechanisms(listener: &Listener) -> impl Iterator<Item = Mechanism> {
 struct LoginListener {
     listener: Arc<Listener>,
     mechanisms: Vec<Mechanism>,
+}
+
+/// The listeners and mechanisms to try for a user. Each failed attempt raises a health issue, so the likeliest
+/// mechanism comes first.
+fn attempts<'a>(listeners: &'a [LoginListener], user: &Password) -> Vec<(&'a Listener, Mechanism)> {
+    let mut attempts: Vec<(&Listener, Mechanism)> = Vec::new();
+    for LoginListener { listener, mechanisms } in listeners {
+        attempts.extend(mechanisms.iter().map(|mechanism| (listener.as_ref(), *mechanism)));
+    }
+    attempts.sort_by_key(|(_, mechanism)| match *mechanism {
+        Mechanism::Scram(hash) if user.has_scram(hash) => 0,
+        Mechanism::Plain => 1,
+        _ => 2,
+    });
+    attempts
 }
 
 /// Selects the listeners and mechanisms that check the password of a login.

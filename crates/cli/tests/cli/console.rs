@@ -169,6 +169,20 @@ fn a_session_ends_with_its_credential() {
 }
 
 #[test]
+fn the_login_of_a_scram_user_makes_no_failed_attempt_with_plain() {
+    let with_plain = [
+        "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512",
+        "listener.name.client.plain.sasl.jaas.config=PlainLoginModule required user_bob=pw;",
+        "ottla.audit.log.file=-",
+    ];
+    let mut node = Node::start("scram-first", &[&SASL[..], &with_plain].concat());
+    node.set_password("alice", "pw");
+    node.log_in(&json!({"user": "alice", "password": "pw"}));
+    node.process.wait_for("\"CONSOLE\"");
+    assert!(!node.log().contains("\"failure\""), "{}", node.log());
+}
+
+#[test]
 fn a_session_honours_the_reauthentication_time_and_top_logs_in_again() {
     let node = Node::start("reauth", &[&SASL[..], &["connections.max.reauth.ms=2000"]].concat());
     node.set_password("alice", "pw");
