@@ -1,5 +1,5 @@
 # Three nodes, each a controller and a broker, that speak TLS only, where everybody logs in and needs a rule. The first
-# start makes the keys and the password of the user admin, in a volume from which clients take their settings:
+# start makes the keys and the users' passwords, in a volume from which clients take their settings:
 #
 #   docker compose -f docker/compose.secure.yaml cp node1:/etc/kafka/secrets .
 #
@@ -19,6 +19,7 @@ x-node: &node
     - bash-static
     - -c
     - |
+      umask 077
       if grep -qsxF "cluster.id=$$CLUSTER_ID" /var/lib/kafka/data/meta.properties; then
         export KAFKA_LOG_DIRS=/var/lib/kafka/data
       fi
@@ -27,7 +28,15 @@ x-node: &node
     secrets:
       condition: service_completed_successfully
   healthcheck:
-    test: ["CMD", "ottla", "health", "-b", "localhost:29092", "-C", "/etc/kafka/secrets/java.properties"]
+    # The check authenticates as a node, so that the password of admin can change. Older secrets have only admin.
+    test:
+      - CMD
+      - bash-static
+      - -c
+      - |
+        file=/etc/kafka/secrets/node.conf
+        if [ ! -e $$file ]; then file=/etc/kafka/secrets/java.properties; fi
+        exec ottla health -b localhost:29092 -C $$file
     interval: 5s
     timeout: 10s
     # A node serves once it has found another one: until then it is starting, however long that takes.
@@ -48,15 +57,11 @@ x-environment: &environment
   KAFKA_SSL_TRUSTSTORE_TYPE: PEM
   KAFKA_SSL_TRUSTSTORE_LOCATION: /etc/kafka/secrets/ca.pem
   KAFKA_SASL_ENABLED_MECHANISMS: PLAIN,SCRAM-SHA-256,SCRAM-SHA-512
-  # Users that the cluster begins with; others come and go with `ottla user`. The nodes log in at each other, too.
-  KAFKA_CLIENT_USERS: admin
-  KAFKA_CLIENT_PASSWORDS_FILE: /etc/kafka/secrets/password
+  # The users admin (SCRAM), ottla-node and kcat (PLAIN); add others with `ottla user`. To change their passwords,
+  # see docs/reference/security.md.
+  KAFKA_USERS_DIR: /etc/kafka/secrets
   KAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL: PLAIN
-  KAFKA_INTER_BROKER_USER: admin
-  KAFKA_INTER_BROKER_PASSWORD_FILE: /etc/kafka/secrets/password
   KAFKA_SASL_MECHANISM_CONTROLLER_PROTOCOL: PLAIN
-  KAFKA_CONTROLLER_USER: admin
-  KAFKA_CONTROLLER_PASSWORD_FILE: /etc/kafka/secrets/password
   KAFKA_AUTHORIZER_CLASS_NAME: org.apache.kafka.metadata.authorizer.StandardAuthorizer
   KAFKA_SUPER_USERS: User:admin
   KAFKA_LOG_DIRS: /kafka/data

@@ -49,6 +49,7 @@ def services(path):
         checks = {}
         if check:
             (kind, *test), limit = take(check, "test", "timeout")
+            test = [word.replace("$$", "$") for word in test]
             checks["health"] = (test if kind == "CMD" else ["/bin/sh", "-c", *test], seconds(limit))
         found[name] = Declared(
             name, {key: str(value) for key, value in (env or {}).items()}, checks, seconds(stop or "10s"), command,

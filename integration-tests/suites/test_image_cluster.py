@@ -153,6 +153,25 @@ def test_compose_keeps_what_is_acknowledged_whichever_container_is_killed(folder
         assert load(project, "missing", noted) == ["[]", count], "lost after down and up"
 
 
+def revoke_generated_users(project: Project, secrets: Path) -> list[str]:
+    """Follows the security reference, up to the restart. Returns the files that have an old password."""
+    def replace(name: str, old: str, new: str, target: str = "") -> None:
+        path = secrets / (target or name)
+        path.write_text((secrets / name).read_text().replace(old, new))
+        path.chmod(0o644)
+
+    assert "load" in cli(project, "node1", "ottla -C /etc/kafka/secrets/kcat.conf topic list"), "the ACLs of kcat"
+    (secrets / "new-password").write_text("changed")
+    (secrets / "new-password").chmod(0o644)
+    assert "warning" not in cli(project, "node1", f"{AS_ADMIN} user add admin --password-file /etc/kafka/secrets/new-password")
+    replace("confluent-kafka.json", (secrets / "password").read_text(), "changed")
+    replace("librdkafka.conf", "SCRAM-SHA-512", "PLAIN", "plain-admin.conf")
+    replace("node.conf", "", "", "old-node.conf")
+    replace("node.conf", "sasl.password=", "sasl.password=another")
+    (secrets / "kcat.conf").rename(secrets / "old-kcat.conf")
+    return ["java.properties", "plain-admin.conf", "old-node.conf", "old-kcat.conf"]
+
+
 def test_compose_with_tls_and_log_ins_loses_nothing_and_lets_nobody_else_in(folders):
     with Project(folders, services(DOCKER / "compose.secure.yaml")) as project:
         project.up()
@@ -169,9 +188,13 @@ def test_compose_with_tls_and_log_ins_loses_nothing_and_lets_nobody_else_in(fold
             assert (code, sorted(out.split())) == (0, [*HOST.split(","), "works"]), "a client on the host"
             noted = project.directory / "acknowledged"
             count = kill_each(project, noted)
+            old_files = revoke_generated_users(project, secrets)
             project.down()
             project.up()
             project.wait("health")
+            for name in old_files:
+                command = ["ottla", "-b", "node2:29092", "-C", f"/etc/kafka/secrets/{name}", "topic", "list"]
+                assert "authentication failed" in project.running["node1"].run(*command, user=USER, timeout=SECONDS)[1], name
             assert load(project, "missing", noted) == ["[]", count], "lost after down and up"
 
 
@@ -184,16 +207,29 @@ def test_the_readme_commands_work_and_the_secure_cluster_has_its_own_volumes(fol
             assert "greetings" not in cli(project, "node2", f"{AS_ADMIN} topic list"), "the plain cluster's topic"
 
 
-def test_the_secure_cluster_keeps_the_volumes_of_an_older_release(folders) -> None:
+def test_the_secure_cluster_keeps_the_volumes_and_secrets_of_an_older_release(folders) -> None:
     older = services(DOCKER / "compose.secure.yaml")
     for one in older:
         one.command, one.env["KAFKA_LOG_DIRS"] = None, "/var/lib/kafka/data"
         one.volumes = {"/etc/kafka/secrets": "secrets", "/var/lib/kafka/data": one.name}
+        del one.env["KAFKA_USERS_DIR"]
+        for names, passwords in (("CLIENT_USERS", "CLIENT_PASSWORDS"), ("INTER_BROKER_USER", "INTER_BROKER_PASSWORD"),
+                                 ("CONTROLLER_USER", "CONTROLLER_PASSWORD")):
+            one.env |= {f"KAFKA_{names}": "admin", f"KAFKA_{passwords}_FILE": "/etc/kafka/secrets/password"}
     with Project(folders, []) as project:
+        project.complete(older[0].after[0])
+        for name in ("node.conf", "kcat.conf"):
+            (project.directory / "secrets" / name).unlink()
         with started(project, older):
             cli(project, "node1", f"{AS_ADMIN} topic create kept")
-        with started(project, services(DOCKER / "compose.secure.yaml")):
+            for one in services(DOCKER / "compose.secure.yaml"):
+                project.down(one.name)
+                project.declared[one.name] = one
+                project.up(one.name)
+                project.wait("health")
             assert "kept" in cli(project, "node1", f"{AS_ADMIN} topic list")
+            changed = cli(project, "node1", f"{AS_ADMIN} user add admin --password-file /etc/kafka/secrets/password")
+            assert "PLAIN password of user admin stays valid" in changed
 
 
 def test_kubernetes_starts_updates_and_keeps_its_pods(folders):

@@ -6,9 +6,11 @@ The broker has a listener with SASL for the tests, and one without for the harne
 import base64
 import json
 import os
+import re
 import shlex
 import subprocess
 import time
+from contextlib import contextmanager
 from pathlib import Path
 
 import confluent_kafka
@@ -326,6 +328,61 @@ def written_and_read(directory, address, java, topic):
     producer = kafka.KafkaProducer(**json.loads((directory / "kafka-python.json").read_text()))
     producer.send(topic, b"kafka-python").get(20)
     producer.close()
-    done = subprocess.run(["kcat", "-F", directory / "librdkafka.conf", "-C", "-t", topic, "-e", "-q"],
-                          capture_output=True, text=True, timeout=30)
-    assert done.stdout == "confluent\nkafka-python\n", done.stderr
+    kcat = ["kcat", "-F", directory / "kcat.conf", "-t", topic]
+    subprocess.run([*kcat, "-P"], input="kcat\n", text=True, timeout=30, check=True)
+    done = subprocess.run([*kcat, "-C", "-e", "-q"], capture_output=True, text=True, timeout=30)
+    assert done.stdout == "confluent\nkafka-python\nkcat\n", done.stderr
+
+
+@contextmanager
+def secure_node(directory, *more):
+    command = [install.ottla(), "start", "--secure", directory, "--set", "ottla.admin.listener=127.0.0.1:0", *more]
+    log = directory.with_suffix(".log")
+    with open(log, "wb") as file:
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+    try:
+        until("the node", lambda: "ready after" in log.read_text())
+        yield
+    finally:
+        process.terminate()
+        process.wait(30)
+
+
+def test_each_generated_user_is_revoked_as_the_manual_says(node):
+    directory = node.directory / "revoked"
+    server, admin_file, kcat = (directory / name for name in ("server.properties", "librdkafka.conf", "kcat.conf"))
+
+    def password(path):
+        return re.search(r"sasl.password=(.*)", path.read_text())[1]
+
+    def variant(name, text):
+        (directory / name).write_text(text)
+        return directory / name
+
+    def is_rejected(path):
+        return "authentication failed" in ottla("-C", path, "topic", "list")[1]
+
+    with secure_node(directory, "--port", str(free_ports(2)[0]), "--set", "delegation.token.secret.key=key"):
+        old_admin, old_kcat = password(admin_file), password(kcat)
+        old_node = re.search(r'user_ottla-node="(.*?)"', server.read_text())[1]
+        assert len({old_admin, old_kcat, old_node}) == 3
+        as_node = variant("old-node.conf", kcat.read_text().replace("=kcat", "=ottla-node").replace(old_kcat, old_node))
+        assert [ottla("-C", path, "user", "list")[2] == 0 for path in (admin_file, as_node, kcat)] == [True, True, False]
+        assert ottla("-C", kcat, "topic", "create", "orders")[2] == 0
+        assert ottla("-C", kcat, "topic", "create", "_schemas")[2] != 0
+        tool_options = ["--bootstrap-server", re.search(r"servers=(.*)", kcat.read_text())[1], "--command-config", admin_file]
+        assert ottla("kafka-delegation-tokens", *tool_options, "--create", "--max-life-time-period", "-1")[2] == 0
+
+        _, errors, code = ottla("-C", admin_file, "user", "add", "admin", stdin="changed\n")
+        assert (code, "1 delegation token(s)" in errors, "PLAIN" in errors) == (0, True, False), errors
+        as_admin = variant("new-admin.conf", admin_file.read_text().replace(old_admin, "changed"))
+        eventually("the old password's end", lambda: is_rejected(admin_file), True)
+        assert ottla("-C", as_admin, "acl", "remove", "kcat", "--execute")[2] == 0
+        eventually("the end of the ACLs", lambda: "orders" in ottla("-C", kcat, "topic", "list")[0], False)
+    server.write_text(server.read_text().replace(f' user_kcat="{old_kcat}"', "").replace(old_node, "another"))
+    with secure_node(directory):
+        as_plain_admin = variant("plain-admin.conf", admin_file.read_text().replace("SCRAM-SHA-512", "PLAIN"))
+        for path in (admin_file, directory / "java.properties", as_plain_admin, kcat, as_node):
+            assert is_rejected(path), path.name
+        assert "kcat" not in ottla("-C", as_admin, "acl", "list")[0], "the restart restored the ACLs"
+        assert ottla("-C", as_admin, "topic", "produce", "orders", "works")[2] == 0

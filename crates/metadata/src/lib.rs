@@ -89,5 +89,6 @@ pub use {
     commands::scram_record,
     healing::{HealingResult, PlanningMode},
     image::MetadataDelta,
+    image::convert::acl_record,
     record::VersionedMessage,
 };

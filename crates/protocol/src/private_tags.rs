@@ -54,4 +54,8 @@ private_tags! {
     MIRROR_LOG_START = 20_312 in Produce;
     /// In a topic's entry: the id and the 8-bit state of the mirror topic that the change requires.
     MIRROR_CONDITION = 20_313 in CreateTopics, CreatePartitions, IncrementalAlterConfigs, OffsetCommit;
+    /// A request with this field and one user gets it back twice. In the user's entry: the 32-bit number of the user's
+    /// delegation tokens, then the comma-separated listeners of this node with a PLAIN password for the user. In the
+    /// response itself: the 32-bit ids of all nodes that have a SASL listener.
+    OTHER_CREDENTIALS = 20_314 in DescribeUserScramCredentials;
 }

@@ -12,7 +12,7 @@ use ottla_config::BrokerConfig;
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, write_batches};
 use ottla_metadata::bootstrap::feature_records;
 use ottla_metadata::features::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
-use ottla_metadata::{VersionedMessage, scram_record};
+use ottla_metadata::{VersionedMessage, acl_record, scram_record};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -20,6 +20,7 @@ use ottla_raft::{
     ControlPlace, ControlRecord, Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet,
     encode_control, snapshot_header,
 };
+use ottla_security::Acl;
 use ottla_storage::Disk;
 use ottla_storage::dirs::{FormatParams, Formatted, MetaProperties, MetadataDir, format_dirs};
 
@@ -109,6 +110,19 @@ pub fn format(
     config: &BrokerConfig,
     format: &Format,
 ) -> Result<(String, Formatted), StartError> {
+    format_with_acls(disk, config, format, &[])
+}
+
+/// Like [`format()`], with the initial ACLs of a new cluster.
+///
+/// # Errors
+/// As for [`format()`].
+pub fn format_with_acls(
+    disk: &dyn Disk,
+    config: &BrokerConfig,
+    format: &Format,
+    acls: &[Acl],
+) -> Result<(String, Formatted), StartError> {
     let metadata_dir = Path::new(config.metadata_log_dir());
     let named = format.voters.named(BrokerId(config.node_id())).map(|named| named.directory_id);
     let directory_id = named.unwrap_or_else(random_uuid);
@@ -120,7 +134,7 @@ pub fn format(
     let cluster_id = cluster_id.unwrap_or_else(|| random_uuid().to_string());
     let voters = first_voters(config, format, directory_id)?;
     let snapshot =
-        config.is_controller().then(|| bootstrap(format, voters.as_ref())).transpose()?;
+        config.is_controller().then(|| bootstrap(format, acls, voters.as_ref())).transpose()?;
     let params = FormatParams {
         cluster_id: &cluster_id,
         node_id: BrokerId(config.node_id()),
@@ -184,8 +198,12 @@ fn first_voters(
     }
 }
 
-/// Builds a controller's bootstrap snapshot, with the initial feature levels and SCRAM credentials.
-fn bootstrap(format: &Format, voters: Option<&VoterSet>) -> Result<Vec<u8>, StartError> {
+/// Builds a controller's bootstrap snapshot, with the initial feature levels, SCRAM credentials and ACLs.
+fn bootstrap(
+    format: &Format,
+    acls: &[Acl],
+    voters: Option<&VoterSet>,
+) -> Result<Vec<u8>, StartError> {
     let now = wall_time();
     let levels: Vec<_> = format.levels.iter().map(|(name, level)| (&**name, *level)).collect();
     let version = levels.iter().find(|(name, _)| *name == METADATA_VERSION);
@@ -196,6 +214,7 @@ fn bootstrap(format: &Format, voters: Option<&VoterSet>) -> Result<Vec<u8>, Star
     }
     let mut records = feature_records(&levels);
     records.extend(format.credentials.iter().map(scram_record));
+    records.extend(acls.iter().map(|acl| VersionedMessage::v0(acl_record(acl))));
     snapshot(voters, &records, now).map_err(StartError::Format)
 }
 
@@ -352,7 +371,7 @@ mod tests {
             ..Default::default()
         };
         let format = Format { credentials: vec![credential], ..Format::default() };
-        let ours = bootstrap(&format, Some(&VoterSet::default())).unwrap();
+        let ours = bootstrap(&format, &[], Some(&VoterSet::default())).unwrap();
         let records = |snapshot: &[u8]| {
             let data = batches(snapshot).map(Result::unwrap).find(|it| !it.header().is_control());
             read_batch(&data.unwrap()).unwrap().1

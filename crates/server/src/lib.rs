@@ -50,6 +50,8 @@ pub use error::StartError;
 pub use fail_stop::FailStop;
 pub use format::auto_format::format_for_start;
 pub use format::{FirstVoters, Format, InitialController, format};
+#[doc(hidden)]
+pub use format::{auto_format::format_for_start_with_acls, format_with_acls};
 pub use memory::cgroup_memory_limit;
 pub use network::acceptor::BrokerAcceptor;
 #[doc(hidden)]

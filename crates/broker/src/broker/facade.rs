@@ -217,6 +217,12 @@ impl Broker {
         self.observability.health.out_of_files("connections", &error.to_string(), self.env().now());
     }
 
+    /// Names the node's SASL listeners, so that it can report their PLAIN users when a password changes.
+    #[doc(hidden)]
+    pub fn set_sasl_listeners(&self, listeners: &[(&str, &crate::security::Sasl)]) {
+        self.client_state.security.set_listeners(listeners);
+    }
+
     /// Whether ACLs are enforced.
     #[must_use]
     pub fn has_authorizer(&self) -> bool {

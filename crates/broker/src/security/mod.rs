@@ -7,8 +7,8 @@ mod kerberos;
 mod sasl;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -45,6 +45,8 @@ pub struct Security {
     token_secret: Option<Secret>,
     /// The SCRAM keys of delegation tokens by hash and token id, cached because deriving them is slow.
     token_keys: Mutex<BTreeMap<(Hash, String), ScramKeys>>,
+    /// The listeners that have a PLAIN password for each user; unset until the host has named its listeners.
+    plain_users: OnceLock<BTreeMap<String, Vec<String>>>,
 }
 
 /// Builds the authorizer that the configuration enables, if any.
@@ -70,7 +72,24 @@ impl Security {
             decoy: decoy.into(),
             token_secret: config.delegation_token_key().map(Secret::from),
             token_keys: Mutex::default(),
+            plain_users: OnceLock::new(),
         })
+    }
+
+    /// Records the PLAIN users of the node's SASL listeners. Later calls have no effect.
+    pub(crate) fn set_listeners(&self, listeners: &[(&str, &Sasl)]) {
+        let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (listener, sasl) in listeners {
+            for user in sasl.users.keys() {
+                users.entry(user.clone()).or_default().push((*listener).to_owned());
+            }
+        }
+        let _ = self.plain_users.set(users);
+    }
+
+    /// The listeners that have a PLAIN password for `user`; `None` if the listeners are unknown.
+    pub(crate) fn plain_listeners(&self, user: &str) -> Option<&[String]> {
+        Some(self.plain_users.get()?.get(user).map(Vec::as_slice).unwrap_or_default())
     }
 
     /// The secret from which delegation token HMACs are derived; `None` if tokens are disabled.

@@ -10,6 +10,8 @@
 pub mod acls;
 pub mod cluster;
 pub mod configs;
+#[doc(hidden)]
+pub mod credentials;
 pub mod delegation_tokens;
 #[doc(hidden)]
 pub mod extents;

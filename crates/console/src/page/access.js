@@ -33,7 +33,7 @@ const setPassword = (user) => openForm({
     field("Repeat the password", { name: "repeated", type: "password", autocomplete: "new-password", required: true }),
     h("fieldset", null, h("legend", null, "SASL mechanisms"), MECHANISMS.map((value) =>
       checkbox(value, { name: "mechanisms", value, checked: user?.mechanisms.includes(value) ?? true }))),
-    user && h("p", { class: "soft" }, "The old password stops working, and the user’s console sessions end.")],
+    user && h("p", { class: "soft" }, "The old SCRAM password stops working, and the user’s console sessions end.")],
   action: user ? "Change password" : "Add user",
   send: (form) => {
     const password = textOf(form, "password");

@@ -6,8 +6,9 @@ import { notice } from "./show.js";
 
 /** @typedef {import("./dom.js").Child} Child */
 
-/** How long the message about a change stays, in milliseconds. */
+/** How long the message about a change stays, in milliseconds: at least, and for each character. */
 const REPORT_MS = 8000;
+const CHARACTER_MS = 100;
 let reportTimer = 0;
 let isReadOnly = false;
 
@@ -21,7 +22,7 @@ function report(message) {
   const place = document.querySelector("#report");
   fill(place, h("p", { class: "notice" }, message));
   clearTimeout(reportTimer);
-  reportTimer = setTimeout(() => fill(place), REPORT_MS);
+  reportTimer = setTimeout(() => fill(place), Math.max(REPORT_MS, message.length * CHARACTER_MS));
 }
 
 /**

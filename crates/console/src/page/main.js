@@ -142,7 +142,7 @@ function logIn(session) {
         h("button", { class: "main" }, "Log in"))], status,
   session.may_look && h("p", null, h("button", { click: draw }, "Continue read-only")),
   session.has_users && h("p", { class: "soft" }, "Use the SASL username and password of a Kafka client. After ",
-    h("code", null, "ottla start --secure DIR"), ", the user is ", h("code", null, "admin"), " and the password is ",
+    h("code", null, "ottla start --secure DIR"), ", the user is ", h("code", null, "admin"), " and the initial password is ",
     h("code", null, "sasl.password"), " in ", h("code", null, "DIR/librdkafka.conf"), "."));
 }
 

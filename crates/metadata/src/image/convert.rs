@@ -308,7 +308,8 @@ pub(super) fn acl_from_record(record: &m::AccessControlEntryRecord) -> Acl {
 }
 
 /// Converts an ACL to an AccessControlEntryRecord.
-pub(crate) fn acl_record(acl: &Acl) -> m::AccessControlEntryRecord {
+#[must_use]
+pub fn acl_record(acl: &Acl) -> m::AccessControlEntryRecord {
     m::AccessControlEntryRecord {
         id: acl.id,
         resource_type: acl.resource_type,

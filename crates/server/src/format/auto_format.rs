@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use ottla_config::{BrokerConfig, Listener, PACKAGED, keys};
 use ottla_protocol::ids::BrokerId;
+use ottla_security::Acl;
 use ottla_storage::dirs::{META_PROPERTIES, MetaProperties};
 
 use super::own_address::{is_local, other_controllers};
-use super::{FirstVoters, Format, existing_quorum, format, known_cluster_id};
+use super::{FirstVoters, Format, existing_quorum, format_with_acls, known_cluster_id};
 use crate::config::{Loaded, all_dirs};
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
@@ -51,9 +52,21 @@ impl Format {
 /// # Errors
 /// The node can neither create nor join a cluster safely, or a disk operation fails.
 pub fn format_for_start(loaded: &Loaded, voters: FirstVoters) -> Result<(), StartError> {
+    format_for_start_with_acls(loaded, voters, &[])
+}
+
+/// Like [`format_for_start`], with the initial ACLs of a new cluster.
+///
+/// # Errors
+/// As for [`format_for_start`].
+pub fn format_for_start_with_acls(
+    loaded: &Loaded,
+    voters: FirstVoters,
+    acls: &[Acl],
+) -> Result<(), StartError> {
     crate::logging::init(&loaded.config);
     let controller = loaded.config.advertised_controller_listeners();
-    execute(&RealDisk::default(), &loaded.config, plan(loaded, voters)?, controller)
+    execute(&RealDisk::default(), &loaded.config, plan(loaded, voters)?, acls, controller)
 }
 
 /// Chooses the options for automatic formatting. Call this before binding the listeners, so that controllers
@@ -105,10 +118,11 @@ pub(crate) fn execute(
     disk: &RealDisk,
     config: &BrokerConfig,
     plan: Format,
+    acls: &[Acl],
     controller: &[Listener],
 ) -> Result<(), StartError> {
     let plan = Format { controller: Some(controller.to_vec()), ..plan };
-    let (cluster_id, formatted) = format(disk, config, &plan)?;
+    let (cluster_id, formatted) = format_with_acls(disk, config, &plan, acls)?;
     for path in &formatted.new {
         tracing::info!("formatted {} for cluster {cluster_id}", path.display());
     }

@@ -91,7 +91,7 @@ fn prepare(
     let is_temporary = fixture.is_some_and(|fixture| fixture.is_temporary(&config));
     if let Some(plan) = format {
         let disk = RealDisk::default().temporary(is_temporary);
-        auto_format::execute(&disk, &config, plan, &advertised_controller(&config, &bound))?;
+        auto_format::execute(&disk, &config, plan, &[], &advertised_controller(&config, &bound))?;
     }
     let reserved = u64::try_from(config.get(keys::OTTLA_LOG_DIR_RESERVED_BYTES)).ok();
     let real_disk =
@@ -152,6 +152,7 @@ fn launch(
         advertised_controller: advertised_controller(&config, &bound),
     })?;
     broker.set_fixture(is_fixture);
+    set_sasl_listeners(&broker, &bound);
     let status = NodeStatus::new(&broker, &services.net, &keys, is_ready, &env.audit);
     env.set_health_monitor(&status.health);
     env.console.set(&status);
@@ -189,6 +190,13 @@ fn launch(
     *services.history.lock() = Some(history);
     lifecycle::check_running(&env.fail_stop)?;
     Ok(node.status)
+}
+
+fn set_sasl_listeners(broker: &Broker, bound: &Bindings) {
+    let all = bound.broker.iter().chain(&bound.controller).map(|bound| &bound.listener);
+    let with_sasl: Vec<_> =
+        all.filter_map(|one| Some((one.name.as_str(), one.sasl.as_deref()?))).collect();
+    broker.set_sasl_listeners(&with_sasl);
 }
 
 impl Starting<'_> {

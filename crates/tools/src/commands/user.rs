@@ -10,9 +10,10 @@ use serde_json::json;
 
 use super::{Common, with_cluster};
 use crate::client::Cluster;
+use crate::client::admin::credentials::UserCredentials;
 use crate::client::admin::validate;
 use crate::client::text::{escape, shell_word};
-use crate::failure::{Failure, Outcome, file_error};
+use crate::failure::{Failure, Outcome, file_error, print_error};
 use crate::io::input::Lines;
 use crate::io::output::Out;
 use crate::scram::{ITERATIONS, ITERATIONS_MAX, credential, parse_mechanism};
@@ -28,7 +29,8 @@ Examples:
   ottla user remove alice
 
 Clients authenticate with sasl.mechanism=SCRAM-SHA-512 or SCRAM-SHA-256. Grant permissions with
-`ottla acl`.";
+`ottla acl`. `add` and `remove` warn if another credential of the user stays valid, such as a PLAIN
+password.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -116,28 +118,41 @@ async fn set(add: &AddArgs, password: &Secret, cluster: &mut Cluster, out: &mut 
         [] => &[Hash::Sha256, Hash::Sha512],
         some => some,
     };
+    let before = cluster.find_credentials(&add.user).await;
     // Send one request per mechanism: a request must not name a user twice.
     for hash in hashes {
         let made = credential(&add.user, *hash, password, add.iterations);
         cluster.alter_user_scram_credentials(&add.user, vec![made], Vec::new()).await?;
     }
+    warn(&before, hashes);
     let names: Vec<_> = hashes.iter().map(|hash| Mechanism::Scram(*hash).name()).collect();
     out.report(&json!({"user": add.user, "mechanisms": names}), || {
-        format!("User {} can authenticate with {}.", escape(&add.user), names.join(" and "))
+        let note = if before.has_scram() { " Existing connections stay open." } else { "" };
+        format!("User {} can authenticate with {}.{note}", escape(&add.user), names.join(" and "))
     })
+}
+
+/// Prints what stays valid after the `changed` credentials were set or deleted.
+fn warn(before: &UserCredentials, changed: &[Hash]) {
+    for warning in before.warnings(changed) {
+        print_error(format_args!("ottla: warning: {warning}"));
+    }
 }
 
 async fn remove(user: &str, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let found = cluster.describe_user_scram_credentials(Some(user)).await?;
     let hashes: Vec<_> =
         found.iter().flat_map(|(_, all)| all).filter_map(|credential| credential.hash).collect();
+    let before = cluster.find_credentials(user).await;
     if hashes.is_empty() {
+        warn(&before, &hashes);
         let text = format!("user {user} does not exist; run `ottla user list` to list users");
         return Err(Failure::NotFound(text));
     }
-    for hash in hashes {
-        cluster.alter_user_scram_credentials(user, Vec::new(), vec![hash]).await?;
+    for hash in &hashes {
+        cluster.alter_user_scram_credentials(user, Vec::new(), vec![*hash]).await?;
     }
+    warn(&before, &hashes);
     out.report(&json!({"user": user}), || {
         format!(
             "Removed user {}. Existing connections stay open, and the user's ACLs are kept; see \

@@ -7,6 +7,7 @@
 mod data_dir;
 mod defaults;
 mod environment;
+mod generated_users;
 mod host;
 mod mounted;
 mod quorum;
@@ -26,6 +27,7 @@ use ottla_server::{FirstVoters, Loaded, StartError};
 
 use self::defaults::{HostInfo, NEVER_EMPTY, Settings, complete};
 use self::environment::{Environment, IMAGE_CLUSTER_ID};
+use self::generated_users::{NODE_FILE, PASSWORD};
 use self::security::Folders;
 use crate::failure::{Failure, Outcome, file_error};
 use crate::secrets;
@@ -47,9 +49,6 @@ const SECRETS: &str = "Example:
 
 Existing files are not overwritten. See docker/compose.secure.yaml for an example of their use.";
 
-/// The file written last to a secrets directory; its presence marks the directory as complete.
-const PASSWORD: &str = "password";
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Start a broker configured from environment variables
@@ -62,7 +61,7 @@ pub(crate) enum Command {
     Configure,
     /// Start a broker with /etc/kafka/kafka.properties
     Launch,
-    /// Generate TLS keys, a password and client configuration files for a secured cluster
+    /// Generate TLS keys, passwords and client configuration files for a secured cluster
     #[command(after_help = SECRETS)]
     Secrets {
         /// Output directory
@@ -111,23 +110,26 @@ fn make_secrets(dir: &Path, hosts: &[String], servers: &str) -> Outcome {
         println!("ottla: {} already contains the secrets", dir.display());
         return Ok(());
     }
-    std::fs::create_dir_all(dir).map_err(|error| file_error(dir, &error))?;
-    // `password.new` is created first, as a marker. If it exists, the PEM files come from an interrupted run
+    secrets::create_private_dir(dir)?;
+    // `password.new` is created first, as a marker. If it exists, the other files come from an interrupted run
     // and may be replaced. Otherwise they belong to the user.
     let unfinished = dir.join("password.new");
-    let known = ["ca.pem", "server.pem"].map(|name| dir.join(name));
+    let known = ["ca.pem", "server.pem", NODE_FILE, secrets::PLAIN_FILE].map(|name| dir.join(name));
     let known = known.into_iter().find(|path| path.exists() && !unfinished.exists());
     if let Some(path) = known {
         let path = path.display();
         return Err(Failure::Failed(format!("{path} already exists; specify another directory")));
     }
     secrets::write(&unfinished, "", 0o600)?;
-    secrets::write(&unfinished, &secrets::make(dir, hosts, servers)?, 0o600)?;
+    let passwords = secrets::make(dir, hosts, servers)?;
+    let node = secrets::plain_client(dir, servers, (secrets::NODE_USER, &passwords.node));
+    secrets::write(&dir.join(NODE_FILE), &node, 0o600)?;
+    secrets::write(&unfinished, &passwords.admin, 0o600)?;
     std::fs::rename(&unfinished, &password).map_err(|error| file_error(&password, &error))?;
     println!(
-        "ottla: {} now contains the keys, the password of {} and client configuration files",
+        "ottla: {} now contains the keys, the initial password of {} and client configuration files",
         dir.display(),
-        secrets::USER
+        secrets::ADMIN
     );
     Ok(())
 }
@@ -157,8 +159,9 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     notes.extend(zookeeper::replace_authorizer(&mut settings, environment));
     check_id(&settings)
         .map_err(|message| Failure::Failed(with_variables(&message, environment)))?;
-    let unused = security::complete(&mut settings, &environment.security, &Folders::default())?;
-    for note in environment.notes.iter().chain(&unused).chain(&placement) {
+    let security_note =
+        security::complete(&mut settings, &environment.security, &Folders::default())?;
+    for note in environment.notes.iter().chain(&security_note).chain(&placement) {
         println!("ottla: {note}");
     }
     for note in notes {
@@ -215,6 +218,7 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     let is_new = host::node_id(config.metadata_log_dir()).is_none();
     let users = || security::first_users(&config, &environment.security);
     let credentials = if is_new { users()? } else { Vec::new() };
+    let acls = if is_new { security::first_acls(&environment.security)? } else { Vec::new() };
     let mut loaded = Loaded {
         config,
         file: None,
@@ -227,8 +231,8 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     };
     zookeeper::prepare_launch(text, &mut loaded);
     let voters = quorum::first_voters(&environment.quorum)?;
-    if voters != FirstVoters::Configured {
-        ottla_server::format_for_start(&loaded, voters)
+    if voters != FirstVoters::Configured || !acls.is_empty() {
+        ottla_server::format_for_start_with_acls(&loaded, voters, &acls)
             .map_err(|error| start_failure(&error, text, &loaded.config, environment))?;
     }
     let result = ottla_server::run_loaded(&loaded, started, |node| {

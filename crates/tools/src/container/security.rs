@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 
 use ottla_config::{BrokerConfig, SecurityProtocol, Value};
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
-use ottla_security::Secret;
 use ottla_security::sasl::Mechanism;
+use ottla_security::{Acl, Secret, principal};
 
 use super::defaults::{Settings, list, protocols};
+use super::generated_users::{self, GeneratedUsers};
 use crate::failure::{Failure, Outcome};
 use crate::scram::{ITERATIONS, credential};
+use crate::secrets::{self, ADMIN, NODE_USER, PLAIN_USER};
 
 /// The TLS variables, as patterns for [`is_any`].
 const TLS: [&str; 9] = [
@@ -26,7 +28,7 @@ const TLS: [&str; 9] = [
 ];
 
 /// The SASL variables.
-const SASL: [&str; 7] = [
+const SASL: [&str; 8] = [
     "KAFKA_CLIENT_PASSWORDS",
     "KAFKA_CLIENT_USERS",
     "KAFKA_CONTROLLER_PASSWORD",
@@ -34,7 +36,11 @@ const SASL: [&str; 7] = [
     "KAFKA_INTER_BROKER_PASSWORD",
     "KAFKA_INTER_BROKER_USER",
     "KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS",
+    USERS_DIR,
 ];
+
+/// Names a directory of `ottla container secrets`, whose users replace those of the other variables.
+const USERS_DIR: &str = "KAFKA_USERS_DIR";
 
 /// Each variable that names a key store or trust store file, with the setting that it maps to.
 /// [`CREDENTIALS`] lists the variables that name password files in the same way.
@@ -82,6 +88,18 @@ struct Users {
     broker: Option<(String, String)>,
     /// The user and password for connections to controllers.
     controller: Option<(String, String)>,
+    source: Source,
+}
+
+/// Where the users come from, which decides their mechanisms and listeners.
+enum Source {
+    /// The variables of Bitnami's image. Every user has every mechanism on every listener.
+    Variables,
+    /// A directory of an earlier release, in which the nodes and all clients are [`ADMIN`], with every mechanism.
+    SharedDir,
+    /// A directory with separate users. [`ADMIN`] has only SCRAM credentials, with this initial password. The
+    /// others have only PLAIN passwords, on the listeners that they need.
+    SeparateDir { admin: String },
 }
 
 /// Whether `name` is a TLS or SASL variable.
@@ -102,7 +120,8 @@ pub(super) fn is_any(names: &[&str], name: &str) -> bool {
     })
 }
 
-/// Completes the settings of TLS and SASL listeners. Returns a note about variables that no listener uses.
+/// Completes the settings of TLS and SASL listeners. Returns a note about variables that no listener uses,
+/// or else about a shared password.
 pub(super) fn complete(
     settings: &mut Settings,
     variables: &Variables,
@@ -126,7 +145,13 @@ pub(super) fn complete(
             }
         }
     }
+    let mut shared = None;
     if has_sasl && let Some(users) = Users::read(variables)? {
+        match users.source {
+            Source::Variables => {}
+            Source::SharedDir => shared = Some(generated_users::shared_note()),
+            Source::SeparateDir { .. } => use_node_user(settings)?,
+        }
         let is_sasl = |protocol| [SaslPlaintext, SaslSsl].contains(protocol);
         let names = listeners.iter().filter(|(_, protocol)| is_sasl(protocol));
         modules(settings, &users, names.map(|(name, _)| name.as_str()));
@@ -134,7 +159,35 @@ pub(super) fn complete(
     let is_unused = |name: &&str| !(if is_in_any_form(&TLS, name) { has_tls } else { has_sasl });
     let unused: Vec<_> = variables.0.keys().map(String::as_str).filter(is_unused).collect();
     let why = "ignored; these variables apply to TLS or SASL listeners, and none is configured";
-    Ok((!unused.is_empty()).then(|| format!("{}: {why}", unused.join(", "))))
+    Ok((!unused.is_empty()).then(|| format!("{}: {why}", unused.join(", "))).or(shared))
+}
+
+/// Makes [`NODE_USER`] a super user, and has the nodes authenticate with PLAIN.
+fn use_node_user(settings: &mut Settings) -> Outcome {
+    for between in ["inter.broker", "controller"] {
+        let key = format!("sasl.mechanism.{between}.protocol");
+        let mechanism = settings.entry(key.clone()).or_insert_with(|| "PLAIN".to_owned());
+        if mechanism.starts_with("SCRAM") {
+            return Err(Failure::Failed(format!(
+                "{key}={mechanism}: the user {NODE_USER} of {USERS_DIR} has no SCRAM credential; \
+                 use PLAIN"
+            )));
+        }
+    }
+    let super_users = settings.entry("super.users".to_owned()).or_default();
+    if !super_users.is_empty() && !super_users.ends_with(';') {
+        super_users.push(';');
+    }
+    super_users.push_str(&principal::user(NODE_USER));
+    Ok(())
+}
+
+/// The initial ACLs of a new cluster.
+pub(super) fn first_acls(variables: &Variables) -> Outcome<Vec<Acl>> {
+    let has_plain_user = Users::read(variables)?.is_some_and(|users| {
+        matches!(users.source, Source::SeparateDir { .. }) && !users.clients.is_empty()
+    });
+    Ok(if has_plain_user { secrets::plain_user_acls() } else { Vec::new() })
 }
 
 /// The initial SCRAM credentials of a new cluster.
@@ -158,7 +211,7 @@ pub(super) fn first_users(
     let mut made = Vec::new();
     for mechanism in Mechanism::ALL.into_iter().filter(is_used) {
         let Mechanism::Scram(hash) = mechanism else { continue };
-        for (user, password) in users.all() {
+        for (user, password) in users.scram() {
             made.push(credential(user, hash, &Secret::from(password), ITERATIONS));
         }
     }
@@ -228,7 +281,8 @@ fn modules<'a>(settings: &mut Settings, users: &Users, listeners: impl Iterator<
     for name in listeners {
         let prefix = format!("listener.name.{}", name.to_lowercase());
         let is = |other: &str| other.eq_ignore_ascii_case(name);
-        let (own, mechanisms) = if controllers.iter().any(|controller| is(controller)) {
+        let is_controller = controllers.iter().any(|controller| is(controller));
+        let (own, mechanisms) = if is_controller {
             let own = users.controller.as_ref();
             let mechanism = mechanism(settings, "controller", &enabled);
             let key = format!("{prefix}.sasl.enabled.mechanisms");
@@ -240,8 +294,9 @@ fn modules<'a>(settings: &mut Settings, users: &Users, listeners: impl Iterator<
         } else {
             (None, enabled.clone())
         };
+        let plain = users.plain(own, is_controller);
         for mechanism in mechanisms {
-            if let Some(module) = module(&mechanism, own, users) {
+            if let Some(module) = module(&mechanism, own, &plain) {
                 let key = format!("{prefix}.{}.sasl.jaas.config", mechanism.to_lowercase());
                 settings.entry(key).or_insert(module);
             }
@@ -255,8 +310,13 @@ fn mechanism(settings: &mut Settings, between: &str, enabled: &[String]) -> Stri
     settings.entry(key).or_insert_with(|| enabled.first().cloned().unwrap_or_default()).clone()
 }
 
-/// Renders a JAAS login module. `own` holds the credentials for this node's outgoing connections.
-fn module(mechanism: &str, own: Option<&(String, String)>, users: &Users) -> Option<String> {
+/// Renders a JAAS login module. `own` holds the credentials for this node's outgoing connections, and `plain`
+/// the listener's PLAIN users.
+fn module(
+    mechanism: &str,
+    own: Option<&(String, String)>,
+    plain: &[(&str, &str)],
+) -> Option<String> {
     let package = "org.apache.kafka.common.security";
     let option = |name: &str, value: &str| {
         format!(" {name}=\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
@@ -267,7 +327,7 @@ fn module(mechanism: &str, own: Option<&(String, String)>, users: &Users) -> Opt
     match Mechanism::from_name(mechanism)? {
         Mechanism::Plain => {
             let user = |(name, password): (&str, &str)| option(&format!("user_{name}"), password);
-            let known: String = users.all().into_iter().map(user).collect();
+            let known: String = plain.iter().copied().map(user).collect();
             Some(format!("{package}.plain.PlainLoginModule required{login}{known};"))
         }
         Mechanism::Scram(_) => Some(format!("{package}.scram.ScramLoginModule required{login};")),
@@ -277,6 +337,36 @@ fn module(mechanism: &str, own: Option<&(String, String)>, users: &Users) -> Opt
 
 impl Users {
     fn read(variables: &Variables) -> Outcome<Option<Self>> {
+        match (variables.get(USERS_DIR)?, Self::of_variables(variables)?) {
+            (None, users) => Ok(users),
+            (Some(dir), None) => Ok(Some(Self::of_dir(GeneratedUsers::read(Path::new(&dir))?))),
+            (Some(_), Some(_)) => Err(Failure::Failed(format!(
+                "{USERS_DIR} conflicts with KAFKA_CLIENT_USERS, KAFKA_INTER_BROKER_USER and \
+                 KAFKA_CONTROLLER_USER; remove those, and add further users with `ottla user add`"
+            ))),
+        }
+    }
+
+    fn of_dir(GeneratedUsers { admin, node, plain }: GeneratedUsers) -> Self {
+        let Some(node) = node else {
+            let admin = (ADMIN.to_owned(), admin);
+            return Self {
+                clients: vec![admin.clone()],
+                broker: Some(admin.clone()),
+                controller: Some(admin),
+                source: Source::SharedDir,
+            };
+        };
+        let node = Some((NODE_USER.to_owned(), node));
+        Self {
+            clients: plain.into_iter().map(|password| (PLAIN_USER.to_owned(), password)).collect(),
+            broker: node.clone(),
+            controller: node,
+            source: Source::SeparateDir { admin },
+        }
+    }
+
+    fn of_variables(variables: &Variables) -> Outcome<Option<Self>> {
         let words = |name: &str| -> Outcome<Vec<String>> {
             let text = variables.get(name)?.unwrap_or_default();
             let words = text.split([',', ';']).map(str::trim).filter(|word| !word.is_empty());
@@ -306,6 +396,7 @@ impl Users {
             clients: names.into_iter().zip(passwords).collect(),
             broker: pair("INTER_BROKER")?,
             controller: pair("CONTROLLER")?,
+            source: Source::Variables,
         };
         let known = users.all();
         let twice = users.each().find(|(name, password)| known.get(name) != Some(password));
@@ -326,6 +417,27 @@ impl Users {
 
     fn all(&self) -> BTreeMap<&str, &str> {
         self.each().collect()
+    }
+
+    /// The users that get SCRAM credentials in a new cluster.
+    fn scram(&self) -> Vec<(&str, &str)> {
+        match &self.source {
+            Source::SeparateDir { admin } => vec![(ADMIN, admin.as_str())],
+            Source::Variables | Source::SharedDir => self.all().into_iter().collect(),
+        }
+    }
+
+    /// The PLAIN users of a listener. `own` is the user with which nodes connect to it.
+    fn plain<'a>(
+        &'a self,
+        own: Option<&'a (String, String)>,
+        is_controller: bool,
+    ) -> Vec<(&'a str, &'a str)> {
+        if !matches!(self.source, Source::SeparateDir { .. }) {
+            return self.all().into_iter().collect();
+        }
+        let users = self.clients.iter().filter(|_| !is_controller).chain(own);
+        users.map(|(name, password)| (name.as_str(), password.as_str())).collect()
     }
 }
 
@@ -425,6 +537,58 @@ mod tests {
         let (_, note) = completed("OUTSIDE:PLAINTEXT", &named, &folders).unwrap();
         let note = note.unwrap();
         assert!(note.contains("KAFKA_SSL_KEYSTORE_FILENAME: ignored"), "{note}");
+        fs::remove_dir_all(dir).unwrap();
+    }
+
+    const ALL_SASL: &str = "OUTSIDE:SASL_PLAINTEXT,INSIDE:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT";
+
+    #[test]
+    fn generated_users_have_one_kind_of_mechanism_and_only_their_listeners() {
+        let (dir, folders) = folders("image-separate", &[]);
+        super::super::make_secrets(&dir, &["node1".to_owned()], "node1:9092").unwrap();
+        let path = text(&dir);
+        let variables = [(USERS_DIR, path.as_str())];
+        let (settings, note) = completed(ALL_SASL, &variables, &folders).unwrap();
+        assert_eq!((settings["super.users"].as_str(), note), ("User:ottla-node", None));
+        let admin = fs::read_to_string(dir.join("password")).unwrap();
+        assert!(settings.values().all(|value| !value.contains(&admin)));
+        for (listener, want) in
+            [("outside", [false, true]), ("inside", [true, true]), ("controller", [true, false])]
+        {
+            let module = &settings[&format!("listener.name.{listener}.plain.sasl.jaas.config")];
+            let found =
+                [NODE_USER, PLAIN_USER].map(|user| module.contains(&format!("user_{user}=")));
+            assert_eq!(found, want, "{listener}");
+        }
+        let given = Variables(pairs(&variables));
+        let mechanisms = [("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-512")];
+        let scram = first_users(&BrokerConfig::load(None, &mechanisms).unwrap().0, &given).unwrap();
+        assert_eq!(scram.iter().map(|one| &*one.name).collect::<Vec<_>>(), [ADMIN]);
+        assert!(!first_acls(&given).unwrap().is_empty());
+        // A lost file must not make the initial password of `admin` a PLAIN password.
+        fs::remove_file(dir.join(generated_users::NODE_FILE)).unwrap();
+        let error = completed(ALL_SASL, &variables, &folders).unwrap_err().to_string();
+        assert!(error.contains("node.conf is missing"), "{error}");
+        fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_directory_with_one_password_gives_the_settings_of_its_release() {
+        let (dir, folders) = folders("image-shared", &[("password", "pw")]);
+        let earlier = [
+            ("KAFKA_CLIENT_USERS", ADMIN),
+            ("KAFKA_CLIENT_PASSWORDS", "pw"),
+            ("KAFKA_INTER_BROKER_USER", ADMIN),
+            ("KAFKA_INTER_BROKER_PASSWORD", "pw"),
+            ("KAFKA_CONTROLLER_USER", ADMIN),
+            ("KAFKA_CONTROLLER_PASSWORD", "pw"),
+        ];
+        let path = text(&dir);
+        let current = [(USERS_DIR, path.as_str())];
+        let (settings, note) = completed(ALL_SASL, &current, &folders).unwrap();
+        assert_eq!(settings, completed(ALL_SASL, &earlier, &folders).unwrap().0);
+        assert!(note.is_some() && first_acls(&Variables(pairs(&current))).unwrap().is_empty());
+        assert!(completed(ALL_SASL, &[&earlier[..], &current[..]].concat(), &folders).is_err());
         fs::remove_dir_all(dir).unwrap();
     }
 

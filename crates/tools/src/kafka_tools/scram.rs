@@ -3,11 +3,12 @@
 use ottla_protocol::messages::DescribeUserScramCredentialsRequest;
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use ottla_security::Secret;
+use ottla_security::sasl::Hash;
 
 use super::join_with;
 use crate::client::Cluster;
 use crate::client::admin::users::Credential;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_error};
 use crate::scram::{ITERATIONS, ITERATIONS_MAX, credential, parse_mechanism};
 
 /// Whether a user setting names a SCRAM mechanism.
@@ -32,7 +33,7 @@ pub(super) async fn describe(
     Ok(found.into_iter().map(|(user, credentials)| (user, show(&credentials))).collect())
 }
 
-/// Sets and removes credentials of a user.
+/// Sets and removes credentials of a user. Warns on standard error of those that stay valid.
 pub(super) async fn alter(
     cluster: &mut Cluster,
     user: &str,
@@ -42,8 +43,16 @@ pub(super) async fn alter(
     let set = set.iter().map(|(mechanism, settings)| upsertion(user, mechanism, settings));
     let removed =
         removed.iter().map(|mechanism| parse_mechanism(mechanism).map_err(Failure::Usage));
-    let (set, removed) = (set.collect::<Outcome<_>>()?, removed.collect::<Outcome<_>>()?);
-    cluster.alter_user_scram_credentials(user, set, removed).await
+    let set = set.collect::<Outcome<Vec<_>>>()?;
+    let removed = removed.collect::<Outcome<Vec<_>>>()?;
+    let mut changed = removed.clone();
+    changed.extend(set.iter().filter_map(|one| Hash::from_code(one.mechanism)));
+    let before = cluster.find_credentials(user).await;
+    cluster.alter_user_scram_credentials(user, set, removed).await?;
+    for warning in before.warnings(&changed) {
+        print_error(format_args!("WARN {warning}"));
+    }
+    Ok(())
 }
 
 /// Parses a credential from `iterations=4096,password=secret`.

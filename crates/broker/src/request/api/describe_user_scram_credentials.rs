@@ -1,19 +1,25 @@
 //! DescribeUserScramCredentials (KIP-554): lists users' SCRAM mechanisms and iteration counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
-use ottla_metadata::Image;
+use ottla_metadata::{Image, Listener};
 use ottla_protocol::ErrorCode;
+use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use ottla_protocol::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
+use ottla_protocol::private_tags::OTHER_CREDENTIALS;
+use ottla_security::{Resource, principal};
 
 use super::{ApiHandler, Operation, Reply, Rule};
 use crate::request::context::Context;
+
+/// The ids of the security protocols SASL_PLAINTEXT and SASL_SSL.
+const SASL_PROTOCOLS: [i16; 2] = [2, 3];
 
 pub(super) struct DescribeUserScramCredentials;
 
@@ -48,6 +54,8 @@ impl ApiHandler for DescribeUserScramCredentials {
         request: DescribeUserScramCredentialsRequest,
     ) -> Reply<DescribeUserScramCredentialsResponse> {
         let by_user = credentials(&ctx.image);
+        let fields = request.unknown_tagged_fields.as_slice();
+        let has_tag = fields.iter().any(|field| field.tag == OTHER_CREDENTIALS);
         let results = match request.users {
             // A null or empty list requests all users.
             Some(users) if !users.is_empty() => {
@@ -62,12 +70,44 @@ impl ApiHandler for DescribeUserScramCredentials {
             }
             _ => by_user.into_iter().map(|(user, infos)| described(user.into(), infos)).collect(),
         };
-        Reply::Now(DescribeUserScramCredentialsResponse {
+        let mut response = DescribeUserScramCredentialsResponse {
             error_message: None,
             results,
             ..DescribeUserScramCredentialsResponse::default()
-        })
+        };
+        // PLAIN users are otherwise secret, so this needs the permission to change passwords.
+        if has_tag && ctx.authorize_quietly(Operation::Alter, Resource::Cluster) {
+            add_other_credentials(ctx, &mut response);
+        }
+        Reply::Now(response)
     }
+}
+
+/// Adds the fields that [`OTHER_CREDENTIALS`] describes to the response for one user.
+fn add_other_credentials(ctx: &Context<'_>, response: &mut DescribeUserScramCredentialsResponse) {
+    let [result] = response.results.as_mut_slice() else { return };
+    let Some(listeners) = ctx.security.plain_listeners(&result.user) else { return };
+    let field = |data: Vec<u8>| UnknownTaggedField { tag: OTHER_CREDENTIALS, data: data.into() };
+    let user = principal::user(&result.user);
+    let tokens = ctx.image.delegation_tokens().filter(|(_, token)| {
+        token.expires > ctx.now.wall.0 && (token.owner == user || token.requester == user)
+    });
+    let mut own = u32::try_from(tokens.count()).unwrap_or(u32::MAX).to_be_bytes().to_vec();
+    own.extend_from_slice(listeners.join(",").as_bytes());
+    result.unknown_tagged_fields.push(field(own));
+    let nodes = sasl_nodes(&ctx.image).into_iter().flat_map(i32::to_be_bytes).collect();
+    response.unknown_tagged_fields.push(field(nodes));
+}
+
+/// The registered nodes with a SASL listener, including those that a client cannot ask: fenced brokers and
+/// dedicated controllers.
+fn sasl_nodes(image: &Image) -> BTreeSet<i32> {
+    let has_sasl = |listeners: &[Listener]| {
+        listeners.iter().any(|listener| SASL_PROTOCOLS.contains(&listener.security_protocol))
+    };
+    let brokers = image.brokers().filter(|node| has_sasl(&node.listeners)).map(|node| node.id.0);
+    let controllers = image.controllers().filter(|node| has_sasl(&node.listeners));
+    brokers.chain(controllers.map(|node| node.id.0)).collect()
 }
 
 fn credentials(image: &Image) -> BTreeMap<&str, Vec<CredentialInfo>> {

@@ -1,9 +1,13 @@
 //! The administration API on one node with ACLs: what it allows, denies, rejects and audits.
 
+use ottla_protocol::codec::UnknownTaggedField;
+use ottla_protocol::messages::describe_user_scram_credentials_request::UserName;
 use ottla_protocol::messages::streams_group_heartbeat_request::{Subtopology, Topology};
 use ottla_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatRequest, DescribeUserScramCredentialsRequest, ShareGroupHeartbeatRequest,
+    StreamsGroupHeartbeatRequest,
 };
+use ottla_protocol::private_tags::OTHER_CREDENTIALS;
 use serde_json::{Value, json};
 
 use super::{AUTHORIZER, Node, SASL, status};
@@ -359,6 +363,24 @@ fn a_new_password_leaves_no_mechanism_with_the_old_one() {
     root.ok("POST users", &body);
     assert_eq!(root.get("users?search=alice")["rows"][0]["mechanisms"], json!(["SCRAM-SHA-512"]));
     node.log_in(&json!({"user": "alice", "password": "new"}));
+}
+
+#[test]
+fn plain_users_are_reported_only_to_a_client_that_may_change_passwords() {
+    let open = [AUTHORIZER, "super.users=User:root", "allow.everyone.if.no.acl.found=true"];
+    let node = Node::start("plain-report", &open);
+    let users = Some(vec![UserName { name: "alice".into(), ..Default::default() }]);
+    let mut request = DescribeUserScramCredentialsRequest { users, ..Default::default() };
+    let field = UnknownTaggedField { tag: OTHER_CREDENTIALS, data: Default::default() };
+    request.unknown_tagged_fields.push(field);
+    let has_report = || {
+        let response = call_at(&node.broker, 0, &request);
+        assert_eq!(response.error_code, 0);
+        !response.results[0].unknown_tagged_fields.is_empty()
+    };
+    assert!(has_report());
+    node.ok(&["acl", "add", "ANONYMOUS", "describe", "cluster"]);
+    until("Describe is not enough", || !has_report());
 }
 
 #[test]

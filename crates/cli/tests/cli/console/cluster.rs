@@ -224,3 +224,38 @@ fn the_history_adds_up_all_brokers_and_has_a_gap_for_a_lost_one() {
     assert_eq!((&after["bytes_in"], &after["lag"]), (&Value::Null, &busy["lag"]));
     assert_eq!(after["at_least"]["bytes_in"], 0.0);
 }
+
+#[test]
+fn a_password_change_names_a_plain_user_of_another_broker() {
+    let [_controller, second, third] = start_with(
+        "plain-user",
+        "controller",
+        |id, broker| match id {
+            3 => format!(
+                "listeners=PLAINTEXT://{broker},OLD://127.0.0.1:0\nsasl.enabled.mechanisms=PLAIN\n\
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OLD:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+             listener.name.old.plain.sasl.jaas.config=PlainLoginModule required user_alice=old;\n"
+            ),
+            _ => String::new(),
+        },
+    );
+    create(&second, "t", "2:3");
+    produce(&second, "t", "0");
+    let place = "PLAIN password of user alice stays valid on listener OLD of node 3";
+    let response = log_in(&second).ok("POST users", &json!({"name": "alice", "password": "new"}));
+    assert!(response["message"].as_str().unwrap().contains(place), "{response}");
+    let warnings = |line: &str| {
+        let done = second.run(&line.split(' ').collect::<Vec<_>>(), "new\n");
+        assert_eq!(done.code, 0, "{line}: {}", done.err);
+        done.err
+    };
+    assert!(warnings("user add alice").contains(place));
+    assert_eq!(warnings("user add bob"), "");
+    let one_mechanism = warnings(&format!(
+        "kafka-configs --bootstrap-server {} --alter --user alice --add-config SCRAM-SHA-256=[password=x]",
+        second.broker
+    ));
+    assert!(one_mechanism.contains(place) && one_mechanism.contains("existing SCRAM-SHA-512"));
+    drop(third);
+    assert!(warnings("user remove alice").contains("PLAIN users of node 3 are unknown"));
+}

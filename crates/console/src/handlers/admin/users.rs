@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
 use ottla_client::Cluster as Kafka;
+use ottla_client::admin::credentials::UserCredentials;
 use ottla_client::admin::users::{ITERATIONS, upsertion};
 use ottla_client::admin::validate;
 use ottla_metadata::Image;
@@ -84,8 +85,10 @@ pub(super) async fn set(ctx: Context<'_>) -> Handled<Changed> {
         let obsolete = existing.iter().filter(|hash| !wanted.contains(hash));
         let steps = wanted.iter().map(|hash| (*hash, Some(&password)));
         let steps: Vec<_> = steps.chain(obsolete.map(|hash| (*hash, None))).collect();
+        let before = kafka.find_credentials(name).await;
         apply(ctx, &mut kafka, name, &steps).await?;
-        Ok(format!("Set the password of user {name}."))
+        let note = if existing.is_empty() { "" } else { " Its connections stay open." };
+        Ok(with_warnings(format!("Set the password of user {name}.{note}"), &before))
     };
     ctx.administer(change, (Operation::Alter, Resource::Cluster), work).await
 }
@@ -106,13 +109,28 @@ pub(super) async fn delete(ctx: Context<'_>) -> Handled<Changed> {
         check_confirmed(body.confirm.as_deref(), name)?;
         let mut kafka = ctx.kafka().await?;
         let steps: Vec<_> = existing(&mut kafka, name).await?.iter().map(|h| (*h, None)).collect();
+        let before = kafka.find_credentials(name).await;
         if steps.is_empty() {
-            return Err(ApiError::not_found(&format!("user {name}")));
+            let mut error = ApiError::not_found(&format!("user {name}"));
+            for warning in before.warnings(&HASHES) {
+                error.message.push_str(&format!("; {warning}"));
+            }
+            return Err(error);
         }
         apply(ctx, &mut kafka, name, &steps).await?;
-        Ok(format!("Deleted user {name}. Its ACLs are kept, and its connections stay open."))
+        let message =
+            format!("Deleted user {name}. Its ACLs are kept, and its connections stay open.");
+        Ok(with_warnings(message, &before))
     };
     ctx.administer(change, (Operation::Alter, Resource::Cluster), work).await
+}
+
+/// Appends what stays valid after all SCRAM credentials of a user were replaced or deleted.
+fn with_warnings(mut message: String, before: &UserCredentials) -> String {
+    for warning in before.warnings(&HASHES) {
+        message.push_str(&format!(" Warning: {warning}."));
+    }
+    message
 }
 
 fn hashes(mechanisms: Option<&BTreeSet<String>>) -> Handled<Vec<Hash>> {

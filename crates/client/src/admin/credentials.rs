@@ -1,0 +1,219 @@
+//! Finds the credentials of a user that outlast a change of its SCRAM password.
+//!
+//! PLAIN passwords are in each node's own configuration, so every node is asked. Ask before the change: a client
+//! that changes its own password cannot open connections afterwards.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use ottla_protocol::codec::{UnknownTaggedField, UnknownTaggedFields};
+use ottla_protocol::messages::describe_user_scram_credentials_request::UserName;
+use ottla_protocol::messages::{
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+};
+use ottla_protocol::private_tags::OTHER_CREDENTIALS;
+use ottla_security::sasl::{Hash, Mechanism};
+
+use crate::Cluster;
+use crate::text::shell_word;
+
+/// How long a silent node may delay the change.
+const NODE_TIMEOUT: Duration = Duration::from_secs(4);
+const MANUAL: &str = "docs/reference/security.md#revoke-a-password";
+
+/// The credentials of one user.
+#[derive(Debug, Default)]
+pub struct UserCredentials {
+    user: String,
+    /// The user's SCRAM mechanisms; `None` if no node described them.
+    scram: Option<BTreeSet<Hash>>,
+    /// The nodes that have a PLAIN password for the user, by listener.
+    plain: BTreeMap<String, BTreeSet<i32>>,
+    /// The nodes that may have PLAIN users, but did not report them.
+    unchecked: BTreeSet<i32>,
+    /// The number of valid delegation tokens that the user owns or has requested.
+    tokens: u32,
+}
+
+impl Cluster {
+    /// Asks all nodes for the credentials of a user. Needs Alter on the cluster. A node that fails counts as
+    /// unchecked, so that it cannot prevent a revocation.
+    #[doc(hidden)]
+    pub async fn find_credentials(&mut self, user: &str) -> UserCredentials {
+        let users = Some(vec![UserName { name: user.into(), ..Default::default() }]);
+        let mut request = DescribeUserScramCredentialsRequest { users, ..Default::default() };
+        let field = UnknownTaggedField { tag: OTHER_CREDENTIALS, data: Bytes::new() };
+        request.unknown_tagged_fields.push(field);
+        let ids: Vec<i32> = self.nodes.keys().copied().collect();
+        let limit = NODE_TIMEOUT.min(self.target.timeout);
+        let mut calls = Vec::new();
+        for id in &ids {
+            let connecting = self.connect_leader(*id, &[], None);
+            let request = request.clone();
+            calls.push(Box::pin(tokio::time::timeout(limit, async move {
+                let mut connection = connecting.await.ok()?;
+                let response = connection.call(&request, i16::MAX).await.ok()?;
+                Some((connection, response))
+            })));
+        }
+        let results = join_all(calls).await;
+        let mut responses = Vec::new();
+        for (id, result) in ids.iter().zip(results) {
+            if let Ok(Some((connection, response))) = result {
+                self.keep_connection(connection);
+                responses.push((*id, response));
+            }
+        }
+        UserCredentials::new(user, &ids, &responses)
+    }
+}
+
+impl UserCredentials {
+    fn new(
+        user: &str,
+        asked: &[i32],
+        responses: &[(i32, DescribeUserScramCredentialsResponse)],
+    ) -> Self {
+        let mut found = Self { user: user.to_owned(), ..Self::default() };
+        let mut checked = BTreeSet::new();
+        for (id, response) in responses.iter().filter(|(_, response)| response.error_code == 0) {
+            let Some(result) = response.results.first() else { continue };
+            let hashes = result.credential_infos.iter().map(|info| Hash::from_code(info.mechanism));
+            found.scram.get_or_insert_default().extend(hashes.flatten());
+            let Some(nodes) = content(&response.unknown_tagged_fields) else { continue };
+            let Some(own) = content(&result.unknown_tagged_fields) else { continue };
+            let Some((tokens, listeners)) = own.split_first_chunk::<4>() else { continue };
+            checked.insert(*id);
+            found
+                .unchecked
+                .extend(nodes.as_chunks::<4>().0.iter().map(|id| i32::from_be_bytes(*id)));
+            found.tokens = found.tokens.max(u32::from_be_bytes(*tokens));
+            for name in String::from_utf8_lossy(listeners).split_terminator(',') {
+                found.plain.entry(name.to_owned()).or_default().insert(*id);
+            }
+        }
+        if checked.is_empty() {
+            found.unchecked.extend(asked);
+        }
+        found.unchecked.retain(|id| !checked.contains(id));
+        found
+    }
+
+    /// Whether the user is known to have a SCRAM credential.
+    pub fn has_scram(&self) -> bool {
+        self.scram.as_ref().is_some_and(|hashes| !hashes.is_empty())
+    }
+
+    /// Says what stays valid after the `changed` SCRAM credentials were set or deleted, and how to revoke it.
+    pub fn warnings(&self, changed: &[Hash]) -> Vec<String> {
+        let user = &self.user;
+        let word = shell_word(user);
+        let mut warnings = Vec::new();
+        for hash in self.scram.iter().flatten().filter(|hash| !changed.contains(hash)) {
+            warnings.push(format!(
+                "user {user} keeps its existing {} password; `ottla user add {word}` replaces the \
+                 passwords of both mechanisms, and `ottla user remove {word}` deletes them",
+                Mechanism::Scram(*hash)
+            ));
+        }
+        if !self.plain.is_empty() {
+            let places = self.plain.iter();
+            let places: Vec<_> =
+                places.map(|(name, ids)| format!("listener {name} of {}", nodes(ids))).collect();
+            warnings.push(format!(
+                "the PLAIN password of user {user} stays valid on {}; to revoke it, change or remove \
+                 user_{user} in the JAAS configuration there and restart each node (see {MANUAL})",
+                places.join(" and ")
+            ));
+        }
+        // Nobody expects a new user's first password to revoke anything.
+        let is_new = self.scram.as_ref().is_some_and(BTreeSet::is_empty);
+        if !self.unchecked.is_empty() && !is_new {
+            warnings.push(format!(
+                "the PLAIN users of {} are unknown; if a JAAS configuration there has user_{user}, that \
+                 password stays valid until you remove it and restart the node (see {MANUAL})",
+                nodes(&self.unchecked)
+            ));
+        }
+        if self.tokens > 0 {
+            warnings.push(format!(
+                "{} delegation token(s) that user {user} owns or has requested stay valid; to revoke \
+                 them, run `ottla kafka-delegation-tokens` with --describe and --expire",
+                self.tokens
+            ));
+        }
+        warnings
+    }
+}
+
+fn content(fields: &UnknownTaggedFields) -> Option<&[u8]> {
+    let field = fields.as_slice().iter().find(|field| field.tag == OTHER_CREDENTIALS)?;
+    Some(field.data.as_ref())
+}
+
+fn nodes(ids: &BTreeSet<i32>) -> String {
+    let list = ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    if ids.len() == 1 { format!("node {list}") } else { format!("nodes {list}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::messages::describe_user_scram_credentials_response::{
+        CredentialInfo, DescribeUserScramCredentialsResult,
+    };
+
+    use super::*;
+
+    const BOTH: [Hash; 2] = [Hash::Sha256, Hash::Sha512];
+
+    /// Kafka's response.
+    fn untagged(hashes: &[Hash]) -> DescribeUserScramCredentialsResponse {
+        let info = |hash: &Hash| CredentialInfo { mechanism: hash.code(), ..Default::default() };
+        let credential_infos = hashes.iter().map(info).collect();
+        let result = DescribeUserScramCredentialsResult { credential_infos, ..Default::default() };
+        DescribeUserScramCredentialsResponse { results: vec![result], ..Default::default() }
+    }
+
+    /// The response of a cluster in which the nodes 1, 2 and 9 use SASL.
+    fn tagged(tokens: u32, listeners: &str) -> DescribeUserScramCredentialsResponse {
+        let field =
+            |data: Vec<u8>| UnknownTaggedField { tag: OTHER_CREDENTIALS, data: data.into() };
+        let mut response = untagged(&BOTH);
+        response.unknown_tagged_fields.push(field([1, 2, 9].map(i32::to_be_bytes).concat()));
+        let own = [&tokens.to_be_bytes()[..], listeners.as_bytes()].concat();
+        response.results[0].unknown_tagged_fields.push(field(own));
+        response
+    }
+
+    #[test]
+    fn each_credential_that_stays_valid_gets_a_warning() {
+        let responses = [(1, tagged(0, "A")), (2, tagged(3, "A,B"))];
+        let warnings = UserCredentials::new("u", &[1, 2, 3], &responses).warnings(&[Hash::Sha256]);
+        let want = [
+            "existing SCRAM-SHA-512 password",
+            "on listener A of nodes 1, 2 and listener B of node 2;",
+            "users of node 9 are unknown",
+            "3 delegation token(s)",
+        ];
+        assert_eq!(warnings.len(), want.len(), "{warnings:?}");
+        for (warning, part) in warnings.iter().zip(want) {
+            assert!(warning.contains(part), "{warning}");
+        }
+    }
+
+    #[test]
+    fn nodes_without_a_report_get_a_warning_unless_the_user_is_new() {
+        for (responses, want) in [
+            (vec![], Some("nodes 1, 2 are")),
+            (vec![(1, untagged(&BOTH))], Some("nodes 1, 2 are")),
+            (vec![(1, tagged(0, "")), (2, untagged(&BOTH))], Some("nodes 2, 9 are")),
+            (vec![(1, untagged(&[]))], None),
+        ] {
+            let warnings = UserCredentials::new("u", &[1, 2], &responses).warnings(&BOTH);
+            assert_eq!(warnings.len(), usize::from(want.is_some()), "{responses:?}");
+            assert!(warnings.concat().contains(want.unwrap_or_default()), "{warnings:?}");
+        }
+    }
+}
