@@ -103,6 +103,9 @@ sasl:
   enabled: false
   # A Secret with admin-password, the initial password of the super user `admin`.
   secretName: ""
+  # Without TLS: the key of that Secret with the password of the nodes' own user, `ottla-node`. Set it for a new cluster.
+  # If it is empty, nodes authenticate as `admin`, whose initial password then stays valid on their ports.
+  nodePasswordKey: ""
   mechanisms: [SCRAM-SHA-512]
 
 # More super users, such as User:CN=operator.

@@ -51,6 +51,13 @@ annotations on the volume claim templates, which are immutable.
 {{- else if and $before (ne $before $after) -}}
 {{- fail (printf "nodes that use %s cannot reach those that use %s, so a rolling update would stall; restore `tls` and `sasl`, or uninstall the release, which keeps the volumes, and install it again" $after $before) -}}
 {{- end -}}
+{{- $hadNodeUser := false -}}
+{{- range (first $spec.template.spec.containers).env -}}
+{{- $hadNodeUser = or $hadNodeUser (eq .name "KAFKA_LISTENER_NAME_CONTROLLER_PLAIN_SASL_JAAS_CONFIG") -}}
+{{- end -}}
+{{- if eq $hadNodeUser (empty .root.Values.sasl.nodePasswordKey) -}}
+{{- fail "nodes with and without sasl.nodePasswordKey reject each other, so a rolling update would stall; restore the value, or uninstall the release, which keeps the volumes, and install it again" -}}
+{{- end -}}
 {{- /* The claims of a static quorum have no identity to compare. */ -}}
 {{- range ternary list (first $spec.template.spec.containers).env (ne $before "") -}}
 {{- $value := toString .value -}}

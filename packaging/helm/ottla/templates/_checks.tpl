@@ -73,10 +73,15 @@
 {{- range $name, $keys := dict "tls" "tls.crt, tls.key and ca.crt" "sasl" "admin-password" -}}
 {{- $own := get $.Values $name -}}
 {{- if not $own.enabled -}}
-{{- include "ottla.check.unused" (dict "values" $own "prefix" (print $name ".") "keys" (list "secretName" "combinedKey") "condition" (print $name ".enabled=true")) -}}
+{{- include "ottla.check.unused" (dict "values" $own "prefix" (print $name ".") "keys" (list "secretName" "combinedKey" "nodePasswordKey") "condition" (print $name ".enabled=true")) -}}
 {{- else if not $own.secretName -}}
 {{- fail (printf "%s.enabled needs %s.secretName; create a Secret with %s" $name $name $keys) -}}
 {{- end -}}
+{{- end -}}
+{{- if and .Values.sasl.nodePasswordKey .Values.tls.enabled -}}
+{{- fail "sasl.nodePasswordKey has no effect with tls.enabled=true, because nodes then authenticate with their certificate; remove the value" -}}
+{{- else if eq (toString .Values.sasl.nodePasswordKey) "admin-password" -}}
+{{- fail "sasl.nodePasswordKey names the password of admin; add another key with another password to the Secret" -}}
 {{- end -}}
 {{- if and (eq .Values.tls.clientAuth "required") (not .Values.tls.enabled) -}}
 {{- fail "tls.clientAuth=required has no effect without tls.enabled=true; set that too" -}}
@@ -127,7 +132,7 @@
   `(metadata\.)?log\.dirs?` "`brokers.storage`"
   `broker\.rack` "`racks.zones`"
   `ssl\.(keystore|truststore)\..*|(listener\.name\..*\.)?ssl\.client\.auth|tls\..*` "`tls`"
-  `sasl\.enabled\.mechanisms|sasl\.mechanism\..*|listener\.name\.(controller|internal)\..*sasl\..*|(client|controller|inter\.broker)\.(user|password).*` "`sasl`"
+  `sasl\.enabled\.mechanisms|sasl\.mechanism\..*|listener\.name\.(controller|internal)\..*sasl\..*|(client|controller|inter\.broker)\.(user|password).*|users\.dir.*` "`sasl`"
   `authorizer\.class\.name|super\.users` "`sasl`, `tls.clientAuth` and `superUsers`"
   `ottla\.remote\.storage\.url|remote\.log\.storage\.system\.enable` "`tieredStorage`"
   `config\.providers.*` "the providers `env`, `file` and `dir`, which the chart declares"

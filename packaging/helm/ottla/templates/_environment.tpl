@@ -240,6 +240,15 @@ ${file:/etc/ottla/cluster/nodes.properties:$(POD_NAME).{{ . }}}
 {{- range $clients -}}
 {{- $_ := set $.settings (printf "listener.name.%s.sasl.enabled.mechanisms" .) $mechanisms -}}
 {{- end -}}
+{{- if $values.sasl.nodePasswordKey -}}
+{{- /* These modules replace those that the container builds for `admin`, which thus has only SCRAM credentials. */ -}}
+{{- $password := quote "${dir:/etc/ottla/sasl:node-password}" -}}
+{{- $module := printf `org.apache.kafka.common.security.plain.PlainLoginModule required username="ottla-node" password=%s user_ottla-node=%s;` $password $password -}}
+{{- range list "controller" "internal" -}}
+{{- $_ := set $.settings (printf "listener.name.%s.plain.sasl.jaas.config" .) $module -}}
+{{- end -}}
+{{- $superUsers = append $superUsers "User:ottla-node" -}}
+{{- end -}}
 {{- end -}}
 {{- $superUsers = append $superUsers "User:admin" -}}
 {{- end -}}

@@ -67,6 +67,10 @@ ssl.keystore.location=/etc/ottla/tls/node.pem
 ssl.keystore.key=${dir:/etc/ottla/tls:tls.key}
 ssl.keystore.certificate.chain=${dir:/etc/ottla/tls:tls.crt}
 {{- end }}
+{{- else if .Values.sasl.nodePasswordKey }}
+sasl.mechanism=PLAIN
+sasl.username=ottla-node
+sasl.password=${dir:/etc/ottla/sasl:node-password}
 {{- else if .Values.sasl.enabled }}
 sasl.mechanism=PLAIN
 sasl.username=admin

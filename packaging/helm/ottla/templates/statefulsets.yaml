@@ -163,6 +163,9 @@ spec:
             defaultMode: 288 # 0440
             items:
               - {key: admin-password, path: admin-password}
+              {{- with $values.sasl.nodePasswordKey }}
+              - {key: {{ quote . }}, path: node-password}
+              {{- end }}
         {{- end }}
         {{- with $values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
