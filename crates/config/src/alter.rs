@@ -174,7 +174,9 @@ fn apply_to_layer(
     let empty = Settings::new();
     let existing = current.layer(source).unwrap_or(&empty);
     let after = changed(Kind::Broker, existing, changes)?;
-    if let Some(problem) = after.iter().find_map(|(name, text)| rejected_dynamic(name, text)) {
+    let per_broker = layer == BrokerLayer::OneBroker;
+    let rejected = after.iter().find_map(|(name, text)| rejected_dynamic(name, text, per_broker));
+    if let Some(problem) = rejected {
         return Err(AlterError::InvalidRequest(problem));
     }
     check_update_modes(layer, &after)?;

@@ -17,6 +17,7 @@ use crate::network::{Input, Network};
 use crate::providers::{self, Host};
 use crate::remote_storage::{self, PluginNames};
 use crate::secrets::{self, Provided};
+use crate::topic_limits;
 use crate::value::{Value, trim};
 
 /// What a node without configuration file runs with: one broker and controller on this machine, as
@@ -197,7 +198,7 @@ impl BrokerConfig {
         let mut rejected = Settings::new();
         let mut usable = |mut settings: Settings, per_broker: bool| {
             settings.retain(|name, text| {
-                let Some(problem) = rejected_dynamic(name, text) else { return true };
+                let Some(problem) = rejected_dynamic(name, text, per_broker) else { return true };
                 warnings.push(Warning(format!("ignoring a dynamic setting: {problem}")));
                 rejected.insert(name.clone(), text.clone());
                 false
@@ -495,9 +496,9 @@ pub fn parse_override(text: &str) -> Result<(&str, &str), ConfigError> {
     }
 }
 
-/// Why Ottla never accepts a dynamic setting. Clients write these settings, so a placeholder would let a client
-/// read the node's files and environment.
-pub(crate) fn rejected_dynamic(name: &str, text: &str) -> Option<String> {
+/// Why Ottla never accepts a dynamic setting in a layer. Clients write these settings, so a placeholder would let
+/// a client read the node's files and environment.
+pub(crate) fn rejected_dynamic(name: &str, text: &str, per_broker: bool) -> Option<String> {
     let is_placeholder = |inner: &str| inner.contains(':') || secrets::is_credential(name);
     if providers::is_setting(name) {
         Some(format!("{name} can be set only in the node's configuration file"))
@@ -506,6 +507,8 @@ pub(crate) fn rejected_dynamic(name: &str, text: &str) -> Option<String> {
             "{name} has a ${{...}} placeholder, and config providers do not apply to dynamic \
              settings. Send the value itself, or move the setting to the configuration file"
         ))
+    } else if per_broker && let Some(problem) = topic_limits::per_broker_problem(name) {
+        Some(problem)
     } else {
         classes::problem(name, text)
     }

@@ -5,6 +5,7 @@
 
 use crate::def::{KeyDef, Type};
 use crate::keys::Kind;
+use crate::topic_limits::{PARTITIONS_MAX, POLICY_CLASS, REPLICATION_FACTOR_MIN};
 use crate::value::trim;
 
 /// The handling of the Java class that a setting names.
@@ -88,7 +89,7 @@ const RULES: &[(&str, Rule)] = &[
     ("sasl.oauthbearer.jwt.retriever.class", Rule::Only(JWT_RETRIEVERS)),
     ("sasl.oauthbearer.jwt.validator.class", Rule::Only(JWT_VALIDATORS)),
     ("security.providers", Rule::Only(&[])),
-    ("create.topic.policy.class.name", Rule::Only(&[])),
+    (POLICY_CLASS, Rule::Only(&[])),
     ("alter.config.policy.class.name", Rule::Only(&[])),
     ("client.quota.callback.class", Rule::Only(&[])),
     ("config.providers", Rule::ProviderNames),
@@ -127,6 +128,10 @@ pub(crate) fn problem(name: &str, value: &str) -> Option<String> {
         return None;
     }
     let advice = match accepted.as_slice() {
+        [] if row.name == POLICY_CLASS => format!(
+            "Remove the setting if the limits {REPLICATION_FACTOR_MIN} and {PARTITIONS_MAX} can \
+             replace the class"
+        ),
         [] => "Remove the setting only if you do not need the class".to_owned(),
         all => format!("Use {}, or remove the setting if you do not need it", all.join(" or ")),
     };

@@ -33,6 +33,8 @@ mod static_sasl;
 pub mod text;
 mod tiering;
 mod topic;
+#[doc(hidden)]
+pub mod topic_limits;
 mod value;
 #[doc(hidden)]
 pub mod zookeeper;

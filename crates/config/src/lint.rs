@@ -8,6 +8,7 @@ use crate::def::Support;
 use crate::error::Warning;
 use crate::group::assignor_name;
 use crate::keys::{self, find_broker};
+use crate::topic_limits;
 
 /// The keys, besides those of TLS and SASL, that a `listener.name.NAME.` prefix can override.
 const PER_LISTENER: [&str; 7] = [
@@ -24,7 +25,8 @@ const PER_LISTENER: [&str; 7] = [
 pub(crate) fn warnings(config: &BrokerConfig) -> Vec<Warning> {
     let file = config.layer(Source::StaticBroker).into_iter().flatten();
     let overrides = file.filter_map(|(name, _)| ignored_override(name));
-    overrides.chain(assignors(config)).chain(values(config)).collect()
+    let limits = topic_limits::warnings(config);
+    overrides.chain(assignors(config)).chain(values(config)).chain(limits).collect()
 }
 
 /// Warns about a setting with a listener prefix that no listener reads.

@@ -21,7 +21,7 @@ use crate::checkpoint::{Checkpoint, Promotion};
 use crate::layout::{Leader, call_leader};
 use crate::offsets::{self, Bound};
 
-pub(crate) const TOPIC: &str = "__ottla_mirror";
+pub(crate) const TOPIC: &str = ottla_protocol::mirror::STORE_TOPIC;
 /// The most entries that one write should have.
 pub(crate) const ENTRIES_MAX: usize = 1000;
 

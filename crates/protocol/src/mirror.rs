@@ -13,6 +13,9 @@ pub const STATE_KEY: &str = "ottla.mirror.state";
 /// The topic setting that names the source, as `CLUSTER_ID/TOPIC_ID`. Brokers only keep it.
 pub const SOURCE_KEY: &str = "ottla.mirror.source";
 
+/// The topic in which mirrors keep their checkpoints and promotions.
+pub const STORE_TOPIC: &str = "__ottla_mirror";
+
 /// Marks a Produce request as a mirror's, and means `acks=all`. A broker without mirror topics rejects this value.
 pub const MIRROR_ACKS: i16 = -20_312;
 /// The error if the topic is not in the state that the request requires.

@@ -230,6 +230,9 @@ const OF_SELF_HEALING: &[&str] = &[
     "ottla.self.healing.state",
 ];
 
+/// Settings of the active controller, which `metadata/tests/metadata/topic_limits.rs` changes while it runs.
+const OF_TOPIC_LIMITS: [&str; 2] = ottla_config::topic_limits::KEYS;
+
 /// Settings of the listeners.
 const OF_CONNECTIONS: &[(&str, &str)] = &[
     ("max.connections", "51"),
@@ -430,6 +433,7 @@ fn the_tables_have_every_setting_that_may_change_and_has_a_reader() {
         .chain(OF_NODE.iter().map(|row| row.0))
         .chain(OF_CONNECTIONS.iter().map(|row| row.0))
         .chain(OF_SELF_HEALING.iter().copied())
+        .chain(OF_TOPIC_LIMITS)
         .chain(OF_TIERED_STORAGE.iter().copied())
         .chain(
             [TESTED_ALONE, REFUSED, OF_OTHER_GROUPS, OF_DEAD_LETTERS, OF_KEYS, OF_LOG_IN].concat(),

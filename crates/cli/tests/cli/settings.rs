@@ -62,6 +62,7 @@ const FORBIDS: &[(&str, &str)] = &[
     ("message.max.bytes", "1"),
     ("offsets.topic.num.partitions", "2147483647"),
     ("offsets.topic.replication.factor", "32767"),
+    ("ottla.topic.replication.factor.min", "32767"),
     ("socket.request.max.bytes", "1"),
     ("transaction.state.log.num.partitions", "2147483647"),
     ("transaction.state.log.replication.factor", "32767"),

@@ -4,6 +4,7 @@ use super::declare::broker_settings;
 use crate::def::Default::{Is, Null, Required};
 use crate::def::KeyDef;
 use crate::def::Valid::{AtLeast, ListOf};
+use crate::topic_limits;
 
 broker_settings! {
     pub PROCESS_ROLES: Option<Vec<String>> = KeyDef::list(
@@ -98,6 +99,22 @@ broker_settings! {
         Is("1"),
         "Default replication factor of a new topic.",
     );
+    pub OTTLA_TOPIC_REPLICATION_FACTOR_MIN: Option<i16> = KeyDef::short(
+        topic_limits::REPLICATION_FACTOR_MIN,
+        Null,
+        "Lowest replication factor of a new topic; a lower one gets POLICY_VIOLATION. The active \
+         controller enforces it, so it cannot be set per broker.",
+    )
+    .valid(AtLeast(1))
+    .cluster_wide();
+    pub OTTLA_TOPIC_PARTITIONS_MAX: Option<i32> = KeyDef::int(
+        topic_limits::PARTITIONS_MAX,
+        Null,
+        "Highest partition count with which a topic is created, or to which it grows; a higher one \
+         gets POLICY_VIOLATION. The active controller enforces it, so it cannot be set per broker.",
+    )
+    .valid(AtLeast(1))
+    .cluster_wide();
     pub DELETE_TOPIC_ENABLE: bool = KeyDef::boolean(
         "delete.topic.enable",
         Is("true"),
@@ -108,7 +125,8 @@ broker_settings! {
     pub CREATE_TOPIC_POLICY_CLASS_NAME: Option<String> = KeyDef::class(
         "create.topic.policy.class.name",
         Null,
-        "Java class that validates topic creation requests. Ottla cannot load Java classes.",
+        "Java class that validates topic creation requests. Ottla cannot load Java classes; \
+         use `ottla.topic.replication.factor.min` and `ottla.topic.partitions.max`.",
     )
     .low()
     .refused();

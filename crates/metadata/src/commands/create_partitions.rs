@@ -1,6 +1,7 @@
 //! CreatePartitions: adds partitions to existing topics, like Kafka's
 //! `ReplicationControlManager.createPartitions`.
 
+use ottla_config::BrokerConfig;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -10,9 +11,10 @@ use ottla_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 use super::create_topics::new_partition;
 use super::{
     Env, NEW_PARTITIONS_MAX, Run, append_item, check_assignment, check_not_cordoned, count,
-    first_of_each, mirror_topics,
+    first_of_each, mirror_topics, topic_limits,
 };
 use crate::command::CommandError;
+use crate::configs::effective_broker;
 use crate::image::TopicImage;
 use crate::placement::place;
 use crate::record::VersionedMessage;
@@ -22,6 +24,7 @@ impl Run for CreatePartitionsRequest {
 
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, CreatePartitionsResponse) {
         let counts = count(self.topics.iter().map(|topic| &*topic.name));
+        let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
         let mut records = Vec::new();
         let mut results = Vec::new();
         for topic in first_of_each(&self.topics, |topic| &topic.name) {
@@ -33,7 +36,7 @@ impl Run for CreatePartitionsRequest {
                 Err(CommandError::new(ErrorCode::InvalidRequest, message))
             } else {
                 let remaining = NEW_PARTITIONS_MAX.saturating_sub(records.len());
-                add(env, topic, remaining)
+                add(env, topic, remaining, &broker)
             };
             let (error_code, error_message) = append_item(&mut records, added);
             results.push(CreatePartitionsTopicResult {
@@ -55,6 +58,7 @@ fn add(
     env: &mut Env<'_, '_>,
     requested: &CreatePartitionsTopic,
     remaining: usize,
+    broker: &BrokerConfig,
 ) -> Result<Vec<VersionedMessage>, CommandError> {
     let image = env.image;
     mirror_topics::check_new_partitions(image, &requested.name, &requested.unknown_tagged_fields)?;
@@ -70,6 +74,7 @@ fn add(
             &*requested.name, requested.count
         )));
     }
+    topic_limits::check_partitions(broker, &requested.name, wanted)?;
     let new = wanted - current;
     if new > remaining {
         let message = format!(

@@ -14,7 +14,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use super::{
     Env, NEW_PARTITIONS_MAX, Run, active, check_assignment, check_not_cordoned, count,
-    first_of_each, invalid, mirror_topics,
+    first_of_each, invalid, mirror_topics, topic_limits,
 };
 use crate::command::CommandError;
 use crate::configs::effective_broker;
@@ -164,6 +164,9 @@ fn create(
         let index = PartitionIndex(i32::try_from(index).unwrap_or(i32::MAX));
         records.push(VersionedMessage::new(partition.to_record(id, index, version), version));
     }
+    // As with Kafka's policy, a violation comes after all other errors, and costs no quota.
+    topic_limits::check_replication_factor(broker, &topic.name, factor)?;
+    topic_limits::check_partitions(broker, &topic.name, count)?;
     env.charge_mutations(count)?;
     let described = ottla_config::created_topic(&configs, broker).into_iter();
     let value = |value: ottla_config::Entry| CreatableTopicConfigs {

@@ -21,6 +21,7 @@ mod reassignments;
 mod register_broker;
 mod scram;
 mod tokens;
+mod topic_limits;
 mod unregister_broker;
 mod update_features;
 

@@ -23,4 +23,5 @@ mod recovery;
 mod security;
 mod shutdown;
 mod tiered;
+mod topic_limits;
 mod topics;
