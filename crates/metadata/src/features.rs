@@ -48,6 +48,11 @@ pub const SUPPORTED_FEATURES: &[Feature] = &[
     feature(TRANSACTION_VERSION, 0, 2),
 ];
 
+/// The feature that a controller lists in its registration if it enforces the topic limits. Like the mirror's, it
+/// is never finalized, and ApiVersions omits it.
+#[doc(hidden)]
+pub const TOPIC_LIMITS: Feature = feature("ottla.topic.limits.version", 0, 1);
+
 /// The feature with this name.
 #[must_use]
 pub fn find(name: &str) -> Option<Feature> {

@@ -71,7 +71,8 @@ impl NodeLifecycle {
             security_protocol: listener.protocol.id(),
             ..request::Listener::default()
         });
-        let features = registered_features().map(|feature| request::Feature {
+        let features = registered_features().chain([features::TOPIC_LIMITS]);
+        let features = features.map(|feature| request::Feature {
             name: feature.name.into(),
             min_supported_version: feature.min,
             max_supported_version: feature.max,

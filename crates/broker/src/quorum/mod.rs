@@ -303,6 +303,11 @@ impl MetadataQuorum {
         self.state.status().is_leading
     }
 
+    /// The active controller, if this node knows one.
+    pub(crate) fn leader_id(&self) -> Option<BrokerId> {
+        self.state.status().leader_id
+    }
+
     /// Whether the controller rejects commands because it has yet to be activated.
     pub(crate) fn needs_activation(&self) -> bool {
         self.state.lock().needs_activation

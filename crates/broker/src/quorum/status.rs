@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_locks::{Mutex, MutexGuard};
-use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset};
 use ottla_raft::{Address, VoterSet};
 
 use super::State;
@@ -20,6 +20,7 @@ pub(super) struct Status {
     pub(super) kraft_version: i16,
     pub(super) lost_elections: u32,
     pub(super) timeout_extension: Duration,
+    pub(super) leader_id: Option<BrokerId>,
     pub(super) leader_address: Option<(Address, LeaderEpoch)>,
     pub(super) write_failing_since: Option<Monotonic>,
 }
@@ -49,6 +50,7 @@ impl Status {
             kraft_version: raft.voters().kraft_version(),
             lost_elections: raft.defeats(),
             timeout_extension: raft.timeout_extension(),
+            leader_id: raft.leader().0,
             leader_address: raft.leader_address(),
             write_failing_since: state.writes.failing_since(),
         }

@@ -30,6 +30,7 @@ mod rejected_batches;
 mod security;
 mod share;
 mod standalone_quorum;
+mod topic_limits;
 mod topic_settings;
 mod transactions;
 mod troubles;

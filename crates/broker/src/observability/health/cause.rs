@@ -107,6 +107,8 @@ causes! {
     SchemaRegistry = "schema-registry", Warning, UNTIL_RESOLVED;
     /// No mirror appends to a mirror partition that this broker leads.
     MirrorStalled = "mirror-stalled", Warning, UNTIL_RESOLVED;
+    /// Topic limits are set, but the active controller does not enforce them.
+    TopicLimits = "topic-limits", Warning, UNTIL_RESOLVED;
 }
 
 impl NodeCause {

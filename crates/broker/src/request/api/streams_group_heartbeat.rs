@@ -13,6 +13,7 @@ use ottla_protocol::{ByteString, ErrorCode};
 use ottla_security::Resource;
 
 use super::{ApiHandler, Operation, Reply, Rule, group};
+use crate::observability::health::NodeCause;
 use crate::request::context::Context;
 
 /// The status code for a topology whose internal topics are missing.
@@ -92,7 +93,8 @@ fn names(topology: &Topology) -> impl Iterator<Item = &ByteString> {
     })
 }
 
-/// Starts creating the missing internal topics without waiting; a later heartbeat finds them.
+/// Starts creating the missing internal topics without waiting. A later heartbeat finds them, or reports why their
+/// creation failed.
 fn create(
     ctx: &Context<'_>,
     missing: Vec<CreatableTopic>,
@@ -105,14 +107,20 @@ fn create(
     let may = |topic: &CreatableTopic| {
         may_all || ctx.authorize_quietly(Operation::Create, Resource::Topic(&topic.name))
     };
-    if missing.iter().all(may) {
-        return ctx.create_for_streams(missing);
-    }
+    let problem = if missing.iter().all(may) {
+        let failure = missing
+            .iter()
+            .find_map(|topic| ctx.health.message(NodeCause::TopicCreation, &topic.name));
+        ctx.create_for_streams(missing);
+        let Some(failure) = failure else { return };
+        failure
+    } else {
+        "the client is not authorized to create them".to_owned()
+    };
     let status = response.status.iter_mut().flatten();
     for status in status.filter(|status| status.status_code == MISSING_INTERNAL_TOPICS) {
         let detail = &status.status_detail;
-        status.status_detail =
-            format!("{detail}; the client is not authorized to create them.").into();
+        status.status_detail = format!("{detail}; {problem}.").into();
     }
 }
 
