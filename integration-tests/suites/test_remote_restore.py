@@ -115,6 +115,20 @@ def test_absent_first_segments_and_catalog_objects_are_damage() -> None:
             assert error in done.stderr
 
 
+def test_the_topic_limits_are_checked_before_any_topic_is_restored() -> None:
+    limits = {"ottla.topic.partitions.max": 1, "ottla.topic.replication.factor.min": 2}
+    with source("limits") as (old, store, _), tiering.running("remote-restore-limits-target", {**located(store), **limits}) as cluster:
+        wide = Topic([old], "wide", replicas=[[1], [1]])
+        wide.write(50)
+        wide.wait_until_tiered()
+        await_catalog(store, wide)
+        old.stop()
+        node = cluster.brokers[0]
+        remote.run(node, "restore", "--all", OWN, "-r", 2, code=1, error="nothing was restored: topic wide: partition count 2 is above")
+        remote.run(node, "restore", "ledger", OWN, code=1, error="nothing was restored: topic ledger: replication factor 1 is below")
+        remote.restore(node, "ledger", OWN, "-r", 2, state="restored")
+
+
 def test_a_restore_waits_for_the_second_object_of_a_new_catalog() -> None:
     with source("half-catalog") as (old, store, original), single("half-catalog-target", located(store)) as node:
         old.stop()

@@ -223,3 +223,14 @@ def test_records_that_the_destination_loses_are_copied_again(source, new_side, n
     leader.stop()
     follower.start()
     assert_mirrored(source, destination, ["orders"])
+
+
+def test_the_topic_limits_of_the_destination_are_reported(source, new_side, new_mirror):
+    destination = new_side("destination", settings={"ottla.topic.partitions.max": 2}).start()
+    fill(source, "orders")
+    source.create("wide", 4)
+    mirror = new_mirror("--all", *between(source, destination)).launch()
+    mirror.wait_for_output("mirror topic wide: partition count 4 is above the cluster's limit ottla.topic.partitions.max=2")
+    assert_mirrored(source, destination, ["orders"])
+    source.grow("orders", 3)
+    mirror.wait_for_output("mirror topic orders: partition count 3 is above the cluster's limit")

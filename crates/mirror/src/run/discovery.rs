@@ -9,7 +9,7 @@ use ottla_client::failure::{Outcome, check, failed};
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest};
-use ottla_protocol::mirror::{MirrorCondition, MirrorState, SOURCE_KEY, STATE_KEY, WRONG_STATE};
+use ottla_protocol::mirror::{MirrorCondition, MirrorState, SOURCE_KEY, STATE_KEY};
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::shared::{Shared, Topic};
@@ -275,6 +275,10 @@ impl Discovery {
                         Some(ErrorCode::InvalidConfig) => round.reject(format!(
                             "{failure}; check that -b names an up-to-date Ottla cluster"
                         )),
+                        Some(ErrorCode::PolicyViolation) => round.reject(format!(
+                            "{failure}; change the destination's limit, or set --replicas for a \
+                             replication factor"
+                        )),
                         _ => round.reject(failure.to_string()),
                     },
                 }
@@ -289,7 +293,8 @@ impl Discovery {
             let request =
                 CreatePartitionsRequest { topics: vec![topic], timeout_ms, ..Default::default() };
             let response = self.destination.call_controller(&request, i16::MAX).await?;
-            for result in response.results.iter().filter(|it| it.error_code != WRONG_STATE.code()) {
+            // A promotion and the destination's partition limit have the same error code, so both are reported.
+            for result in &response.results {
                 let what =
                     format_args!("failed to add partitions to the mirror topic {}", result.name);
                 match check(what, result.error_code, result.error_message.as_deref()) {

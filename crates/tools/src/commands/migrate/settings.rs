@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_config::Source;
+use ottla_config::topic_limits::POLICY_CLASS;
 use ottla_server::preflight::{self, DescribedSetting, Verdict};
 
 use super::members::Member;
@@ -18,6 +19,8 @@ const LOCAL: &str = "run `ottla doctor --local --config server.properties` on ea
                      with its environment";
 const CONTROLLER: &str = "pass --bootstrap-controller and --controller-client-config, or run `ottla doctor \
                           --local --config server.properties` on the controller";
+const POLICY: &str = "the limits ottla.topic.replication.factor.min and ottla.topic.partitions.max replace the \
+                      usual policy; they apply once the active controller runs Ottla";
 
 /// The timeout for a controller listener that the user did not name, which a firewall may hide.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -98,6 +101,12 @@ fn assess(id: i32, entries: &[ConfigEntry], findings: &mut Vec<Finding>) -> Vec<
             Verdict::NotChecked => skipped.push(check.message),
         }
     }
+    // The checks name only the first class that prevents startup.
+    let policy = entries.iter().find(|entry| entry.name == POLICY_CLASS);
+    if policy.and_then(|entry| entry.value.as_deref()).is_some_and(|class| !class.trim().is_empty())
+    {
+        findings.push(Finding::warning("policy", format!("node {id} has {POLICY_CLASS}"), POLICY));
+    }
     skipped
 }
 
@@ -127,6 +136,26 @@ fn layers(entries: &[ConfigEntry]) -> Vec<DescribedSetting> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_policy_class_leads_to_the_limits_also_behind_another_class() {
+        let entry = |name: &str| ConfigEntry {
+            name: name.to_owned(),
+            value: Some("com.example.Mine".to_owned()),
+            source: Source::StaticBroker as i8,
+            read_only: true,
+            sensitive: false,
+            synonyms: Vec::new(),
+            documentation: None,
+        };
+        let mut findings = Vec::new();
+        assess(1, &[entry("alter.config.policy.class.name"), entry(POLICY_CLASS)], &mut findings);
+        let advice = format!("{:?}", findings.last());
+        assert!(
+            ottla_config::topic_limits::KEYS.iter().all(|key| advice.contains(*key)),
+            "{advice}"
+        );
+    }
 
     #[test]
     fn each_layer_comes_from_the_synonyms_and_defaults_are_left_out() {

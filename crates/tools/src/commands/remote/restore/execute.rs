@@ -21,7 +21,7 @@ pub(super) async fn run(
     report: &mut TopicReport,
 ) -> Outcome {
     let (args, bucket, name) = (restore.args, restore.bucket, &plan.definition.name);
-    topics::provide_metadata(restore, cluster).await?;
+    topics::provide_metadata(restore, cluster, plan.definition.replicas).await?;
     if let Some(drill) = plan.existing.as_ref().filter(|_| !plan.is_resumed()) {
         topics::delete(cluster, name, drill.id).await?;
     }

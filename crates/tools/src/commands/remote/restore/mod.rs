@@ -3,6 +3,7 @@
 //! The command keeps no state. It derives the remaining steps from the cluster, so it can always be repeated.
 //!
 //! - `select`: chooses the topic ids.
+//! - `limits`: checks all of them against the cluster's topic limits.
 //! - `plan`, `settings`: check a topic and define it, without changing anything.
 //! - `history`: chooses among the segments of several histories.
 //! - `ownership`: watches and fences the other clusters.
@@ -12,6 +13,7 @@
 mod execute;
 mod groups;
 mod history;
+mod limits;
 mod ownership;
 mod plan;
 mod rebuild;
@@ -140,6 +142,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         metadata.check_complete()?;
     }
     let mut restore = Restore { args, bucket, brokers, metadata, watch: None };
+    limits::check(&restore, cluster, &selected).await?;
     let done = until_signal(async {
         for source in selected {
             report

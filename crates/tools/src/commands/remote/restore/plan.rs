@@ -222,7 +222,7 @@ fn drill_id(
 }
 
 /// A read-only topic has no records to lose, so it may have fewer replicas than the original.
-fn replicas(restore: &Restore<'_>, cluster: &Cluster, source: &TopicRecord<'_>) -> i16 {
+pub(super) fn replicas(restore: &Restore<'_>, cluster: &Cluster, source: &TopicRecord<'_>) -> i16 {
     let brokers = i16::try_from(cluster.nodes.len()).unwrap_or(i16::MAX);
     restore.args.replication_factor.unwrap_or(match source.definition {
         Some(topic) if restore.args.take_ownership => topic.replication_factor,

@@ -101,7 +101,13 @@ pub(super) async fn delete(cluster: &mut Cluster, name: &str, topic_id: Uuid) ->
 
 /// Makes the brokers create the metadata topic if it is missing. A client cannot do that in their place: they
 /// reject a partition count other than that of their `rlmm.config.*`, which DescribeConfigs hides.
-pub(super) async fn provide_metadata(restore: &mut Restore<'_>, cluster: &mut Cluster) -> Outcome {
+///
+/// `replicas` is a replication factor that the cluster's limits allow.
+pub(super) async fn provide_metadata(
+    restore: &mut Restore<'_>,
+    cluster: &mut Cluster,
+    replicas: i16,
+) -> Outcome {
     let leftover = LiveTopic::by_name(cluster, TRIGGER).await.ok().flatten();
     let mut trigger = leftover
         .filter(|topic| topic.restore == Some(RestoreState::ReadOnly))
@@ -112,7 +118,7 @@ pub(super) async fn provide_metadata(restore: &mut Restore<'_>, cluster: &mut Cl
         let id = *trigger.insert(ottla_server::random_uuid());
         let restored = RestoredTopic { id, leader_epoch: LeaderEpoch(0), next_producer_id: 0 };
         let topic =
-            Definition { name: TRIGGER.to_owned(), partitions: 1, replicas: 1, settings, restored };
+            Definition { name: TRIGGER.to_owned(), partitions: 1, replicas, settings, restored };
         match topic.request(cluster, false).await {
             // A concurrent restore has created it, and will delete it.
             Err(failure) if failure.code() == Some(ErrorCode::TopicAlreadyExists) => trigger = None,

@@ -92,6 +92,13 @@ impl<'a> Target<'a> {
             }
             result = self.request(cluster, self.settings.clone(), true).await;
         }
+        let result = result.map_err(|failure| match failure.code() {
+            Some(ErrorCode::PolicyViolation) => Failure::Failed(format!(
+                "nothing was restored: {failure}; change the limit, set --replicas for a \
+                 replication factor, or name the other topics"
+            )),
+            _ => failure,
+        });
         let effective = result?.configs.unwrap_or_default().into_iter();
         // Brokers authorize this before they find that the topic does not exist yet.
         match cluster.incremental_alter_configs(&ConfigResource::topic(self.name), &[]).await {
