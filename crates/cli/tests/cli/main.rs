@@ -24,4 +24,5 @@ mod records;
 mod settings;
 mod startup;
 mod status;
+mod topic_limits;
 mod transactions;
