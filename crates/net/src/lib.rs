@@ -11,7 +11,8 @@
 //! | bytes of received frames | [`MemoryBudget`] | the next frame is not read until there is room |
 //! | requests waiting for a response | [`Connection::ready_for_frame`] | the socket is not read |
 //! | responses not yet accepted by the client | [`OUTBOX_BYTES`] | the socket is not read |
-//! | time for the TLS handshake | [`HANDSHAKE_MAX`] | the connection is closed |
+//! | TLS handshakes that compute, per listener | one per core, at most 8 | the next one waits |
+//! | the client's time for the TLS handshake | [`HANDSHAKE_MAX`] | the connection is closed |
 //! | time to finish a frame, to accept a response, to be silent | [`Settings`] | the connection is closed |
 //! | time to send a frame or to read a large response while memory is short | 5 s | the connection is closed |
 //! | connections, also per address | [`ConnectionLimits`] | not accepted, or closed at once |
@@ -57,8 +58,7 @@ pub use limits::{ConnectionLimits, ListenerLimits};
 pub use listener::{BoundListener, Settings};
 pub use metrics::{NetCounters, NetMetrics};
 pub use outbox::OUTBOX_BYTES;
-pub use pending::HANDSHAKE_MAX;
 pub use rates::ConnectionRate;
 pub use server::NetServer;
-pub use tls::ListenerTls;
+pub use tls::{HANDSHAKE_MAX, ListenerTls};
 pub use wake::Waker;

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
@@ -15,12 +15,9 @@ use crate::driver::{Driver, Shared};
 use crate::limits::Slot;
 use crate::metrics::add;
 use crate::task::Task;
-use crate::tls::{HandshakeError, Session, handshake};
+use crate::tls::{HandshakeError, HandshakeSlots, Session, handshake};
 use crate::transport::Transport;
 use crate::wake::Waker;
-
-/// Time for the handshake.
-pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 /// An accepted connection before its TLS handshake completes. It already counts against the connection
 /// limits.
@@ -35,18 +32,22 @@ pub(crate) struct PendingConnection {
 
 impl PendingConnection {
     /// Performs the handshake, then serves the connection until it closes.
-    pub(crate) async fn run(self, config: Arc<ServerConfig>) {
+    pub(crate) async fn run(self, config: Arc<ServerConfig>, slots: Arc<HandshakeSlots>) {
         // What the handshake needs is freed when it is done: only the connection itself is kept.
-        if let Some(task) = Box::pin(self.establish(config)).await {
+        if let Some(task) = Box::pin(self.establish(config, &slots)).await {
             task.await;
         }
     }
 
-    async fn establish(mut self, config: Arc<ServerConfig>) -> Option<Task> {
-        match self.handshake(config).await {
+    async fn establish(
+        mut self,
+        config: Arc<ServerConfig>,
+        slots: &HandshakeSlots,
+    ) -> Option<Task> {
+        match self.handshake(config, slots).await {
             Ok((session, certificate)) => {
                 self.info.certificate = certificate.map(Arc::from);
-                Some(self.into_task(Some(Box::new(session))))
+                Some(self.into_task(Some(session)))
             }
             Err(error) => {
                 self.failed(&error);
@@ -72,9 +73,10 @@ impl PendingConnection {
     async fn handshake(
         &mut self,
         config: Arc<ServerConfig>,
-    ) -> Result<(Session, Option<Vec<u8>>), HandshakeError> {
-        let mut future = std::pin::pin!(handshake(&mut self.stream, config));
-        let until_stop = poll_fn(|cx| {
+        slots: &HandshakeSlots,
+    ) -> Result<(Box<Session>, Option<Vec<u8>>), HandshakeError> {
+        let mut future = std::pin::pin!(handshake(&mut self.stream, config, slots));
+        poll_fn(|cx| {
             self.waker.register(cx.waker());
             if self.shared.stopping.load(Ordering::Acquire) {
                 let stopping =
@@ -82,12 +84,8 @@ impl PendingConnection {
                 return Poll::Ready(Err(stopping.into()));
             }
             future.as_mut().poll(cx)
-        });
-        tokio::time::timeout(HANDSHAKE_MAX, until_stop).await.unwrap_or_else(|_| {
-            let late =
-                format!("the client did not complete the handshake within {HANDSHAKE_MAX:?}");
-            Err(io::Error::new(io::ErrorKind::TimedOut, late).into())
         })
+        .await
     }
 
     fn failed(self, error: &HandshakeError) {

@@ -18,6 +18,7 @@ use crate::listener::{BoundListener, Settings};
 use crate::log_limit::LogLimit;
 use crate::metrics::{NetMetrics, add};
 use crate::pending::PendingConnection;
+use crate::tls::HandshakeSlots;
 use crate::wake::Waker;
 
 /// Pause after a failure to accept for lack of descriptors or memory: the error would come back
@@ -45,6 +46,7 @@ struct Accepting {
     socket: TcpListener,
     /// The number of connections whose close is delayed because their IP address exceeds its rate.
     ending: Arc<AtomicUsize>,
+    handshake_slots: Arc<HandshakeSlots>,
     shared: Arc<Shared>,
     acceptor: Arc<dyn Acceptor>,
     registry: Arc<Registry>,
@@ -100,6 +102,7 @@ impl NetServer {
             key,
             socket,
             ending: Arc::default(),
+            handshake_slots: Arc::new(HandshakeSlots::new()),
             shared: Arc::new(shared),
             acceptor,
             registry,
@@ -186,7 +189,9 @@ impl Accepting {
         let pending = PendingConnection { stream, waker, info, shared, slot, acceptor };
         let task = match &self.shared.settings.tls {
             None => tokio::spawn(pending.into_task(None)),
-            Some(tls) => tokio::spawn(pending.run(tls.current())),
+            Some(tls) => {
+                tokio::spawn(pending.run(tls.current(), Arc::clone(&self.handshake_slots)))
+            }
         };
         self.registry.set_abort(id, task.abort_handle());
     }

@@ -12,6 +12,7 @@ mod replica_publisher;
 pub(crate) mod startup;
 mod tiered;
 mod timers;
+mod topic_limits;
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ use crate::broker::env::Env;
 use crate::broker::periodic::Timer;
 use crate::broker::replica_publisher::ReplicaPublisher;
 use crate::broker::tiered::TieredStorage;
-use crate::clients::admission::{Admission, RecompressionQueues};
+use crate::clients::admission::{Admission, AuthenticationQueues, RecompressionQueues};
 use crate::clients::auto_topics::AutoTopics;
 use crate::clients::fetch_sessions::FetchSessions;
 use crate::clients::librdkafka::{DisconnectedProducers, FencedBrokers};
@@ -102,6 +103,7 @@ pub struct Components<'a> {
     pub(crate) lifecycle: &'a NodeLifecycle,
     pub(crate) security: &'a Security,
     pub(crate) admission: &'a Arc<Admission>,
+    pub(crate) authentication: &'a AuthenticationQueues,
     pub(crate) recompression: &'a RecompressionQueues,
     pub(crate) timestamp_lookups: &'a Arc<Admission>,
     pub(crate) auto_topics: &'a Arc<AutoTopics>,
@@ -142,6 +144,7 @@ impl Broker {
             lifecycle: &self.lifecycle,
             security: &self.client_state.security,
             admission: &self.client_state.admission,
+            authentication: &self.client_state.authentication,
             recompression: &self.client_state.recompression,
             timestamp_lookups: &self.client_state.timestamp_lookups,
             auto_topics: &self.client_state.auto_topics,
@@ -199,6 +202,7 @@ impl Broker {
         self.publisher.mirrors.report(&self.partitions, &self.observability.health, now);
         self.tiered.report_problems(&self.observability.health, now);
         self.coordinators.check_health(now);
+        topic_limits::report(&self.cache, self.quorum.leader_id(), &self.observability.health, now);
         internal_topics::check_health(
             &self.cache,
             &self.observability.health,

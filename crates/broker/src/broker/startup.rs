@@ -25,7 +25,7 @@ use crate::broker::adapter::EnvAdapter;
 use crate::broker::env::Env;
 use crate::broker::replica_publisher::ReplicaPublisher;
 use crate::broker::tiered::{TieredDeps, TieredStorage};
-use crate::clients::admission::{Admission, RecompressionQueues};
+use crate::clients::admission::{Admission, AuthenticationQueues, RecompressionQueues};
 use crate::clients::fetch_sessions::FetchSessions;
 use crate::clients::librdkafka::{DisconnectedProducers, FencedBrokers};
 use crate::clients::quotas::Quotas;
@@ -192,6 +192,7 @@ impl Broker {
         let client_state = ClientState {
             security: Security::new(&config, &*runtime)?,
             admission: Admission::new(runtime.memory()),
+            authentication: AuthenticationQueues::default(),
             recompression: RecompressionQueues::new(runtime.memory()),
             timestamp_lookups: Admission::for_codecs(runtime.memory()),
             auto_topics: Arc::default(),

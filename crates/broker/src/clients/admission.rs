@@ -115,6 +115,20 @@ impl RecompressionQueues {
     }
 }
 
+/// The queues of the costly SASL steps. Each listener has its own.
+#[derive(Default)]
+pub(crate) struct AuthenticationQueues(Mutex<BTreeMap<String, Arc<Admission>>>);
+
+impl AuthenticationQueues {
+    /// Two signature checks at a time authenticate thousands of clients per second.
+    const RUNNING_MAX: usize = 2;
+
+    pub(crate) fn of_listener(&self, name: &str) -> Arc<Admission> {
+        let new = || Admission::with_limits(Self::RUNNING_MAX, usize::MAX);
+        Arc::clone(self.0.lock().entry(name.to_owned()).or_insert_with(new))
+    }
+}
+
 /// Counts an admitted request as running until it is dropped.
 pub(crate) struct Running<'a>(&'a Admission);
 

@@ -21,7 +21,7 @@ use std::sync::atomic::AtomicBool;
 pub use connection_info::{ConnectionInfo, HeartbeatSource, Software};
 pub use connections::{Client, Clients, ConnectionStats};
 
-use self::admission::{Admission, RecompressionQueues};
+use self::admission::{Admission, AuthenticationQueues, RecompressionQueues};
 use self::auto_topics::AutoTopics;
 use self::librdkafka::{DisconnectedProducers, FencedBrokers};
 #[doc(hidden)]
@@ -33,6 +33,7 @@ use crate::security::Security;
 pub(crate) struct ClientState {
     pub(crate) security: Security,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) authentication: AuthenticationQueues,
     pub(crate) recompression: RecompressionQueues,
     pub(crate) timestamp_lookups: Arc<Admission>,
     pub(crate) auto_topics: Arc<AutoTopics>,

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use ottla_protocol::ids::Monotonic;
+use ottla_runtime::wait::Waiter;
 
+use crate::Env;
 use crate::clients::admission::Admission;
 use crate::request::api::{ErasedReply, ErasedWait};
 use crate::request::connection::{Part, Response};
@@ -47,10 +49,20 @@ impl AdmissionTicket {
     }
 
     /// Runs `work` off the network threads if it is this request's turn. Otherwise the request is woken then.
-    pub(super) fn run<T>(&mut self, ctx: &Context<'_>, mut work: impl FnMut() -> T) -> Option<T> {
-        let _running = self.queue.enter(&mut self.number, ctx.waiter)?;
+    pub(super) fn run<T>(&mut self, ctx: &Context<'_>, work: impl FnMut() -> T) -> Option<T> {
+        self.run_or_wake(ctx.env, ctx.waiter, work)
+    }
+
+    /// The same for work that has no request context.
+    pub(super) fn run_or_wake<T>(
+        &mut self,
+        env: &dyn Env,
+        waiter: &Arc<Waiter>,
+        mut work: impl FnMut() -> T,
+    ) -> Option<T> {
+        let _running = self.queue.enter(&mut self.number, waiter)?;
         let mut result = None;
-        ctx.env.run_blocking(&mut || result = Some(work()));
+        env.run_blocking(&mut || result = Some(work()));
         result
     }
 }
@@ -145,7 +157,7 @@ impl Drop for ExpensiveRequest {
 #[cfg(test)]
 mod tests {
     use ottla_runtime::MemoryPlan;
-    use ottla_runtime::wait::{Waiter, Wake};
+    use ottla_runtime::wait::Wake;
 
     use super::*;
 

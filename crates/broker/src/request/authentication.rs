@@ -25,6 +25,9 @@ const AUTHENTICATION_TIMEOUT_MS: i64 = 30_000;
 /// The minimum time between two re-authentications. The first re-authentication is allowed at any time.
 const REAUTH_INTERVAL_MS: i64 = 1000;
 
+/// A larger SASL message is not hashed on a network thread.
+const CHEAP_BYTES_MAX: usize = 16 << 10;
+
 /// The authentication state of one connection on a SASL listener.
 pub(super) struct Authenticator {
     sasl: Arc<Sasl>,
@@ -106,6 +109,21 @@ impl Authenticator {
             State::Exchange { raw_handshake, .. } => raw_handshake.as_ref(),
             _ => None,
         }
+    }
+
+    /// Whether the next frame may cost as much as a TLS handshake: it has a signed token or a ticket, names a delegation
+    /// token, whose key must be derived, or is large.
+    pub(super) fn is_costly(&self, frame: &[u8]) -> bool {
+        const TOKEN_EXTENSION: &[u8] = b"tokenauth=";
+        let State::Exchange { mechanism, .. } = &self.state else { return false };
+        frame.len() > CHEAP_BYTES_MAX
+            || match mechanism {
+                Mechanism::OauthBearer | Mechanism::Gssapi => true,
+                Mechanism::Scram(_) => {
+                    frame.windows(TOKEN_EXTENSION.len()).any(|part| part == TOKEN_EXTENSION)
+                }
+                Mechanism::Plain => false,
+            }
     }
 
     /// Whether a request must go through [`Authenticator::handle`] first.

@@ -23,6 +23,7 @@ use crate::Broker;
 use crate::clients::ConnectionInfo;
 use crate::clients::listener::ListenerKind;
 use crate::observability::metrics::Metrics;
+use crate::request::admission::AdmissionTicket;
 use crate::request::api::{ErasedReply, ErasedWait};
 use crate::request::authentication::{Authenticator, Verdict};
 use crate::request::burst::Burst;
@@ -45,7 +46,7 @@ const DEFER_AFTER_FETCHES: u32 = 8;
 /// The connection id for in-process requests, such as the console's. Client connection ids start at 1.
 pub const INSIDE: u64 = 0;
 
-/// The principal of the node itself on an [`INSIDE`] connection. No ACL restricts it, and no client can authenticate as it.
+/// The principal of the node itself on an [`INSIDE`] connection. No ACL and no quota restricts it.
 #[doc(hidden)]
 pub const NODE_PRINCIPAL: &str = "Node:self";
 
@@ -110,6 +111,13 @@ impl Drop for WaiterGuard {
     }
 }
 
+/// A costly SASL message that waits for a slot of its listener.
+struct QueuedMessage {
+    frame: Bytes,
+    ticket: AdmissionTicket,
+    waiter: WaiterGuard,
+}
+
 struct InFlight {
     request: RequestInfo,
     state: State,
@@ -139,6 +147,7 @@ pub struct Connection {
     closing: Option<String>,
     /// The SASL state; `None` on a listener without SASL.
     authenticator: Option<Authenticator>,
+    queued_message: Option<Box<QueuedMessage>>,
     /// The response to a failed authentication, when to send it, and the reason for closing afterwards.
     delayed_rejection: Option<(InFlight, Monotonic, String)>,
     /// The client id, as long as the client has sent only ApiVersions requests.
@@ -166,6 +175,7 @@ impl Connection {
             spare_waiter: None,
             resolved: Mutex::default(),
             authenticator,
+            queued_message: None,
             delayed_rejection: None,
             in_flight: VecDeque::new(),
             held: None,
@@ -194,6 +204,7 @@ impl Connection {
     pub fn ready_for_frame(&self) -> bool {
         self.closing.is_none()
             && self.held.is_none()
+            && self.queued_message.is_none()
             && self.delayed_rejection.is_none()
             && self.paused_until.is_none()
             && self.in_flight.len() < IN_FLIGHT_MAX
@@ -227,6 +238,24 @@ impl Connection {
 
     /// Takes one complete request frame, without its 4-byte size.
     pub fn frame(&mut self, frame: Bytes, now: Now) {
+        if !self.authenticator.as_ref().is_some_and(|sasl| sasl.is_costly(&frame)) {
+            return self.handle_frame(frame, now);
+        }
+        let queue = self.broker.components().authentication.of_listener(&self.info.listener.name);
+        let (ticket, waiter) = (AdmissionTicket::new(queue), WaiterGuard::new(&self.wake));
+        self.run_or_queue(Box::new(QueuedMessage { frame, ticket, waiter }), now);
+    }
+
+    fn run_or_queue(&mut self, mut message: Box<QueuedMessage>, now: Now) {
+        let (broker, QueuedMessage { frame, ticket, waiter }) =
+            (Arc::clone(&self.broker), &mut *message);
+        let step = || self.handle_frame(frame.clone(), now);
+        if ticket.run_or_wake(broker.components().env, &waiter.0, step).is_none() {
+            self.queued_message = Some(message);
+        }
+    }
+
+    fn handle_frame(&mut self, frame: Bytes, now: Now) {
         if let Some(handshake) =
             self.authenticator.as_ref().and_then(Authenticator::raw_handshake).cloned()
         {
@@ -371,6 +400,10 @@ impl Connection {
             self.paused_until = None;
         }
         self.poll_authentication(now.monotonic);
+        if let Some(mut message) = self.queued_message.take_if(|it| it.waiter.0.has_fired()) {
+            message.waiter.0.renew();
+            self.run_or_queue(message, now);
+        }
         if self.stuck_at().is_some_and(|at| at <= now.monotonic) {
             self.transaction.on_disconnect(&self.broker.components());
             self.close(
@@ -421,7 +454,7 @@ impl Connection {
     #[doc(hidden)]
     #[must_use]
     pub fn has_pending_requests(&self) -> bool {
-        !self.in_flight.is_empty()
+        !self.in_flight.is_empty() || self.queued_message.is_some()
     }
 
     /// Returns the memory held by responses that [`Connection::take_response`] has not returned yet.
@@ -524,13 +557,12 @@ impl Connection {
         self.track(&request, now);
         // Use the copied client id, or a parked request would keep its frame and that frame's memory budget.
         request.client_id = self.client_id.clone();
-        let (components, software) = (self.broker.components(), &self.info.software);
-        self.transaction.on_request(&components, software, &request, body.as_ref(), now.monotonic);
         let mut waiter = self.spare_waiter.take().unwrap_or_else(|| WaiterGuard::new(&self.wake));
         waiter.0.renew();
         let batches_before = self.batches_in_burst();
         let mut context = Context::new(&self.broker, &self.info, &request, now, &waiter.0);
         (context.burst, context.resolved) = (self.burst.as_ref(), Some(&self.resolved));
+        self.transaction.on_request(&context, body.as_ref());
         context.count_request();
         let stays_local = |body: &Decoder| (request.row.stays_local)(&context, body.clone());
         let forwarded = forwarded.filter(|_| !body.as_ref().is_some_and(stays_local));
@@ -595,6 +627,7 @@ impl Connection {
     /// Marks the connection for closing. Drops the first parked request and all later ones.
     fn close(&mut self, reason: String) {
         self.held = None;
+        self.queued_message = None;
         let completed = self.in_flight.iter().take_while(|request| !request.is_parked()).count();
         self.in_flight.truncate(completed);
         self.closing.get_or_insert(reason);

@@ -308,6 +308,28 @@ fn a_rejected_token_is_reported_although_the_client_does_not_acknowledge_it() {
 }
 
 #[test]
+fn only_costly_sasl_steps_leave_the_network_thread() {
+    let node = Node::start(&formatted()).unwrap();
+    let settings = [
+        ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,OAUTHBEARER"),
+        ("listener.name.client.oauthbearer.sasl.jaas.config", "OAuthBearerLoginModule required;"),
+    ];
+    for (mechanism, message, runs) in [
+        ("PLAIN", plain("pencil"), 0),
+        ("PLAIN", plain(&"p".repeat(20_000)), 1),
+        ("SCRAM-SHA-256", b"n,,n=alice,r=abc".to_vec(), 0),
+        ("SCRAM-SHA-256", b"n,,n=id,r=abc,tokenauth=true".to_vec(), 1),
+        ("OAUTHBEARER", b"n,,\x01auth=Bearer a.b.\x01\x01".to_vec(), 1),
+    ] {
+        let mut client = unauthenticated(&node, &settings);
+        let before = node.world.blocking_runs();
+        assert_eq!(handshake(&node, &mut client, mechanism), Some(0));
+        authenticate(&node, &mut client, message);
+        assert_eq!(node.world.blocking_runs() - before, runs, "{mechanism}");
+    }
+}
+
+#[test]
 fn a_blank_plain_password_does_not_authenticate() {
     let node = Node::start(&formatted()).unwrap();
     let module = "PlainLoginModule required user_alice=\" \";";

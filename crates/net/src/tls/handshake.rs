@@ -2,14 +2,21 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::mem::MaybeUninit;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::ServerConfig;
 use rustls::server::UnbufferedServerConnection;
+use socket2::SockRef;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
 
-use super::Session;
+use super::{HandshakeSlots, Session};
+
+/// The time that a client has for its part of the handshake.
+pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 /// The reason why a TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
@@ -56,17 +63,28 @@ fn explained(error: &rustls::Error) -> String {
 pub(crate) async fn handshake(
     stream: &mut TcpStream,
     config: Arc<ServerConfig>,
-) -> Result<(Session, Option<Vec<u8>>), HandshakeError> {
+    slots: &HandshakeSlots,
+) -> Result<(Box<Session>, Option<Vec<u8>>), HandshakeError> {
+    let mut client = ClientTime { left: HANDSHAKE_MAX };
     // A client that sends nothing costs no TLS state.
-    stream.readable().await?;
-    let mut session = Session::new(UnbufferedServerConnection::new(config)?);
+    client.wait(stream.readable()).await?;
+    let mut session = Box::new(Session::new(UnbufferedServerConnection::new(config)?));
+    let mut is_new = true;
     while session.connection.is_handshaking() {
-        if poll_fn(|cx| session.incoming.poll_receive(cx, stream)).await? == 0 {
+        if client.wait(poll_fn(|cx| session.incoming.poll_receive(cx, stream))).await? == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
-        let processed = session.process_handshake();
+        let must_wait = slots.is_full();
+        let slot = slots.acquire(is_new).await;
+        // Signing for clients that have given up would keep an overloaded listener from catching up.
+        if is_new && must_wait && has_closed(stream) {
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+        }
+        let processed;
+        (processed, session) = slot.run(move || (session.process_handshake(), session)).await?;
+        is_new &= session.outgoing.unsent().is_empty();
         // After an error this sends the alert.
-        let written = stream.write_all(session.outgoing.unsent()).await;
+        let written = client.wait(stream.write_all(session.outgoing.unsent())).await;
         session.outgoing.release();
         processed?;
         written?;
@@ -74,4 +92,29 @@ pub(crate) async fn handshake(
     let certificate = session.connection.peer_certificates().and_then(|chain| chain.first());
     let certificate = certificate.map(|certificate| certificate.to_vec());
     Ok((session, certificate))
+}
+
+/// The time that remains for waiting on the client. A wait for a slot does not count.
+struct ClientTime {
+    left: Duration,
+}
+
+impl ClientTime {
+    async fn wait<T>(&mut self, io: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        let begun = Instant::now();
+        let result = timeout(self.left, io).await;
+        self.left = self.left.saturating_sub(begun.elapsed());
+        result.ok().filter(|_| !self.left.is_zero()).unwrap_or_else(|| {
+            let late =
+                format!("the client did not complete the handshake within {HANDSHAKE_MAX:?}");
+            Err(io::Error::new(io::ErrorKind::TimedOut, late))
+        })
+    }
+}
+
+fn has_closed(stream: &TcpStream) -> bool {
+    match SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]) {
+        Ok(count) => count == 0,
+        Err(error) => error.kind() == io::ErrorKind::ConnectionReset,
+    }
 }

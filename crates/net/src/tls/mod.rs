@@ -7,6 +7,7 @@ mod handshake;
 mod incoming;
 mod outgoing;
 mod session;
+mod slots;
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,8 +15,10 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
 
+pub use handshake::HANDSHAKE_MAX;
 pub(crate) use handshake::{HandshakeError, handshake};
 pub(crate) use session::{Session, WRITE_BYTES};
+pub(crate) use slots::HandshakeSlots;
 
 /// The certificate, keys and rules of a listener's handshakes. Clones are the same.
 #[derive(Clone)]

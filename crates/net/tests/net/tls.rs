@@ -20,7 +20,8 @@ use rustls::crypto::cipher::{MessageEncrypter, OutboundPlainMessage};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::kernel::KernelConnection;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
 use rustls::unbuffered::{ConnectionState, UnbufferedStatus};
 use rustls::{
     ClientConfig, ConnectionTrafficSecrets, ContentType, RootCertStore, ServerConfig,
@@ -526,4 +527,59 @@ async fn garbage_in_place_of_records_is_no_defect() {
     }
     until(|| running.server.connections() == 0).await;
     assert_eq!(PANICS.load(Ordering::Relaxed), 0);
+}
+
+/// Blocks each handshake's cryptography while the test holds the gate.
+#[derive(Debug)]
+struct GatedCertificate {
+    inner: Arc<dyn ResolvesServerCert>,
+    gate: tokio::sync::RwLock<()>,
+    started: AtomicUsize,
+}
+
+impl ResolvesServerCert for GatedCertificate {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.started.fetch_add(1, Ordering::SeqCst);
+        // This panics on a network thread.
+        drop(self.gate.blocking_read());
+        self.inner.resolve(hello)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn busy_handshakes_delay_neither_open_connections_nor_another_listener() {
+    let authority = Authority::new();
+    let mut config = ServerConfig::clone(&authority.server("server"));
+    let gated = Arc::new(GatedCertificate {
+        inner: Arc::clone(&config.cert_resolver),
+        gate: tokio::sync::RwLock::new(()),
+        started: AtomicUsize::new(0),
+    });
+    config.cert_resolver = Arc::clone(&gated) as _;
+    let (busy, _) = start_echo(settings(Arc::new(config)).0);
+    let (other, _) = start_echo(settings(authority.server("other")).0);
+    let mut open = connect_to(&busy, authority.client(NEW)).await;
+    let slots = std::thread::available_parallelism().unwrap().get().min(8);
+    let started = || gated.started.load(Ordering::SeqCst) - 1;
+
+    let closed_gate = gated.gate.write().await;
+    let mut waiting = Vec::new();
+    for _ in 0..slots + 5 {
+        let mut stream = connect(busy.address).await;
+        send(&mut stream, &hello(&authority.client(NEW))).await;
+        waiting.push(stream);
+    }
+    until(|| started() >= slots && busy.server.connections() == 1 + waiting.len()).await;
+    let mut new = connect_to(&other, authority.client(NEW)).await;
+    for client in [&mut open, &mut new] {
+        assert_eq!(client.request(b"hello").await.unwrap(), b"hello".as_slice());
+    }
+    assert_eq!(started(), slots);
+
+    // No client sends its second flight, so the slots must be free while the listener waits for those.
+    drop(closed_gate);
+    for stream in &mut waiting {
+        assert_eq!(stream.read_u8().await.unwrap(), 22, "a handshake record");
+    }
+    assert_eq!(busy.metrics.read().handshakes_failed, 0);
 }
