@@ -7,8 +7,10 @@ import ssl
 import time
 from urllib.parse import quote
 from urllib.request import ProxyHandler, Request, build_opener
+from uuid import UUID
 
 import pytest
+from confluent_kafka import Producer
 
 from harness import install
 from harness.broker import free_ports
@@ -158,6 +160,44 @@ def test_a_deny_on_a_reference_stops_the_console_from_decoding_and_encoding() ->
         eventually("the deny ACL", lambda: client.call("GET", "/schemas/ids/1")[0], 403)
         assert "not authorized" in str(console.ok("GET", path)["records"][0]["value"])
         assert console.call("POST", path, record)[0] == 403
+
+
+def test_the_console_decodes_only_with_schemas_that_the_registry_serves_to_its_user() -> None:
+    with with_password({}) as broker:
+        client, console, path = broker.client(basic("writer:plain-secret")), console_session(broker), "/api/v1/topics/own/messages"
+        broker.cli("topic", "create", "own")
+        for topic in ("own", "payroll"):
+            broker.cli("acl", "add", "writer", "all", "topic", topic)
+        schema = {"type": "enum", "name": "Grade", "symbols": ["SECRET"]}
+        eventually("the ACL", lambda: client.register("payroll-value", schema)[0], 200)
+        guid = client.ok("GET", "/schemas/ids/1")["guid"]
+        console.ok("POST", path, {"value": "\0\0\0\0\1\0", "value_schema": ""})
+        producer = Producer({"bootstrap.servers": broker.address})
+        producer.produce("own", b"\0", partition=0, headers={"__value_schema_id": b"\1" + UUID(guid).bytes})
+        assert producer.flush(30) == 0
+
+        def values() -> list[dict]:
+            return [record["value"] for record in console.ok("GET", path)["records"]]
+
+        def expect_hidden() -> None:
+            assert [("not authorized" in value["problem"], value["encoding"]) for value in values()] == [(True, "binary")] * 2
+            assert console.ok("GET", f"{path}?search=SECRET")["records"] == []
+
+        assert [value["text"] for value in values()] == ['"SECRET"'] * 2
+        broker.cli("acl", "remove", "writer", "all", "topic", "payroll")
+        eventually("the removal", lambda: client.call("GET", "/schemas/ids/1")[0], 403)
+        expect_hidden()
+
+        # The id is now ambiguous, which the error must not reveal. A restart empties the console's cache.
+        broker.cli("acl", "add", "writer", "all", "topic", "payroll")
+        eventually("the ACL", lambda: client.register(":.hr:payroll-value", "int")[0], 200)
+        broker.cli("acl", "remove", "writer", "all", "topic", "payroll")
+        broker.stop()
+        broker.start()
+        console = console_session(broker)
+        eventually("the registry", lambda: client.call("GET", "/schemas/ids/1")[0], 403)
+        expect_hidden()
+        assert ".hr" not in str(values())
 
 
 def test_an_import_fails_if_the_source_hides_subjects() -> None:

@@ -272,10 +272,11 @@ pub(crate) struct TopicRow {
     pub(crate) count: RecordCount,
     /// The number of partitions that are being reassigned.
     pub(crate) reassigning: usize,
-    pub(crate) retention_ms: i64,
-    pub(crate) retention_bytes: i64,
-    pub(crate) compacts: bool,
-    pub(crate) deletes: bool,
+    /// This and the following fields are `None` without DescribeConfigs on the topic.
+    pub(crate) retention_ms: Option<i64>,
+    pub(crate) retention_bytes: Option<i64>,
+    pub(crate) compacts: Option<bool>,
+    pub(crate) deletes: Option<bool>,
     pub(crate) mirror: Option<Mirror>,
 }
 
@@ -472,6 +473,9 @@ pub(crate) struct Produced {
     /// The schemas that encoded the record, as `SUBJECT@VERSION`.
     pub(crate) key_schema: Option<String>,
     pub(crate) value_schema: Option<String>,
+    /// The checks of the schemas that were skipped, each with its reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unchecked: Vec<String>,
 }
 
 /// A row of `GET groups`: a [`GroupSummary`] with only the number of its topics.

@@ -2,16 +2,19 @@
 //!
 //! A request reserves space for its body, then a slot for its handler, then space for its response. It keeps the
 //! slot until the response has space, so a full budget delays new work instead of closing connections. The fixed
-//! order rules out deadlocks.
+//! order rules out deadlocks. One principal cannot take all slots, or all space for bodies.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_local::{FairPermit, FairSemaphore};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A body or response up to this size needs no reservation: the listener's connection limit bounds those.
 pub(crate) const SMALL_BYTES: usize = 64 << 10;
+/// The space for the bodies of one principal, and the further space for those of others.
 const BODIES_BYTES: usize = 16 << 20;
+const SPARE_BODY_BYTES: usize = 2 << 20;
 /// Less than the 64 MiB of unread responses at which the admin listener closes connections.
 const RESPONSES_BYTES: usize = 48 << 20;
 /// The size at which a response with records ends.
@@ -19,6 +22,7 @@ pub(crate) const PAGE_BYTES_MAX: usize = 4 << 20;
 /// The size limit of one record as JSON, for each slot of [`Queue::Heavy`].
 const ROW_BYTES_PER_SLOT: usize = 16 << 20;
 const LIGHT_REQUESTS_MAX: usize = 8;
+const SPARE_LIGHT_REQUESTS: usize = 2;
 
 /// The kinds of requests. Each has its own slots, so that it cannot delay the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,43 +35,43 @@ pub(crate) enum Queue {
 }
 
 /// A part of the budget, which is returned when dropped. `None` reserves nothing.
-pub(crate) type Reservation = Option<OwnedSemaphorePermit>;
+pub(crate) type Reservation = Option<FairPermit>;
 
 pub(crate) struct Budget {
-    bodies: Arc<Semaphore>,
-    logins: Arc<Semaphore>,
-    light: Arc<Semaphore>,
-    heavy: Arc<Semaphore>,
+    bodies: FairSemaphore,
+    logins: FairSemaphore,
+    light: FairSemaphore,
+    heavy: FairSemaphore,
     responses: Arc<Semaphore>,
     /// The size limit of one record in a response.
     pub(crate) row_bytes_max: usize,
 }
 
 impl Budget {
-    /// `heavy_slots` is the number of expensive requests that the node's memory allows at a time.
-    pub(crate) fn new(heavy_slots: usize) -> Self {
-        let semaphore = |permits| Arc::new(Semaphore::new(permits));
+    /// `heavy_slots` is the number of expensive requests that one principal may run at a time. The node's memory allows
+    /// `spare_slots` more.
+    pub(crate) fn new(heavy_slots: usize, spare_slots: usize) -> Self {
         Self {
-            bodies: semaphore(BODIES_BYTES),
-            logins: semaphore(1),
-            light: semaphore(LIGHT_REQUESTS_MAX),
-            heavy: semaphore(heavy_slots),
-            responses: semaphore(RESPONSES_BYTES),
+            bodies: FairSemaphore::new(BODIES_BYTES, SPARE_BODY_BYTES),
+            logins: FairSemaphore::new(1, 0),
+            light: FairSemaphore::new(LIGHT_REQUESTS_MAX, SPARE_LIGHT_REQUESTS),
+            heavy: FairSemaphore::new(heavy_slots, spare_slots),
+            responses: Arc::new(Semaphore::new(RESPONSES_BYTES)),
             row_bytes_max: (heavy_slots * ROW_BYTES_PER_SLOT).min(RESPONSES_BYTES),
         }
     }
 
-    pub(crate) async fn reserve_body(&self, bytes: usize) -> Reservation {
-        reserve(&self.bodies, bytes.min(BODIES_BYTES)).await
+    pub(crate) async fn reserve_body(&self, principal: &str, bytes: usize) -> Reservation {
+        if bytes <= SMALL_BYTES { None } else { self.bodies.acquire(principal, bytes).await }
     }
 
-    pub(crate) async fn reserve_slot(&self, queue: Queue) -> Reservation {
+    pub(crate) async fn reserve_slot(&self, principal: &str, queue: Queue) -> Reservation {
         let slots = match queue {
             Queue::Login => &self.logins,
             Queue::Light => &self.light,
             Queue::Heavy => &self.heavy,
         };
-        Arc::clone(slots).acquire_owned().await.ok()
+        slots.acquire(principal, 1).await
     }
 
     /// Waits for space for a response. The result holds that space until it is written or its connection closes.
@@ -85,7 +89,7 @@ impl Budget {
 
 struct ReservedBody {
     body: String,
-    _reservation: Reservation,
+    _reservation: Option<OwnedSemaphorePermit>,
 }
 
 impl AsRef<[u8]> for ReservedBody {
@@ -94,7 +98,7 @@ impl AsRef<[u8]> for ReservedBody {
     }
 }
 
-async fn reserve(pool: &Arc<Semaphore>, bytes: usize) -> Reservation {
+async fn reserve(pool: &Arc<Semaphore>, bytes: usize) -> Option<OwnedSemaphorePermit> {
     if bytes <= SMALL_BYTES {
         return None;
     }

@@ -47,12 +47,13 @@ impl Console {
             Some(Box::new(Client::new(url, login)) as _)
         };
         let registry = source.map(Registry::new);
+        let memory = broker.env().memory();
         Arc::new(Self {
             cluster: Cluster::new(broker, host),
             authenticator,
             has_builtin_registry: url.is_empty() && registry.is_some(),
             registry,
-            budget: Budget::new(broker.env().memory().expensive_requests()),
+            budget: Budget::new(memory.expensive_requests(), memory.spare_requests()),
             workers: Workers::default(),
         })
     }

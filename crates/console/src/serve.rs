@@ -46,9 +46,9 @@ async fn serve(
     // The listener drops this future, and with it the receiver, when the connection closes.
     let (client, _connected) = watch::channel(());
     let mut request = Request::new(peer, head, client);
-    let body_space = receive(&console, &mut request, body).await?;
+    let (principal, body_space) = receive(&console, &mut request, body).await?;
     let (queue, is_read) = (request.queue(&console), request.is_read());
-    let slot = wait_for(console.budget.reserve_slot(queue)).await?;
+    let slot = wait_for(console.budget.reserve_slot(&principal, queue)).await?;
     let shared = Arc::clone(&console);
     let work = move || {
         let _body_space = body_space;
@@ -76,18 +76,21 @@ async fn serve(
     Ok((headers, body).into_response())
 }
 
-/// Admits a request and stores its body. The caller holds the result for as long as the body is in memory.
+/// Admits a request and stores its body. Returns its principal, and a reservation that the caller holds for as long as the body is in memory.
 async fn receive(
     console: &Console,
     request: &mut Request,
     body: Body,
-) -> Result<Reservation, ApiError> {
+) -> Result<(String, Reservation), ApiError> {
     let bytes_max = request.body_bytes_max();
     let declared = body.size_hint().upper().and_then(|size| usize::try_from(size).ok());
     let size = declared.unwrap_or(bytes_max);
     let admitted = match handlers::admit(console, request, size) {
-        Ok(()) if size > bytes_max => Err(too_large(bytes_max)),
-        Ok(()) => wait_for(console.budget.reserve_body(size)).await,
+        Ok(_) if size > bytes_max => Err(too_large(bytes_max)),
+        Ok(principal) => {
+            let space = wait_for(console.budget.reserve_body(&principal, size)).await;
+            space.map(|space| (principal, space))
+        }
         Err(error) => Err(error),
     };
     if admitted.is_ok() {

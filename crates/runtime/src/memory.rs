@@ -46,6 +46,14 @@ impl MemoryPlan {
         usize::try_from((self.limit >> 30).clamp(1, 4)).unwrap_or(1)
     }
 
+    /// Returns how many more expensive requests the console or the registry runs for other principals, while one principal has
+    /// [`Self::expensive_requests`] of them: one from 768 MiB on.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spare_requests(self) -> usize {
+        usize::from(self.limit >= 768 * MIB)
+    }
+
     /// Returns how many Produce requests may be recompressed concurrently: one per 512 MiB, from 2 to 16.
     #[must_use]
     pub fn recompressions(self) -> usize {

@@ -3,12 +3,10 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-/// The estimated memory of one schema with its references, and of one check.
+/// The estimated memory of one schema with its references, of one check, and of encoding one record.
 const MEMORY_BYTES_MAX: usize = 32 << 20;
 /// The recursion depth of any traversal, which may follow named types and references.
 const DEPTH_MAX: usize = 500;
-/// The number of steps between two readings of the clock.
-const CLOCK_INTERVAL: u32 = 256;
 
 /// Why a schema was rejected, or a check has no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -45,7 +43,9 @@ pub type IsLate<'a> = &'a dyn Fn() -> bool;
 
 pub(crate) struct Budget<'a> {
     is_late: IsLate<'a>,
-    steps: Cell<u32>,
+    /// What the memory is for: `schema` or `record`.
+    subject: &'static str,
+    bytes_max: usize,
     bytes: Cell<usize>,
     depth: Cell<usize>,
     violations: RefCell<Violations>,
@@ -58,11 +58,20 @@ impl<'a> Budget<'a> {
     pub(crate) fn new(is_late: IsLate<'a>) -> Self {
         Self {
             is_late,
-            steps: Cell::new(0),
+            subject: "schema",
+            bytes_max: MEMORY_BYTES_MAX,
             bytes: Cell::new(0),
             depth: Cell::new(0),
             violations: RefCell::default(),
         }
+    }
+
+    pub(crate) fn for_record(is_late: IsLate<'a>) -> Self {
+        Self { subject: "record", ..Self::new(is_late) }
+    }
+
+    pub(crate) fn without_memory_limit(self) -> Self {
+        Self { bytes_max: usize::MAX, ..self }
     }
 
     /// Notes a violation of a rule for new schemas. The parse continues, as it does for a stored schema.
@@ -79,25 +88,18 @@ impl<'a> Budget<'a> {
         self.violations.take()
     }
 
-    /// Counts a small amount of work.
-    pub(crate) fn step(&self) -> Result<()> {
-        let steps = self.steps.replace(self.steps.get().wrapping_add(1));
-        if steps.is_multiple_of(CLOCK_INTERVAL) { self.check_time() } else { Ok(()) }
-    }
-
+    /// Reads the clock at every step, because one step may take time linear in the size of the input.
     pub(crate) fn check_time(&self) -> Result<()> {
         if (self.is_late)() { Err(Error::Late) } else { Ok(()) }
     }
 
     pub(crate) fn allocate(&self, bytes: usize) -> Result<()> {
         self.bytes.set(self.bytes.get().saturating_add(bytes));
-        if self.bytes.get() > MEMORY_BYTES_MAX {
-            exceed!(
-                "the schema needs more than {} MiB of memory; simplify it",
-                MEMORY_BYTES_MAX >> 20
-            );
+        if self.bytes.get() > self.bytes_max {
+            let (subject, mebibytes) = (self.subject, self.bytes_max >> 20);
+            exceed!("the {subject} needs more than {mebibytes} MiB of memory; simplify it");
         }
-        self.step()
+        self.check_time()
     }
 
     pub(crate) fn allocated_bytes(&self) -> usize {
@@ -105,7 +107,7 @@ impl<'a> Budget<'a> {
     }
 
     pub(crate) fn nest(&self) -> Result<Level<'_>> {
-        self.step()?;
+        self.check_time()?;
         if self.depth.get() >= DEPTH_MAX {
             exceed!("the schema's types are cyclic, or nest more than {DEPTH_MAX} levels");
         }

@@ -1,3 +1,5 @@
+mod budgets;
+
 use std::cell::Cell;
 
 use ottla_protocol::ids::Monotonic;
@@ -5,7 +7,7 @@ use ottla_testkit::Rng;
 use serde_json::json;
 
 use crate::Format::{Avro, Json, Protobuf};
-use crate::records::{Encoder, LookupError, Reader, Registry, Source};
+use crate::records::{Encoder, LookupError, Reader, Registry, SchemaVersion, Source};
 use crate::{Error, Form, Format, IsLate, Origin, Policy, Schema, Sources, samples, subject};
 
 fn parse_with(format: Format, text: &str, references: &[(&str, &str)]) -> Result<Schema, Error> {
@@ -223,6 +225,10 @@ impl Source for OneSchema {
     }
 }
 
+fn encoder(source: &OneSchema, message: Option<&str>) -> Encoder {
+    SchemaVersion::fetch(source, "s", None, &|| false).unwrap().encoder(message).unwrap()
+}
+
 #[test]
 fn encoders_accept_what_decoders_print_and_reject_other_values() {
     let decimal =
@@ -272,11 +278,10 @@ fn encoders_accept_what_decoders_print_and_reject_other_values() {
         ),
     ] {
         let (source, valid) = (OneSchema(format, schema.to_owned()), valid.replace('\'', "\""));
-        let encoder =
-            Encoder::new(&source, "s", None, (format == Protobuf).then_some("B.C")).unwrap();
+        let encoder = encoder(&source, (format == Protobuf).then_some("B.C"));
         assert!(encoder.encode(&invalid.replace('\'', "\""), &|| false).is_err(), "{schema}");
         let (data, registry) =
-            (encoder.encode(&valid, &|| false).unwrap(), Registry::new(Box::new(source)));
+            (encoder.encode(&valid, &|| false).unwrap().bytes, Registry::new(Box::new(source)));
         assert_eq!(
             Reader::new(&registry, &|| Monotonic(0), false)
                 .naming_branches()
@@ -306,7 +311,7 @@ fn patterns_neither_recurse_nor_loop() {
     };
     assert!(check(r"(a\g<1>?\g<1>?\g<1>?)", "a") && check("^(?!_).*$", "a"));
     assert!(check("^.{1,1024}$", "a") && check(r"^\p{L}{1,64}$", "a"));
-    assert!(!check("(?:(?:(?:(?=a)b?){9999}){9999}){9999}", "a"));
+    assert!(check("(?:(?:(?:(?=a)b?){9999}){9999}){9999}", "a") && !check(r"(a)\1", "a"));
     assert!(!check("(?P<a>a(?P>a)?)", "a") && !check("(?=a*b)c", &"a".repeat(900_000)));
 }
 
@@ -362,10 +367,8 @@ fn public_imports_that_double_at_each_level_are_compiled() {
 
 #[test]
 fn a_number_takes_the_branch_that_does_not_round_it() {
-    let encoder =
-        Encoder::new(&OneSchema(Avro, "['float','double','long']".to_owned()), "s", None, None)
-            .unwrap();
+    let encoder = encoder(&OneSchema(Avro, "['float','double','long']".to_owned()), None);
     let branches = [r#"{"float":1}"#, "0.1", "123456789012"]
-        .map(|json| encoder.encode(json, &|| false).unwrap()[5] / 2);
+        .map(|json| encoder.encode(json, &|| false).unwrap().bytes[5] / 2);
     assert_eq!(branches, [0, 1, 2]);
 }

@@ -78,15 +78,16 @@ impl Request {
     }
 }
 
-/// Rejects a request before it takes any of the budget. Its handler and the brokers check it again.
-pub(crate) fn admit(console: &Console, request: &Request, body_bytes: usize) -> Handled<()> {
+/// Rejects a request before it takes any of the budget. Its handler and the brokers check it again. Returns the
+/// principal whose share of the budget the request uses, which is empty for a request about the session itself.
+pub(crate) fn admit(console: &Console, request: &Request, body_bytes: usize) -> Handled<String> {
     if request.head.uri.query().is_some_and(|query| query.split('&').count() > URL_PARTS_MAX) {
         let message = format!("the URL has more than {URL_PARTS_MAX} parameters");
         return Err(ApiError::bad_request(message));
     }
     let kind = request.kind();
     if matches!(kind, Kind::Session) {
-        return request.check_parameters(&[]);
+        return request.check_parameters(&[]).map(|()| String::new());
     }
     let caller = authenticate(console, request)?;
     let ctx = Context { console, caller: &caller, request };
@@ -107,7 +108,8 @@ pub(crate) fn admit(console: &Console, request: &Request, body_bytes: usize) -> 
         if !request.is_read() {
             audit::rejected_change(&console.cluster.broker, request.peer, &request.head, error);
         }
-    })
+    })?;
+    Ok(caller.identity.principal.to_string())
 }
 
 /// Rejects a JSON body that would take too much memory to parse.

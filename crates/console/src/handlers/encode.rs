@@ -23,11 +23,14 @@ pub(super) struct Encoded {
     pub(super) bytes: Option<Vec<u8>>,
     /// `SUBJECT@VERSION`; `None` for plain text and for null.
     pub(super) schema: Option<String>,
+    /// The checks that were skipped, each with its reason.
+    pub(super) unchecked: Vec<String>,
 }
 
 impl Field<'_> {
     pub(super) fn encode(self, ctx: Context<'_>, topic: &str) -> Handled<Encoded> {
-        let plain = || Encoded { bytes: self.text.map(Vec::from), schema: None };
+        let plain =
+            || Encoded { bytes: self.text.map(Vec::from), schema: None, unchecked: Vec::new() };
         let Some(text) = self.text.filter(|_| self.schema != Some("")) else { return Ok(plain()) };
         let (name, default) = (self.name, format!("{topic}-{}", self.name));
         let selector = self.schema.unwrap_or(&default);
@@ -65,14 +68,15 @@ impl Field<'_> {
             .map_err(failed)?;
         let encoder =
             schema.encoder(message).map_err(|error| failed(ApiError::bad_request(error)))?;
-        let bytes = encoder.encode(text, &is_late).map_err(|error| {
+        let encoded = encoder.encode(text, &is_late).map_err(|error| {
             let is_word = text.starts_with(char::is_alphabetic);
             let hint = if is_word { " (a JSON string needs double quotes)" } else { "" };
             failed(ApiError::bad_request(format!("{error}{hint}")))
         })?;
         Ok(Encoded {
-            bytes: Some(bytes),
+            bytes: Some(encoded.bytes),
             schema: Some(format!("{}@{}", found.subject, found.version)),
+            unchecked: encoded.unchecked.iter().map(|reason| format!("{name}: {reason}")).collect(),
         })
     }
 }

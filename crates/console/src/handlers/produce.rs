@@ -89,5 +89,6 @@ async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled<Produce
         offset,
         key_schema: key.schema,
         value_schema: value.schema,
+        unchecked: [key.unchecked, value.unchecked].concat(),
     })
 }

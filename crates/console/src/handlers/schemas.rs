@@ -121,14 +121,21 @@ pub(super) fn request_as_caller<T: DeserializeOwned>(
     path: &str,
     body: String,
 ) -> Option<Handled<T>> {
+    Some(call_as_caller(ctx, method, path, body)?.and_then(|body| parse(&body)))
+}
+
+/// The same without parsing the response.
+pub(super) fn call_as_caller(
+    ctx: Context<'_>,
+    method: &str,
+    path: &str,
+    body: String,
+) -> Option<Handled<Vec<u8>>> {
     let host = ctx.console.has_builtin_registry.then_some(&ctx.console.cluster.host)?;
-    Some(match host.call_registry(&ctx.caller.identity, method, path, body.into())? {
-        Ok(body) => parse(&body),
-        Err((status, message)) => Err(ApiError::new(
-            StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY),
-            message,
-        )),
-    })
+    let response = host.call_registry(&ctx.caller.identity, method, path, body.into())?;
+    Some(response.map_err(|(status, message)| {
+        ApiError::new(StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY), message)
+    }))
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Handled<T> {

@@ -29,7 +29,8 @@ const schemaOf = (form, name) => (form.get(`${name}_format`) === "plain" ? "" : 
 const produced = (topic, result) => notice(["Record produced.", result.offset != null && [" It is at ",
   link(`topics/${part(topic)}/messages?from=offset&at=${result.offset}&partition=${result.partition}`,
     `partition ${result.partition}, offset ${result.offset}`), "."],
-["key", "value"].map((name) => result[`${name}_schema`] && ` The ${name} is encoded with ${result[`${name}_schema`]}.`)]);
+["key", "value"].map((name) => result[`${name}_schema`] && ` The ${name} is encoded with ${result[`${name}_schema`]}.`),
+result.unchecked && ` Some checks were skipped, so the record may not match its schema (${result.unchecked.join("; ")}).`]);
 
 /** @param {string} topic @param {any} session */
 export function produceForm(topic, session) {

@@ -48,7 +48,7 @@ pub(crate) struct Call<'a> {
     pub(crate) options: Options<'a>,
 }
 
-/// The node's settings that apply to a request.
+/// How the node handles a request.
 #[derive(Clone, Copy)]
 pub(crate) struct Options<'a> {
     /// The compatibility level where no config sets one.
@@ -57,6 +57,8 @@ pub(crate) struct Options<'a> {
     pub(crate) is_legacy: bool,
     /// The operation that a new version requires.
     pub(crate) register_operation: Operation,
+    /// Without this, a request that needs a parser fails with [`Code::Busy`](crate::error::Code::Busy).
+    pub(crate) may_parse: bool,
 }
 
 #[derive(Debug, Default)]

@@ -92,6 +92,7 @@ impl OfflineRegistry {
                 default_level: &self.default_level,
                 is_legacy: false,
                 register_operation: Operation::Write,
+                may_parse: true,
             },
         }
     }

@@ -56,7 +56,7 @@ impl Request {
     /// Whether this is a lookup by id or GUID that needs no parsing.
     pub(crate) fn is_quick(&self) -> bool {
         self.method == "GET"
-            && !self.parses_schemas()
+            && self.param("format").is_none()
             && matches!(&self.path[..], [first, _, _] if first == "schemas")
     }
 
@@ -68,10 +68,6 @@ impl Request {
     pub(crate) fn may_use_copy(&self) -> bool {
         self.method == "GET"
             || (self.method == "POST" && self.path.first().is_some_and(|first| first == "subjects"))
-    }
-
-    pub(crate) fn parses_schemas(&self) -> bool {
-        self.method == "POST" || self.param("format").is_some()
     }
 
     pub(super) fn params(&self, name: &'static str) -> impl Iterator<Item = &str> {

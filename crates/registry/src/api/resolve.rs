@@ -57,13 +57,16 @@ pub(super) fn pin_references(
     Ok(())
 }
 
-/// The outer error is a denied reference.
+/// The outer error is a denied reference, or says that the request has no parser's slot.
 pub(super) fn parse(
     call: &Call<'_>,
     subject: &str,
     content: &Content,
     origin: Origin,
 ) -> Result<Result<Parsed, ParseError>> {
+    if !call.options.may_parse {
+        fail!(Busy, "the request needs a parser; try again");
+    }
     let Some(format) = Format::from_name(&content.format) else {
         let message = format!(
             "the schema type '{:.100}' is unknown; use AVRO, JSON or PROTOBUF",

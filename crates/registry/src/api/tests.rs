@@ -12,8 +12,12 @@ use super::{Call, Options, Request};
 use crate::record::Record;
 use crate::state::{Logged, State};
 
-const DEFAULTS: Options<'_> =
-    Options { default_level: "BACKWARD", is_legacy: false, register_operation: Operation::Write };
+const DEFAULTS: Options<'_> = Options {
+    default_level: "BACKWARD",
+    is_legacy: false,
+    register_operation: Operation::Write,
+    may_parse: true,
+};
 
 /// A registry whose topic is a vector.
 #[derive(Default)]

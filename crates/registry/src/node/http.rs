@@ -13,8 +13,8 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
 use ottla_config::keys;
+use ottla_local::{FairPermit, FairSemaphore};
 use serde_json::json;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Job, Registry, audit, cors};
@@ -28,8 +28,8 @@ const MEDIA_TYPES: [&str; 3] = [
     "application/json",
 ];
 /// The limit leaves space for the comments, indentation and escapes that are not stored.
-const BODY_BYTES_MAX: usize = 4 << 20;
-/// The budget of all bodies above [`SMALL_BODY_BYTES`]. The connection limit bounds the smaller ones.
+pub(super) const BODY_BYTES_MAX: usize = 4 << 20;
+/// The budget of one principal's bodies above [`SMALL_BODY_BYTES`]. The connection limit bounds the smaller ones.
 pub(super) const BODIES_BYTES_MAX: usize = 4 * BODY_BYTES_MAX;
 const SMALL_BODY_BYTES: usize = 16 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -106,7 +106,7 @@ impl Registry {
         check_media_types(head, !body.is_end_stream())?;
         let (bytes, _body_space) = match body.is_end_stream() {
             true => Default::default(),
-            false => read_body(body, &self.bodies).await?,
+            false => read_body(body, &self.bodies, &client.principal).await?,
         };
         let request = Request::new(
             head.method.as_str(),
@@ -169,8 +169,9 @@ async fn next_chunk(body: &mut Body) -> Result<Option<Bytes>> {
 
 async fn read_body(
     body: &mut Body,
-    budget: &Arc<Semaphore>,
-) -> Result<(Bytes, Option<OwnedSemaphorePermit>)> {
+    budget: &FairSemaphore,
+    principal: &str,
+) -> Result<(Bytes, Option<FairPermit>)> {
     let declared = body
         .size_hint()
         .upper()
@@ -189,13 +190,11 @@ async fn read_body(
         }
         if size > SMALL_BODY_BYTES && space.is_none() {
             let begun = Instant::now();
-            let Ok(permit) =
-                timeout(SPACE_TIMEOUT, Arc::clone(budget).acquire_many_owned(declared as u32))
-                    .await
+            let Ok(permit) = timeout(SPACE_TIMEOUT, budget.acquire(principal, declared)).await
             else {
                 fail!(Busy, "the registry is busy with other large requests; try again")
             };
-            (space, deadline) = (permit.ok(), deadline + begun.elapsed());
+            (space, deadline) = (permit, deadline + begun.elapsed());
         }
         bytes.extend_from_slice(&chunk);
     }

@@ -22,11 +22,11 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use ottla_broker::{Broker, ForwardedClient};
 use ottla_config::keys;
+use ottla_local::{FairPermit, FairSemaphore};
 use ottla_schema::IsLate;
 use ottla_schema::records::{LookupError, Source};
 use ottla_security::Operation;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use self::auth::Authenticator;
@@ -37,7 +37,7 @@ pub use self::status::Statistics;
 use self::topic::Topic;
 use self::writer::{Plan, Writer};
 use crate::api::{Call, Options, Reply, Request};
-use crate::error::{Error, Result, error, fail};
+use crate::error::{Code, Error, Result, error, fail};
 
 /// The time limit of parsing and comparing the schemas of one request.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,7 +45,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const CACHE_DELAY: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
-/// The limit on requests in progress. They outlive their connections.
+/// The limit on one principal's requests in progress. They outlive their connections.
 const JOBS_MAX: usize = 1024;
 
 /// The schema registry of one node.
@@ -56,10 +56,10 @@ pub struct Registry {
     authenticator: Authenticator,
     state_bytes_max: usize,
     /// The budgets of the requests in progress, of their bodies, of the handlers that parse schemas, and of the others.
-    jobs: Arc<Semaphore>,
-    bodies: Arc<Semaphore>,
-    parsers: Arc<Semaphore>,
-    listers: Arc<Semaphore>,
+    jobs: FairSemaphore,
+    bodies: FairSemaphore,
+    parsers: FairSemaphore,
+    listers: FairSemaphore,
     responses: [AtomicU64; 3],
     runtime: OnceLock<Handle>,
 }
@@ -69,7 +69,7 @@ struct Job {
     /// `None` for the console, which checks the ACLs itself.
     client: Option<ForwardedClient>,
     accepts_unknown_fields: bool,
-    _body_space: Option<OwnedSemaphorePermit>,
+    _body_space: Option<FairPermit>,
 }
 
 /// Reads the registry from another thread of its node.
@@ -79,7 +79,7 @@ impl Registry {
     /// Creates a registry. It serves requests while [`Self::run`] is polled.
     pub fn new(broker: &Arc<Broker>, security: Security) -> Arc<Self> {
         let (topic, memory) = (Topic::new(broker), broker.env().memory());
-        let budget = |permits| Arc::new(Semaphore::new(permits));
+        let slots = || FairSemaphore::new(memory.expensive_requests(), memory.spare_requests());
         Arc::new(Self {
             // A node keeps reading after it has stopped registering, so that it can still delete.
             reader: Reader::new(topic.clone(), memory.schema_bytes()),
@@ -87,10 +87,10 @@ impl Registry {
             writer: Writer::new(topic.clone()),
             authenticator: Authenticator::new(broker, security),
             topic,
-            jobs: budget(JOBS_MAX),
-            bodies: budget(http::BODIES_BYTES_MAX),
-            parsers: budget(memory.expensive_requests()),
-            listers: budget(memory.expensive_requests()),
+            jobs: FairSemaphore::new(JOBS_MAX, JOBS_MAX / 4),
+            bodies: FairSemaphore::new(http::BODIES_BYTES_MAX, http::BODY_BYTES_MAX),
+            parsers: slots(),
+            listers: slots(),
             responses: Default::default(),
             runtime: OnceLock::new(),
         })
@@ -148,11 +148,11 @@ impl Registry {
     async fn execute(self: &Arc<Self>, job: Job) -> Result<Vec<u8>> {
         if job.request.is_quick()
             && let Some(replica) = self.reader.cached()
-            && let Ok(Reply { body, is_lasting: true, .. }) = self.handle(&job, &replica)
+            && let Ok(Reply { body, is_lasting: true, .. }) = self.handle(&job, &replica, false)
         {
             return Ok(body);
         }
-        let Ok(permit) = Arc::clone(&self.jobs).try_acquire_owned() else {
+        let Some(permit) = self.jobs.try_acquire(job.principal()) else {
             fail!(Busy, "{JOBS_MAX} requests are in progress; try again")
         };
         let (this, job) = (Arc::clone(self), Arc::new(job));
@@ -198,25 +198,41 @@ impl Registry {
         self.writer.commit(&self.reader, &planner, plan, deadline).await
     }
 
-    /// Runs the handler on a blocking thread.
+    /// Runs the handler without a parser first, so that a request that needs none never waits for one.
     async fn plan(
         self: &Arc<Self>,
         job: &Arc<Job>,
         replica: Arc<Replica>,
         deadline: Instant,
     ) -> Result<Plan> {
-        let budget = if job.request.parses_schemas() { &self.parsers } else { &self.listers };
-        let Ok(permit) = timeout_at(deadline, Arc::clone(budget).acquire_owned()).await else {
-            fail!(Busy, "the registry is busy with other requests; try again")
+        let reply = match self.run_handler(job, &replica, false, deadline).await? {
+            Err(Error { code: Code::Busy, .. }) => {
+                self.run_handler(job, &replica, true, deadline).await?
+            }
+            reply => reply,
         };
-        let (this, job) = (Arc::clone(self), Arc::clone(job));
-        let task = tokio::task::spawn_blocking(move || {
-            (this.handle(&job, &replica).map(|reply| Plan { replica, reply }), permit)
-        });
-        task.await.map_err(internal)?.0
+        Ok(Plan { replica, reply: reply? })
     }
 
-    fn handle(&self, job: &Job, replica: &Replica) -> Result<Reply> {
+    /// Waits for a slot, and runs the handler on a blocking thread. The inner result is the handler's.
+    async fn run_handler(
+        self: &Arc<Self>,
+        job: &Arc<Job>,
+        replica: &Arc<Replica>,
+        may_parse: bool,
+        deadline: Instant,
+    ) -> Result<Result<Reply>> {
+        let slots = if may_parse { &self.parsers } else { &self.listers };
+        let Ok(permit) = timeout_at(deadline, slots.acquire(job.principal(), 1)).await else {
+            fail!(Busy, "the registry is busy with other requests; try again")
+        };
+        let (this, job, replica) = (Arc::clone(self), Arc::clone(job), Arc::clone(replica));
+        let task =
+            tokio::task::spawn_blocking(move || (this.handle(&job, &replica, may_parse), permit));
+        Ok(task.await.map_err(internal)?.0)
+    }
+
+    fn handle(&self, job: &Job, replica: &Replica, may_parse: bool) -> Result<Reply> {
         let (broker, begun) = (&self.topic.broker, Instant::now());
         let config = broker.config();
         let call = Call {
@@ -243,9 +259,16 @@ impl Registry {
                     true => Operation::Write,
                     false => Operation::Alter,
                 },
+                may_parse,
             },
         };
         call.handle()
+    }
+}
+
+impl Job {
+    fn principal(&self) -> &str {
+        self.client.as_ref().map_or("", |client| &client.principal)
     }
 }
 

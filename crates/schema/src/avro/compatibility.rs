@@ -52,7 +52,7 @@ impl Checker<'_> {
         let (label, named) = (self.writer.label(writer), self.writer.named(writer));
         let mut closest = None;
         for branch in branches {
-            self.budget.step()?;
+            self.budget.check_time()?;
             if self
                 .reader
                 .named(branch)
@@ -121,7 +121,7 @@ impl Checker<'_> {
         field: &Field,
         written: &IndexMap<String, Field>,
     ) -> Verdict {
-        self.budget.step()?;
+        self.budget.check_time()?;
         let names = field.aliases.iter().filter(|alias| *alias != name).chain([name]);
         let mut found = names.filter_map(|name| written.get(name));
         match (found.next(), found.next()) {

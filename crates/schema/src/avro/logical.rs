@@ -7,6 +7,8 @@ use super::Properties;
 use crate::json::Json;
 
 const SCALE_MAX: u64 = 10_000;
+/// The time to parse a decimal is quadratic in its length.
+const DECIMAL_BYTES_MAX: usize = 25_000;
 
 /// A valid logical type. The specification treats an invalid one as its underlying type.
 #[derive(Clone, Copy)]
@@ -85,7 +87,7 @@ pub(super) fn time(properties: &Properties, text: &str) -> Option<i64> {
 
 /// The unscaled value in two's complement, extended to `size` bytes, and the scale.
 pub(super) fn decimal(properties: &Properties, text: &str, size: usize) -> Option<(Vec<u8>, i64)> {
-    let number: BigDecimal = text.parse().ok()?;
+    let number: BigDecimal = (text.len() <= DECIMAL_BYTES_MAX).then(|| text.parse().ok())??;
     let (scale, precision) = match name(properties)? {
         "decimal" => (
             property(properties, "scale").map_or(Some(0), Json::number)?,

@@ -3,7 +3,7 @@
 
 use super::compatibility::{Checker, Limit, check_bounds};
 use super::{Additional, Array, Id, Node, Object};
-use crate::budget::Result;
+use crate::budget::{Error, Result};
 use crate::schema::Policy;
 use crate::verdict::{Verdict, violate};
 
@@ -19,12 +19,12 @@ const ITEMS: [Limit; 2] = [
 impl Checker<'_> {
     pub(super) fn object(&mut self, reader: &Object, writer: &Object) -> Verdict {
         for (name, id) in &reader.properties {
-            self.budget.step()?;
+            self.budget.check_time()?;
             self.property(name, *id, reader.required.contains(name), writer)
                 .map_err(|stop| stop.within(name))?;
         }
         for (name, id) in &writer.properties {
-            self.budget.step()?;
+            self.budget.check_time()?;
             if !reader.properties.contains_key(name) {
                 self.removed_property(name, reader, *id).map_err(|stop| stop.within(name))?;
             }
@@ -94,7 +94,7 @@ impl Checker<'_> {
     /// The schema that an object applies to an undeclared property.
     fn covering(&mut self, object: &Object, name: &str) -> Result<Option<Id>> {
         for (pattern, id) in &object.patterns {
-            if self.patterns.is_match(pattern, name, self.budget)? {
+            if self.patterns.is_match(pattern, name, self.budget)?.map_err(Error::Limit)? {
                 return Ok(Some(*id));
             }
         }

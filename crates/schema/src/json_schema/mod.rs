@@ -2,6 +2,7 @@
 
 mod compatibility;
 mod containers;
+mod matcher;
 mod meta;
 mod parse;
 mod patterns;
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::compatibility::check;
 pub(crate) use self::parse::parse;
+pub use self::patterns::PatternEngine;
 pub(crate) use self::validate::validate;
 use crate::json::Json;
 use crate::schema::Form;
@@ -26,6 +28,8 @@ pub(crate) struct Schema {
     with_default: BTreeSet<Id>,
     /// The nodes whose type only their keywords imply. They accept the values of all other types.
     untyped: BTreeSet<Id>,
+    /// The keywords of each node that the graph does not represent.
+    unsupported: BTreeMap<Id, Vec<&'static str>>,
     /// Whether a `$ref` names several subschemas. Their order then decides.
     pub(crate) is_ambiguous: bool,
 }

@@ -43,6 +43,17 @@ const KEYWORDS: [(&str, &[&str]); 4] = [
     ),
 ];
 
+/// The keywords that can reject a record, but are not checked.
+const UNSUPPORTED: [&str; 7] = [
+    "format",
+    "unevaluatedItems",
+    "unevaluatedProperties",
+    "minContains",
+    "maxContains",
+    "$dynamicRef",
+    "$recursiveRef",
+];
+
 struct Builder<'a> {
     schema: Schema,
     index: Index<'a>,
@@ -73,6 +84,7 @@ pub(crate) fn parse(sources: Sources<'_>, budget: &Budget<'_>) -> Result<Schema>
         nodes: Vec::new(),
         with_default: BTreeSet::new(),
         untyped: BTreeSet::new(),
+        unsupported: BTreeMap::new(),
         is_ambiguous: false,
     };
     let mut builder = Builder {
@@ -88,6 +100,9 @@ pub(crate) fn parse(sources: Sources<'_>, budget: &Budget<'_>) -> Result<Schema>
         let node = builder.node(&place)?;
         builder.replace(id, node);
         builder.schema.with_default.extend(place.json.get("default").map(|_| id));
+        let keywords: Vec<_> =
+            UNSUPPORTED.into_iter().filter(|keyword| place.json.get(keyword).is_some()).collect();
+        builder.schema.unsupported.extend((!keywords.is_empty()).then_some((id, keywords)));
     }
     builder.shorten_references()?;
     builder.schema.is_ambiguous = builder.index.is_ambiguous.get();

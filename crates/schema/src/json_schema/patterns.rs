@@ -2,23 +2,28 @@
 
 use std::collections::BTreeMap;
 
-use fancy_regex::{Regex, RegexBuilder};
+use fancy_regex::Expr;
 
-use crate::budget::{Budget, Error, Result, reject};
+use super::matcher::{self, Classes, Unfinished};
+use crate::budget::{Budget, Result, reject};
 
 const PATTERN_BYTES_MAX: usize = 64 << 10;
-/// The limits in a node, where nothing can interrupt a match. Each lookaround adds compiled programs.
-const EXECUTED_BYTES_MAX: usize = 4 << 10;
-const TEXT_BYTES_MAX: usize = 512;
-const COMPILED_BYTES_MAX: usize = 4 << 20;
-const BACKTRACKS_MAX: usize = 2000;
-const CACHED_MAX: usize = 8;
+/// The longest pattern that is matched within a budget. Nothing can interrupt the parsers of a pattern and of its classes.
+const MATCHED_BYTES_MAX: usize = 4 << 10;
+/// The estimated memory of a parsed pattern, for each byte of its text.
+const TREE_BYTES: usize = 2 * size_of::<Expr>();
 
-/// The patterns that a check has compiled.
+/// Matches patterns without limits. Only the CLI implements this, and the crates of a node cannot depend on it.
+pub trait PatternEngine {
+    /// Whether a pattern in the syntax of `fancy_regex` matches anywhere in the text.
+    fn is_match(&self, pattern: &str, text: &str) -> Result<bool, String>;
+}
+
+/// The patterns that a check has parsed.
 #[derive(Default)]
 pub(super) struct Patterns {
-    compiled: BTreeMap<String, Regex>,
-    is_unrestricted: bool,
+    parsed: BTreeMap<String, Result<Expr, String>>,
+    classes: Classes,
 }
 
 /// A pattern in the library's syntax.
@@ -27,10 +32,6 @@ struct Translation {
     text: String,
     is_in_class: bool,
     open_groups: usize,
-    /// Whether it has a lookaround, a boundary or a backreference.
-    backtracks: bool,
-    /// Whether it has flags or recursion, which other dialects define.
-    is_foreign: bool,
 }
 
 /// Rejects only what all dialects reject, because the clients' engines execute the pattern.
@@ -42,56 +43,46 @@ pub(super) fn check_syntax(pattern: &str) -> Result<()> {
     if pattern.contains(r"\Q") { Ok(()) } else { Translation::new(pattern).map(drop) }
 }
 
-impl Patterns {
-    /// With only the library's limits, for the CLI.
-    pub(super) fn unrestricted() -> Self {
-        Self { is_unrestricted: true, ..Self::default() }
+/// Matches a pattern with the CLI's engine.
+pub(super) fn is_match_with(engine: &dyn PatternEngine, pattern: &str, text: &str) -> Result<bool> {
+    match engine.is_match(&Translation::new(pattern)?.text, text) {
+        Ok(is_match) => Ok(is_match),
+        Err(cause) => reject!("failed to apply the pattern {pattern:.200}: {cause}; simplify it"),
     }
+}
 
+impl Patterns {
+    /// The inner error says why this match has no result.
     pub(super) fn is_match(
         &mut self,
         pattern: &str,
         text: &str,
         budget: &Budget<'_>,
-    ) -> Result<bool> {
+    ) -> Result<Result<bool, String>> {
         budget.check_time()?;
-        if !self.is_unrestricted
-            && (pattern.len() > EXECUTED_BYTES_MAX || text.len() > TEXT_BYTES_MAX)
-        {
-            reject!(
-                "the pattern {pattern:.200} exceeds {EXECUTED_BYTES_MAX} bytes, or the name {text:.100} exceeds {TEXT_BYTES_MAX}"
-            );
+        let skipped = |reason: &str| Ok(Err(format!("the pattern {pattern:.200} {reason}")));
+        if pattern.len() > MATCHED_BYTES_MAX {
+            return skipped(&format!("is longer than {MATCHED_BYTES_MAX} bytes"));
         }
-        let failed = |error| {
-            Error::Invalid(format!(
-                "failed to apply the pattern {pattern:.200}: {error}; simplify it"
-            ))
+        if !self.parsed.contains_key(pattern) {
+            budget.allocate((1 + pattern.len()) * TREE_BYTES)?;
+        }
+        let parsed = self.parsed.entry(pattern.to_owned()).or_insert_with(|| parse(pattern));
+        let expr = match parsed {
+            Ok(expr) => expr,
+            Err(cause) => return skipped(&format!("is not supported: {cause:.300}")),
         };
-        if let Some(regex) = self.compiled.get(pattern) {
-            return regex.is_match(text).map_err(failed);
+        match matcher::is_match(expr, text, &mut self.classes, budget) {
+            Ok(is_match) => Ok(Ok(is_match)),
+            Err(Unfinished::Skipped(reason)) => skipped(&reason),
+            Err(Unfinished::Failed(error)) => Err(error),
         }
-        if self.compiled.len() >= CACHED_MAX {
-            self.compiled.pop_last();
-        }
-        let translation = Translation::new(pattern)?;
-        let mut builder = RegexBuilder::new(&translation.text);
-        if !self.is_unrestricted {
-            if translation.is_foreign
-                || (translation.backtracks && (pattern.contains("){") || pattern.contains("}{")))
-            {
-                reject!(
-                    "the pattern {pattern:.200} is not ECMAScript, or combines a counted group with backtracking; simplify it"
-                );
-            }
-            let programs =
-                1 + usize::from(translation.backtracks) * pattern.matches(['(', '{']).count();
-            builder
-                .delegate_size_limit(COMPILED_BYTES_MAX / programs)
-                .backtrack_limit(BACKTRACKS_MAX);
-        }
-        let regex = builder.build().map_err(failed)?;
-        self.compiled.entry(pattern.to_owned()).or_insert(regex).is_match(text).map_err(failed)
     }
+}
+
+fn parse(pattern: &str) -> Result<Expr, String> {
+    let translation = Translation::new(pattern).map_err(|error| error.to_string())?;
+    Expr::parse_tree(&translation.text).map(|tree| tree.expr).map_err(|error| error.to_string())
 }
 
 impl Translation {
@@ -103,7 +94,7 @@ impl Translation {
                     let Some(letter) = rest.next() else {
                         reject!("the pattern {pattern:.200} ends with a backslash")
                     };
-                    this.escape(letter, rest.as_str());
+                    this.escape(letter);
                 }
                 ('[', false) if rest.as_str().starts_with("^]") => {
                     this.text.push_str("(?s:.)");
@@ -124,7 +115,7 @@ impl Translation {
                 {
                     this.literal(letter)
                 }
-                _ => this.copy(letter, rest.as_str()),
+                _ => this.copy(letter),
             }
         }
         if this.is_in_class || this.open_groups > 0 {
@@ -133,25 +124,17 @@ impl Translation {
         Ok(this)
     }
 
-    fn copy(&mut self, letter: char, rest: &str) {
-        let precedes = |prefixes: &[&str]| prefixes.iter().any(|prefix| rest.starts_with(prefix));
+    fn copy(&mut self, letter: char) {
         match (letter, self.is_in_class) {
             ('[', false) | (']', true) => self.is_in_class ^= true,
-            ('(', false) => {
-                self.open_groups += 1;
-                self.backtracks |= precedes(&["?=", "?!", "?<=", "?<!"]);
-                self.is_foreign |=
-                    precedes(&["?", "*"]) && !precedes(&["?=", "?!", "?<", "?:", "?P<"]);
-            }
+            ('(', false) => self.open_groups += 1,
             (')', false) => self.open_groups = self.open_groups.saturating_sub(1),
-            // A possessive quantifier.
-            ('*' | '+' | '?' | '}', false) => self.backtracks |= precedes(&["+"]),
             _ => {}
         }
         self.text.push(letter);
     }
 
-    fn escape(&mut self, letter: char, rest: &str) {
+    fn escape(&mut self, letter: char) {
         match letter {
             // These classes are ASCII in ECMAScript. Their Unicode forms are a thousand times larger.
             'w' => self.text.push_str("[0-9A-Za-z_]"),
@@ -163,11 +146,7 @@ impl Translation {
             's' | 'S' | 'f' | 'n' | 'r' | 't' | 'v' | 'c' | 'x' | 'u' | 'p' | 'P' | 'Q' => {
                 self.text.extend(['\\', letter])
             }
-            'b' | 'B' | 'A' | 'z' | 'Z' | 'k' | '1'..='9' => {
-                self.backtracks = true;
-                self.is_foreign |= rest.starts_with('{');
-                self.text.extend(['\\', letter]);
-            }
+            'b' | 'B' | 'A' | 'z' | 'Z' | 'k' | '1'..='9' => self.text.extend(['\\', letter]),
             _ => self.literal(letter),
         }
     }

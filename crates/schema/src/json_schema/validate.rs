@@ -1,9 +1,8 @@
-//! Validates a record before the CLI produces it. `format`, `unevaluated*`, `minContains`, `maxContains` and dynamic
-//! references are not checked.
+//! Validates a record before it is produced. A check that is skipped never causes a rejection, also below `not`, `if` or `oneOf`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::patterns::Patterns;
+use super::patterns::{self, PatternEngine, Patterns};
 use super::{
     Additional, Array, Bounds, Combination, Id, Node, Number, Object, ROOT, Schema, identity,
     is_multiple, meta,
@@ -12,29 +11,63 @@ use crate::budget::{Budget, Result, reject};
 use crate::json::{Dialect, Json, Members};
 use crate::verdict::{Verdict, violate, violation};
 
+/// The number of skipped checks that are described.
+const SKIPPED_MAX: usize = 10;
+
 struct Validator<'a> {
     schema: &'a Schema,
     patterns: Patterns,
+    /// Replaces `patterns` in the CLI.
+    engine: Option<&'a dyn PatternEngine>,
     /// The meta-schemas so far, by `$ref`.
     external: BTreeMap<String, Option<Schema>>,
+    /// The reasons for the first skipped checks, without repetitions.
+    skipped: Vec<String>,
+    skipped_count: usize,
     budget: &'a Budget<'a>,
 }
 
-pub(crate) fn validate(schema: &Schema, record: &str, budget: &Budget<'_>) -> Result<()> {
+/// How many checks a validator has skipped so far.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Mark {
+    reasons: usize,
+    count: usize,
+}
+
+/// Returns the reasons for the checks that were skipped.
+pub(crate) fn validate(
+    schema: &Schema,
+    record: &str,
+    engine: Option<&dyn PatternEngine>,
+    budget: &Budget<'_>,
+) -> Result<Vec<String>> {
     let value = Json::parse(record, Dialect::Exact, budget)?;
-    match violation(Validator::new(schema, budget).value(ROOT, &value))? {
+    let mut validator = Validator { engine, ..Validator::new(schema, budget) };
+    match violation(validator.value(ROOT, &value))? {
         Some(found) => reject!("#{} {}", found.path, found.description),
-        None => Ok(()),
+        None => Ok(validator.skipped),
     }
 }
 
 impl<'a> Validator<'a> {
     fn new(schema: &'a Schema, budget: &'a Budget<'a>) -> Self {
-        Self { schema, patterns: Patterns::unrestricted(), external: BTreeMap::new(), budget }
+        Self {
+            schema,
+            patterns: Patterns::default(),
+            engine: None,
+            external: BTreeMap::new(),
+            skipped: Vec::new(),
+            skipped_count: 0,
+            budget,
+        }
     }
 
     fn value(&mut self, id: Id, value: &Json) -> Verdict {
         let _level = self.budget.nest()?;
+        let unsupported = [id, self.schema.target(id)].map(|id| self.schema.unsupported.get(&id));
+        for keyword in unsupported.into_iter().flatten().flatten() {
+            self.skip(format!("the keyword {keyword} is not supported"));
+        }
         let node = self.schema.node(id);
         let is_valid = match (node, value) {
             (Node::Any, _) | (Node::Null, Json::Null) | (Node::Boolean, Json::Bool(_)) => true,
@@ -49,10 +82,8 @@ impl<'a> Validator<'a> {
             }
             (Node::String { length, pattern }, Json::String(text)) => {
                 require(contains(*length, text.chars().count() as f64), "minLength or maxLength")?;
-                let matches = pattern
-                    .as_ref()
-                    .map_or(Ok(true), |pattern| self.patterns.is_match(pattern, text, self.budget));
-                return require(matches?, "pattern");
+                let Some(pattern) = pattern else { return Ok(()) };
+                return require(self.is_match(pattern, text)? != Some(false), "pattern");
             }
             (Node::Const(reference), _)
                 if self.schema.untyped.contains(&self.schema.target(id)) =>
@@ -62,22 +93,17 @@ impl<'a> Validator<'a> {
             _ if self.schema.untyped.contains(&self.schema.target(id)) => true,
             (Node::Enum(values), _) => values.contains(&identity(value)),
             (Node::Const(expected), _) => *expected == identity(value),
-            (Node::Not(inner), _) => !self.accepts(*inner, value)?,
+            (Node::Not(inner), _) => self.accepts(*inner, value)? != Some(true),
             (Node::Conditional { condition, then, otherwise }, _) => {
                 let Some(condition) = condition else { return Ok(()) };
-                let branch = if self.accepts(*condition, value)? { then } else { otherwise };
+                let Some(holds) = self.accepts(*condition, value)? else { return Ok(()) };
+                let branch = if holds { then } else { otherwise };
                 return branch.map_or(Ok(()), |branch| self.value(branch, value));
             }
             (Node::Combined(Combination::All, ids), _) => {
                 return ids.iter().try_for_each(|id| self.value(*id, value));
             }
-            (Node::Combined(combination, ids), _) => {
-                let count: usize = ids
-                    .iter()
-                    .map(|id| self.accepts(*id, value).map(usize::from))
-                    .sum::<Result<_>>()?;
-                count == 1 || (count > 1 && *combination == Combination::Any)
-            }
+            (Node::Combined(combination, ids), _) => self.choice(*combination, ids, value)?,
             _ => false,
         };
         require(is_valid, node.label())
@@ -88,12 +114,63 @@ impl<'a> Validator<'a> {
         if !self.external.contains_key(reference) {
             self.external.insert(reference.to_owned(), meta::find(reference, self.budget)?);
         }
-        let Some(Some(schema)) = self.external.get(reference) else { return Ok(()) };
+        let Some(Some(schema)) = self.external.get(reference) else {
+            self.skip(format!("the $ref {reference:.200} is unresolved"));
+            return Ok(());
+        };
         Validator::new(schema, self.budget).value(ROOT, value)
     }
 
-    fn accepts(&mut self, id: Id, value: &Json) -> Result<bool> {
-        Ok(violation(self.value(id, value))?.is_none())
+    /// Whether `anyOf` or `oneOf` may hold.
+    fn choice(&mut self, combination: Combination, ids: &[Id], value: &Json) -> Result<bool> {
+        let (before, mut certain, mut possible) = (self.mark(), 0_usize, 0_usize);
+        for id in ids {
+            let accepts = self.accepts(*id, value)?;
+            certain += usize::from(accepts == Some(true));
+            possible += usize::from(accepts != Some(false));
+            if certain > 0 && combination == Combination::Any {
+                self.forget_skipped(before);
+                return Ok(true);
+            }
+        }
+        Ok(possible > 0 && certain < 2)
+    }
+
+    /// `None` if the result depends on a skipped check.
+    fn accepts(&mut self, id: Id, value: &Json) -> Result<Option<bool>> {
+        let before = self.mark();
+        if violation(self.value(id, value))?.is_some() {
+            self.forget_skipped(before);
+            return Ok(Some(false));
+        }
+        Ok((self.mark() == before).then_some(true))
+    }
+
+    /// `None` if the match was skipped.
+    fn is_match(&mut self, pattern: &str, text: &str) -> Result<Option<bool>> {
+        if let Some(engine) = self.engine {
+            self.budget.check_time()?;
+            return patterns::is_match_with(engine, pattern, text).map(Some);
+        }
+        let found = self.patterns.is_match(pattern, text, self.budget)?;
+        Ok(found.map_err(|reason| self.skip(reason)).ok())
+    }
+
+    fn skip(&mut self, reason: String) {
+        self.skipped_count += 1;
+        if self.skipped.len() < SKIPPED_MAX && !self.skipped.contains(&reason) {
+            self.skipped.push(reason);
+        }
+    }
+
+    const fn mark(&self) -> Mark {
+        Mark { reasons: self.skipped.len(), count: self.skipped_count }
+    }
+
+    /// Drops the checks that were skipped after `mark`, because the result does not depend on them.
+    fn forget_skipped(&mut self, mark: Mark) {
+        self.skipped.truncate(mark.reasons);
+        self.skipped_count = mark.count;
     }
 
     fn object(&mut self, object: &Object, whole: &Json, members: &Members) -> Verdict {
@@ -112,17 +189,19 @@ impl<'a> Validator<'a> {
     }
 
     fn property(&mut self, object: &Object, name: &str, value: &Json) -> Verdict {
-        require(
-            object.names.map_or(Ok(true), |id| self.accepts(id, &name.into()))?,
-            "propertyNames",
-        )?;
+        if let Some(id) = object.names {
+            require(self.accepts(id, &name.into())? != Some(false), "propertyNames")?;
+        }
         let mut ids = Vec::from_iter(object.properties.get(name));
+        let mut is_additional = ids.is_empty();
         for (pattern, id) in &object.patterns {
-            ids.extend(self.patterns.is_match(pattern, name, self.budget)?.then_some(id));
+            let is_match = self.is_match(pattern, name)?;
+            is_additional &= is_match == Some(false);
+            ids.extend((is_match == Some(true)).then_some(id));
         }
         match object.additional {
-            Additional::Closed if ids.is_empty() => require(false, "additionalProperties"),
-            Additional::Schema(id) if ids.is_empty() => self.value(id, value),
+            Additional::Closed if is_additional => require(false, "additionalProperties"),
+            Additional::Schema(id) if is_additional => self.value(id, value),
             _ => ids.into_iter().try_for_each(|id| self.value(*id, value)),
         }
     }
@@ -144,7 +223,7 @@ impl<'a> Validator<'a> {
                 other => require(other == Additional::Open, "additionalItems")?,
             }
             if let Some(id) = wanted
-                && self.accepts(id, item)?
+                && self.accepts(id, item)? != Some(false)
             {
                 wanted = None;
             }

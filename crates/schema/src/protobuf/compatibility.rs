@@ -101,7 +101,7 @@ impl<'a> Checker<'a> {
         let (fields, written) = (by_number(reader), by_number(writer));
         let oneofs: BTreeSet<&str> = reader.oneofs.iter().map(|oneof| &*oneof.name).collect();
         for (number, (oneof, field)) in &written {
-            self.budget.step()?;
+            self.budget.check_time()?;
             let (name, kept) = (&field.name, fields.get(number));
             if let Some(oneof) = oneof
                 && oneofs.contains(oneof)
@@ -120,7 +120,7 @@ impl<'a> Checker<'a> {
             }
         }
         for (number, (_, field)) in &fields {
-            self.budget.step()?;
+            self.budget.check_time()?;
             if let Some((_, written)) = written.get(number) {
                 self.field(field, written).map_err(|stop| stop.within(&field.name))?;
             } else if field.label == Some("required") {

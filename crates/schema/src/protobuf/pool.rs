@@ -206,7 +206,7 @@ impl<'a> Builder<'a> {
 
     /// `scope` is the message's absolute name.
     fn message(&mut self, scope: &str, message: &Message) -> Result<DescriptorProto> {
-        self.budget.step()?;
+        self.budget.check_time()?;
         let mut built = DescriptorProto { name: Some(message.name.clone()), ..Default::default() };
         for nested in message.nested() {
             if matches!(self.definition(scope, &nested.name), Some(Definition::Message(first)) if std::ptr::eq(first, nested))

@@ -6,10 +6,14 @@ use bytes::Buf;
 use chrono::{DateTime, NaiveDate, TimeDelta};
 use serde_json::Value;
 
-use super::json::{DEPTH_MAX, Text, too_deep};
+use super::json::{DEPTH_MAX, Text, too_deep, too_slow};
 use super::numbers;
+use crate::IsLate;
 use crate::avro::layout::{Layout, Node};
 use crate::avro::logical::Logical;
+
+/// The number of values between two readings of the clock. The time of a long value is linear in its output.
+const CLOCK_INTERVAL: u32 = 256;
 
 pub(super) struct Schema(Layout);
 
@@ -19,7 +23,10 @@ struct Reader<'a> {
     /// The JSON output. Its size limit also bounds the decoding work, because every value adds output, even a
     /// value that takes no bytes in the record.
     out: Text,
-    is_too_deep: bool,
+    /// The limit that ended the decoding.
+    exceeded: Option<String>,
+    value_count: u32,
+    is_late: IsLate<'a>,
     /// Whether the whole record is one `bytes` value, which Confluent's serializers write without a length.
     is_bare_bytes: bool,
     names_branches: bool,
@@ -31,13 +38,19 @@ impl Schema {
     }
 
     /// Decodes a record to JSON text.
-    pub(super) fn read(&self, record: &[u8], names_branches: bool) -> Result<String, String> {
+    pub(super) fn read(
+        &self,
+        record: &[u8],
+        names_branches: bool,
+        is_late: IsLate<'_>,
+    ) -> Result<String, String> {
         let is_bare_bytes = matches!(self.0.root, Node::Primitive("bytes", _));
         let mut reader =
-            Reader { is_bare_bytes, names_branches, ..Reader::new(&self.0.named, record) };
+            Reader { is_bare_bytes, names_branches, is_late, ..Reader::new(&self.0.named, record) };
         let decoded = match (reader.value(&self.0.root, 0), reader.rest.len()) {
-            (None, _) if reader.is_too_deep => Err(too_deep()),
-            (None, _) => Err("the record does not match its Avro schema".to_owned()),
+            (None, _) => Err(reader
+                .exceeded
+                .unwrap_or_else(|| "the record does not match its Avro schema".to_owned())),
             (Some(()), 0) => Ok(()),
             (Some(()), left) => Err(format!(
                 "the record has {left} trailing bytes that its Avro schema does not describe"
@@ -53,17 +66,25 @@ impl<'a> Reader<'a> {
             named,
             rest,
             out: Text::default(),
-            is_too_deep: false,
+            exceeded: None,
+            value_count: 0,
+            is_late: &|| false,
             is_bare_bytes: false,
             names_branches: false,
         }
     }
 
-    fn value(&mut self, node: &Node, depth: usize) -> Option<()> {
+    fn check_limits(&mut self, depth: usize) -> Result<(), String> {
+        self.value_count = self.value_count.wrapping_add(1);
         if depth > DEPTH_MAX {
-            self.is_too_deep = true;
-            return None;
+            return Err(too_deep());
         }
+        let is_late = self.value_count.is_multiple_of(CLOCK_INTERVAL) && (self.is_late)();
+        if is_late { Err(too_slow()) } else { Ok(()) }
+    }
+
+    fn value(&mut self, node: &Node, depth: usize) -> Option<()> {
+        self.check_limits(depth).map_err(|limit| self.exceeded = Some(limit)).ok()?;
         match node {
             Node::Union(branches) => {
                 let (label, branch) = branches.get(usize::try_from(self.long()?).ok()?)?;

@@ -7,7 +7,8 @@ use prost_reflect::MessageDescriptor;
 use super::client::{LookupError, SchemaResponse, Source, encode_subject};
 use super::load::{Loaded, context_of, load};
 use super::protobuf_input;
-use crate::budget::Budget;
+use crate::budget::{Budget, exceed};
+use crate::json_schema::PatternEngine;
 use crate::{Error, IsLate, avro, json_schema};
 
 /// Encodes the keys or the values of one schema.
@@ -15,6 +16,13 @@ pub struct Encoder {
     /// A zero byte, the schema's id, and any message indexes.
     prefix: Vec<u8>,
     format: Format,
+}
+
+/// An encoded key or value.
+pub struct Encoded {
+    pub bytes: Vec<u8>,
+    /// The reasons for the checks that were skipped.
+    pub unchecked: Vec<String>,
 }
 
 enum Format {
@@ -76,28 +84,44 @@ impl SchemaVersion {
 }
 
 impl Encoder {
-    /// Fetches a version of a subject, by default the latest. `message` selects a Protobuf message.
-    pub fn new(
-        source: &dyn Source,
-        subject: &str,
-        version: Option<i32>,
-        message: Option<&str>,
-    ) -> Result<Self, LookupError> {
-        SchemaVersion::fetch(source, subject, version, &|| false)?
-            .encoder(message)
-            .map_err(LookupError::Invalid)
+    /// Encodes `json` within a node's limits. Fails if it does not match the schema, or exceeds the budget.
+    pub fn encode(&self, json: &str, is_late: IsLate<'_>) -> Result<Encoded, Error> {
+        self.encode_within(json, None, &Budget::for_record(is_late))
     }
 
-    /// Fails unless `json` matches the schema.
-    pub fn encode(&self, json: &str, is_late: IsLate<'_>) -> Result<Vec<u8>, Error> {
-        let (mut out, budget) = (self.prefix.clone(), &Budget::new(is_late));
-        match &self.format {
-            Format::Avro(schema) => avro::encode(schema, json, &mut out, budget)?,
-            Format::Json(schema) => {
-                json_schema::validate(schema, json, budget).map(|()| out.extend(json.bytes()))?
+    /// The same for the CLI, without limits on memory and patterns.
+    pub fn encode_unlimited(
+        &self,
+        json: &str,
+        engine: &dyn PatternEngine,
+        is_late: IsLate<'_>,
+    ) -> Result<Encoded, Error> {
+        self.encode_within(json, Some(engine), &Budget::for_record(is_late).without_memory_limit())
+    }
+
+    fn encode_within(
+        &self,
+        json: &str,
+        engine: Option<&dyn PatternEngine>,
+        budget: &Budget<'_>,
+    ) -> Result<Encoded, Error> {
+        let mut bytes = self.prefix.clone();
+        let unchecked = match &self.format {
+            Format::Avro(schema) => {
+                avro::encode(schema, json, &mut bytes, budget).map(|()| Vec::new())
             }
-            Format::Protobuf(message) => protobuf_input::write(message, json, &mut out, budget)?,
+            Format::Json(schema) => json_schema::validate(schema, json, engine, budget)
+                .inspect(|_| bytes.extend_from_slice(json.as_bytes())),
+            Format::Protobuf(message) => {
+                protobuf_input::write(message, json, &mut bytes, budget).map(|()| Vec::new())
+            }
+        };
+        match unchecked {
+            Ok(unchecked) => Ok(Encoded { bytes, unchecked }),
+            Err(Error::Late) => {
+                exceed!("encoding the record takes too long; simplify it or its schema")
+            }
+            Err(error) => Err(error),
         }
-        Ok(out)
     }
 }

@@ -66,6 +66,10 @@ impl io::Write for Text {
     }
 }
 
+pub(super) fn too_slow() -> String {
+    "decoding the record takes too long".to_owned()
+}
+
 pub(super) fn too_deep() -> String {
     format!("the record is nested more than {DEPTH_MAX} levels deep")
 }

@@ -20,8 +20,8 @@ pub(super) struct Locator<'a> {
 }
 
 #[derive(Deserialize)]
-struct Place {
-    context: String,
+pub(super) struct Place {
+    pub(super) context: String,
     id: u32,
 }
 
@@ -33,17 +33,21 @@ enum Relation {
     TopicName,
 }
 
-impl Locator<'_> {
-    /// The path of a schema in `context`, or else where the registry finds it.
-    pub(super) fn path(&self, id: SchemaId, context: Option<&str>) -> String {
-        match (id, context) {
-            (SchemaId::Guid(_), _) => format!("schemas/guids/{id}"),
-            (_, None) if self.subject.is_empty() => format!("schemas/ids/{id}"),
-            (_, None) => format!("schemas/ids/{id}?subject={}", encode_subject(self.subject)),
-            (_, Some(context)) => format!("schemas/ids/{id}?subject={}", self.hint(context)),
-        }
+/// The path of a record's schema in `context`, or else where the registry finds it.
+pub(super) fn schema_path(id: SchemaId, subject: &str, context: Option<&str>) -> String {
+    match (id, context) {
+        (SchemaId::Guid(_), _) => format!("schemas/guids/{id}"),
+        (_, None) if subject.is_empty() => format!("schemas/ids/{id}"),
+        (_, None) => format!("schemas/ids/{id}?subject={}", encode_subject(subject)),
+        (_, Some(context)) => format!("schemas/ids/{id}?subject={}", hint(context, subject)),
     }
+}
 
+fn hint(context: &str, subject: &str) -> String {
+    encode_subject(&format!(":{context}:{subject}"))
+}
+
+impl Locator<'_> {
     /// The contexts that fit the record equally well; none if there is nothing to choose from.
     pub(super) fn contexts(&self, id: SchemaId) -> Result<Vec<String>, LookupError> {
         if self.source.context().is_some() {
@@ -81,8 +85,10 @@ impl Locator<'_> {
         let mut found = BTreeSet::new();
         for Place { context, id } in places {
             check_time(self.is_late)?;
-            let path =
-                format!("schemas/ids/{id}/subjects?deleted=true&subject={}", self.hint(&context));
+            let path = format!(
+                "schemas/ids/{id}/subjects?deleted=true&subject={}",
+                hint(&context, self.subject)
+            );
             let subjects: Vec<String> = match self.source.find(&path, self.is_late) {
                 Ok(None) => continue,
                 Ok(Some(body)) => serde_json::from_slice(&body).unwrap_or_default(),
@@ -115,10 +121,6 @@ impl Locator<'_> {
             Some((topic, _)) if topic == subject::topic(self.subject) => Relation::TopicRecordName,
             _ => Relation::Unrelated,
         }
-    }
-
-    fn hint(&self, context: &str) -> String {
-        encode_subject(&format!(":{context}:{}", self.subject))
     }
 
     /// Empty if the registry does not offer the list, as one without contexts does not.

@@ -3,6 +3,7 @@
 //! The serializers name the schema either before the data or in a record header: a zero byte and a four-byte
 //! id, or a one and a 16-byte GUID. For Protobuf, the message indexes follow.
 
+mod access;
 mod avro;
 mod client;
 mod encoder;
@@ -20,16 +21,21 @@ pub mod samples;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use ottla_protocol::ids::Monotonic;
 
+use access::Authorizer;
+pub use access::{Permissions, UserRequest};
 pub use avro::uuid;
 pub use client::{Client, LookupError, Source, encode_subject};
-pub use encoder::{Encoder, SchemaVersion};
+pub use encoder::{Encoded, Encoder, SchemaVersion};
 use load::Loaded;
 pub use load::{REFERENCE_DEPTH_MAX, REFERENCES_MAX};
 pub use registry::Registry;
+
+use crate::IsLate;
+pub use crate::json_schema::PatternEngine;
 
 /// The number of unknown ids after which a [`Reader`] that guesses stops sending requests.
 const UNKNOWN_IDS_MAX: usize = 10;
@@ -39,8 +45,6 @@ const UNKNOWN_NUMBERS_MAX: usize = 3;
 const DATA_BYTES_MAX: usize = json::TEXT_BYTES_MAX;
 
 pub type Clock<'a> = &'a dyn Fn() -> Monotonic;
-/// Fails with a message if the user may not use a subject that a schema references.
-pub type ReferenceCheck<'a> = &'a dyn Fn(&str) -> Result<(), String>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SchemaId {
@@ -66,19 +70,23 @@ pub struct Reader<'a> {
     is_guessing: bool,
     names_branches: bool,
     unknown_ids: BTreeSet<SchemaId>,
-    check: ReferenceCheck<'a>,
-    /// The last schemas that passed `check`.
-    checked: Weak<Candidates>,
+    /// `None` if the registry's own login decides.
+    authorizer: Option<Authorizer<'a>>,
 }
 
 /// The schemas that an id may stand for: one, unless several contexts fit the record equally well.
 struct Candidates {
     schemas: Vec<Schema>,
-    contexts: Vec<String>,
     /// The subjects that `schemas` reference, directly or not.
     referenced: BTreeSet<String>,
     /// The estimated memory of `schemas`.
     bytes: usize,
+}
+
+/// A successful lookup that the user may use.
+struct Usable {
+    candidates: Arc<Candidates>,
+    contexts: Arc<[String]>,
 }
 
 type Decoded = Result<(&'static str, String), String>;
@@ -122,8 +130,7 @@ impl<'a> Reader<'a> {
             is_guessing,
             names_branches: false,
             unknown_ids: BTreeSet::new(),
-            check: &|_| Ok(()),
-            checked: Weak::new(),
+            authorizer: None,
         }
     }
 
@@ -134,8 +141,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Applies one user's permissions to a registry whose cache all users share.
-    pub fn set_reference_check(&mut self, check: ReferenceCheck<'a>) {
-        (self.check, self.checked) = (check, Weak::new());
+    pub fn set_permissions(&mut self, permissions: Permissions<'a>) {
+        self.authorizer = Some(Authorizer::new(permissions));
     }
 
     /// Sets the origin of the data that follows. `part` is `key` or `value`.
@@ -162,7 +169,8 @@ impl<'a> Reader<'a> {
             (true, true) => UNKNOWN_NUMBERS_MAX,
         };
         let value = match self.schema(id, unknown_max) {
-            Ok(found) => found.read(&|schema| schema.read(rest, self.names_branches)),
+            Ok(found) => self
+                .read(&found, &|schema, is_late| schema.read(rest, self.names_branches, is_late)),
             Err(LookupError::Unknown(_)) if may_be_number => return None,
             Err(error) => Err(error.into_message()),
         };
@@ -175,68 +183,75 @@ impl<'a> Reader<'a> {
             return Described { schema: None, value: Err(error.to_owned()) };
         };
         let names_branches = self.names_branches;
-        let read = |schema: &Schema| match (schema, indexes) {
+        let read = |schema: &Schema, is_late: IsLate<'_>| match (schema, indexes) {
             (Schema::Protobuf(_), _) if data.len() + indexes.len() > DATA_BYTES_MAX => {
                 Err(too_large())
             }
-            (Schema::Protobuf(_), []) => schema.read(&[&[0], data].concat(), names_branches),
-            (Schema::Protobuf(_), _) => schema.read(&[indexes, data].concat(), names_branches),
-            _ => schema.read(data, names_branches),
+            (Schema::Protobuf(_), _) => {
+                let indexes = if indexes.is_empty() { &[0] } else { indexes };
+                schema.read(&[indexes, data].concat(), names_branches, is_late)
+            }
+            _ => schema.read(data, names_branches, is_late),
         };
         let schema = self.schema(id, usize::MAX).map_err(LookupError::into_message);
-        Described { schema: Some(id), value: schema.and_then(|found| found.read(&read)) }
+        Described { schema: Some(id), value: schema.and_then(|found| self.read(&found, &read)) }
+    }
+
+    /// Succeeds only if all schemas that can decode the record agree on its value.
+    fn read(&self, found: &Usable, read: &dyn Fn(&Schema, IsLate<'_>) -> Decoded) -> Decoded {
+        let deadline = (self.clock)().plus_millis(self.registry.decoding_time_max_ms());
+        let is_late = || (self.clock)() >= deadline;
+        if let [only] = &found.candidates.schemas[..] {
+            return read(only, &is_late);
+        }
+        let mut agreed = None;
+        for schema in &found.candidates.schemas {
+            let value = read(schema, &is_late);
+            if is_late() {
+                return Err(json::too_slow());
+            }
+            if let Ok(value) = value
+                && *agreed.get_or_insert_with(|| value.clone()) != value
+            {
+                return Err(ambiguity(&found.contexts));
+            }
+        }
+        agreed
+            .ok_or_else(|| "the record does not match the schema with its id in any context".into())
     }
 
     /// Looks up a schema. After `unknown_max` unknown ids, uses only the cache.
-    fn schema(&mut self, id: SchemaId, unknown_max: usize) -> registry::Found {
+    fn schema(&mut self, id: SchemaId, unknown_max: usize) -> Result<Usable, LookupError> {
         let key = (id, Arc::clone(&self.subject));
-        let found = match self.registry.cached(&key, (self.clock)()) {
-            Some(found) => found,
+        let lookup = match self.registry.cached(&key, (self.clock)()) {
+            Some(lookup) => lookup,
             None if self.unknown_ids.len() < unknown_max || self.registry.knows(&key) => {
-                self.registry.fetch(key, self.clock)
+                self.registry.fetch(key.clone(), self.clock)
             }
-            None => Err(LookupError::Unknown(format!(
-                "the schema was not requested, because the registry does not have the ids of \
-                 {unknown_max} other records; select the schema registry decoder to request it"
-            ))),
+            None => {
+                return Err(LookupError::Unknown(format!(
+                    "the schema was not requested, because the registry does not have the ids of \
+                     {unknown_max} other records; select the schema registry decoder to request it"
+                )));
+            }
         };
-        if matches!(found, Err(LookupError::Unknown(_))) && self.unknown_ids.len() < UNKNOWN_IDS_MAX
+        if matches!(lookup.found, Err(LookupError::Unknown(_)))
+            && self.unknown_ids.len() < UNKNOWN_IDS_MAX
         {
             self.unknown_ids.insert(id);
         }
-        let found = found?;
-        if !std::ptr::eq(self.checked.as_ptr(), Arc::as_ptr(&found)) {
-            found
-                .referenced
-                .iter()
-                .map(String::as_str)
-                .try_for_each(self.check)
-                .map_err(LookupError::Invalid)?;
-            self.checked = Arc::downgrade(&found);
+        if let Some(authorizer) = &mut self.authorizer {
+            authorizer.authorize(key, &lookup).map_err(LookupError::Invalid)?;
         }
-        Ok(found)
+        Ok(Usable { candidates: lookup.found?, contexts: lookup.contexts })
     }
 }
 
-impl Candidates {
-    /// Succeeds only if all schemas that can decode the record agree on its value.
-    fn read(&self, read: &dyn Fn(&Schema) -> Decoded) -> Decoded {
-        if let [only] = &self.schemas[..] {
-            return read(only);
-        }
-        let mut values = self.schemas.iter().filter_map(|schema| read(schema).ok());
-        let first = values
-            .next()
-            .ok_or("the record does not match the schema with its id in any context")?;
-        if values.all(|other| other == first) { Ok(first) } else { Err(self.ambiguity()) }
-    }
-
-    fn ambiguity(&self) -> String {
-        format!(
-            "the schema id is ambiguous between the contexts '{:.300}'; select one by appending /contexts/NAME to the registry's URL",
-            self.contexts.join("', '")
-        )
-    }
+fn ambiguity(contexts: &[String]) -> String {
+    format!(
+        "the schema id is ambiguous between the contexts '{:.300}'; select one by appending /contexts/NAME to the registry's URL",
+        contexts.join("', '")
+    )
 }
 
 impl From<Loaded> for Schema {
@@ -250,13 +265,13 @@ impl From<Loaded> for Schema {
 }
 
 impl Schema {
-    fn read(&self, data: &[u8], names_branches: bool) -> Decoded {
+    fn read(&self, data: &[u8], names_branches: bool, is_late: IsLate<'_>) -> Decoded {
         Ok(match self {
             Self::Avro(_) | Self::Protobuf(_) if data.len() > DATA_BYTES_MAX => {
                 return Err(too_large());
             }
-            Self::Avro(schema) => ("avro", schema.read(data, names_branches)?),
-            Self::Protobuf(schema) => ("protobuf", schema.read(data)?),
+            Self::Avro(schema) => ("avro", schema.read(data, names_branches, is_late)?),
+            Self::Protobuf(schema) => ("protobuf", schema.read(data, is_late)?),
             Self::Json => ("json-schema", json::read(data)?),
         })
     }

@@ -4,6 +4,7 @@ use prost_reflect::MessageDescriptor;
 use prost_reflect::prost::encoding::encode_varint;
 
 use super::protobuf_json;
+use crate::IsLate;
 use crate::protobuf::pool::Pool;
 
 /// A compiled schema file, which may define several message types.
@@ -11,11 +12,11 @@ pub(super) struct Schema(pub(super) Pool);
 
 impl Schema {
     /// Decodes a record to JSON text.
-    pub(super) fn read(&self, mut record: &[u8]) -> Result<String, String> {
+    pub(super) fn read(&self, mut record: &[u8], is_late: IsLate<'_>) -> Result<String, String> {
         let message = self.message(&mut record);
         let message = message
             .ok_or("the record refers to a message type that is not in its Protobuf schema")?;
-        protobuf_json::read(message, record)
+        protobuf_json::read(message, record, is_late)
     }
 
     /// Reads the message indexes that precede the data: the index of a message in the file, then those of

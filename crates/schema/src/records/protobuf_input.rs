@@ -15,6 +15,7 @@ use serde::de::IgnoredAny;
 
 use super::json::{DEPTH_MAX, too_deep};
 use super::protobuf_json::{FORMATTED, WRAPPERS, well_known_name};
+use super::protobuf_limits::{MESSAGE_BYTES, VALUE_BYTES};
 use crate::budget::{Budget, Error, reject};
 use crate::json_size::structure;
 use crate::protobuf::pool::written_name;
@@ -22,6 +23,11 @@ use crate::verdict::{Stop, violation};
 
 /// The time to parse a decimal is quadratic in its length.
 const DECIMAL_BYTES_MAX: usize = 2000;
+/// The library measures a value once for each message around it, and nothing can interrupt that. So the budget
+/// counts a value again for this many levels.
+const LEVELS_PER_CHARGE: usize = 8;
+/// The estimated memory of an item or a member before its value is built.
+const PART_BYTES: usize = 32;
 
 type Members<'a> = BTreeMap<String, &'a str>;
 type Built<T> = Result<T, Stop>;
@@ -53,8 +59,9 @@ impl Input<'_> {
             reject!("{}", too_deep());
         }
         self.depth += 1;
+        self.budget.allocate(MESSAGE_BYTES)?;
         let only_field = match (well_known_name(kind), json.chars().next()) {
-            ("Any", _) => return self.any(kind, members(json)?),
+            ("Any", _) => return self.any(kind, self.members(json)?),
             ("Struct", _) => "fields",
             ("ListValue", _) => "values",
             ("Value", Some('{')) => "struct_value",
@@ -62,13 +69,18 @@ impl Input<'_> {
             ("Value", Some('-' | '0'..='9')) => "number_value",
             (name, _) if WRAPPERS.contains(&name) => "value",
             (name, Some('{')) if !FORMATTED.contains(&name) => {
-                return self.fields(kind, members(json)?);
+                return self.fields(kind, self.members(json)?);
             }
             _ if kind.full_name() == "confluent.type.Decimal" => {
                 return decimal(kind, json.trim_matches('"'))
                     .ok_or_else(|| invalid("expected a decimal"));
             }
-            _ => return standard(kind.clone(), json),
+            (name, _) => {
+                // Each byte of a mask can begin a path.
+                let paths = if name == "FieldMask" { json.len() } else { 0 };
+                self.allocate_values(paths)?;
+                return standard(kind.clone(), json);
+            }
         };
         let (mut message, field) =
             (DynamicMessage::new(kind.clone()), kind.get_field_by_name(only_field));
@@ -132,7 +144,7 @@ impl Input<'_> {
             return self.value(kind, json);
         }
         let Some(entry) = kind.as_message().filter(|entry| entry.is_map_entry()) else {
-            let items = split(json, '[')?.into_iter().enumerate();
+            let items = self.split(json, '[')?.into_iter().enumerate();
             let items = items.map(|(index, item)| {
                 self.value(kind, item).map_err(|stop| stop.within(&index.to_string()))
             });
@@ -150,14 +162,15 @@ impl Input<'_> {
                 self.value(&keys, &key)?.into_map_key().ok_or_else(|| invalid("invalid key"))?;
             Ok((key, self.value(&values, value)?))
         };
-        let entries = members(json)?
+        let entries = self
+            .members(json)?
             .into_iter()
             .map(|(key, value)| entry(&key, value).map_err(|stop| stop.within(&key)));
         entries.collect::<Built<_>>().map(Value::Map)
     }
 
     fn value(self, kind: &Kind, json: &str) -> Built<Value> {
-        self.budget.step()?;
+        self.allocate_values(1)?;
         let simple = |wrapper| -> Built<Value> {
             Ok(standard(wrapper, json)?
                 .take_field_by_number(1)
@@ -221,32 +234,38 @@ impl Input<'_> {
         message.transcode_from(&Any { type_url, value }).map_err(invalid)?;
         Ok(message)
     }
-}
 
-/// Splits a valid JSON array into the texts of its items, or an object into those of its keys and values.
-fn split(json: &str, bracket: char) -> Built<Vec<&str>> {
-    let inner = json
-        .strip_prefix(bracket)
-        .ok_or_else(|| invalid(format!("expected {bracket}, not {json:.50}")))?;
-    let (mut parts, mut start, mut depth) = (Vec::new(), 0, 0_usize);
-    for (at, byte) in structure(inner.as_bytes()).enumerate() {
-        match byte {
-            b',' | b':' | b']' | b'}' if depth == 0 => {
-                parts.extend(
-                    inner.get(start..at).map(str::trim_ascii).filter(|part| !part.is_empty()),
-                );
-                start = at + 1;
-            }
-            b'[' | b'{' => depth += 1,
-            b']' | b'}' => depth -= 1,
-            _ => {}
-        }
+    fn allocate_values(self, count: usize) -> Result<(), Error> {
+        self.budget.allocate(count * VALUE_BYTES * (1 + self.depth / LEVELS_PER_CHARGE))
     }
-    Ok(parts)
-}
 
-fn members(json: &str) -> Built<Members<'_>> {
-    split(json, '{')?.as_chunks().0.iter().map(|[key, value]| Ok((parse(key)?, *value))).collect()
+    /// Splits a valid JSON array into the texts of its items, or an object into those of its keys and values.
+    fn split(self, json: &str, bracket: char) -> Built<Vec<&str>> {
+        let inner = json
+            .strip_prefix(bracket)
+            .ok_or_else(|| invalid(format!("expected {bracket}, not {json:.50}")))?;
+        let (mut parts, mut start, mut depth) = (Vec::new(), 0, 0_usize);
+        for (at, byte) in structure(inner.as_bytes()).enumerate() {
+            match byte {
+                b',' | b':' | b']' | b'}' if depth == 0 => {
+                    self.budget.allocate(PART_BYTES)?;
+                    parts.extend(
+                        inner.get(start..at).map(str::trim_ascii).filter(|part| !part.is_empty()),
+                    );
+                    start = at + 1;
+                }
+                b'[' | b'{' => depth += 1,
+                b']' | b'}' => depth -= 1,
+                _ => {}
+            }
+        }
+        Ok(parts)
+    }
+
+    fn members(self, json: &str) -> Built<Members<'_>> {
+        let parts = self.split(json, '{')?;
+        parts.as_chunks().0.iter().map(|[key, value]| Ok((parse(key)?, *value))).collect()
+    }
 }
 
 /// Whether `null` is a value of the type, rather than an absent field.

@@ -9,9 +9,10 @@ use prost_reflect::prost_types::Any;
 use prost_reflect::{DynamicMessage, Kind, MapKey, MessageDescriptor, ReflectMessage, Value};
 use serde::Serialize;
 
-use super::json::Text;
+use super::json::{Text, too_slow};
 use super::numbers;
 use super::protobuf_limits::Budget;
+use crate::IsLate;
 use crate::protobuf::pool::written_name;
 
 /// The `google.protobuf` types that the library writes. None of them can contain an `Any`.
@@ -31,22 +32,32 @@ pub(super) const WRAPPERS: [&str; 9] = [
 ];
 
 /// Decodes a message to JSON text.
-pub(super) fn read(descriptor: MessageDescriptor, bytes: &[u8]) -> Result<String, String> {
-    let mut writer = Writer { out: Text::default(), budget: Budget::new(), error: None };
+pub(super) fn read(
+    descriptor: MessageDescriptor,
+    bytes: &[u8],
+    is_late: IsLate<'_>,
+) -> Result<String, String> {
+    let mut writer = Writer { out: Text::default(), budget: Budget::new(), is_late, error: None };
     let message = writer.budget.decode(descriptor, bytes, 0)?;
     let written = writer.message(&message, 0);
     writer.out.finish(written.ok_or_else(|| writer.error.unwrap_or_default()))
 }
 
 /// Its methods return `None` if the output is full, or after they set `error`.
-struct Writer {
+struct Writer<'a> {
     out: Text,
     budget: Budget,
+    is_late: IsLate<'a>,
     error: Option<String>,
 }
 
-impl Writer {
+impl Writer<'_> {
     fn message(&mut self, message: &DynamicMessage, depth: usize) -> Option<()> {
+        // A message takes time for each field of its type, even for one that adds no output.
+        if (self.is_late)() {
+            self.error = Some(too_slow());
+            return None;
+        }
         let descriptor = message.descriptor();
         let name = well_known_name(&descriptor);
         if name == "Any"

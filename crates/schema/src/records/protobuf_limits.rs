@@ -1,4 +1,4 @@
-//! Protobuf decoding with bounded depth and memory.
+//! Protobuf decoding with bounded depth, memory and work.
 //!
 //! The library limits the depth of a single decode only, while the payload of each `Any` is decoded separately.
 //! It can also turn two bytes of a record into a message of several hundred bytes.
@@ -6,25 +6,29 @@
 use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
 
-use super::json::{DEPTH_MAX, too_deep};
+use super::json::{DEPTH_MAX, too_deep, too_slow};
 
 /// The memory limit of one decoded record, as estimated here.
 const MEMORY_BYTES_MAX: usize = 32 << 20;
 /// The estimated memory of a value, allowing for a list that doubles as it grows.
-const VALUE_BYTES: usize = 128;
+pub(super) const VALUE_BYTES: usize = 128;
 /// The estimated memory of a message: the first node of the B-tree that holds its fields.
-const MESSAGE_BYTES: usize = 768;
+pub(super) const MESSAGE_BYTES: usize = 768;
+/// The limit on the descriptors that the library visits, which nothing can interrupt: all fields of a value's oneof, and for a
+/// value that is not a field, all extensions.
+const VISITS_MAX: usize = 8 << 20;
 
 const MALFORMED: &str = "the record does not match its Protobuf schema";
 
-/// The memory that is left for one record, including the payloads of its `Any` fields.
+/// The memory and the work that are left for one record, including the payloads of its `Any` fields.
 pub(crate) struct Budget {
     bytes_left: usize,
+    visits_left: usize,
 }
 
 impl Budget {
     pub(crate) fn new() -> Self {
-        Self { bytes_left: MEMORY_BYTES_MAX }
+        Self { bytes_left: MEMORY_BYTES_MAX, visits_left: VISITS_MAX }
     }
 
     /// Decodes a message that is `depth` levels deep in the record, if it is within the limits.
@@ -62,7 +66,8 @@ impl Budget {
         while !rest.is_empty() {
             self.spend(VALUE_BYTES)?;
             let (number, wire_type) = decode_key(rest).map_err(|_| MALFORMED)?;
-            let kind = descriptor.and_then(|descriptor| kind_of(descriptor, number));
+            let kind =
+                descriptor.map_or(Ok(None), |descriptor| self.kind_of(descriptor, number))?;
             let inner = kind.as_ref().and_then(Kind::as_message);
             match wire_type {
                 WireType::Varint => _ = decode_varint(rest).map_err(|_| MALFORMED)?,
@@ -82,11 +87,21 @@ impl Budget {
         }
         Ok(())
     }
-}
 
-fn kind_of(descriptor: &MessageDescriptor, number: u32) -> Option<Kind> {
-    let field = descriptor.get_field(number).map(|field| field.kind());
-    field.or_else(|| descriptor.get_extension(number).map(|extension| extension.kind()))
+    fn kind_of(
+        &mut self,
+        descriptor: &MessageDescriptor,
+        number: u32,
+    ) -> Result<Option<Kind>, String> {
+        let field = descriptor.get_field(number);
+        let visits = field.as_ref().map_or_else(
+            || descriptor.extensions().len(),
+            |field| field.containing_oneof().map_or(0, |oneof| oneof.fields().len()),
+        );
+        self.visits_left = self.visits_left.checked_sub(visits).ok_or_else(too_slow)?;
+        let extension = || descriptor.get_extension(number).map(|extension| extension.kind());
+        Ok(field.map(|field| field.kind()).or_else(extension))
+    }
 }
 
 /// The number of packed values in a length-delimited field.

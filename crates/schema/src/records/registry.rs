@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 
 use super::client::{LookupError, SchemaResponse, Source};
 use super::load::{context_of, load};
-use super::locate::Locator;
-use super::{Candidates, Clock, Schema, SchemaId};
+use super::locate::{Locator, schema_path};
+use super::{Candidates, Clock, Schema, SchemaId, ambiguity};
 use crate::IsLate;
 
 /// The maximum number of cached lookups. A full cache drops its failures or, if that is not enough, everything.
@@ -27,7 +27,14 @@ const REFRESH_INTERVAL_MS: i64 = 60_000;
 
 /// An id, and the subject of the record that has it.
 pub(super) type Key = (SchemaId, Arc<str>);
-pub(super) type Found = Result<Arc<Candidates>, LookupError>;
+
+/// The result of looking up a [`Key`].
+#[derive(Clone)]
+pub(super) struct Lookup {
+    pub(super) found: Result<Arc<Candidates>, LookupError>,
+    /// The contexts that fit the record; none if there is nothing to choose from.
+    pub(super) contexts: Arc<[String]>,
+}
 
 /// A Confluent-compatible schema registry, with a cache of its schemas.
 pub struct Registry {
@@ -44,7 +51,7 @@ struct Cache {
 }
 
 struct Entry {
-    found: Found,
+    lookup: Lookup,
     until: Monotonic,
 }
 
@@ -60,85 +67,102 @@ impl Registry {
         Self { lookup_time_max_ms, ..self }
     }
 
+    /// The time limit for decoding one key or value.
+    pub(super) const fn decoding_time_max_ms(&self) -> i64 {
+        self.lookup_time_max_ms / 2
+    }
+
     /// The registry itself, without the cache.
     pub fn source(&self) -> &dyn Source {
         &*self.source
     }
 
     /// The result of a lookup, if it needs no request.
-    pub(super) fn cached(&self, key: &Key, now: Monotonic) -> Option<Found> {
+    pub(super) fn cached(&self, key: &Key, now: Monotonic) -> Option<Lookup> {
         let cache = self.cache.lock();
         let outage = cache.outage.as_ref().filter(|outage| now < outage.until);
         let entry = cache
             .schemas
             .get(key)
-            .filter(|entry| now < entry.until || (outage.is_some() && entry.found.is_ok()));
-        Some(entry.or(outage)?.found.clone())
+            .filter(|entry| now < entry.until || (outage.is_some() && entry.lookup.found.is_ok()));
+        Some(entry.or(outage)?.lookup.clone())
     }
 
     /// Whether a lookup has succeeded, even if it is due for a refresh.
     pub(super) fn knows(&self, key: &Key) -> bool {
-        self.cache.lock().schemas.get(key).is_some_and(|entry| entry.found.is_ok())
+        self.cache.lock().schemas.get(key).is_some_and(|entry| entry.lookup.found.is_ok())
     }
 
     /// Requests a schema, and caches the result. A failed refresh keeps the earlier result, unless the id now stands
     /// for a schema that cannot be used.
-    pub(super) fn fetch(&self, key: Key, clock: Clock<'_>) -> Found {
+    pub(super) fn fetch(&self, key: Key, clock: Clock<'_>) -> Lookup {
         let deadline = clock().plus_millis(self.lookup_time_max_ms);
-        let found = self.candidates(&key, &|| clock() >= deadline).map(Arc::new);
-        let entry = |found: &Found| {
-            let lifetime_ms = if found.is_ok() { REFRESH_INTERVAL_MS } else { RETRY_BACKOFF_MS };
-            Entry { found: found.clone(), until: clock().plus_millis(lifetime_ms) }
+        let is_late = &|| clock() >= deadline;
+        let (found, contexts) = match self.contexts(&key, is_late) {
+            Ok(contexts) => (self.candidates(&key, &contexts, is_late).map(Arc::new), contexts),
+            Err(error) => (Err(error), Vec::new()),
+        };
+        let lookup = Lookup { found, contexts: contexts.into() };
+        let entry = |lookup: &Lookup| {
+            let lifetime_ms =
+                if lookup.found.is_ok() { REFRESH_INTERVAL_MS } else { RETRY_BACKOFF_MS };
+            Entry { lookup: lookup.clone(), until: clock().plus_millis(lifetime_ms) }
         };
         let mut cache = self.cache.lock();
-        if matches!(found, Err(LookupError::Unavailable(_))) {
-            cache.outage = Some(entry(&found));
+        if matches!(lookup.found, Err(LookupError::Unavailable(_))) {
+            cache.outage = Some(entry(&lookup));
         }
-        let earlier = cache.schemas.remove(&key).and_then(|entry| entry.found.ok());
-        let is_replaced = matches!(found, Err(LookupError::Invalid(_))) && clock() < deadline;
-        let found = found.or_else(|error| earlier.filter(|_| !is_replaced).ok_or(error));
-        cache.insert(key, entry(&found));
-        found
+        let is_replaced = match lookup.found {
+            Ok(_) => true,
+            Err(LookupError::Invalid(_)) => !is_late(),
+            Err(_) => false,
+        };
+        let earlier = cache.schemas.remove(&key).map(|entry| entry.lookup);
+        let lookup = earlier.filter(|it| it.found.is_ok() && !is_replaced).unwrap_or(lookup);
+        cache.insert(key, entry(&lookup));
+        lookup
+    }
+
+    fn contexts(
+        &self,
+        (id, subject): &Key,
+        is_late: IsLate<'_>,
+    ) -> Result<Vec<String>, LookupError> {
+        let source = self.source();
+        // Without references, a GUID has the same meaning in every context.
+        let has_scope = matches!(id, SchemaId::Id(_))
+            || SchemaResponse::get(source, &schema_path(*id, subject, None), is_late)?
+                .references
+                .is_some_and(|all| !all.is_empty());
+        if has_scope { Locator { source, subject, is_late }.contexts(*id) } else { Ok(Vec::new()) }
     }
 
     fn candidates(
         &self,
         (id, subject): &Key,
+        contexts: &[String],
         is_late: IsLate<'_>,
     ) -> Result<Candidates, LookupError> {
-        let source = self.source();
-        let locator = Locator { source, subject, is_late };
-        // Without references, a GUID has the same meaning in every context.
-        let has_scope = matches!(id, SchemaId::Id(_))
-            || SchemaResponse::get(source, &locator.path(*id, None), is_late)?
-                .references
-                .is_some_and(|all| !all.is_empty());
-        let contexts = if has_scope { locator.contexts(*id)? } else { Vec::new() };
-        let mut found = Candidates {
-            contexts: contexts.clone(),
-            schemas: Vec::new(),
-            referenced: BTreeSet::new(),
-            bytes: 0,
-        };
+        let mut found = Candidates { schemas: Vec::new(), referenced: BTreeSet::new(), bytes: 0 };
         for context in contexts
             .iter()
             .map(|context| Some(&**context))
             .chain(contexts.is_empty().then_some(None))
         {
-            let response = SchemaResponse::get(source, &locator.path(*id, context), is_late);
-            let loaded = response.and_then(|response| {
+            let path = schema_path(*id, subject, context);
+            let loaded = SchemaResponse::get(self.source(), &path, is_late).and_then(|response| {
                 self.decoder(context, &response, &mut found.referenced, is_late)
             });
             let (schema, bytes) = loaded.map_err(|error| match error {
                 LookupError::Unknown(cause) | LookupError::Invalid(cause) if contexts.len() > 1 => {
-                    LookupError::Invalid(format!("{cause}; {}", found.ambiguity()))
+                    LookupError::Invalid(format!("{cause}; {}", ambiguity(contexts)))
                 }
                 other => other,
             })?;
             found.schemas.push(schema);
             found.bytes += bytes;
             if found.bytes > MEMORY_BYTES_MAX || contexts.len() > CANDIDATES_MAX {
-                return Err(LookupError::Invalid(found.ambiguity()));
+                return Err(LookupError::Invalid(ambiguity(contexts)));
             }
         }
         found.bytes += found.referenced.iter().map(String::len).sum::<usize>();
@@ -170,13 +194,13 @@ impl Registry {
 impl Cache {
     fn insert(&mut self, key: Key, entry: Entry) {
         if self.schemas.len() >= SCHEMAS_MAX {
-            self.schemas.retain(|_, entry| entry.found.is_ok());
+            self.schemas.retain(|_, entry| entry.lookup.found.is_ok());
         }
         let sizes = self
             .schemas
             .values()
             .chain([&entry])
-            .flat_map(|entry| &entry.found)
+            .flat_map(|entry| &entry.lookup.found)
             .map(|found| found.bytes);
         if sizes.sum::<usize>() > MEMORY_BYTES_MAX || self.schemas.len() >= SCHEMAS_MAX {
             self.schemas.clear();

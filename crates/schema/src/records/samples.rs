@@ -61,7 +61,7 @@ impl Sample {
     }
 
     pub(super) fn read(&self, record: &[u8]) -> Result<String, String> {
-        Ok(self.0.read(record, false)?.1)
+        Ok(self.0.read(record, false, &|| false)?.1)
     }
 }
 

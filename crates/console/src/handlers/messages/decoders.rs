@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ottla_schema::records::{Clock, Described, Reader, ReferenceCheck, Registry, SchemaId, uuid};
+use ottla_schema::records::{Clock, Described, Permissions, Reader, Registry, SchemaId, uuid};
 use serde::de::IgnoredAny;
 
 use crate::api::Payload;
@@ -109,10 +109,10 @@ impl<'a> FieldDecoder<'a> {
         Self { decoder, schemas: registry.map(reader) }
     }
 
-    pub(super) fn set_topic(&mut self, topic: &str, part: &str, check: ReferenceCheck<'a>) {
+    pub(super) fn set_topic(&mut self, topic: &str, part: &str, permissions: Permissions<'a>) {
         if let Some(reader) = &mut self.schemas {
             reader.set_topic(topic, part);
-            reader.set_reference_check(check);
+            reader.set_permissions(permissions);
         }
     }
 

@@ -26,11 +26,12 @@ mod tests;
 use std::collections::BTreeMap;
 
 use ottla_client::admin::validate;
+use ottla_schema::records::Permissions;
 use ottla_security::{Operation, Resource};
 use serde_json::Value;
 
 use super::input::invalid;
-use super::{Context, Handled};
+use super::{Context, Handled, schemas};
 use crate::api::{Records, UnavailablePartition};
 use crate::error::ApiError;
 pub(super) use query::PARAMETERS;
@@ -55,11 +56,19 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
     let (bounds, unavailable) = (source.bounds.clone(), source.unavailable());
     let clock = || ctx.console.cluster.broker.env().monotonic();
     let budget = &ctx.console.budget;
-    let check =
-        |name: &str| super::schemas::check_referenced(ctx, name).map_err(|error| error.message);
+    let request = |path: &str| match schemas::call_as_caller(ctx, "GET", path, String::new()) {
+        Some(response) => response.map_err(|error| error.message),
+        None => Err(schemas::NO_REGISTRY.to_owned()),
+    };
+    let permissions = Permissions {
+        request: ctx.console.has_builtin_registry.then_some(&request),
+        check_reference: &|name| {
+            schemas::check_referenced(ctx, name).map_err(|error| error.message)
+        },
+    };
     let builder =
         RowBuilder::new(&query, ctx.console.registry.as_ref(), &clock, budget.row_bytes_max)
-            .for_topic(topic, &check);
+            .for_topic(topic, permissions);
     let limits = Limits { bytes: budget.page_bytes(), ..Limits::new(query.limit) };
     let is_cancelled = || ctx.request.client.is_closed();
     let mut scan = Scan::new(source, builder, query.isolation, limits, &clock);

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use ottla_client::filter::{Part, RecordFilter};
 use ottla_protocol::records::{BatchHeader, Record, TimestampType};
 use ottla_schema::json_size::encoded_len;
-use ottla_schema::records::{Clock, ReferenceCheck, Registry};
+use ottla_schema::records::{Clock, Permissions, Registry};
 
 use super::decoders::{Decoded, FieldDecoder, Shown};
 use super::export::{self, Format};
@@ -71,9 +71,9 @@ impl<'a> RowBuilder<'a> {
     }
 
     /// The topic's subjects select the context of a schema id.
-    pub(super) fn for_topic(mut self, topic: &str, check: ReferenceCheck<'a>) -> Self {
-        self.keys.set_topic(topic, "key", check);
-        self.values.set_topic(topic, "value", check);
+    pub(super) fn for_topic(mut self, topic: &str, permissions: Permissions<'a>) -> Self {
+        self.keys.set_topic(topic, "key", permissions);
+        self.values.set_topic(topic, "value", permissions);
         self
     }
 

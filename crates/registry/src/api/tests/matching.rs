@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Registry, referrer, schema, with};
+use super::{DEFAULTS, Options, Registry, referrer, schema, with};
 
 /// The text has single quotes. A reference has the name of its subject.
 fn body(format: &str, text: &str, references: &[(&str, i32)]) -> Value {
@@ -197,7 +197,7 @@ fn a_request_that_runs_out_of_time_at_any_point_gets_a_timeout() {
             inherit(&mut registry, "a", fixed("'doc': 'old'"));
             registry.send(line, &fixed(doc))
         };
-        let mut responses: Vec<_> = (0..20).map(Some).map(respond).collect();
+        let mut responses: Vec<_> = (0..200).map(Some).map(respond).collect();
         responses.dedup();
         assert_eq!(responses, [json!(50002), respond(None)], "{line}");
     }
@@ -252,4 +252,17 @@ fn the_deleted_ids_that_only_tombstones_show_are_saved_up_to_a_limit() {
         );
         assert_eq!(imports(restarted, 30, schema(30)), round < 2);
     }
+}
+
+#[test]
+fn a_request_for_a_stored_text_needs_no_parser() {
+    let mut registry = Registry::default();
+    registry.register("a", &body("AVRO", "'int'", &[]));
+    registry.options = Some(Options { may_parse: false, ..DEFAULTS });
+    for line in ["POST /subjects/a", "POST /subjects/a/versions"] {
+        assert_eq!(registry.send(line, &body("AVRO", "'int'", &[]))["id"], 1, "{line}");
+        assert_eq!(registry.send(line, &body("AVRO", "{'type':'int'}", &[])), 503, "{line}");
+    }
+    let check = "POST /compatibility/subjects/a/versions?verbose=true";
+    assert_eq!(registry.send(check, &body("AVRO", "'long'", &[])), 503);
 }

@@ -1,10 +1,13 @@
 //! Encodes the records of `topic produce`, and decodes those of `topic consume`, with a schema registry.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use fancy_regex::Regex;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::records::Record;
-use ottla_schema::records::{Encoder, LookupError, Reader, Registry};
+use ottla_schema::records::{Encoder, LookupError, PatternEngine, Reader, Registry, SchemaVersion};
 
 use super::connection::RegistryArgs;
 use super::file::split_version;
@@ -19,6 +22,7 @@ const ID_HEADERS: [&[u8]; 2] = [b"__key_schema_id", b"__value_schema_id"];
 const ENCODING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each reference of a schema takes a request.
 const LOOKUP_TIME_MAX_MS: i64 = 60_000;
+const COMPILED_PATTERNS_MAX: usize = 8;
 const WARNINGS_MAX: u64 = 10;
 
 #[derive(Debug, clap::Args)]
@@ -46,6 +50,10 @@ pub(crate) struct DecodeArgs {
 #[derive(Default)]
 pub(crate) struct Encoders([Option<Encoder>; 2]);
 
+/// Matches the patterns of one record with only the library's limits, which are too loose for a node.
+#[derive(Default)]
+struct CompiledPatterns(RefCell<BTreeMap<String, Regex>>);
+
 pub(crate) struct Decoder<'a> {
     readers: [Reader<'a>; 2],
     failures: u64,
@@ -68,7 +76,9 @@ impl EncodeArgs {
         let load = |text: &str| {
             let (rest, message) = text.rsplit_once('#').unwrap_or((text, ""));
             let (subject, version) = split_version(rest);
-            Encoder::new(&client, subject, version, Some(message).filter(|name| !name.is_empty()))
+            let message = Some(message).filter(|name| !name.is_empty());
+            SchemaVersion::fetch(&client, subject, version, &|| false)
+                .and_then(|schema| schema.encoder(message).map_err(LookupError::Invalid))
                 .map_err(|error| {
                     let failure = if matches!(error, LookupError::Unknown(_)) {
                         Failure::NotFound
@@ -99,13 +109,30 @@ impl Encoders {
                 str::from_utf8(data).map_err(|_| format!("the {part} is not in UTF-8"))?,
                 Instant::now(),
             );
-            let encoded = encoder.encode(json, &|| begun.elapsed() > ENCODING_TIMEOUT);
-            *data =
-                encoded.map_err(|error| format!("failed to encode the {part}: {error}"))?.into();
+            let is_late = || begun.elapsed() > ENCODING_TIMEOUT;
+            let encoded = encoder.encode_unlimited(json, &CompiledPatterns::default(), &is_late);
+            let encoded =
+                encoded.map_err(|error| format!("failed to encode the {part}: {error}"))?;
+            *data = encoded.bytes.into();
             // Deserializers would prefer a copied header to the new prefix.
             record.headers.retain(|other| *other.key != *header);
         }
         Ok(record)
+    }
+}
+
+impl PatternEngine for CompiledPatterns {
+    fn is_match(&self, pattern: &str, text: &str) -> Result<bool, String> {
+        let mut compiled = self.0.borrow_mut();
+        let is_match = |regex: &Regex| regex.is_match(text).map_err(|error| error.to_string());
+        if let Some(regex) = compiled.get(pattern) {
+            return is_match(regex);
+        }
+        if compiled.len() >= COMPILED_PATTERNS_MAX {
+            compiled.pop_last();
+        }
+        let regex = Regex::new(pattern).map_err(|error| error.to_string())?;
+        is_match(compiled.entry(pattern.to_owned()).or_insert(regex))
     }
 }
 
