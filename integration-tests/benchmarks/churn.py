@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from benchmarks.suite import BenchmarkError, brokers, probe, setup
+from benchmarks.suite.batches import first_batch
 from benchmarks.suite.probe import Reader, array, compact, compact_string, int32, string
 from harness.wire import request_header
 
@@ -27,24 +28,6 @@ SETTINGS = {
     "producer.id.expiration.ms": "60000", "producer.id.expiration.check.interval.ms": "5000",
     "offsets.topic.segment.bytes": "1048576", "transaction.state.log.segment.bytes": "1048576", "log.cleaner.delete.retention.ms": "60000",
 }
-
-
-def crc32c_entry(value: int) -> int:
-    for _ in range(8):
-        value = value >> 1 ^ 0x82F63B78 * (value & 1)
-    return value
-
-
-CRC32C = [crc32c_entry(byte) for byte in range(256)]
-
-
-def first_batch(producer_id: int) -> bytes:
-    """A batch of one record without a key or a value."""
-    now, crc = int(time.time() * 1000), 0xFFFFFFFF
-    body = struct.pack(">hiqqqhii", 0, 0, now, now, producer_id, 0, 0, 1) + bytes([12, 0, 0, 0, 1, 1, 0])
-    for byte in body:
-        crc = CRC32C[(crc ^ byte) & 0xFF] ^ crc >> 8
-    return struct.pack(">qiibI", 0, len(body) + 9, 0, 2, crc ^ 0xFFFFFFFF) + body
 
 
 class Client:

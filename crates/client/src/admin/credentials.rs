@@ -129,7 +129,7 @@ impl UserCredentials {
             ));
         }
         // Nobody expects a new user's first password to revoke anything.
-        let is_new = self.scram.as_ref().is_some_and(BTreeSet::is_empty);
+        let is_new = self.plain.is_empty() && self.scram.as_ref().is_some_and(BTreeSet::is_empty);
         if !self.unchecked.is_empty() && !is_new {
             warnings.push(format!(
                 "the PLAIN users of {} are unknown; if a JAAS configuration there has user_{user}, that \
@@ -215,5 +215,9 @@ mod tests {
             assert_eq!(warnings.len(), usize::from(want.is_some()), "{responses:?}");
             assert!(warnings.concat().contains(want.unwrap_or_default()), "{warnings:?}");
         }
+        let mut only_plain = tagged(0, "A");
+        only_plain.results[0].credential_infos.clear();
+        let warnings = UserCredentials::new("u", &[1], &[(1, only_plain)]).warnings(&BOTH);
+        assert!(warnings.concat().contains("nodes 2, 9 are"), "{warnings:?}");
     }
 }
