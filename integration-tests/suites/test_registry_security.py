@@ -200,6 +200,35 @@ def test_the_console_decodes_only_with_schemas_that_the_registry_serves_to_its_u
         assert ".hr" not in str(values())
 
 
+def test_no_alias_or_context_lends_the_console_a_forbidden_schema() -> None:
+    with with_password({}) as broker:
+        client, console, path = broker.client(basic("writer:plain-secret")), console_session(broker), "/api/v1/topics/own/messages"
+        broker.cli("topic", "create", "own")
+        for topic in ("own", "payroll"):
+            broker.cli("acl", "add", "writer", "all", "topic", topic)
+        grade = {"type": "enum", "name": "Grade", "symbols": ["SECRET"]}
+        eventually("the ACL", lambda: client.register("payroll-value", grade)[0], 200)
+        broker.cli("acl", "remove", "writer", "all", "topic", "payroll")
+        eventually("the removal", lambda: client.call("GET", "/schemas/ids/1")[0], 403)
+        assert client.register("own-key", {**grade, "symbols": ["OPEN"]})[1]["id"] == 2
+        references = [{"name": "Grade", "subject": "own-key", "version": 1}]
+        assert client.register("own-list", ["Grade", "null"], references=references)[1]["id"] == 3
+        client.ok("PUT", "/config/own-key", {"alias": "payroll-value"})
+        client.ok("PUT", "/config/own-alias", {"alias": "own-key"})
+        for schema in ("own-alias", "own-list"):
+            assert console.call("POST", path, {"value": '"SECRET"', "value_schema": schema})[0] == 403, schema
+
+        def problems() -> list[str]:
+            return [record["value"].get("problem", "") for record in console.ok("GET", path)["records"]]
+
+        for value in ("\0\0\0\0\1\0", "\0\0\0\0\3\0\0"):
+            console.ok("POST", path, {"value": value, "value_schema": ""})
+        assert ["not authorized" in problem for problem in problems()] == [True, True]
+        # The path of the cached schema 1 now leads to one that the user may read.
+        assert client.register(":.x:own-value", "int")[1]["id"] == 1
+        assert "SECRET" not in str(console.ok("GET", path))
+
+
 def test_an_import_fails_if_the_source_hides_subjects() -> None:
     with with_password({}) as old, RegistryBroker() as broker:
         client, config = old.client(basic("writer:plain-secret")), old.directory / "source.properties"

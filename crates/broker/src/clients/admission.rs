@@ -115,17 +115,18 @@ impl RecompressionQueues {
     }
 }
 
-/// The queues of the costly SASL steps. Each listener has its own.
+/// The queues of the costly SASL steps. Each listener has two, so that an established connection that re-authenticates does
+/// not wait behind new ones.
 #[derive(Default)]
-pub(crate) struct AuthenticationQueues(Mutex<BTreeMap<String, Arc<Admission>>>);
+pub(crate) struct AuthenticationQueues(Mutex<BTreeMap<(String, bool), Arc<Admission>>>);
 
 impl AuthenticationQueues {
     /// Two signature checks at a time authenticate thousands of clients per second.
     const RUNNING_MAX: usize = 2;
 
-    pub(crate) fn of_listener(&self, name: &str) -> Arc<Admission> {
+    pub(crate) fn select(&self, listener: &str, has_session: bool) -> Arc<Admission> {
         let new = || Admission::with_limits(Self::RUNNING_MAX, usize::MAX);
-        Arc::clone(self.0.lock().entry(name.to_owned()).or_insert_with(new))
+        Arc::clone(self.0.lock().entry((listener.to_owned(), has_session)).or_insert_with(new))
     }
 }
 

@@ -111,6 +111,11 @@ impl Authenticator {
         }
     }
 
+    /// Whether the client has authenticated before.
+    pub(super) const fn has_session(&self) -> bool {
+        self.session.is_some()
+    }
+
     /// Whether the next frame may cost as much as a TLS handshake: it has a signed token or a ticket, names a delegation
     /// token, whose key must be derived, or is large.
     pub(super) fn is_costly(&self, frame: &[u8]) -> bool {
@@ -119,9 +124,9 @@ impl Authenticator {
         frame.len() > CHEAP_BYTES_MAX
             || match mechanism {
                 Mechanism::OauthBearer | Mechanism::Gssapi => true,
-                Mechanism::Scram(_) => {
-                    frame.windows(TOKEN_EXTENSION.len()).any(|part| part == TOKEN_EXTENSION)
-                }
+                Mechanism::Scram(_) => frame
+                    .windows(TOKEN_EXTENSION.len())
+                    .any(|part| part.eq_ignore_ascii_case(TOKEN_EXTENSION)),
                 Mechanism::Plain => false,
             }
     }

@@ -238,10 +238,11 @@ impl Connection {
 
     /// Takes one complete request frame, without its 4-byte size.
     pub fn frame(&mut self, frame: Bytes, now: Now) {
-        if !self.authenticator.as_ref().is_some_and(|sasl| sasl.is_costly(&frame)) {
+        let Some(sasl) = self.authenticator.as_ref().filter(|sasl| sasl.is_costly(&frame)) else {
             return self.handle_frame(frame, now);
-        }
-        let queue = self.broker.components().authentication.of_listener(&self.info.listener.name);
+        };
+        let queues = self.broker.components().authentication;
+        let queue = queues.select(&self.info.listener.name, sasl.has_session());
         let (ticket, waiter) = (AdmissionTicket::new(queue), WaiterGuard::new(&self.wake));
         self.run_or_queue(Box::new(QueuedMessage { frame, ticket, waiter }), now);
     }

@@ -318,7 +318,7 @@ fn only_costly_sasl_steps_leave_the_network_thread() {
         ("PLAIN", plain("pencil"), 0),
         ("PLAIN", plain(&"p".repeat(20_000)), 1),
         ("SCRAM-SHA-256", b"n,,n=alice,r=abc".to_vec(), 0),
-        ("SCRAM-SHA-256", b"n,,n=id,r=abc,tokenauth=true".to_vec(), 1),
+        ("SCRAM-SHA-256", b"n,,n=id,r=abc,TokenAuth=true".to_vec(), 1),
         ("OAUTHBEARER", b"n,,\x01auth=Bearer a.b.\x01\x01".to_vec(), 1),
     ] {
         let mut client = unauthenticated(&node, &settings);

@@ -55,13 +55,9 @@ impl Field<'_> {
         let deadline = broker.env().monotonic().plus_millis(TIMEOUT_MS);
         let is_late = || broker.env().monotonic() >= deadline;
         let message = Some(message).filter(|message| !message.is_empty());
-        let schema = SchemaVersion::fetch(
-            schemas::source(ctx)?,
-            &found.subject,
-            Some(found.version),
-            &is_late,
-        )
-        .map_err(|error| failed(schemas::lookup_failed(error)))?;
+        let source = schemas::UserSource::new(ctx)?;
+        let schema = SchemaVersion::fetch(&source, &found.subject, Some(found.version), &is_late)
+            .map_err(|error| failed(source.failure(error)))?;
         schema
             .referenced()
             .try_for_each(|name| schemas::check_referenced(ctx, name))

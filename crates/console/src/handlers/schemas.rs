@@ -1,9 +1,11 @@
 //! `GET schemas`: the subjects of the schema registry, and their versions. The ACLs of a subject's topic apply, also
 //! for an external registry. The built-in one also allows the versions that a readable version references.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use axum::http::StatusCode;
 use ottla_schema::records::{LookupError, Source, encode_subject};
-use ottla_schema::subject;
+use ottla_schema::{IsLate, subject};
 use ottla_security::{Operation, Resource};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -102,15 +104,46 @@ pub(super) fn get(ctx: Context<'_>, name: &str, version: &str) -> Handled<Schema
     Ok(found)
 }
 
-pub(super) fn source(ctx: Context<'_>) -> Handled<&dyn Source> {
-    let registry = ctx.console.registry.as_ref();
-    Ok(registry.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, NO_REGISTRY))?.source())
+/// The registry as the caller may read it. An external one is read with the console's own login.
+pub(super) struct UserSource<'a> {
+    ctx: Context<'a>,
+    shared: &'a dyn Source,
+    is_denied: AtomicBool,
 }
 
-pub(super) fn lookup_failed(error: LookupError) -> ApiError {
-    match error {
-        LookupError::Unknown(message) => ApiError::new(StatusCode::NOT_FOUND, message),
-        other => ApiError::new(StatusCode::BAD_GATEWAY, other.into_message()),
+impl<'a> UserSource<'a> {
+    pub(super) fn new(ctx: Context<'a>) -> Handled<Self> {
+        let registry = ctx.console.registry.as_ref();
+        let registry = registry.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, NO_REGISTRY))?;
+        Ok(Self { ctx, shared: registry.source(), is_denied: AtomicBool::new(false) })
+    }
+
+    /// The response for a lookup that has failed with this source.
+    pub(super) fn failure(&self, error: LookupError) -> ApiError {
+        let status = match error {
+            _ if self.is_denied.load(Ordering::Relaxed) => StatusCode::FORBIDDEN,
+            LookupError::Unknown(_) => StatusCode::NOT_FOUND,
+            _ => StatusCode::BAD_GATEWAY,
+        };
+        ApiError::new(status, error.into_message())
+    }
+}
+
+impl Source for UserSource<'_> {
+    fn get(&self, path: &str, is_late: IsLate<'_>) -> Result<Vec<u8>, LookupError> {
+        let Some(response) = call_as_caller(self.ctx, "GET", path, String::new()) else {
+            return self.shared.get(path, is_late);
+        };
+        let is_denied = response.as_ref().is_err_and(|error| error.status == StatusCode::FORBIDDEN);
+        self.is_denied.store(is_denied, Ordering::Relaxed);
+        response.map_err(|error| match error.status.is_client_error() {
+            true => LookupError::Unknown(error.message),
+            false => LookupError::Unavailable(error.message),
+        })
+    }
+
+    fn context(&self) -> Option<String> {
+        self.shared.context()
     }
 }
 
@@ -145,5 +178,6 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Handled<T> {
 }
 
 fn request<T: DeserializeOwned>(ctx: Context<'_>, path: &str) -> Handled<T> {
-    parse(&source(ctx)?.get(path, &|| ctx.request.client.is_closed()).map_err(lookup_failed)?)
+    let source = UserSource::new(ctx)?;
+    parse(&source.get(path, &|| ctx.request.client.is_closed()).map_err(|it| source.failure(it))?)
 }

@@ -47,6 +47,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 /// The limit on one principal's requests in progress. They outlive their connections.
 const JOBS_MAX: usize = 1024;
+/// The share of the slots for the change that is being committed. All other changes wait for it, so it must not wait behind
+/// its principal's other requests.
+const WRITER: &str = "writer";
 
 /// The schema registry of one node.
 pub struct Registry {
@@ -170,7 +173,7 @@ impl Registry {
     async fn complete(self: &Arc<Self>, job: &Arc<Job>) -> Result<Reply> {
         let begun = Instant::now();
         let deadline = begun + REQUEST_TIMEOUT;
-        let planner = |replica| self.plan(job, replica, deadline).boxed();
+        let planner = |replica| self.plan(job, job.principal(), replica, deadline);
         let delay =
             if self.reader.failure(CACHE_DELAY).is_some() { Duration::ZERO } else { CACHE_DELAY };
         let mut current = self.reader.current(begun + delay).await;
@@ -195,6 +198,7 @@ impl Registry {
         }
         // The change ahead will outdate this plan, which would only hold memory in the queue.
         let plan = Some(plan).filter(|_| !self.writer.is_busy());
+        let planner = |replica| self.plan(job, WRITER, replica, deadline).boxed();
         self.writer.commit(&self.reader, &planner, plan, deadline).await
     }
 
@@ -202,12 +206,13 @@ impl Registry {
     async fn plan(
         self: &Arc<Self>,
         job: &Arc<Job>,
+        principal: &str,
         replica: Arc<Replica>,
         deadline: Instant,
     ) -> Result<Plan> {
-        let reply = match self.run_handler(job, &replica, false, deadline).await? {
+        let reply = match self.run_handler(job, principal, &replica, false, deadline).await? {
             Err(Error { code: Code::Busy, .. }) => {
-                self.run_handler(job, &replica, true, deadline).await?
+                self.run_handler(job, principal, &replica, true, deadline).await?
             }
             reply => reply,
         };
@@ -218,12 +223,13 @@ impl Registry {
     async fn run_handler(
         self: &Arc<Self>,
         job: &Arc<Job>,
+        principal: &str,
         replica: &Arc<Replica>,
         may_parse: bool,
         deadline: Instant,
     ) -> Result<Result<Reply>> {
         let slots = if may_parse { &self.parsers } else { &self.listers };
-        let Ok(permit) = timeout_at(deadline, slots.acquire(job.principal(), 1)).await else {
+        let Ok(permit) = timeout_at(deadline, slots.acquire(principal, 1)).await else {
             fail!(Busy, "the registry is busy with other requests; try again")
         };
         let (this, job, replica) = (Arc::clone(self), Arc::clone(job), Arc::clone(replica));

@@ -98,16 +98,20 @@ impl Writer<'_> {
         let named = (0..).zip(branches).filter_map(|(index, branch)| {
             Some((index, branch, wrapper?.get(schema.label(branch))?))
         });
-        let mut candidates: Vec<_> = named
-            .chain((0..).zip(branches).map(|(index, branch)| (index, branch, value)))
-            .collect();
+        let all = named.chain((0..).zip(branches).map(|(index, branch)| (index, branch, value)));
         let is_optional =
             branches.iter().filter(|branch| schema.label(branch) != "null").count() < 2;
+        let is_in_default = self.is_in_default;
         // The decoder prints an optional value without a wrapper, and a float may round a number.
-        candidates.sort_by_key(|(_, branch, inner)| {
+        let rank = |branch: &Type, inner: &Json| {
             let rounding =
                 ["double", "float"].iter().position(|name| *name == schema.label(branch));
-            (std::ptr::eq(*inner, value) != is_optional, rounding.filter(|_| !self.is_in_default))
+            3 * usize::from(std::ptr::eq(inner, value) != is_optional)
+                + rounding.filter(|_| !is_in_default).map_or(0, |at| 1 + at)
+        };
+        // A sorted list would take memory for each branch at each level of the record.
+        let candidates = (0..6).flat_map(|wanted| {
+            all.clone().filter(move |(_, branch, inner)| rank(branch, inner) == wanted)
         });
         for (index, branch, inner) in candidates {
             long(index, self.out);

@@ -142,7 +142,15 @@ impl<'a> Builder<'a> {
                     reject!("a $ref leads only back to itself");
                 }
             }
-            chain.into_iter().for_each(|link| self.replace(link, Node::Reference(end)));
+            // A link inherits the unsupported keywords of those that it now skips.
+            let mut keywords = BTreeSet::new();
+            for link in chain.into_iter().rev() {
+                self.replace(link, Node::Reference(end));
+                keywords.extend(self.schema.unsupported.remove(&link).unwrap_or_default());
+                if !keywords.is_empty() {
+                    self.schema.unsupported.insert(link, keywords.iter().copied().collect());
+                }
+            }
         }
         Ok(())
     }
@@ -301,13 +309,14 @@ impl<'a> Builder<'a> {
         } else {
             (self.child(place, "items")?, None, "additionalItems")
         };
+        let needs_item = json.get("minContains").and_then(Json::number::<f64>) != Some(0.0);
         Ok(Array {
             items,
             tuple: tuple.unwrap_or_default(),
             additional: self.additional(place, additional)?,
             size: bounds(json, "minItems", "maxItems")?,
             is_unique: read(json, "uniqueItems", Json::boolean)? == Some(true),
-            contains: self.child(place, "contains")?,
+            contains: self.child(place, "contains")?.filter(|_| needs_item),
         })
     }
 

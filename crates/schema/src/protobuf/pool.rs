@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use prost_reflect::DescriptorPool;
 use prost_reflect::prost_types::descriptor_proto::ExtensionRange;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{
@@ -13,16 +12,28 @@ use prost_reflect::prost_types::{
     FieldDescriptorProto, FieldOptions, FileDescriptorProto, FileDescriptorSet, MessageOptions,
     OneofDescriptorProto,
 };
+use prost_reflect::{DescriptorPool, FieldDescriptor, Kind};
 
 use super::ast::{Enum, FIELD_NUMBER_MAX, Field, File, Message, SCALARS, TypeName, camel_case};
 use super::compile::built_in;
 use super::{Schema, options};
-use crate::budget::{Budget, Error, Result};
+use crate::budget::{Budget, Error, Result, reject};
 
 /// Begins a suffix that makes a name unique for the library. No name in a schema contains it.
 const MARK: char = '#';
 /// The estimated memory of a descriptor beyond that of its syntax tree, without its name.
 const DESCRIPTOR_BYTES: usize = 128;
+/// The `google.protobuf` types that the library converts to and from its own, by their name alone.
+const TRANSCODED: [&str; 8] = [
+    "Any",
+    "Duration",
+    "FieldMask",
+    "ListValue",
+    "Struct",
+    "Struct.FieldsEntry",
+    "Timestamp",
+    "Value",
+];
 
 pub(crate) struct Pool {
     pub(crate) descriptors: DescriptorPool,
@@ -85,8 +96,31 @@ impl Pool {
         let descriptors =
             DescriptorPool::from_file_descriptor_set(FileDescriptorSet { file: files })
                 .map_err(|error| Error::Invalid(error.to_string()))?;
+        check_transcoded(&descriptors, builder.built_in)?;
         Ok(Self { descriptors, scope: schema.file.scope(), messages: builder.messages })
     }
+}
+
+/// Rejects another definition of a [`TRANSCODED`] type. The conversion would decode bytes that no budget has measured.
+fn check_transcoded(own: &DescriptorPool, built_in: &DescriptorPool) -> Result<()> {
+    let shape = |field: FieldDescriptor| {
+        let kind = match field.kind() {
+            Kind::Message(message) => message.full_name().to_owned(),
+            Kind::Enum(_) => "enum".to_owned(),
+            scalar => format!("{scalar:?}"),
+        };
+        (field.number(), kind, field.is_list(), field.is_map(), field.is_group())
+    };
+    for name in TRANSCODED.map(|name| format!("google.protobuf.{name}")) {
+        let Some(found) = own.get_message_by_name(&name) else { continue };
+        let is_standard = built_in
+            .get_message_by_name(&name)
+            .is_some_and(|standard| standard.fields().map(shape).eq(found.fields().map(shape)));
+        if !is_standard || found.extensions().len() > 0 {
+            reject!("the schema defines {name} with other fields than the standard ones");
+        }
+    }
+    Ok(())
 }
 
 impl<'a> Builder<'a> {

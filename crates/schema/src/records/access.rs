@@ -1,15 +1,23 @@
 //! Applies one user's permissions to the lookups of a cache that all users share.
+//!
+//! A lookup notes each schema that it loads. The user must get the same schemas from the same paths: an alias or a new context can
+//! make a path that the user may read stand for another schema than the cached one.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, Weak};
 
-use super::SchemaId;
-use super::client::LookupError;
-use super::locate::{Place, schema_path};
+use parking_lot::Mutex;
+
+use super::client::{LookupError, SchemaResponse, Source};
 use super::registry::{Key, Lookup};
+use crate::IsLate;
 
 /// Sends a GET request to the registry as the user. Returns the body, or the error message.
 pub type UserRequest<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
+
+/// The digest of each schema that a lookup has loaded, by its path.
+pub(super) type Served = BTreeMap<String, Option<u64>>;
 
 /// What a user may decode with.
 #[derive(Clone, Copy)]
@@ -20,6 +28,12 @@ pub struct Permissions<'a> {
     pub check_reference: &'a dyn Fn(&str) -> Result<(), String>,
 }
 
+/// A source that notes the schemas that it has served.
+pub(super) struct Recorder<'a> {
+    source: &'a dyn Source,
+    served: Mutex<Served>,
+}
+
 /// Authorizes each lookup once. It lives for one request, so a changed ACL applies to the next.
 pub(super) struct Authorizer<'a> {
     permissions: Permissions<'a>,
@@ -28,8 +42,37 @@ pub(super) struct Authorizer<'a> {
 
 struct Verdict {
     /// Identifies the lookup that was authorized.
-    contexts: Arc<[String]>,
+    served: Weak<Served>,
     result: Result<(), String>,
+}
+
+impl<'a> Recorder<'a> {
+    pub(super) fn new(source: &'a dyn Source) -> Self {
+        Self { source, served: Mutex::default() }
+    }
+
+    pub(super) fn finish(self) -> Served {
+        self.served.into_inner()
+    }
+}
+
+#[deny(clippy::missing_trait_methods)]
+impl Source for Recorder<'_> {
+    fn get(&self, path: &str, is_late: IsLate<'_>) -> Result<Vec<u8>, LookupError> {
+        let body = self.source.get(path, is_late)?;
+        self.served.lock().insert(path.to_owned(), digest(&body));
+        Ok(body)
+    }
+
+    fn find(&self, path: &str, is_late: IsLate<'_>) -> Result<Option<Vec<u8>>, LookupError> {
+        let body = self.source.find(path, is_late)?;
+        self.served.lock().extend(body.as_ref().map(|body| (path.to_owned(), digest(body))));
+        Ok(body)
+    }
+
+    fn context(&self) -> Option<String> {
+        self.source.context()
+    }
 }
 
 impl<'a> Authorizer<'a> {
@@ -37,47 +80,38 @@ impl<'a> Authorizer<'a> {
         Self { permissions, verdicts: BTreeMap::new() }
     }
 
+    /// A failed lookup needs this too, because its error may quote a schema or name its contexts.
     pub(super) fn authorize(&mut self, key: Key, lookup: &Lookup) -> Result<(), String> {
-        // The error of an unusable schema may quote it or name its contexts. The others reveal nothing.
-        if matches!(lookup.found, Err(LookupError::Unknown(_) | LookupError::Unavailable(_))) {
+        if lookup.served.is_empty() && lookup.found.is_err() {
             return Ok(());
         }
-        let known = self.verdicts.get(&key);
-        if let Some(known) = known.filter(|known| Arc::ptr_eq(&known.contexts, &lookup.contexts)) {
+        let served = Arc::downgrade(&lookup.served);
+        if let Some(known) = self.verdicts.get(&key).filter(|known| known.served.ptr_eq(&served)) {
             return known.result.clone();
         }
-        let result = self.check(&key, lookup);
-        let contexts = Arc::clone(&lookup.contexts);
-        self.verdicts.insert(key, Verdict { contexts, result: result.clone() });
+        let result = self.check(lookup);
+        self.verdicts.insert(key, Verdict { served, result: result.clone() });
         result
     }
 
-    fn check(&self, key: &Key, lookup: &Lookup) -> Result<(), String> {
+    fn check(&self, lookup: &Lookup) -> Result<(), String> {
         if let Some(request) = self.permissions.request {
-            check_served(request, key, &lookup.contexts)?;
+            // The paths by id and GUID come first, so a denial names no reference of a schema that is itself denied.
+            for (path, cached) in lookup.served.iter() {
+                if digest(&request(path)?) != *cached {
+                    return Err("the schema with this id has changed; try again in a minute".into());
+                }
+            }
         }
         let referenced = lookup.found.iter().flat_map(|found| &found.referenced);
         referenced.map(String::as_str).try_for_each(self.permissions.check_reference)
     }
 }
 
-/// Fails unless the registry serves the schema to the user in each context in which it may be the record's.
-fn check_served(
-    request: UserRequest<'_>,
-    (id, subject): &Key,
-    contexts: &[String],
-) -> Result<(), String> {
-    if contexts.is_empty() {
-        return request(&schema_path(*id, subject, None)).map(drop);
-    }
-    let SchemaId::Guid(_) = id else {
-        let mut paths = contexts.iter().map(|context| schema_path(*id, subject, Some(context)));
-        return paths.try_for_each(|path| request(&path).map(drop));
-    };
-    let places = request(&format!("schemas/guids/{id}/ids"))?;
-    let places: Vec<Place> = serde_json::from_slice(&places).unwrap_or_default();
-    if contexts.iter().all(|context| places.iter().any(|place| place.context == *context)) {
-        return Ok(());
-    }
-    Err(format!("the user is not authorized to describe any subject of schema {id}"))
+/// Leaves out the subject and the version, which depend on the user. Nobody sees a digest, so nobody can aim for one.
+fn digest(body: &[u8]) -> Option<u64> {
+    let response: SchemaResponse = serde_json::from_slice(body).ok()?;
+    let mut hasher = DefaultHasher::new();
+    (&response.schema, &response.schema_type, &response.references).hash(&mut hasher);
+    Some(hasher.finish())
 }

@@ -62,7 +62,7 @@ pub(super) struct SchemaResponse {
     pub(super) references: Option<Vec<Reference>>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Hash)]
 pub(super) struct Reference {
     pub(super) name: String,
     pub(super) subject: String,
@@ -167,10 +167,11 @@ impl Source for Client {
     }
 }
 
-/// Ends a series of requests, also to a source that has no time limit of its own.
+/// Ends a series of requests, also to a source that has no time limit of its own. One slow lookup is not an outage.
 pub(super) fn check_time(is_late: IsLate<'_>) -> Result<(), LookupError> {
     if is_late() {
-        Err(LookupError::Unavailable("the schema registry did not respond in time".to_owned()))
+        let message = "the schema registry did not serve the schema and its references in time";
+        Err(LookupError::Invalid(message.to_owned()))
     } else {
         Ok(())
     }

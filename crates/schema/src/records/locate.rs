@@ -20,8 +20,8 @@ pub(super) struct Locator<'a> {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Place {
-    pub(super) context: String,
+struct Place {
+    context: String,
     id: u32,
 }
 

@@ -149,6 +149,20 @@ mod tests {
     }
 
     #[test]
+    fn a_well_known_type_may_be_copied_but_not_changed() {
+        let own = |body: &str, record| read(&format!("package google.protobuf; {body}"), record);
+        let copy = "message Duration { int64 seconds = 1; int32 nanos = 2; }";
+        assert_eq!(own(copy, b"\0\x08\x03"), r#""3s""#);
+        for body in [
+            "message ListValue { bytes values = 1; }",
+            "message Any { string type_url = 1; Any value = 2; }",
+            "message Value { M string_value = 3; } message M { repeated M m = 4; }",
+        ] {
+            assert!(own(body, b"\0").contains("other fields than the standard ones"), "{body}");
+        }
+    }
+
+    #[test]
     fn the_built_in_files_need_no_references() {
         let imports: String = crate::protobuf::imports::files()
             .map(|(name, _)| format!("import '{name}';"))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_protocol::ids::Monotonic;
 use parking_lot::Mutex;
 
+use super::access::{Recorder, Served};
 use super::client::{LookupError, SchemaResponse, Source};
 use super::load::{context_of, load};
 use super::locate::{Locator, schema_path};
@@ -34,6 +35,7 @@ pub(super) struct Lookup {
     pub(super) found: Result<Arc<Candidates>, LookupError>,
     /// The contexts that fit the record; none if there is nothing to choose from.
     pub(super) contexts: Arc<[String]>,
+    pub(super) served: Arc<Served>,
 }
 
 /// A Confluent-compatible schema registry, with a cache of its schemas.
@@ -52,6 +54,7 @@ struct Cache {
 
 struct Entry {
     lookup: Lookup,
+    bytes: usize,
     until: Monotonic,
 }
 
@@ -98,19 +101,22 @@ impl Registry {
     pub(super) fn fetch(&self, key: Key, clock: Clock<'_>) -> Lookup {
         let deadline = clock().plus_millis(self.lookup_time_max_ms);
         let is_late = &|| clock() >= deadline;
+        let source = Recorder::new(self.source());
         let (found, contexts) = match self.contexts(&key, is_late) {
-            Ok(contexts) => (self.candidates(&key, &contexts, is_late).map(Arc::new), contexts),
+            Ok(contexts) => (candidates(&source, &key, &contexts, is_late).map(Arc::new), contexts),
             Err(error) => (Err(error), Vec::new()),
         };
-        let lookup = Lookup { found, contexts: contexts.into() };
+        let lookup = Lookup { found, contexts: contexts.into(), served: source.finish().into() };
         let entry = |lookup: &Lookup| {
             let lifetime_ms =
                 if lookup.found.is_ok() { REFRESH_INTERVAL_MS } else { RETRY_BACKOFF_MS };
-            Entry { lookup: lookup.clone(), until: clock().plus_millis(lifetime_ms) }
+            let until = clock().plus_millis(lifetime_ms);
+            Entry { lookup: lookup.clone(), bytes: lookup.bytes(), until }
         };
         let mut cache = self.cache.lock();
         if matches!(lookup.found, Err(LookupError::Unavailable(_))) {
-            cache.outage = Some(entry(&lookup));
+            // The outage is the result for other ids too, whose users need no access to this one.
+            cache.outage = Some(entry(&Lookup { served: Arc::default(), ..lookup.clone() }));
         }
         let is_replaced = match lookup.found {
             Ok(_) => true,
@@ -136,58 +142,74 @@ impl Registry {
                 .is_some_and(|all| !all.is_empty());
         if has_scope { Locator { source, subject, is_late }.contexts(*id) } else { Ok(Vec::new()) }
     }
+}
 
-    fn candidates(
-        &self,
-        (id, subject): &Key,
-        contexts: &[String],
-        is_late: IsLate<'_>,
-    ) -> Result<Candidates, LookupError> {
-        let mut found = Candidates { schemas: Vec::new(), referenced: BTreeSet::new(), bytes: 0 };
-        for context in contexts
-            .iter()
-            .map(|context| Some(&**context))
-            .chain(contexts.is_empty().then_some(None))
-        {
-            let path = schema_path(*id, subject, context);
-            let loaded = SchemaResponse::get(self.source(), &path, is_late).and_then(|response| {
-                self.decoder(context, &response, &mut found.referenced, is_late)
-            });
-            let (schema, bytes) = loaded.map_err(|error| match error {
-                LookupError::Unknown(cause) | LookupError::Invalid(cause) if contexts.len() > 1 => {
-                    LookupError::Invalid(format!("{cause}; {}", ambiguity(contexts)))
-                }
-                other => other,
-            })?;
-            found.schemas.push(schema);
-            found.bytes += bytes;
-            if found.bytes > MEMORY_BYTES_MAX || contexts.len() > CANDIDATES_MAX {
-                return Err(LookupError::Invalid(ambiguity(contexts)));
-            }
-        }
-        found.bytes += found.referenced.iter().map(String::len).sum::<usize>();
-        Ok(found)
+fn candidates(
+    source: &dyn Source,
+    (id, subject): &Key,
+    contexts: &[String],
+    is_late: IsLate<'_>,
+) -> Result<Candidates, LookupError> {
+    if contexts.len() > CANDIDATES_MAX {
+        let message = format!("the schema id is ambiguous between over {CANDIDATES_MAX} contexts");
+        return Err(LookupError::Invalid(message));
     }
+    let get = |context| SchemaResponse::get(source, &schema_path(*id, subject, context), is_late);
+    let with_contexts = |error| match error {
+        LookupError::Unknown(cause) | LookupError::Invalid(cause)
+            if contexts.len() > 1 && !is_late() =>
+        {
+            LookupError::Invalid(format!("{cause}; {}", ambiguity(contexts)))
+        }
+        other => other,
+    };
+    let choices = contexts.iter().map(|context| Some(&**context));
+    // An error may name all contexts, so a user must be authorized for each, even if the first fails to load.
+    for context in choices.clone().skip(1) {
+        get(context).map_err(with_contexts)?;
+    }
+    let mut found = Candidates { schemas: Vec::new(), referenced: BTreeSet::new(), bytes: 0 };
+    for context in choices.chain(contexts.is_empty().then_some(None)) {
+        let loaded = get(context).and_then(|response| {
+            decoder(source, context, &response, &mut found.referenced, is_late)
+        });
+        let (schema, bytes) = loaded.map_err(with_contexts)?;
+        found.schemas.push(schema);
+        found.bytes += bytes;
+        if found.bytes > MEMORY_BYTES_MAX {
+            return Err(LookupError::Invalid(ambiguity(contexts)));
+        }
+    }
+    found.bytes += found.referenced.iter().map(String::len).sum::<usize>();
+    Ok(found)
+}
 
-    /// Returns the schema and its estimated memory.
-    fn decoder(
-        &self,
-        context: Option<&str>,
-        response: &SchemaResponse,
-        referenced: &mut BTreeSet<String>,
-        is_late: IsLate<'_>,
-    ) -> Result<(Schema, usize), LookupError> {
-        if response.schema_type.as_deref() == Some("JSON") {
-            return Ok((Schema::Json, 0));
+/// Returns the schema and its estimated memory.
+fn decoder(
+    source: &dyn Source,
+    context: Option<&str>,
+    response: &SchemaResponse,
+    referenced: &mut BTreeSet<String>,
+    is_late: IsLate<'_>,
+) -> Result<(Schema, usize), LookupError> {
+    if response.schema_type.as_deref() == Some("JSON") {
+        return Ok((Schema::Json, 0));
+    }
+    let reported = context_of(source, response.subject.as_deref().unwrap_or_default());
+    match load(source, context.unwrap_or(&reported), response, referenced, is_late) {
+        Ok((loaded, bytes)) => Ok((loaded.into(), bytes)),
+        Err(LookupError::Invalid(cause)) => {
+            Err(LookupError::Invalid(format!("failed to load the schema: {cause}")))
         }
-        let reported = context_of(self.source(), response.subject.as_deref().unwrap_or_default());
-        match load(self.source(), context.unwrap_or(&reported), response, referenced, is_late) {
-            Ok((loaded, bytes)) => Ok((loaded.into(), bytes)),
-            Err(LookupError::Invalid(cause)) => {
-                Err(LookupError::Invalid(format!("failed to load the schema: {cause}")))
-            }
-            Err(other) => Err(other),
-        }
+        Err(other) => Err(other),
+    }
+}
+
+impl Lookup {
+    /// The estimated memory.
+    fn bytes(&self) -> usize {
+        let names = self.served.keys().chain(self.contexts.iter()).map(|name| 64 + name.len());
+        self.found.as_ref().map_or(0, |found| found.bytes) + names.sum::<usize>()
     }
 }
 
@@ -196,12 +218,7 @@ impl Cache {
         if self.schemas.len() >= SCHEMAS_MAX {
             self.schemas.retain(|_, entry| entry.lookup.found.is_ok());
         }
-        let sizes = self
-            .schemas
-            .values()
-            .chain([&entry])
-            .flat_map(|entry| &entry.lookup.found)
-            .map(|found| found.bytes);
+        let sizes = self.schemas.values().chain([&entry]).map(|entry| entry.bytes);
         if sizes.sum::<usize>() > MEMORY_BYTES_MAX || self.schemas.len() >= SCHEMAS_MAX {
             self.schemas.clear();
         }

@@ -43,6 +43,12 @@ fn a_skipped_check_is_reported_and_never_rejects_a_record() {
         ),
         ("{'patternProperties':{'^b':{}},'additionalProperties':false}", "{'a':1}", None),
         ("{'oneOf':[{'format':'date'},{'format':'email'}]}", "'a@b'", Some(1)),
+        ("{'contains':false,'minContains':0}", "[1]", Some(1)),
+        (
+            "{'not':{'$ref':'#/$defs/a'},'$defs':{'a':{'required':[],'unevaluatedProperties':false}}}",
+            "{'x':1}",
+            Some(1),
+        ),
         ("{'minContains':2,'unevaluatedItems':false}", "[]", Some(2)),
         (r"{'pattern':'(?=.*\\d)[a-z]'}", "'a1'", Some(0)),
         (r"{'pattern':'(?=.*\\d)[a-z]'}", "'ab'", None),
