@@ -35,6 +35,8 @@ def tls_context() -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
+    # This is the first choice of Java and of OpenSSL, but a machine may configure a group that costs ten times as much.
+    context.set_ecdh_curve("X25519")
     return context
 
 
