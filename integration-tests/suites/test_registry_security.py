@@ -229,6 +229,18 @@ def test_no_alias_or_context_lends_the_console_a_forbidden_schema() -> None:
         assert "SECRET" not in str(console.ok("GET", path))
 
 
+def test_the_console_rejects_records_while_its_user_is_throttled() -> None:
+    with with_password({}) as broker:
+        console, path = console_session(broker), "/api/v1/topics/own/messages"
+        broker.cli("topic", "create", "own")
+        broker.cli("kafka-configs", "--bootstrap-server", broker.address, "--alter", "--user", "writer", "--add-config", "producer_byte_rate=1000")
+        broker.cli("acl", "add", "writer", "write", "topic", "own")
+        eventually("the ACL", lambda: console.call("POST", path, {"value": "x"})[0], 200)
+        console.ok("POST", path, {"value": "x" * 500_000})
+        status, response = console.call("POST", path, {"value": "x"})
+        assert (status, "User:writer has exceeded its quota" in response["error"]) == (429, True)
+
+
 def test_an_import_fails_if_the_source_hides_subjects() -> None:
     with with_password({}) as old, RegistryBroker() as broker:
         client, config = old.client(basic("writer:plain-secret")), old.directory / "source.properties"

@@ -126,6 +126,9 @@ pub struct Producer {
     pub sent: u64,
     /// The number of records skipped after [`ProducerSettings::on_rejected`].
     pub rejected: u64,
+    /// The throttle time of the last response.
+    #[doc(hidden)]
+    pub throttle_time_ms: i32,
     offsets: Vec<(TopicPartition, Range<i64>)>,
 }
 
@@ -162,6 +165,7 @@ impl Producer {
             batch_bytes: settings.batch_bytes.unwrap_or(default_bytes),
             sent: 0,
             rejected: 0,
+            throttle_time_ms: 0,
             offsets: Vec::new(),
         })
     }

@@ -13,6 +13,7 @@ use crate::auth::{Authenticator, Caller};
 use crate::budget::Budget;
 use crate::cluster::Cluster;
 use crate::reports::Host;
+use crate::throttles::Throttles;
 use crate::workers::Workers;
 
 /// The console of one node.
@@ -24,6 +25,7 @@ pub struct Console {
     /// Whether `registry` is this node's own.
     pub(crate) has_builtin_registry: bool,
     pub(crate) budget: Budget,
+    pub(crate) throttles: Throttles,
     pub(crate) workers: Workers,
 }
 
@@ -54,6 +56,7 @@ impl Console {
             has_builtin_registry: url.is_empty() && registry.is_some(),
             registry,
             budget: Budget::new(memory.expensive_requests(), memory.spare_requests()),
+            throttles: Throttles::default(),
             workers: Workers::default(),
         })
     }

@@ -34,6 +34,7 @@ mod reports;
 mod sampler;
 mod serve;
 mod sessions;
+mod throttles;
 mod transport;
 mod unsupported_peers;
 mod workers;

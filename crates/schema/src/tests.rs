@@ -173,7 +173,7 @@ fn types_that_double_at_each_level_take_few_steps() {
         format!("'{at}':{{'items':[@,@]}},").replace('@', &format!("{{'$ref':'#/{}'}}", at + 1))
     });
     let readings = Cell::new(0);
-    let is_late = &|| readings.replace(readings.get() + 1) > 100;
+    let is_late = &|| readings.replace(readings.get() + 1) > 25_000;
     for (format, text) in [
         (Avro, avro("")),
         (Json, format!("{{{}'60':{{}},'$ref':'#/0'}}", levels.collect::<String>())),

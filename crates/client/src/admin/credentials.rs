@@ -33,6 +33,7 @@ pub struct UserCredentials {
     plain: BTreeMap<String, BTreeSet<i32>>,
     /// The nodes that may have PLAIN users, but did not report them.
     unchecked: BTreeSet<i32>,
+    has_report: bool,
     /// The number of valid delegation tokens that the user owns or has requested.
     tokens: u32,
 }
@@ -94,6 +95,7 @@ impl UserCredentials {
                 found.plain.entry(name.to_owned()).or_default().insert(*id);
             }
         }
+        found.has_report = !checked.is_empty();
         if checked.is_empty() {
             found.unchecked.extend(asked);
         }
@@ -104,6 +106,11 @@ impl UserCredentials {
     /// Whether the user is known to have a SCRAM credential.
     pub fn has_scram(&self) -> bool {
         self.scram.as_ref().is_some_and(|hashes| !hashes.is_empty())
+    }
+
+    /// Whether any node reported its PLAIN users, which Kafka and earlier releases do not.
+    pub const fn has_report(&self) -> bool {
+        self.has_report
     }
 
     /// Says what stays valid after the `changed` SCRAM credentials were set or deleted, and how to revoke it.
@@ -129,7 +136,9 @@ impl UserCredentials {
             ));
         }
         // Nobody expects a new user's first password to revoke anything.
-        let is_new = self.plain.is_empty() && self.scram.as_ref().is_some_and(BTreeSet::is_empty);
+        let is_new = self.has_report
+            && self.plain.is_empty()
+            && self.scram.as_ref().is_some_and(BTreeSet::is_empty);
         if !self.unchecked.is_empty() && !is_new {
             warnings.push(format!(
                 "the PLAIN users of {} are unknown; if a JAAS configuration there has user_{user}, that \
@@ -187,6 +196,12 @@ mod tests {
         response
     }
 
+    fn without_scram(listeners: &str) -> DescribeUserScramCredentialsResponse {
+        let mut response = tagged(0, listeners);
+        response.results[0].credential_infos.clear();
+        response
+    }
+
     #[test]
     fn each_credential_that_stays_valid_gets_a_warning() {
         let responses = [(1, tagged(0, "A")), (2, tagged(3, "A,B"))];
@@ -209,15 +224,14 @@ mod tests {
             (vec![], Some("nodes 1, 2 are")),
             (vec![(1, untagged(&BOTH))], Some("nodes 1, 2 are")),
             (vec![(1, tagged(0, "")), (2, untagged(&BOTH))], Some("nodes 2, 9 are")),
-            (vec![(1, untagged(&[]))], None),
+            (vec![(1, untagged(&[]))], Some("nodes 1, 2 are")),
+            (vec![(1, without_scram(""))], None),
         ] {
             let warnings = UserCredentials::new("u", &[1, 2], &responses).warnings(&BOTH);
             assert_eq!(warnings.len(), usize::from(want.is_some()), "{responses:?}");
             assert!(warnings.concat().contains(want.unwrap_or_default()), "{warnings:?}");
         }
-        let mut only_plain = tagged(0, "A");
-        only_plain.results[0].credential_infos.clear();
-        let warnings = UserCredentials::new("u", &[1], &[(1, only_plain)]).warnings(&BOTH);
+        let warnings = UserCredentials::new("u", &[1], &[(1, without_scram("A"))]).warnings(&BOTH);
         assert!(warnings.concat().contains("nodes 2, 9 are"), "{warnings:?}");
     }
 }

@@ -33,6 +33,7 @@ pub(super) struct Response {
     /// The base offset for each partition; -1 if that is unknown.
     pub(super) results: Outcome<Vec<Outcome<i64>>>,
     pub(super) stage: Stage,
+    pub(super) throttle_time_ms: i32,
 }
 
 /// How far an attempt got.
@@ -89,7 +90,9 @@ impl Leaders {
                 }
                 Err(failure) => (None, Err(failure), Stage::Unsent),
             };
-            (connection, Response { leader, partitions, results, stage })
+            let throttle_time_ms = results.as_ref().map_or(0, |(_, millis)| *millis);
+            let results = results.map(|(offsets, _)| offsets);
+            (connection, Response { leader, partitions, results, stage, throttle_time_ms })
         });
     }
 
@@ -111,14 +114,15 @@ impl Leaders {
     }
 }
 
+/// Returns the result for each partition, and the throttle time.
 async fn call(
     connection: &mut Connection,
     partitions: &[TopicPartition],
     request: ProduceRequest,
-) -> Outcome<Vec<Outcome<i64>>> {
+) -> Outcome<(Vec<Outcome<i64>>, i32)> {
     if request.acks == 0 {
         connection.send_one_way(&request, PRODUCE_MAX).await?;
-        return Ok(partitions.iter().map(|_| Ok(-1)).collect());
+        return Ok((partitions.iter().map(|_| Ok(-1)).collect(), 0));
     }
     let response = connection.call(&request, PRODUCE_MAX).await?;
     let found: BTreeMap<_, _> = partition_responses(&response).collect();
@@ -128,7 +132,7 @@ async fn call(
             Err(failed(format_args!("{} returned no result for {partition}", connection.address)))
         }
     };
-    Ok(partitions.iter().map(result).collect())
+    Ok((partitions.iter().map(result).collect(), response.throttle_time_ms))
 }
 
 fn partition_responses(

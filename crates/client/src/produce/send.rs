@@ -125,7 +125,8 @@ impl Producer {
     }
 
     fn receive(&mut self, cluster: &Cluster, response: Response) {
-        let Response { leader, mut partitions, results, stage } = response;
+        let Response { leader, mut partitions, results, stage, throttle_time_ms } = response;
+        self.throttle_time_ms = throttle_time_ms;
         match results {
             Ok(results) => {
                 for (partition, result) in partitions.into_iter().zip(results) {

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use axum::http::StatusCode;
 use ottla_client::failure::Failure;
 use ottla_client::produce::{Producer, ProducerConfig, ProducerSettings};
 use ottla_client::{Cluster as Kafka, Target};
@@ -36,6 +37,7 @@ pub(super) async fn write(ctx: Context<'_>, topic: &str) -> Handled<Produced> {
 }
 
 async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled<Produced> {
+    check_throttle(ctx)?;
     let encode = |name: &'static str, text: Option<&str>, schema: Option<&str>| {
         // Without a registry, a denial is left to the broker, which also reports it as a health issue.
         let schema = schema.or_else(|| ctx.console.registry.is_none().then_some(""));
@@ -79,7 +81,10 @@ async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled<Produce
     settings.keeps_offsets = true;
     let mut producer = Producer::with_settings(&mut kafka, config, settings).await?;
     producer.append(&mut kafka, topic, draft.partition, record).await?;
-    producer.flush(&mut kafka).await?;
+    let flushed = producer.flush(&mut kafka).await;
+    let now = ctx.console.cluster.broker.env().monotonic();
+    ctx.console.throttles.record(&ctx.caller.identity.principal, producer.throttle_time_ms, now);
+    flushed?;
     let position = producer.take_offsets().pop();
     let (partition, offset) =
         position.map(|(name, offsets)| (name.partition, offsets.start)).unzip();
@@ -91,4 +96,13 @@ async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled<Produce
         value_schema: value.schema,
         unchecked: [key.unchecked, value.unchecked].concat(),
     })
+}
+
+fn check_throttle(ctx: Context<'_>) -> Handled<()> {
+    let principal = &ctx.caller.identity.principal;
+    let now = ctx.console.cluster.broker.env().monotonic();
+    let Some(remaining) = ctx.console.throttles.remaining(principal, now) else { return Ok(()) };
+    let seconds = remaining.as_millis().div_ceil(1000);
+    let message = format!("{principal} has exceeded its quota; try again in {seconds} s");
+    Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, message))
 }

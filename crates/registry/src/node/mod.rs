@@ -63,6 +63,8 @@ pub struct Registry {
     bodies: FairSemaphore,
     parsers: FairSemaphore,
     listers: FairSemaphore,
+    /// Admits one change of each principal to the writer, so that principals take turns.
+    changes: FairSemaphore,
     responses: [AtomicU64; 3],
     runtime: OnceLock<Handle>,
 }
@@ -94,6 +96,7 @@ impl Registry {
             bodies: FairSemaphore::new(http::BODIES_BYTES_MAX, http::BODY_BYTES_MAX),
             parsers: slots(),
             listers: slots(),
+            changes: FairSemaphore::new(1, JOBS_MAX),
             responses: Default::default(),
             runtime: OnceLock::new(),
         })
@@ -198,6 +201,10 @@ impl Registry {
         }
         // The change ahead will outdate this plan, which would only hold memory in the queue.
         let plan = Some(plan).filter(|_| !self.writer.is_busy());
+        let Ok(_turn) = timeout_at(deadline, self.changes.acquire(job.principal(), 1)).await else {
+            let name = &self.topic.name;
+            fail!(Timeout, "earlier changes are still being written to topic {name}; try again")
+        };
         let planner = |replica| self.plan(job, WRITER, replica, deadline).boxed();
         self.writer.commit(&self.reader, &planner, plan, deadline).await
     }

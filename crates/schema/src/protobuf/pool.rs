@@ -12,7 +12,7 @@ use prost_reflect::prost_types::{
     FieldDescriptorProto, FieldOptions, FileDescriptorProto, FileDescriptorSet, MessageOptions,
     OneofDescriptorProto,
 };
-use prost_reflect::{DescriptorPool, FieldDescriptor, Kind};
+use prost_reflect::{DescriptorPool, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::ast::{Enum, FIELD_NUMBER_MAX, Field, File, Message, SCALARS, TypeName, camel_case};
 use super::compile::built_in;
@@ -24,16 +24,8 @@ const MARK: char = '#';
 /// The estimated memory of a descriptor beyond that of its syntax tree, without its name.
 const DESCRIPTOR_BYTES: usize = 128;
 /// The `google.protobuf` types that the library converts to and from its own, by their name alone.
-const TRANSCODED: [&str; 8] = [
-    "Any",
-    "Duration",
-    "FieldMask",
-    "ListValue",
-    "Struct",
-    "Struct.FieldsEntry",
-    "Timestamp",
-    "Value",
-];
+const TRANSCODED: [&str; 7] =
+    ["Any", "Duration", "FieldMask", "ListValue", "Struct", "Timestamp", "Value"];
 
 pub(crate) struct Pool {
     pub(crate) descriptors: DescriptorPool,
@@ -103,24 +95,32 @@ impl Pool {
 
 /// Rejects another definition of a [`TRANSCODED`] type. The conversion would decode bytes that no budget has measured.
 fn check_transcoded(own: &DescriptorPool, built_in: &DescriptorPool) -> Result<()> {
-    let shape = |field: FieldDescriptor| {
-        let kind = match field.kind() {
-            Kind::Message(message) => message.full_name().to_owned(),
-            Kind::Enum(_) => "enum".to_owned(),
-            scalar => format!("{scalar:?}"),
-        };
-        (field.number(), kind, field.is_list(), field.is_map(), field.is_group())
-    };
     for name in TRANSCODED.map(|name| format!("google.protobuf.{name}")) {
         let Some(found) = own.get_message_by_name(&name) else { continue };
-        let is_standard = built_in
-            .get_message_by_name(&name)
-            .is_some_and(|standard| standard.fields().map(shape).eq(found.fields().map(shape)));
-        if !is_standard || found.extensions().len() > 0 {
+        if !built_in.get_message_by_name(&name).is_some_and(|it| has_layout(&found, &it)) {
             reject!("the schema defines {name} with other fields than the standard ones");
         }
     }
     Ok(())
+}
+
+/// Compares the fields of two messages, and of their map entries. Other message types are compared by name.
+fn has_layout(found: &MessageDescriptor, standard: &MessageDescriptor) -> bool {
+    let form = |it: &FieldDescriptor| (it.number(), it.is_list(), it.is_map(), it.is_group());
+    let is_equal = |(found, standard): (FieldDescriptor, FieldDescriptor)| {
+        form(&found) == form(&standard)
+            && match (found.kind(), standard.kind()) {
+                (Kind::Message(own), Kind::Message(entry)) if standard.is_map() => {
+                    has_layout(&own, &entry)
+                }
+                (Kind::Message(own), Kind::Message(other)) => own.full_name() == other.full_name(),
+                (Kind::Enum(_), Kind::Enum(_)) => true,
+                (own, other) => own == other,
+            }
+    };
+    found.extensions().len() == 0
+        && found.fields().len() == standard.fields().len()
+        && found.fields().zip(standard.fields()).all(is_equal)
 }
 
 impl<'a> Builder<'a> {

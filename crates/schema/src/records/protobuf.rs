@@ -153,7 +153,13 @@ mod tests {
         let own = |body: &str, record| read(&format!("package google.protobuf; {body}"), record);
         let copy = "message Duration { int64 seconds = 1; int32 nanos = 2; }";
         assert_eq!(own(copy, b"\0\x08\x03"), r#""3s""#);
+        let copy = "message Struct { map<string, Value> fields = 1; } enum NullValue { NULL_VALUE = 0; }
+            message ListValue { repeated Value values = 1; }
+            message Value { oneof kind { NullValue null_value = 1; double number_value = 2; string string_value = 3;
+                bool bool_value = 4; Struct struct_value = 5; ListValue list_value = 6; } }";
+        assert_eq!(own(copy, b"\0\n\x07\n\x01k\x12\x02\x20\x01"), r#"{"k":true}"#);
         for body in [
+            "message Struct { map<string, bytes> fields = 1; }",
             "message ListValue { bytes values = 1; }",
             "message Any { string type_url = 1; Any value = 2; }",
             "message Value { M string_value = 3; } message M { repeated M m = 4; }",

@@ -46,6 +46,15 @@ pub(super) fn write(
     budget: &Budget<'_>,
 ) -> Result<(), Error> {
     serde_json::from_str::<IgnoredAny>(json).map_err(|error| Error::Invalid(error.to_string()))?;
+    // Each level splits its text again. A message takes at most two levels of JSON: its object, and a list or map around it.
+    let mut depth = 0_usize;
+    for byte in structure(json.as_bytes()) {
+        depth += usize::from(matches!(byte, b'[' | b'{'));
+        depth -= usize::from(matches!(byte, b']' | b'}'));
+        if depth > 2 * (DEPTH_MAX + 2) {
+            reject!("{}", too_deep());
+        }
+    }
     let message = Input { depth: 0, budget }.message(kind, json.trim_ascii());
     match violation(message.map(|message| out.extend(message.encode_to_vec())))? {
         Some(found) => reject!("#{}: {}", found.path, found.description),

@@ -34,8 +34,8 @@ fn a_skipped_check_is_reported_and_never_rejects_a_record() {
         ("{'oneOf':[@,{},{}]}", "'ab'", None),
         ("{'anyOf':[@,{'type':'string'}]}", "'ab'", Some(0)),
         ("{'not':{'allOf':[@,false]}}", "'ab'", Some(0)),
-        ("{'items':@,'contains':@}", "['ab','cd']", Some(1)),
-        ("{'items':@,'maxItems':1}", "['ab','cd']", None),
+        ("{'items':@,'contains':@}", "['ab','ac']", Some(1)),
+        ("{'items':@,'maxItems':1}", "['ab','ac']", None),
         (
             r"{'patternProperties':{'(a)\\1':false},'additionalProperties':false}",
             "{'a':1}",

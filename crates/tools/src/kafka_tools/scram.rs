@@ -49,6 +49,10 @@ pub(super) async fn alter(
     changed.extend(set.iter().filter_map(|one| Hash::from_code(one.mechanism)));
     let before = cluster.find_credentials(user).await;
     cluster.alter_user_scram_credentials(user, set, removed).await?;
+    // Scripts that create users on Kafka get no output that Kafka's tool lacks.
+    if !before.has_scram() && !before.has_report() {
+        return Ok(());
+    }
     for warning in before.warnings(&changed) {
         print_error(format_args!("WARN {warning}"));
     }

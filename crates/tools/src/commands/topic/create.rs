@@ -86,6 +86,8 @@ fn text(result: &Value) -> String {
         ["topic", "state", "partitions", "replicas"].map(|name| cell(result.get(name)));
     match state.as_str() {
         "exists" => format!("Topic {topic} already exists."),
+        // The broker reports the counts only to a user with DescribeConfigs.
+        _ if partitions == "-1" => format!("Topic {topic} {state}."),
         _ => format!("Topic {topic} {state}: {partitions} partition(s), {replicas} replica(s)."),
     }
 }
