@@ -194,7 +194,7 @@ fn tiered() -> Options {
 
 #[test]
 fn an_election_does_not_prolong_the_wait_of_an_empty_tiered_partition() {
-    for seed in [916_510_582_624, 698_905_215_856] {
+    for seed in [7_366_444_064, 698_905_215_856] {
         assert_passes_through("began under an earlier leader", seed, &tiered());
     }
 }
@@ -207,7 +207,7 @@ fn an_interrupted_copy_outlives_a_replacement_that_went_to_another_store() {
 
 #[test]
 fn a_repair_does_not_lower_the_log_start_offset_that_consumers_see() {
-    assert_passes_through("until a repair ends", 139, &tiered());
+    assert_passes_through("until a repair ends", 429_437_203_593, &tiered());
 }
 
 #[test]
