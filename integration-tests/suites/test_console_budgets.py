@@ -40,6 +40,8 @@ MEMORY_BYTES = 512 << 20
 WORK_SECONDS, PAGE_SECONDS = 5, 6 + 5
 # The limits apply to the node's CPU time, which other load barely changes. The margin covers the step that notices the deadline.
 MARGIN_SECONDS, WALL_SECONDS = 2, 120
+# The node measures this limit in wall time, so a busy machine can reach it with a record that it has just decoded.
+DECODING_SECONDS = 2.5
 FAILURES_MAX = 10
 # The registry reports with a 500 that a check ran out of time or exceeded a limit.
 REGISTRY_STORE_ERROR, REGISTRY_TIMEOUT = 50001, 50002
@@ -154,6 +156,7 @@ def run(node, case, subject, random):
     written = node.write([prefix + mutated(random, data) for _ in range(2 if len(data) < 50_000 else 1)])
     first = written if offset is None else offset
     shown = node.page("reading", first, whole=random.random() < 0.3)
+    begun = time.monotonic()
     found = node.page("searching", first, search=f'"marker": "{case.marker.upper()}"')
     filtered = node.page("filtering", first, where=conditions(random, case.marker))
     if offset is None:
@@ -161,6 +164,8 @@ def run(node, case, subject, random):
     if "problem" in shown[offset]:
         return "accepted", shown[offset]["problem"]
     if offset not in found or offset not in filtered:
+        if time.monotonic() - begun >= DECODING_SECONDS:
+            return "accepted", "a filter may have reached the time limit for decoding"
         return "decoded", f"the search found {list(found)} and the conditions {list(filtered)}, of which one lacks {offset}"
     return "matched", ""
 

@@ -190,7 +190,7 @@ def test_the_console_decodes_only_with_schemas_that_the_registry_serves_to_its_u
 
         # The id is now ambiguous, which the error must not reveal. A restart empties the console's cache.
         broker.cli("acl", "add", "writer", "all", "topic", "payroll")
-        eventually("the ACL", lambda: client.register(":.hr:payroll-value", "int")[0], 200)
+        eventually("the ACL", lambda: client.register(":.hr:payroll-value", '"int"')[0], 200)
         broker.cli("acl", "remove", "writer", "all", "topic", "payroll")
         broker.stop()
         broker.start()
@@ -204,7 +204,7 @@ def test_no_alias_or_context_lends_the_console_a_forbidden_schema() -> None:
     with with_password({}) as broker:
         client, console, path = broker.client(basic("writer:plain-secret")), console_session(broker), "/api/v1/topics/own/messages"
         broker.cli("topic", "create", "own")
-        for topic in ("own", "payroll"):
+        for topic in ("own*", "payroll"):
             broker.cli("acl", "add", "writer", "all", "topic", topic)
         grade = {"type": "enum", "name": "Grade", "symbols": ["SECRET"]}
         eventually("the ACL", lambda: client.register("payroll-value", grade)[0], 200)
@@ -225,7 +225,7 @@ def test_no_alias_or_context_lends_the_console_a_forbidden_schema() -> None:
             console.ok("POST", path, {"value": value, "value_schema": ""})
         assert ["not authorized" in problem for problem in problems()] == [True, True]
         # The path of the cached schema 1 now leads to one that the user may read.
-        assert client.register(":.x:own-value", "int")[1]["id"] == 1
+        assert client.register(":.x:own-value", '"int"')[1]["id"] == 1
         assert "SECRET" not in str(console.ok("GET", path))
 
 
@@ -233,7 +233,7 @@ def test_the_console_rejects_records_while_its_user_is_throttled() -> None:
     with with_password({}) as broker:
         console, path = console_session(broker), "/api/v1/topics/own/messages"
         broker.cli("topic", "create", "own")
-        broker.cli("kafka-configs", "--bootstrap-server", broker.address, "--alter", "--user", "writer", "--add-config", "producer_byte_rate=1000")
+        broker.cli("quota", "set", "--user", "writer", "producer_byte_rate=1000")
         broker.cli("acl", "add", "writer", "write", "topic", "own")
         eventually("the ACL", lambda: console.call("POST", path, {"value": "x"})[0], 200)
         console.ok("POST", path, {"value": "x" * 500_000})
