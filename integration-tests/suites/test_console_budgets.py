@@ -27,7 +27,11 @@ from harness.generated_schemas.mutations import DATA_BYTES_MAX, mutated
 from harness.registry import RegistryBroker
 from harness.waiting import until
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.ottla_only("Kafka has no console and no schema registry")]
+pytestmark = [
+    pytest.mark.tier("system"),
+    pytest.mark.ottla_only("Kafka has no console and no schema registry"),
+    pytest.mark.exclusive("the node limits decoding in wall time, and both filters must find every record that it has decoded"),
+]
 
 # This seed fills the limits with Protobuf messages, pattern terms and an Avro decimal, so it fails without the budget of any of them.
 # A change of the generators changes its cases; then choose a seed that does so again.
@@ -40,8 +44,6 @@ MEMORY_BYTES = 512 << 20
 WORK_SECONDS, PAGE_SECONDS = 5, 6 + 5
 # The limits apply to the node's CPU time, which other load barely changes. The margin covers the step that notices the deadline.
 MARGIN_SECONDS, WALL_SECONDS = 2, 120
-# The node measures this limit in wall time, so a busy machine can reach it with a record that it has just decoded.
-DECODING_SECONDS = 2.5
 FAILURES_MAX = 10
 # The registry reports with a 500 that a check ran out of time or exceeded a limit.
 REGISTRY_STORE_ERROR, REGISTRY_TIMEOUT = 50001, 50002
@@ -156,7 +158,6 @@ def run(node, case, subject, random):
     written = node.write([prefix + mutated(random, data) for _ in range(2 if len(data) < 50_000 else 1)])
     first = written if offset is None else offset
     shown = node.page("reading", first, whole=random.random() < 0.3)
-    begun = time.monotonic()
     found = node.page("searching", first, search=f'"marker": "{case.marker.upper()}"')
     filtered = node.page("filtering", first, where=conditions(random, case.marker))
     if offset is None:
@@ -164,8 +165,6 @@ def run(node, case, subject, random):
     if "problem" in shown[offset]:
         return "accepted", shown[offset]["problem"]
     if offset not in found or offset not in filtered:
-        if time.monotonic() - begun >= DECODING_SECONDS:
-            return "accepted", "a filter may have reached the time limit for decoding"
         return "decoded", f"the search found {list(found)} and the conditions {list(filtered)}, of which one lacks {offset}"
     return "matched", ""
 
