@@ -2,7 +2,7 @@
 //!
 //! A request reserves space for its body, then a slot for its handler, then space for its response. It keeps the
 //! slot until the response has space, so a full budget delays new work instead of closing connections. The fixed
-//! order rules out deadlocks. One principal cannot take all slots, or all space for bodies.
+//! order rules out deadlocks. Principals take turns at the slots and at the space for bodies.
 
 use std::sync::Arc;
 

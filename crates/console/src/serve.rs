@@ -76,7 +76,8 @@ async fn serve(
     Ok((headers, body).into_response())
 }
 
-/// Admits a request and stores its body. Returns its principal, and a reservation that the caller holds for as long as the body is in memory.
+/// Admits a request and stores its body. Returns its principal, and a reservation that the caller holds for as
+/// long as the body is in memory.
 async fn receive(
     console: &Console,
     request: &mut Request,

@@ -43,7 +43,7 @@ pub type IsLate<'a> = &'a dyn Fn() -> bool;
 
 pub(crate) struct Budget<'a> {
     is_late: IsLate<'a>,
-    /// What the memory is for: `schema` or `record`.
+    /// The subject of the error message: `schema` or `record`.
     subject: &'static str,
     bytes_max: usize,
     bytes: Cell<usize>,

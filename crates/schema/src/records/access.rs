@@ -19,7 +19,7 @@ pub type UserRequest<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
 /// The digest of each schema that a lookup has loaded, by its path.
 pub(super) type Served = BTreeMap<String, Option<u64>>;
 
-/// What a user may decode with.
+/// The checks that authorize a user to decode with a schema.
 #[derive(Clone, Copy)]
 pub struct Permissions<'a> {
     /// `None` if the registry does not know the user, as an external one does not.
