@@ -2,10 +2,12 @@
 
 use std::fs::File;
 use std::mem::MaybeUninit;
+use std::time::Duration;
 
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
+use rustix::time::{ClockId, clock_gettime};
 
 /// The signal for a write beyond the file size limit.
 pub const SIGXFSZ: i32 = libc::SIGXFSZ;
@@ -16,6 +18,13 @@ pub const SIGXFSZ: i32 = libc::SIGXFSZ;
 pub fn is_unsupported(error: Errno) -> bool {
     // The last two are the same number on Linux, but not on macOS.
     [Errno::INVAL, Errno::NOSYS, Errno::OPNOTSUPP, Errno::NOTSUP].contains(&error)
+}
+
+/// The CPU time that the calling thread has used.
+#[doc(hidden)]
+#[must_use]
+pub fn thread_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
 /// Returns the start of the hole at the end of a sparse file, or its length. Moves the file's cursor.

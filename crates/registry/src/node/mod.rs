@@ -3,6 +3,7 @@
 mod audit;
 mod auth;
 mod brokers;
+mod check_limit;
 mod cors;
 mod freshness;
 mod http;
@@ -31,6 +32,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::auth::Authenticator;
 pub use self::auth::Security;
+use self::check_limit::CheckLimit;
 use self::reader::Reader;
 use self::replica::Replica;
 pub use self::status::Statistics;
@@ -39,8 +41,8 @@ use self::writer::{Plan, Writer};
 use crate::api::{Call, Options, Reply, Request};
 use crate::error::{Code, Error, Result, error, fail};
 
-/// The time limit of parsing and comparing the schemas of one request.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The CPU time for parsing and comparing the schemas of one request.
+const CHECK_CPU_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a request waits for the topic's leader before the cached state may serve it, and before it fails.
 const CACHE_DELAY: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -154,7 +156,8 @@ impl Registry {
     async fn execute(self: &Arc<Self>, job: Job) -> Result<Vec<u8>> {
         if job.request.is_quick()
             && let Some(replica) = self.reader.cached()
-            && let Ok(Reply { body, is_lasting: true, .. }) = self.handle(&job, &replica, false)
+            && let Ok(Reply { body, is_lasting: true, .. }) =
+                self.handle(&job, &replica, false, Instant::now() + REQUEST_TIMEOUT)
         {
             return Ok(body);
         }
@@ -240,13 +243,20 @@ impl Registry {
             fail!(Busy, "the registry is busy with other requests; try again")
         };
         let (this, job, replica) = (Arc::clone(self), Arc::clone(job), Arc::clone(replica));
-        let task =
-            tokio::task::spawn_blocking(move || (this.handle(&job, &replica, may_parse), permit));
+        let task = tokio::task::spawn_blocking(move || {
+            (this.handle(&job, &replica, may_parse, deadline), permit)
+        });
         Ok(task.await.map_err(internal)?.0)
     }
 
-    fn handle(&self, job: &Job, replica: &Replica, may_parse: bool) -> Result<Reply> {
-        let (broker, begun) = (&self.topic.broker, Instant::now());
+    fn handle(
+        &self,
+        job: &Job,
+        replica: &Replica,
+        may_parse: bool,
+        deadline: Instant,
+    ) -> Result<Reply> {
+        let (broker, limit) = (&self.topic.broker, CheckLimit::start(CHECK_CPU_TIME_MAX, deadline));
         let config = broker.config();
         let call = Call {
             state: &replica.state,
@@ -259,7 +269,7 @@ impl Registry {
                     ottla_local::is_denied(broker, client, operation, resource)
                 })
             },
-            is_late: &|| begun.elapsed() > CHECK_TIMEOUT,
+            is_late: &|| limit.is_exceeded(),
             cluster_id: broker.cluster_id(),
             state_bytes_max: self.state_bytes_max,
             options: Options {
