@@ -46,6 +46,9 @@ impl FromStr for Address {
     /// `:port` means the local host.
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || format!("invalid address {text}: expected HOST:PORT");
+        if text.contains(['"', '\'']) {
+            return Err(format!("{}, without quotes", wrong()));
+        }
         let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
         let (host, port) = match rest.rsplit_once(':') {
             Some((host, port)) if !port.ends_with(']') => (
@@ -267,6 +270,8 @@ mod tests {
             (":", None),
             ("a:b", None),
             ("a:70000", None),
+            ("\"a:1", None),
+            ("'a'", None),
             ("", None),
         ] {
             let want = want.map(|(host, port)| Address { host: host.to_owned(), port });

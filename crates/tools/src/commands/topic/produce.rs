@@ -320,7 +320,11 @@ impl Args {
                     let start =
                         String::from_utf8_lossy(line.get(..QUOTED_BYTES_MAX).unwrap_or(line));
                     let rest = if line.len() > QUOTED_BYTES_MAX { "..." } else { "" };
-                    format!("key separator {separator:?} not found in {start:?}{rest}")
+                    let hint = match separator.as_str() {
+                        r"\t" => r"; --key-separator is taken literally, so write $'\t' for a tab",
+                        _ => "",
+                    };
+                    format!("key separator {separator:?} not found in {start:?}{rest}{hint}")
                 })?;
                 let (key, rest) = line.split_at(at);
                 (Some(key), rest.get(separator.len()..).unwrap_or_default())
