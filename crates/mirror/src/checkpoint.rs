@@ -7,6 +7,8 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::epochs::Epochs;
+use crate::groups::OVERDUE_MS;
+use crate::selection::pattern_of;
 
 /// How long a partition may go without a successful round before it counts as failing. A leader change is shorter.
 pub(crate) const FAILING_AFTER_MS: i64 = 10_000;
@@ -35,13 +37,15 @@ pub(crate) struct Checkpoint {
     pub(crate) unstable_offsets: i64,
     /// The mirror has all that the source had committed at this time. In the first copy, it is the copy's start.
     pub(crate) synced_ms: Option<i64>,
+    /// Like `synced_ms`, but up to the high watermark. Release 0.2.1 does not write it.
+    pub(crate) complete_ms: Option<i64>,
     /// Whether the first copy is complete.
     pub(crate) has_caught_up: bool,
     /// The last round without an error.
     pub(crate) healthy_ms: i64,
     /// When the group offsets that were last copied were read.
     pub(crate) group_offsets_ms: Option<i64>,
-    /// Why some group offsets are not copied.
+    /// Why some group offsets are not copied. Only an instance's first partition of each topic has it.
     pub(crate) group_offsets_problem: Option<String>,
     /// The source's log start when the copy began or skipped a gap. Earlier offsets need no copy.
     pub(crate) first_offset: i64,
@@ -53,6 +57,8 @@ pub(crate) struct Checkpoint {
     pub(crate) mismatch: Option<Stop>,
     /// The error of the last round, which is retried.
     pub(crate) error: Option<String>,
+    /// Whether a mirror with `--exclude` has found the partition without an owner. The next owner resets it.
+    pub(crate) is_excluded: bool,
 }
 
 /// Identifies a record.
@@ -152,24 +158,34 @@ impl Checkpoint {
         self.error.as_deref().unwrap_or("a leader does not respond")
     }
 
-    /// The number of offsets between `position` and `source_end` that need a copy.
-    pub(crate) fn lag(&self, position: i64, source_end: Option<i64>) -> Option<i64> {
-        Some(source_end?.saturating_sub(position.max(self.first_offset)).max(0))
+    /// The source's high watermark.
+    pub(crate) fn high_watermark(&self) -> Option<i64> {
+        Some(self.source_end?.saturating_add(self.unstable_offsets))
+    }
+
+    /// Whether one transaction has kept the mirror from the high watermark for a long time.
+    pub(crate) fn waits_for_transaction(&self) -> bool {
+        let times = self.synced_ms.zip(self.complete_ms);
+        self.unstable_offsets > 0
+            && times.is_some_and(|(synced, complete)| synced.saturating_sub(complete) > OVERDUE_MS)
+    }
+
+    /// The number of offsets between `position` and the source's high watermark that need a copy.
+    pub(crate) fn lag(&self, position: i64, high_watermark: Option<i64>) -> Option<i64> {
+        Some(high_watermark?.saturating_sub(position.max(self.first_offset)).max(0))
     }
 
     /// For how long the source may have had records that the destination lacks. In the first copy, only the
     /// records' timestamps can tell.
     pub(crate) fn lag_ms(&self, at_ms: i64) -> Option<i64> {
-        let since_ms = match self.has_caught_up {
-            true => self.synced_ms?,
-            false => {
-                self.synced_ms?.min(self.sample.filter(|it| it.timestamp_ms >= 0)?.timestamp_ms)
-            }
-        };
+        let mut since_ms = self.complete_ms.or(self.synced_ms)?;
+        if !self.has_caught_up {
+            since_ms = since_ms.min(self.sample.filter(|it| it.timestamp_ms >= 0)?.timestamp_ms);
+        }
         Some(at_ms.saturating_sub(since_ms).max(0))
     }
 
-    /// For how long the running copy has been behind the source's end.
+    /// For how long the running copy has been behind the source's last stable offset.
     pub(crate) fn behind_ms(&self, at_ms: i64) -> i64 {
         self.synced_ms.map_or(0, |since_ms| at_ms.saturating_sub(since_ms))
     }
@@ -207,21 +223,45 @@ impl Cause {
     pub(crate) const fn is_gap(self) -> bool {
         matches!(self, Self::LogStartPassed | Self::CompactionPassed | Self::NoCheckpoint)
     }
+}
 
-    const fn remedy(self) -> &'static str {
-        match self {
-            Self::LogStartPassed | Self::CompactionPassed | Self::NoCheckpoint => {
-                "run the mirror with --skip-gaps to continue, or delete the destination's topic to copy it again"
+impl Stop {
+    /// The evidence, and the commands that resolve the stop with what they lose.
+    pub(crate) fn explain(&self, topic: &str) -> String {
+        let skip = format!(
+            "to continue, restart `ottla mirror run` with `--skip-gaps={}`",
+            pattern_of([topic])
+        );
+        let delete = format!("`ottla topic delete {topic} -b DESTINATION`");
+        let keep = format!(
+            "to keep the copy and end its mirroring, run `ottla mirror promote {topic} --force -b DESTINATION`"
+        );
+        let remedy = match self.cause {
+            Cause::LogStartPassed => {
+                format!(
+                    "{skip}, which also deletes the partition's earlier records on the destination"
+                )
             }
-            Self::SourceTruncated | Self::TopicRecreated => {
-                "keep the copy with `ottla mirror promote --force`, or delete the destination's topic to copy it again"
+            Cause::CompactionPassed => {
+                format!(
+                    "to copy the topic again, run {delete}; {skip}, after which deleted keys may remain"
+                )
             }
-            Self::TopicDeleted => {
-                "keep the copy with `ottla mirror promote --force`, or delete the destination's topic"
+            Cause::NoCheckpoint => {
+                format!(
+                    "to copy the topic again, run {delete}; {skip}, which trusts the mirrored records"
+                )
             }
-            Self::OtherCluster => "check --from",
-            Self::Unknown => "use the release that stopped the partition",
-        }
+            Cause::SourceTruncated | Cause::TopicRecreated => format!(
+                "to copy the topic again, run {delete}, which loses the records that only the copy has; {keep}"
+            ),
+            Cause::TopicDeleted => {
+                format!("{keep}; to delete the copy and its records, run {delete}")
+            }
+            Cause::OtherCluster => "check --from".to_owned(),
+            Cause::Unknown => "use the release that stopped the partition".to_owned(),
+        };
+        format!("{}; {remedy}", self.evidence)
     }
 }
 
@@ -234,11 +274,5 @@ impl fmt::Display for Cause {
 impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
-    }
-}
-
-impl fmt::Display for Stop {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; {}", self.evidence, self.cause.remedy())
     }
 }

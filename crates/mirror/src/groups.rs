@@ -4,23 +4,27 @@ use std::collections::BTreeMap;
 
 use ottla_client::failure::{Failure, Outcome, check};
 use ottla_client::{Cluster, Coordinator, TopicPartition, is_retriable_code};
-use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::list_groups_response::ListedGroup;
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use ottla_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use ottla_protocol::messages::{
     ListGroupsRequest, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
     OffsetFetchResponse,
 };
 use ottla_protocol::mirror::MirrorCondition;
+use ottla_protocol::{ByteString, ErrorCode};
 
-use crate::{Selection, nest};
+use crate::{Selection, TopicSelection, nest};
 
 /// The age from which copied offsets count as out of date.
 pub(crate) const OVERDUE_MS: i64 = 30_000;
-/// The first version with `require_stable`, and the last for a single group.
-const OFFSET_FETCH_VERSION: i16 = 7;
+/// The last version that names topics.
+const OFFSET_FETCH_VERSION: i16 = 9;
+/// The first version of OffsetFetch with `require_stable`, and the last for a single group.
+const SINGLE_GROUP_VERSION: i16 = 7;
+const GROUPS_PER_REQUEST: usize = 100;
 /// The last version that names topics.
 const OFFSET_COMMIT_VERSION: i16 = 9;
 /// The number of OffsetFetch requests that share a round trip.
@@ -39,7 +43,7 @@ pub(crate) type Commits = BTreeMap<TopicPartition, Commit>;
 #[derive(Clone, Copy)]
 pub(crate) struct Query<'a> {
     pub(crate) groups: &'a Selection,
-    pub(crate) topics: &'a Selection,
+    pub(crate) topics: &'a TopicSelection,
     /// Whether an offset fails while a transaction is about to replace it. Either way, only the offsets of
     /// completed transactions are returned.
     pub(crate) require_stable: bool,
@@ -47,9 +51,12 @@ pub(crate) struct Query<'a> {
 
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
-    pub(crate) groups: Vec<ListedGroup>,
+    /// Each group with the id of its coordinator.
+    pub(crate) groups: Vec<(i32, ListedGroup)>,
     /// The groups that have offsets on the topics.
     pub(crate) offsets: BTreeMap<String, Commits>,
+    /// The groups that the user may list, but not describe.
+    pub(crate) denied: Vec<String>,
     /// Why groups may be missing.
     pub(crate) failures: Vec<Failure>,
     /// Set if a broker is down, and the user may not check whether every group still has a coordinator.
@@ -78,6 +85,15 @@ impl Listing {
         listing
     }
 
+    /// Names the groups whose offsets ACLs hide.
+    pub(crate) fn denial(&self) -> Option<String> {
+        let groups = name_some(&self.denied)?;
+        Some(format!(
+            "the user may not describe group {groups}, whose offsets are not copied; grant Describe, or select the \
+             groups with --groups"
+        ))
+    }
+
     async fn read_broker(
         &mut self,
         cluster: &mut Cluster,
@@ -94,59 +110,128 @@ impl Listing {
         for group in response.groups {
             if query.groups.contains(&group.group_id)? {
                 ids.extend((!is_share_group(&group)).then(|| group.group_id.clone()));
-                self.groups.push(group);
+                self.groups.push((broker, group));
             }
         }
         let connection = cluster.node(broker).await?;
         let version = connection.version::<OffsetFetchRequest>(OFFSET_FETCH_VERSION)?;
-        let require_stable = query.require_stable && version == OFFSET_FETCH_VERSION;
-        for ids in ids.chunks(IN_FLIGHT_MAX) {
+        let per_request = if version > SINGLE_GROUP_VERSION { GROUPS_PER_REQUEST } else { 1 };
+        for ids in ids.chunks(IN_FLIGHT_MAX * per_request) {
             let mut in_flight = Vec::new();
-            for id in ids {
-                let request = OffsetFetchRequest {
-                    group_id: id.clone(),
-                    topics: None,
-                    require_stable,
-                    ..Default::default()
-                };
-                in_flight.push((id, connection.send(&request, version).await?));
+            for ids in ids.chunks(per_request) {
+                let request = offset_fetch(ids, version, query.require_stable);
+                in_flight
+                    .push((request.group_id.clone(), connection.send(&request, version).await?));
             }
             for (id, sent) in in_flight {
-                match commits(
-                    id,
-                    &connection.receive::<OffsetFetchRequest>(sent).await?,
-                    query.topics,
-                ) {
-                    Ok(commits) if commits.is_empty() => {}
-                    Ok(commits) => drop(self.offsets.insert(id.to_string(), commits)),
-                    Err(failure) if failure.code() == Some(ErrorCode::GroupIdNotFound) => {}
-                    Err(failure) => self.failures.push(failure),
-                }
+                let response = connection.receive::<OffsetFetchRequest>(sent).await?;
+                self.add_response(&id, &response, version, query.topics);
             }
         }
         Ok(())
     }
+
+    /// `id` is the group of a request for a single one.
+    fn add_response(
+        &mut self,
+        id: &str,
+        response: &OffsetFetchResponse,
+        version: i16,
+        topics: &TopicSelection,
+    ) {
+        if version <= SINGLE_GROUP_VERSION {
+            let entries = response.topics.iter().flat_map(|topic| {
+                topic.partitions.iter().map(|it| Fetched {
+                    topic: &topic.name,
+                    partition: it.partition_index,
+                    offset: it.committed_offset,
+                    metadata: it.metadata.as_deref(),
+                    error_code: it.error_code,
+                })
+            });
+            self.add(id, commits(id, response.error_code, entries, topics));
+        }
+        for group in &response.groups {
+            let entries = group.topics.iter().flat_map(|topic| {
+                topic.partitions.iter().map(|it| Fetched {
+                    topic: &topic.name,
+                    partition: it.partition_index,
+                    offset: it.committed_offset,
+                    metadata: it.metadata.as_deref(),
+                    error_code: it.error_code,
+                })
+            });
+            self.add(&group.group_id, commits(&group.group_id, group.error_code, entries, topics));
+        }
+    }
+
+    fn add(&mut self, id: &str, commits: Outcome<Commits>) {
+        match commits {
+            Ok(commits) if commits.is_empty() => {}
+            Ok(commits) => drop(self.offsets.insert(id.to_owned(), commits)),
+            Err(failure) => match failure.code() {
+                Some(ErrorCode::GroupIdNotFound) => {}
+                Some(ErrorCode::GroupAuthorizationFailed) => self.denied.push(id.to_owned()),
+                _ => self.failures.push(failure),
+            },
+        }
+    }
+}
+
+/// A partition's entry in any version of an OffsetFetch response.
+struct Fetched<'a> {
+    topic: &'a str,
+    partition: i32,
+    offset: i64,
+    metadata: Option<&'a str>,
+    error_code: i16,
+}
+
+fn offset_fetch(ids: &[ByteString], version: i16, require_stable: bool) -> OffsetFetchRequest {
+    let require_stable = require_stable && version >= SINGLE_GROUP_VERSION;
+    let mut request = OffsetFetchRequest { require_stable, ..Default::default() };
+    if version <= SINGLE_GROUP_VERSION {
+        request.group_id = ids.first().cloned().unwrap_or_default();
+        request.topics = None;
+    } else {
+        let group = |id: &ByteString| OffsetFetchRequestGroup {
+            group_id: id.clone(),
+            topics: None,
+            ..Default::default()
+        };
+        request.groups = ids.iter().map(group).collect();
+    }
+    request
+}
+
+/// Names the first groups for a message; `None` if there are none.
+pub(crate) fn name_some(ids: &[String]) -> Option<String> {
+    let (named, rest) = ids.split_at(ids.len().min(5));
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    (!ids.is_empty()).then(|| format!("{}{more}", named.join(", ")))
 }
 
 pub(crate) fn is_share_group(group: &ListedGroup) -> bool {
     group.protocol_type == "share"
 }
 
-fn commits(group: &str, response: &OffsetFetchResponse, topics: &Selection) -> Outcome<Commits> {
+fn commits<'a>(
+    group: &str,
+    error_code: i16,
+    entries: impl Iterator<Item = Fetched<'a>>,
+    topics: &TopicSelection,
+) -> Outcome<Commits> {
     let what = format_args!("failed to read the offsets of group {group}");
-    check(what, response.error_code, None)?;
+    check(what, error_code, None)?;
     let mut commits = Commits::new();
-    for topic in &response.topics {
-        if !topics.contains(&topic.name)? {
+    for Fetched { topic, partition, offset, metadata, error_code } in entries {
+        if !topics.admits(topic)? {
             continue;
         }
-        for part in &topic.partitions {
-            check(what, part.error_code, None)?;
-            if part.committed_offset >= 0 {
-                let metadata = part.metadata.as_deref().unwrap_or_default().to_owned();
-                let name = TopicPartition::new(&*topic.name, part.partition_index);
-                commits.insert(name, Commit { offset: part.committed_offset, metadata });
-            }
+        check(what, error_code, None)?;
+        if offset >= 0 {
+            let metadata = metadata.unwrap_or_default().to_owned();
+            commits.insert(TopicPartition::new(topic, partition), Commit { offset, metadata });
         }
     }
     Ok(commits)

@@ -7,7 +7,7 @@ use ottla_client::failure::{Failure, Outcome, failed};
 use ottla_protocol::Uuid;
 use ottla_protocol::mirror::MirrorState;
 
-use crate::Selection;
+use crate::TopicSelection;
 use crate::checkpoint::Promotion;
 use crate::layout::Layout;
 use crate::store::Store;
@@ -18,6 +18,8 @@ pub(crate) struct Inventory {
     pub(crate) topics: BTreeMap<String, Topic>,
     /// The layout of exactly those topics.
     pub(crate) layout: Layout,
+    /// The mirror topics that the command or the mirror excludes. They are not among `topics`.
+    pub(crate) excluded: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -35,22 +37,27 @@ pub(crate) enum Phase {
 }
 
 impl Inventory {
-    /// Fails if a named topic is neither a mirror topic nor promoted, or if no selected topic is.
+    /// Fails if a named topic is neither a mirror topic nor promoted, or if no selected topic is. Only its name
+    /// selects the stale copy of a topic that the mirror excludes.
     pub(crate) async fn read(
         cluster: &mut Cluster,
-        selection: &Selection,
+        selection: &TopicSelection,
         store: &Store,
     ) -> Outcome<Self> {
         let mut layout = Layout::read(cluster, selection).await?;
         if let Some((_, error)) = layout.errors.pop_first() {
             return Err(failed(error));
         }
-        let mut found = BTreeMap::new();
+        layout.topics.append(&mut layout.left_out);
+        let (mut found, mut excluded) = (BTreeMap::new(), Vec::new());
         for (name, settings) in topics::describe(cluster, None, layout.topics.keys()).await? {
             let Some(id) = layout.topics.get(&name).map(|topic| topic.id) else { continue };
-            let is_relevant = matches!(selection, Selection::Named(_))
-                || store.checkpoints.contains_key(&(id, 0))
-                || store.checkpoints.is_empty();
+            let (is_named, is_admitted) =
+                (selection.names.contains(&name), selection.admits(&name)?);
+            let is_relevant = is_admitted
+                && (is_named
+                    || store.checkpoints.contains_key(&(id, 0))
+                    || store.checkpoints.is_empty());
             let settings = match settings {
                 Err(failure) if failure.is_not_found() || !is_relevant => continue,
                 settings => settings?,
@@ -60,19 +67,29 @@ impl Inventory {
                 (None, Some(done)) => (Phase::Promoted(done.clone()), Origin(done.origin)),
                 (None, None) => continue,
             };
-            found.insert(name, Topic { id, origin, settings, phase });
+            let is_mirror = matches!(phase, Phase::Mirror(_));
+            if is_admitted && (is_named || !is_mirror || !store.is_excluded(id)) {
+                found.insert(name, Topic { id, origin, settings, phase });
+            } else if is_mirror {
+                excluded.push(name);
+            }
         }
-        let missing =
-            selection.names().into_iter().flatten().find(|name| !found.contains_key(name));
+        let missing = selection.required()?.into_iter().find(|name| !found.contains_key(name));
         let what = match missing {
             Some(name) if layout.topics.contains_key(&name) => {
                 format!("topic {name} is not a mirror topic")
             }
             Some(name) => format!("topic {name} does not exist"),
+            None if found.is_empty() && !excluded.is_empty() => {
+                let names = excluded.join(", ");
+                return Err(Failure::NotFound(format!(
+                    "only excluded mirror topics are selected: {names}; give their names instead"
+                )));
+            }
             None if found.is_empty() => "no selected topic is a mirror topic".to_owned(),
             None => {
                 layout.topics.retain(|name, _| found.contains_key(name));
-                return Ok(Self { topics: found, layout });
+                return Ok(Self { topics: found, layout, excluded });
             }
         };
         Err(Failure::NotFound(format!(
@@ -80,15 +97,18 @@ impl Inventory {
         )))
     }
 
-    /// Reads the source's layout of these topics. Also returns the other selected topics of the source.
+    /// Reads the source's layout of these topics. Also returns the source's topics that the selection covers, and
+    /// that have no mirror topic.
     pub(crate) async fn source_layout(
         &self,
         source: &mut Cluster,
-        selection: &Selection,
+        selection: &TopicSelection,
     ) -> Outcome<(Layout, Vec<String>)> {
         let mut layout = Layout::read(source, selection).await?;
+        layout.topics.append(&mut layout.left_out);
         let others = layout.topics.extract_if(.., |name, _| !self.topics.contains_key(name));
-        let others = others.map(|(name, _)| name).collect();
+        let others =
+            others.map(|(name, _)| name).filter(|it| !self.excluded.contains(it)).collect();
         Ok((layout, others))
     }
 }

@@ -8,7 +8,11 @@ use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::{ErrorCode, Uuid};
 
-use crate::Selection;
+use crate::TopicSelection;
+
+/// The topics that belong to one cluster, although Metadata does not mark them as internal.
+const CLUSTER_TOPICS: [&str; 3] =
+    [ottla_protocol::mirror::STORE_TOPIC, "__cluster_metadata", "__remote_log_metadata"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Leader {
@@ -28,6 +32,8 @@ pub(crate) struct TopicLayout {
 pub(crate) struct Layout {
     pub(crate) cluster_id: String,
     pub(crate) topics: BTreeMap<String, TopicLayout>,
+    /// The topics that the selection covers, but that are excluded or need their name.
+    pub(crate) left_out: BTreeMap<String, TopicLayout>,
     /// The topics that may exist but cannot be used, each with the reason.
     pub(crate) errors: BTreeMap<String, String>,
 }
@@ -61,28 +67,31 @@ impl TopicLayout {
 impl Layout {
     /// Reads the selected topics, except internal ones. Each call goes to another broker, because one that is cut
     /// off from the controllers serves old metadata indefinitely.
-    pub(crate) async fn read(cluster: &mut Cluster, selection: &Selection) -> Outcome<Self> {
+    pub(crate) async fn read(cluster: &mut Cluster, selection: &TopicSelection) -> Outcome<Self> {
         cluster.use_next_broker();
-        let names = selection.names();
+        let names = selection.others.is_empty().then(|| Vec::from_iter(selection.names.clone()));
         let response = cluster.metadata(names.as_deref()).await?;
         let mut layout =
             Self { cluster_id: cluster.id.clone().unwrap_or_default(), ..Self::default() };
         for topic in &response.topics {
             let name = topic.name.as_deref().unwrap_or_default();
-            let is_internal = topic.is_internal || name.starts_with("__");
-            if !selection.contains(name)? || (is_internal && names.is_none()) {
+            let is_internal = topic.is_internal || CLUSTER_TOPICS.contains(&name);
+            if !selection.covers(name)? || (is_internal && !selection.names.contains(name)) {
                 continue;
             }
+            let is_selected = selection.contains(name)?;
             let error = match check_topic(topic) {
                 _ if is_internal => format!("topic {name} is internal, and cannot be mirrored"),
                 Ok(()) => {
-                    layout.topics.insert(name.to_owned(), TopicLayout::new(topic));
+                    let topics =
+                        if is_selected { &mut layout.topics } else { &mut layout.left_out };
+                    topics.insert(name.to_owned(), TopicLayout::new(topic));
                     continue;
                 }
                 Err(failure) if failure.is_not_found() => continue,
                 Err(failure) => failure.to_string(),
             };
-            layout.errors.insert(name.to_owned(), error);
+            layout.errors.extend(is_selected.then(|| (name.to_owned(), error)));
         }
         Ok(layout)
     }
@@ -95,7 +104,7 @@ impl Layout {
     ) -> Outcome<Self> {
         expected.retain(|name| !self.topics.contains_key(name));
         if !expected.is_empty() {
-            let other = Self::read(cluster, &Selection::Named(expected)).await?;
+            let other = Self::read(cluster, &TopicSelection::named(expected)).await?;
             if other.cluster_id == self.cluster_id {
                 self.topics.extend(other.topics);
             }

@@ -15,6 +15,7 @@ mod epochs;
 mod groups;
 mod inventory;
 mod layout;
+mod members;
 mod offsets;
 #[doc(hidden)]
 pub mod promote;
@@ -27,9 +28,11 @@ mod store;
 mod topics;
 #[doc(hidden)]
 pub mod verify;
+#[doc(hidden)]
+pub mod wait;
 
 #[doc(hidden)]
-pub use selection::Selection;
+pub use selection::{Selection, TopicSelection};
 
 /// Groups the consecutive entries of each topic, as requests list them.
 fn nest<K: PartialEq, P, T>(

@@ -4,35 +4,123 @@ use std::collections::BTreeSet;
 
 use ottla_client::failure::Outcome;
 use ottla_client::pattern::Pattern;
+use ottla_client::text::shell_word;
 
 /// A set of names.
 #[derive(Debug)]
 pub enum Selection {
     /// Exactly these names.
     Named(BTreeSet<String>),
-    /// The names that match a pattern.
-    Matching(Pattern),
+    /// The names that match any of the patterns.
+    Matching(Vec<Pattern>),
     /// Every name.
     All,
 }
 
+/// The topics of a command.
+#[derive(Debug)]
+pub struct TopicSelection {
+    /// The topics that the user has named.
+    pub names: BTreeSet<String>,
+    /// Further topics. On the source, this skips those that [need their name](Self::needs_name).
+    pub others: Selection,
+    /// The topics that are left out, even if they are named.
+    pub excluded: Selection,
+}
+
 impl Selection {
+    /// No name.
+    pub const NONE: Self = Self::Named(BTreeSet::new());
+
     pub(crate) fn contains(&self, name: &str) -> Outcome<bool> {
         match self {
             Self::Named(names) => Ok(names.contains(name)),
-            Self::Matching(pattern) => pattern.is_match(name),
+            Self::Matching(patterns) => {
+                patterns.iter().try_fold(false, |is_found, it| Ok(is_found || it.is_match(name)?))
+            }
             Self::All => Ok(true),
-        }
-    }
-
-    pub(crate) fn names(&self) -> Option<Vec<String>> {
-        match self {
-            Self::Named(names) => Some(names.iter().cloned().collect()),
-            Self::Matching(_) | Self::All => None,
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         matches!(self, Self::Named(names) if names.is_empty())
+    }
+}
+
+impl TopicSelection {
+    pub(crate) const fn named(names: BTreeSet<String>) -> Self {
+        Self { names, others: Selection::NONE, excluded: Selection::NONE }
+    }
+
+    /// Whether only its name selects a topic of the source. Brokers and their plug-ins use such names for state that
+    /// belongs to one cluster.
+    #[must_use]
+    pub fn needs_name(topic: &str) -> bool {
+        topic.starts_with("__")
+    }
+
+    /// Whether the names or the pattern cover a topic, even if it is excluded or needs its name.
+    pub(crate) fn covers(&self, topic: &str) -> Outcome<bool> {
+        Ok(self.names.contains(topic) || self.others.contains(topic)?)
+    }
+
+    /// Whether a topic is selected, provided that it is already mirrored.
+    pub(crate) fn admits(&self, topic: &str) -> Outcome<bool> {
+        Ok(self.covers(topic)? && !self.excluded.contains(topic)?)
+    }
+
+    /// Whether a topic of the source is selected.
+    pub(crate) fn contains(&self, topic: &str) -> Outcome<bool> {
+        Ok(self.admits(topic)? && (self.names.contains(topic) || !Self::needs_name(topic)))
+    }
+
+    /// The named topics that are not excluded.
+    pub(crate) fn required(&self) -> Outcome<BTreeSet<String>> {
+        let mut required = BTreeSet::new();
+        for name in &self.names {
+            required.extend(self.admits(name)?.then(|| name.clone()));
+        }
+        Ok(required)
+    }
+}
+
+/// The value of `--exclude` or `--skip-gaps` that matches exactly these topics, quoted for a shell.
+pub(crate) fn pattern_of<'a>(topics: impl IntoIterator<Item = &'a str>) -> String {
+    let list = Vec::from_iter(topics).join(",").replace('.', "[.]");
+    let list = list.strip_prefix('-').map_or_else(|| list.clone(), |rest| format!("[-]{rest}"));
+    shell_word(&list).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exclusion_overrides_a_name_and_two_underscores_need_one() {
+        let selection = TopicSelection {
+            names: ["__named", "__bad"].map(str::to_owned).into(),
+            others: Selection::All,
+            excluded: Selection::Matching(vec![Pattern::topics("__bad,tmp-.*").unwrap()]),
+        };
+        for (topic, admits, contains) in [
+            ("orders", true, true),
+            ("__named", true, true),
+            ("__other", true, false),
+            ("__bad", false, false),
+            ("tmp-1", false, false),
+        ] {
+            let found = (selection.admits(topic).unwrap(), selection.contains(topic).unwrap());
+            assert_eq!(found, (admits, contains), "{topic}");
+        }
+        assert_eq!(selection.required().unwrap(), ["__named".to_owned()].into());
+    }
+
+    #[test]
+    fn a_printed_pattern_matches_only_its_topics() {
+        let printed = pattern_of(["-a.b", "c"]);
+        assert_eq!(printed, "'[-]a[.]b,c'");
+        let pattern = Pattern::topics(&printed).unwrap();
+        let matches = ["-a.b", "c", "-a_b", "cc"].map(|topic| pattern.is_match(topic).unwrap());
+        assert_eq!(matches, [true, true, false, false]);
     }
 }

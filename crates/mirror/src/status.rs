@@ -1,6 +1,7 @@
 //! `ottla mirror status`: the state and lag of each partition, from its checkpoint and the logs' ends.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use ottla_client::failure::Outcome;
 use ottla_client::time::show_millis;
@@ -8,7 +9,7 @@ use ottla_client::{Cluster, TopicPartition, now_millis};
 use ottla_protocol::mirror::MirrorState;
 use serde::Serialize;
 
-use crate::Selection;
+use crate::TopicSelection;
 use crate::checkpoint::Checkpoint;
 pub use crate::checkpoint::State;
 use crate::groups::OVERDUE_MS;
@@ -21,8 +22,10 @@ use crate::store::{Store, TOPIC};
 pub struct Status {
     /// By topic and index.
     pub partitions: Vec<PartitionStatus>,
-    /// The source's selected topics that have no mirror topic; empty without the source.
+    /// The source's topics that have no mirror topic; empty without the source.
     pub unmirrored_topics: Vec<String>,
+    /// The mirror topics that are left out, because the command or the mirror excludes them.
+    pub excluded_topics: Vec<String>,
     /// Why some group offsets are not copied.
     pub group_offsets_problems: BTreeSet<String>,
     /// Whether such a problem keeps the group offsets out of date, although the records are current.
@@ -42,7 +45,7 @@ pub struct PartitionStatus {
     pub position: Option<i64>,
     /// The source's last stable offset.
     pub source_end: Option<i64>,
-    /// The offsets that remain to be copied.
+    /// The offsets that remain to be copied, up to the source's high watermark.
     pub lag_records: Option<i64>,
     /// For how long the source may have had records that the destination lacks.
     pub lag_ms: Option<i64>,
@@ -50,7 +53,7 @@ pub struct PartitionStatus {
     pub group_offsets_age_ms: Option<i64>,
     /// The offsets that the source deleted before they were copied.
     pub skipped_offsets: i64,
-    /// The offsets beyond `source_end` that an open transaction held back at the last checkpoint.
+    /// The offsets beyond `source_end` that an open transaction holds back.
     pub unstable_offsets: i64,
     /// Why the partition has stopped.
     pub cause: Option<String>,
@@ -62,7 +65,7 @@ pub struct PartitionStatus {
 pub async fn status(
     destination: &mut Cluster,
     source: Option<&mut Cluster>,
-    selection: &Selection,
+    selection: &TopicSelection,
 ) -> Outcome<Status> {
     let mut store = Store::default();
     store.refresh(destination).await?;
@@ -71,21 +74,27 @@ pub async fn status(
     let (mut live, mut unmirrored_topics) = (None, Vec::new());
     if let Some(source) = source {
         let (layout, others) = inventory.source_layout(source, selection).await?;
-        let ends = offsets::list(source, layout.partitions(), Bound::LastStable).await;
-        (live, unmirrored_topics) = (Some((layout, ends)), others);
+        let stable = offsets::list(source, layout.partitions(), Bound::LastStable).await;
+        let ends = offsets::list(source, layout.partitions(), Bound::HighWatermark).await;
+        (live, unmirrored_topics) = (Some((layout, [stable, ends])), others);
     }
     let positions =
         offsets::list(destination, inventory.layout.partitions(), Bound::HighWatermark).await;
     let (mut partitions, mut group_offsets_problems, mut is_overdue) =
         (Vec::new(), BTreeSet::new(), false);
+    let mut are_records_current = true;
     for ((name, topic), layout) in inventory.topics.iter().zip(inventory.layout.topics.values()) {
         let found = live.as_ref().map(|(layout, _)| topic.origin.find(layout, name));
         let at_source = found.iter().flatten().next().map_or(0, |it| it.partition_count());
+        let is_excluded = store.is_excluded(topic.id);
         for index in 0..layout.partition_count().max(at_source) {
             let name = TopicPartition::new(name, index);
             let mut checkpoint =
                 store.checkpoints.get(&(topic.id, index)).cloned().unwrap_or_default();
-            let mut live_end = live.as_ref().map(|(_, ends)| ends.get(&name).ok());
+            checkpoint.is_excluded = is_excluded;
+            let mut live_end = live
+                .as_ref()
+                .map(|(_, [stable, ends])| Some(stable.get(&name).ok()?..ends.get(&name).ok()?));
             if let Some(Err(stop)) = &found {
                 (checkpoint.mismatch, live_end) = (Some(stop.clone()), Some(None));
             }
@@ -104,41 +113,49 @@ pub async fn status(
                     checkpoint.written_ms.saturating_sub(checkpoint.group_offsets_ms.unwrap_or(0));
                 is_overdue |= age_ms > OVERDUE_MS.max(checkpoint.lease_ms);
             }
-            partitions.push(PartitionStatus::new(
-                name,
-                &topic.phase,
-                &checkpoint,
-                position,
-                live_end,
-                now_ms,
-            ));
+            let status =
+                PartitionStatus::new(name, &topic.phase, &checkpoint, position, live_end, now_ms);
+            // The records behind an open transaction cannot be copied, so they do not excuse old offsets.
+            let behind_ms = match checkpoint.has_caught_up {
+                true => status.lag_ms.min(Some(checkpoint.behind_ms(now_ms))),
+                false => status.lag_ms,
+            };
+            are_records_current &=
+                status.state == State::Promoted || behind_ms.is_some_and(|ms| ms < OVERDUE_MS);
+            partitions.push(status);
         }
     }
-    let is_current = |it: &PartitionStatus| {
-        it.state == State::Promoted || it.lag_ms.is_some_and(|ms| ms < OVERDUE_MS)
-    };
-    let group_offsets_stalled = is_overdue && partitions.iter().all(is_current);
-    Ok(Status { partitions, unmirrored_topics, group_offsets_problems, group_offsets_stalled })
+    Ok(Status {
+        partitions,
+        unmirrored_topics,
+        excluded_topics: inventory.excluded,
+        group_offsets_problems,
+        group_offsets_stalled: is_overdue && are_records_current,
+    })
 }
 
 impl PartitionStatus {
-    /// `live_end` is the result of a lookup at the source, if there was one.
+    /// `live_end` is the result of a lookup at the source, if there was one: from its last stable offset to its high
+    /// watermark.
     fn new(
         name: TopicPartition,
         phase: &Phase,
         checkpoint: &Checkpoint,
         position: Option<i64>,
-        live_end: Option<Option<i64>>,
+        live_end: Option<Option<Range<i64>>>,
         now_ms: i64,
     ) -> Self {
-        let (state, message) = explain(phase, checkpoint, now_ms);
+        let (state, message) = explain(&name, phase, checkpoint, now_ms);
         let is_unknown = state != State::Promoted && (position.is_none() || live_end == Some(None));
         let message = message
             .or(is_unknown
                 .then(|| "the lag is unknown, because a leader is unavailable".to_owned()));
-        let source_end =
-            live_end.unwrap_or(checkpoint.source_end.map(|end| end.max(position.unwrap_or(0))));
-        let lag_records = position.and_then(|position| checkpoint.lag(position, source_end));
+        let reported = checkpoint.source_end.zip(checkpoint.high_watermark());
+        let copied = position.unwrap_or(0);
+        let ends =
+            live_end.unwrap_or(reported.map(|(stable, end)| stable.max(copied)..end.max(copied)));
+        let lag_records =
+            position.and_then(|position| checkpoint.lag(position, ends.as_ref().map(|it| it.end)));
         let is_left_behind = state == State::Promoted && lag_records > Some(0);
         let message = message.or(is_left_behind
             .then(|| "the source has later offsets; run `ottla mirror verify`".to_owned()));
@@ -153,12 +170,13 @@ impl PartitionStatus {
             partition: name.partition,
             state,
             position,
-            source_end,
+            source_end: ends.as_ref().map(|it| it.start),
             lag_records,
             lag_ms,
             group_offsets_age_ms: offsets_ms.map(|at| now_ms.saturating_sub(at).max(0)),
             skipped_offsets: checkpoint.skipped_offsets,
-            unstable_offsets: checkpoint.unstable_offsets,
+            unstable_offsets: ends
+                .map_or(checkpoint.unstable_offsets, |it| (it.end - it.start).max(0)),
             cause: checkpoint
                 .stopped()
                 .filter(|_| state == State::Stopped)
@@ -168,13 +186,22 @@ impl PartitionStatus {
     }
 }
 
-fn explain(phase: &Phase, checkpoint: &Checkpoint, now_ms: i64) -> (State, Option<String>) {
+fn explain(
+    name: &TopicPartition,
+    phase: &Phase,
+    checkpoint: &Checkpoint,
+    now_ms: i64,
+) -> (State, Option<String>) {
     let (state, message) = match (phase, checkpoint.stopped()) {
         (Phase::Promoted(_), _) => return (State::Promoted, None),
         (Phase::Mirror(MirrorState::Promoting), _) => {
             (State::Promoting, "a promotion has begun; if it was interrupted, repeat it".to_owned())
         }
-        (_, Some(stop)) => (State::Stopped, stop.to_string()),
+        (_, Some(stop)) => (State::Stopped, stop.explain(&name.topic)),
+        _ if checkpoint.is_excluded => (
+            State::Stalled,
+            "the mirror runs with --exclude for this topic, so the copy is stale".to_owned(),
+        ),
         _ if checkpoint.owner.is_empty() => {
             (State::Stalled, "no mirror has reported yet; check `ottla mirror run`".to_owned())
         }
@@ -189,8 +216,21 @@ fn explain(phase: &Phase, checkpoint: &Checkpoint, now_ms: i64) -> (State, Optio
         }
         _ => match checkpoint.state(checkpoint.written_ms) {
             State::Failing => (State::Failing, checkpoint.failure().to_owned()),
+            state if checkpoint.waits_for_transaction() => {
+                (state, explain_transaction(name, checkpoint))
+            }
             state => return (state, checkpoint.error.clone()),
         },
     };
     (state, Some(message))
+}
+
+fn explain_transaction(name: &TopicPartition, checkpoint: &Checkpoint) -> String {
+    let TopicPartition { topic, partition } = name;
+    let offset = checkpoint.source_end.unwrap_or_default();
+    format!(
+        "a transaction is open on the source at offset {offset}; wait for its producer or its timeout. If `ottla txn \
+         list --hanging -t {topic} -b SOURCE` shows it, run `ottla txn abort {topic}:{partition} --start-offset \
+         {offset} -b SOURCE`, which discards its records"
+    )
 }

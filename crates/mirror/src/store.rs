@@ -103,6 +103,16 @@ impl Store {
         Ok(())
     }
 
+    /// The checkpoints of a topic's partitions.
+    pub(crate) fn of_topic(&self, id: Uuid) -> impl Iterator<Item = &Checkpoint> + Clone {
+        self.checkpoints.range((id, 0)..=(id, i32::MAX)).map(|(_, checkpoint)| checkpoint)
+    }
+
+    /// Whether the last mirror that ran has excluded the topic, so that its copy is stale.
+    pub(crate) fn is_excluded(&self, id: Uuid) -> bool {
+        self.of_topic(id).any(|checkpoint| checkpoint.is_excluded)
+    }
+
     /// The promotion of a topic that is now an ordinary one. Only a former mirror topic has checkpoints.
     pub(crate) fn promotion(&self, id: Uuid) -> Option<Promotion> {
         self.promotions.get(&id).cloned().or_else(|| {

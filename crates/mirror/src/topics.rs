@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_client::Cluster;
-use ottla_client::failure::{Failure, Outcome, check};
+use ottla_client::failure::{Failure, Outcome, check, failed};
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::messages::incremental_alter_configs_request::{
@@ -34,6 +34,9 @@ const FOLLOWED: [&str; 14] = [
 ];
 /// The minimum since Kafka 4.0. Earlier releases allow smaller segments.
 const SEGMENT_BYTES_MIN: i64 = 1 << 20;
+/// Stands for a time without a limit: 292 years. Kafka adds such a setting to the current time, which the largest
+/// value would overflow.
+const UNLIMITED_MS: i64 = i64::MAX / 1_000_000;
 /// A controller accepts 10,000 metadata records per request, and each setting is one.
 const TOPICS_PER_REQUEST: usize = 500;
 const TOPIC_RESOURCE: i8 = 2;
@@ -60,6 +63,12 @@ impl Origin {
 
     pub(crate) fn cluster_id(&self) -> &str {
         self.0.rsplit_once('/').unwrap_or_default().0
+    }
+
+    /// Fails unless the source's topic of this name is the mirrored one.
+    pub(crate) fn check(&self, source: &Layout, name: &str) -> Outcome {
+        let found = self.find(source, name).map(drop);
+        found.map_err(|stop| failed(format_args!("topic {name}: {}", stop.explain(name))))
     }
 
     /// Returns the source's topic of this name, if it is the mirrored one.
@@ -123,14 +132,44 @@ impl Settings {
     /// The changes that make these settings follow the source's.
     pub(crate) fn changes_for(&self, source: &Self) -> Changes {
         let change = |key: &'static str| {
-            let mut value = source.0.get(key)?.clone();
-            if key == "segment.bytes" {
-                value = value.parse::<i64>().ok()?.max(SEGMENT_BYTES_MIN).to_string();
-            }
+            let value = source.0.get(key)?.clone();
             (self.0.get(key) != Some(&value)).then_some((key, Some(value)))
         };
         FOLLOWED.into_iter().filter_map(change).collect()
     }
+}
+
+/// Converts a value that another broker accepts to the nearest one that Ottla does, if its meaning is clear.
+fn adapt(key: &str, value: &str) -> String {
+    const SIZE_MAX: i64 = i32::MAX as i64;
+    let number = match (key, value.trim().parse::<i64>()) {
+        ("compression.type", _) if value.eq_ignore_ascii_case("none") => {
+            return "uncompressed".to_owned();
+        }
+        ("cleanup.policy" | "compression.type", _) => return value.to_ascii_lowercase(),
+        ("segment.bytes", Ok(bytes @ 1..)) => bytes.clamp(SEGMENT_BYTES_MIN, SIZE_MAX),
+        ("max.message.bytes", Ok(bytes)) => bytes.min(SIZE_MAX),
+        ("retention.ms", Ok(ms)) => ms.max(-1),
+        (
+            "delete.retention.ms"
+            | "max.compaction.lag.ms"
+            | "message.timestamp.after.max.ms"
+            | "message.timestamp.before.max.ms"
+            | "segment.ms",
+            Ok(..0),
+        ) => UNLIMITED_MS,
+        _ => return value.to_owned(),
+    };
+    number.to_string()
+}
+
+/// The remedy if the destination's error names a setting that follows the source.
+pub(crate) fn remedy_for_setting(failure: &Failure) -> Option<String> {
+    let Failure::Refused(error) = failure else { return None };
+    let key = FOLLOWED
+        .into_iter()
+        .find(|key| error.message.as_ref().is_some_and(|it| it.contains(key)))?;
+    Some(format!("the value comes from the source, so set {key} for that topic there"))
 }
 
 pub(crate) fn is_purged_by_streams(topic: &str) -> bool {
@@ -162,10 +201,8 @@ pub(crate) async fn describe<'a>(
         };
         for result in response.results {
             let values = result.configs.iter().filter_map(|config| {
-                Some((
-                    keys().find(|key| **key == *config.name)?,
-                    config.value.as_deref()?.to_owned(),
-                ))
+                let key = keys().find(|key| **key == *config.name)?;
+                Some((key, adapt(key, config.value.as_deref()?)))
             });
             let what =
                 format_args!("failed to describe the settings of topic {}", result.resource_name);
@@ -222,8 +259,39 @@ pub(crate) async fn alter(
         for result in response.responses.iter().filter(|it| it.error_code != WRONG_STATE.code()) {
             let what =
                 format_args!("failed to change the destination's topic {}", result.resource_name);
-            failures.extend(check(what, result.error_code, result.error_message.as_deref()).err());
+            if let Err(failure) = check(what, result.error_code, result.error_message.as_deref()) {
+                let remedy = remedy_for_setting(&failure);
+                failures.push(match remedy {
+                    Some(remedy) => failed(format_args!("{failure}; {remedy}")),
+                    None => failure,
+                });
+            }
         }
     }
     Ok(failures)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_setting_is_adapted_only_if_its_meaning_is_clear() {
+        for (key, value, adapted) in [
+            ("delete.retention.ms", "-1", "9223372036854"),
+            ("delete.retention.ms", "0", "0"),
+            ("segment.ms", "-1", "9223372036854"),
+            ("retention.ms", "-1", "-1"),
+            ("retention.ms", "-5", "-1"),
+            ("segment.bytes", "14", "1048576"),
+            ("segment.bytes", "4294967296", "2147483647"),
+            ("segment.bytes", "-1", "-1"),
+            ("compression.type", "none", "uncompressed"),
+            ("cleanup.policy", "Compact", "compact"),
+            ("min.cleanable.dirty.ratio", "-1", "-1"),
+            ("message.timestamp.type", "CreateTime", "CreateTime"),
+        ] {
+            assert_eq!(adapt(key, value), adapted, "{key}={value}");
+        }
+    }
 }

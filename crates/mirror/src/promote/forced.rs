@@ -6,18 +6,18 @@ use ottla_client::{Cluster, TopicPartition, now_millis};
 use ottla_protocol::mirror::MirrorState::{Active, Promoting};
 
 use super::{Promoter, Report};
-use crate::Selection;
 use crate::checkpoint::Promotion;
 use crate::groups::{self, Listing, Query};
 use crate::inventory::{Inventory, Topic};
 use crate::layout::Layout;
 use crate::offsets::{self, Bound, Found};
 use crate::store::Store;
+use crate::{Selection, TopicSelection};
 
 /// Promotes the topics with the records and group offsets that they have.
 pub async fn forced(
     destination: &mut Cluster,
-    topics: &Selection,
+    topics: &TopicSelection,
     groups: &Selection,
 ) -> Outcome<Report> {
     let mut store = Store::default();
@@ -41,8 +41,13 @@ pub async fn forced(
         let ends =
             (0..count).map(|index| (index, ends.get(&TopicPartition::new(name, index)).ok()));
         promotions.push(with_lag(&promoter.store, topic, ends.collect()));
-        let mut checkpoints =
-            (0..count).filter_map(|index| promoter.store.checkpoints.get(&(topic.id, index)));
+        let mut checkpoints = promoter.store.of_topic(topic.id);
+        if promoter.store.is_excluded(topic.id) {
+            let stale = format!(
+                "the mirror had excluded {name}, so its records and group offsets are stale"
+            );
+            promoter.report.warnings.push(stale);
+        }
         if let Some(stop) = checkpoints.clone().find_map(|it| it.stopped()) {
             promoter
                 .report
@@ -52,7 +57,7 @@ pub async fn forced(
         let unstable: i64 = checkpoints.clone().map(|it| it.unstable_offsets).sum();
         if unstable > 0 {
             promoter.report.warnings.push(format!(
-                "beyond its lag, {name} lacks {unstable} offsets that an open transaction held back"
+                "the lag of {name} includes {unstable} offsets that an open transaction held back"
             ));
         }
         if let Some(problem) = checkpoints.clone().find_map(|it| it.group_offsets_problem.as_ref())
@@ -80,7 +85,7 @@ fn with_lag(
 ) -> Promotion {
     let checkpoint = |index: &i32| store.checkpoints.get(&(topic.id, *index));
     let lags = ends.iter().map(|(index, end)| {
-        checkpoint(index).and_then(|it| it.lag(end.unwrap_or(it.position), it.source_end))
+        checkpoint(index).and_then(|it| it.lag(end.unwrap_or(it.position), it.high_watermark()))
     });
     Promotion {
         origin: topic.origin.0.clone(),

@@ -163,5 +163,5 @@ impl Unconfirmed {
 }
 
 pub(super) fn stopped(name: &TopicPartition, stop: &Stop) -> Failure {
-    failed(format_args!("{name} stopped ({}): {stop}", stop.cause))
+    failed(format_args!("{name} stopped ({}): {}", stop.cause, stop.explain(&name.topic)))
 }

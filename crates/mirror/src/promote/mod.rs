@@ -19,7 +19,7 @@ use serde::Serialize;
 
 pub use self::forced::forced;
 pub use self::planned::{Plan, planned};
-use crate::Selection;
+use crate::TopicSelection;
 use crate::checkpoint::Promotion;
 use crate::inventory::{Inventory, Phase, Topic};
 use crate::store::{ENTRIES_MAX, Entry, Store};
@@ -61,7 +61,7 @@ struct Promoter<'a> {
     store: Store,
     /// The topics that are still mirror topics, and their names.
     topics: BTreeMap<String, Topic>,
-    selection: Selection,
+    selection: TopicSelection,
     report: Report,
 }
 
@@ -87,7 +87,13 @@ impl<'a> Promoter<'a> {
                 Phase::Mirror(_) => drop(topics.insert(name, topic)),
             }
         }
-        let selection = Selection::Named(topics.keys().cloned().collect());
+        report.warnings.extend(inventory.excluded.iter().map(|name| {
+            format!(
+                "topic {name} is excluded, so its copy may be stale and stays a mirror topic; delete it, or promote \
+                 it as it is with `ottla mirror promote {name} --force`"
+            )
+        }));
+        let selection = TopicSelection::named(topics.keys().cloned().collect());
         Self { destination, store, topics, selection, report }
     }
 
@@ -153,8 +159,7 @@ impl<'a> Promoter<'a> {
         let mut entries = Vec::new();
         for ((name, topic), promotion) in self.topics.iter().zip(promotions) {
             self.report.add(name, &promotion, false);
-            let checkpoints = self.store.checkpoints.range((topic.id, 0)..=(topic.id, i32::MAX));
-            let skipped: i64 = checkpoints.map(|(_, it)| it.skipped_offsets).sum();
+            let skipped: i64 = self.store.of_topic(topic.id).map(|it| it.skipped_offsets).sum();
             if skipped > 0 {
                 self.report.warnings.push(format!(
                     "the source deleted {skipped} offsets of {name} before they were copied"

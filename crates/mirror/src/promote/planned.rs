@@ -17,13 +17,13 @@ use crate::inventory::Inventory;
 use crate::layout::{Layout, Leader};
 use crate::offsets::{self, Bound};
 use crate::store::Store;
-use crate::{Selection, batches, topics};
+use crate::{Selection, TopicSelection, batches, topics};
 
 /// The options of a planned promotion.
 #[derive(Debug)]
 pub struct Plan {
     /// The topics to promote.
-    pub topics: Selection,
+    pub topics: TopicSelection,
     /// The groups that move with them.
     pub groups: Selection,
     /// How long the source's end offsets and group offsets must stay unchanged.
@@ -109,6 +109,13 @@ impl Promoter<'_> {
             }
             match positions.get(name) {
                 Some(&position) if position == end => {}
+                Some(&position) if position < end && self.is_excluded(name) => {
+                    return Err(failed(format_args!(
+                        "{name} lacks {} offsets, because the mirror excludes its topic; mirror it again, or promote \
+                         the stale copy with --force",
+                        end - position
+                    )));
+                }
                 Some(&position) if position < end => {
                     lag = Some(format!("{name} lacks {} offsets", end - position))
                 }
@@ -122,6 +129,10 @@ impl Promoter<'_> {
             }
         }
         Ok(lag)
+    }
+
+    fn is_excluded(&self, name: &TopicPartition) -> bool {
+        self.topics.get(&name.topic).is_some_and(|topic| self.store.is_excluded(topic.id))
     }
 
     /// Stops the mirror, and does the rest of its work.
@@ -196,7 +207,9 @@ impl Promoter<'_> {
         let copied = Listing::read(self.destination, query).await.offsets;
         for group in copied.keys().filter(|group| !idle.offsets.contains_key(*group)) {
             let found = match source.list_consumer_group_offsets(group).await {
-                Err(failure) if is_retriable(&failure) => return Err(failure),
+                Err(failure) if is_retriable(&failure) || idle.denied.contains(group) => {
+                    return Err(failure);
+                }
                 found => found.unwrap_or_default(),
             };
             if found.keys().any(|name| self.topics.contains_key(&name.topic)) {
@@ -276,7 +289,7 @@ async fn may_have_records(
 
 async fn list_all(
     cluster: &mut Cluster,
-    topics: &Selection,
+    topics: &TopicSelection,
     bound: Bound,
 ) -> Outcome<BTreeMap<TopicPartition, i64>> {
     retry_until(cluster.deadline(), async || {

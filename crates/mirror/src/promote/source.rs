@@ -6,15 +6,18 @@ use ottla_client::failure::{Outcome, failed};
 use ottla_client::{Cluster, TopicPartition, is_retriable, retry_until};
 use ottla_protocol::ErrorCode;
 
-use crate::groups::{Commits, Listing, Query, is_share_group};
+use crate::groups::{Commits, Listing, Query, is_share_group, name_some};
 use crate::inventory::Topic;
 use crate::layout::Layout;
+use crate::members;
 use crate::offsets::{self, Bound};
 
 /// The source's topics at a time without an open transaction or a group member.
 pub(super) struct IdleSource {
     pub(super) ends: BTreeMap<TopicPartition, i64>,
     pub(super) offsets: BTreeMap<String, Commits>,
+    /// The groups whose offsets the user may not read.
+    pub(super) denied: Vec<String>,
     /// The groups and records that may be left behind.
     pub(super) warnings: Vec<String>,
 }
@@ -28,22 +31,20 @@ impl IdleSource {
         retry_until(source.deadline(), async || {
             let layout = Layout::read(source, query.topics).await?;
             for (name, topic) in topics {
-                topic
-                    .origin
-                    .find(&layout, name)
-                    .map_err(|stop| failed(format_args!("topic {name}: {stop}")))?;
+                topic.origin.check(&layout, name)?;
             }
             let ends = stable_ends(source, &layout).await?;
             let unchecked = check_log_ends(source, &layout, &ends).await?;
-            let listing = empty_groups(source, query).await?;
-            let share_groups = listing.groups.iter().filter(|it| is_share_group(it));
+            let listing = list_groups(source, query).await?;
+            let hidden = check_no_members(source, &listing, query).await?;
+            let share_groups = listing.groups.iter().filter(|(_, it)| is_share_group(it));
             let warnings = share_groups
-                .map(|it| format!("the state of share group {} is not copied", it.group_id));
+                .map(|(_, it)| format!("the state of share group {} is not copied", it.group_id));
             let warnings = warnings
-                .chain(listing.doubt.map(|it| format!("source: {it}")))
-                .chain(unchecked)
+                .chain(listing.doubt.as_ref().map(|it| format!("source: {it}")))
+                .chain([listing.denial(), hidden, unchecked].into_iter().flatten())
                 .collect();
-            Ok(Self { ends, offsets: listing.offsets, warnings })
+            Ok(Self { ends, offsets: listing.offsets, denied: listing.denied, warnings })
         })
         .await
     }
@@ -110,7 +111,7 @@ async fn check_log_ends(
     Ok(warning)
 }
 
-async fn empty_groups(source: &mut Cluster, query: Query<'_>) -> Outcome<Listing> {
+async fn list_groups(source: &mut Cluster, query: Query<'_>) -> Outcome<Listing> {
     let mut listing = Listing::read(source, query).await;
     if let Some(failure) = listing.failures.pop() {
         return Err(match failure.code() {
@@ -120,23 +121,35 @@ async fn empty_groups(source: &mut Cluster, query: Query<'_>) -> Outcome<Listing
             _ => failure,
         });
     }
-    for listed in listing.groups.iter().filter(|it| it.group_state != "Empty") {
-        let group = match source.describe_any_group(&listed.group_id).await {
-            Err(failure) if failure.is_not_found() => continue,
-            group => group?,
-        };
-        let mut uses_topics = listing.offsets.contains_key(&group.id);
-        for assigned in group.members.iter().flat_map(|member| &member.partitions) {
-            uses_topics |= query.topics.contains(&assigned.topic)?;
+    Ok(listing)
+}
+
+/// Fails if a group with members has offsets on the topics, or is assigned one. Returns a warning for the groups
+/// without such offsets whose assignment ACLs hide.
+async fn check_no_members(
+    source: &mut Cluster,
+    listing: &Listing,
+    query: Query<'_>,
+) -> Outcome<Option<String>> {
+    let mut hidden = Vec::new();
+    for (id, members) in members::describe(source, &listing.groups).await? {
+        let mut uses_topics = listing.offsets.contains_key(&id);
+        for topic in &members.topics {
+            uses_topics |= query.topics.contains(topic)?;
         }
-        if uses_topics && !group.members.is_empty() {
+        if uses_topics && members.count != Some(0) {
+            let count = members.count.map_or("members".to_owned(), |it| format!("{it} member(s)"));
             return Err(failed(format_args!(
-                "group {} still has {} member(s) on the source; stop them, and repeat the command. Static members \
-                 and Streams applications stay in their group until their session times out",
-                group.id,
-                group.members.len()
+                "group {id} still has {count} on the source; stop them, and repeat the command. Static members \
+                 and Streams applications stay in their group until their session times out"
             )));
         }
+        hidden.extend((members.count.is_none() && !listing.denied.contains(&id)).then_some(id));
     }
-    Ok(listing)
+    Ok(name_some(&hidden).map(|groups| {
+        format!(
+            "ACLs hide the assignment of group {groups}, which has members but no offsets on these topics; if it \
+             reads them, move it too"
+        )
+    }))
 }

@@ -2,7 +2,6 @@
 //!
 //! A cursor opens at the destination's end, once the source has confirmed the records before it. Any error closes it.
 
-use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -11,6 +10,7 @@ use ottla_client::time::show_duration;
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::messages::fetch_response::PartitionData;
 
+use super::ends::{End, Ends};
 use super::shared::{Claim, Route, Shared};
 use crate::batches::{self, Converted, Markers};
 use crate::checkpoint::{Cause, Sample, Stop};
@@ -18,8 +18,6 @@ use crate::epochs::{self, EpochEnd};
 use crate::topics::is_purged_by_streams;
 
 const BACKOFF: ExponentialBackoff = ExponentialBackoff::from_millis(100, 5000);
-/// A healthy mirror can be this far behind. A shorter `delete.retention.ms` stops it only if offsets are missing.
-const USUAL_DELAY_MS: i64 = 5000;
 
 pub(super) struct Cursor {
     shared: Rc<Shared>,
@@ -40,8 +38,8 @@ pub(super) struct Cursor {
     /// The source's last stable offset, once a fetch has returned it.
     source_end: Option<i64>,
     destination_start: i64,
-    /// Ends of the source that the mirror has yet to pass, each with the time when it was seen.
-    ends_ahead: VecDeque<(i64, i64)>,
+    stable_ends: Ends,
+    high_watermarks: Ends,
     has_reported_compaction: bool,
     failures: u32,
     pub(super) retry_at: Instant,
@@ -95,7 +93,8 @@ impl Cursor {
             expected: None,
             source_end: None,
             destination_start: 0,
-            ends_ahead: VecDeque::new(),
+            stable_ends: Ends::default(),
+            high_watermarks: Ends::default(),
             has_reported_compaction: false,
             failures: 0,
             retry_at: Instant::now(),
@@ -143,29 +142,31 @@ impl Cursor {
         if position > 0 && checkpoint.epochs.is_empty() {
             self.accept_gap(Cause::NoCheckpoint.with(format!(
                 "the checkpoint is lost, so the records before offset {position} cannot be validated"
-            )))?;
+            )), None)?;
             checkpoint.epochs.assign(epochs::UNKNOWN, 0..position);
         }
         let wanted = position.max(checkpoint.first_offset);
-        if source_start > wanted && (checkpoint.has_caught_up || position > checkpoint.first_offset)
-        {
-            let evidence = format!(
-                "the source deleted offsets {wanted} to {} before they were copied",
-                source_start - 1
-            );
-            if is_purged_by_streams(&name.topic) {
-                let reason = "Kafka Streams purges its repartition topics";
-                self.shared.log(&format!("{name}: {evidence}; continuing, because {reason}"));
-            } else {
-                self.accept_gap(Cause::LogStartPassed.with(evidence))?;
-            }
-            checkpoint.skipped_offsets += source_start - wanted;
-        }
         if source_start > wanted {
+            if checkpoint.has_caught_up || position > checkpoint.first_offset {
+                let stop = Cause::LogStartPassed.with(format!(
+                    "the source deleted offsets {wanted} to {} before they were copied",
+                    source_start - 1
+                ));
+                let harmless = match checkpoint.has_caught_up {
+                    // The destination follows the log start, so the result equals that of a later first copy.
+                    false => Some("this is the first copy"),
+                    true => is_purged_by_streams(&name.topic)
+                        .then_some("Kafka Streams purges its repartition topics"),
+                };
+                self.accept_gap(stop, harmless)?;
+                checkpoint.skipped_offsets += source_start - wanted;
+            }
             checkpoint.first_offset = source_start;
             checkpoint.epochs.assign(epochs::UNKNOWN, position..source_start);
+            self.claim.gaps.borrow_mut().push(wanted..source_start);
         }
-        checkpoint.synced_ms.get_or_insert(now_ms);
+        let synced_ms = *checkpoint.synced_ms.get_or_insert(now_ms);
+        checkpoint.complete_ms.get_or_insert(synced_ms);
         (checkpoint.position, checkpoint.validated_epoch) =
             (position, Some(self.route.source.epoch));
         self.position = Some(position);
@@ -200,14 +201,12 @@ impl Cursor {
         }
     }
 
-    fn accept_gap(&self, stop: Stop) -> Result<(), Stop> {
-        if !self.shared.options.skip_gaps {
-            return Err(stop);
-        }
-        self.shared.log(&format!(
-            "{}: {}; continuing, because of --skip-gaps",
-            self.claim.name, stop.evidence
-        ));
+    /// Logs a gap and continues, if it is `harmless` for a reason or `--skip-gaps` applies.
+    fn accept_gap(&self, stop: Stop, harmless: Option<&str>) -> Result<(), Stop> {
+        let name = &self.claim.name;
+        let allowed = || self.shared.skips_gaps(&name.topic).then_some("of --skip-gaps");
+        let Some(reason) = harmless.or_else(allowed) else { return Err(stop) };
+        self.shared.log(&format!("{name}: {}; continuing, because {reason}", stop.evidence));
         Ok(())
     }
 
@@ -263,6 +262,7 @@ impl Cursor {
     }
 
     /// A tombstone that the source has removed before the mirror fetched it leaves its key alive on the destination.
+    /// A fetch in which no offset is missing has lost none, however late it is.
     fn check_tombstones(&mut self, converted: &Converted, now_ms: i64) -> Result<(), Stop> {
         let Some(retention_ms) = self.claim.tombstone_retention_ms.get() else { return Ok(()) };
         let mut checkpoint = self.claim.checkpoint.borrow_mut();
@@ -271,15 +271,17 @@ impl Cursor {
             (checkpoint.synced_ms, checkpoint.has_caught_up) = (Some(now_ms), false);
         }
         let behind_ms = checkpoint.behind_ms(now_ms);
-        let is_late =
-            behind_ms > retention_ms && (behind_ms > USUAL_DELAY_MS || converted.is_compacted);
-        if is_late && !self.has_reported_compaction {
-            self.accept_gap(Cause::CompactionPassed.with(format!(
-                "the mirror was behind for {}, longer than delete.retention.ms={retention_ms}, so it may have missed tombstones",
+        if behind_ms <= retention_ms {
+            self.has_reported_compaction = false;
+        } else if converted.is_compacted && !self.has_reported_compaction {
+            let stop = Cause::CompactionPassed.with(format!(
+                "the source has compacted offsets while the mirror was behind for {}, longer than \
+                 delete.retention.ms={retention_ms}, so the copy may lack tombstones",
                 show_duration(behind_ms)
-            )))?;
+            ));
+            self.accept_gap(stop, None)?;
+            self.has_reported_compaction = true;
         }
-        self.has_reported_compaction = is_late;
         Ok(())
     }
 
@@ -311,24 +313,13 @@ impl Cursor {
         if checkpoint.error.is_none() {
             checkpoint.healthy_ms = now_ms;
         }
-        let Some((end, fetched_ms)) = fetched else { return };
-        while let Some((_, seen_ms)) = self.ends_ahead.pop_front_if(|(end, _)| *end <= position) {
-            checkpoint.synced_ms = checkpoint.synced_ms.max(Some(seen_ms));
-            checkpoint.has_caught_up = true;
-        }
-        // The spacing grows with the lag, so the queue is short, and the lag is exact to a sixteenth.
-        let spacing_ms = (checkpoint.behind_ms(now_ms) / 16).max(100);
-        if end <= position {
-            checkpoint.synced_ms = Some(fetched_ms);
-            if !std::mem::replace(&mut checkpoint.has_caught_up, true) {
-                self.shared.wake_leases.notify_one();
-            }
-        } else if self
-            .ends_ahead
-            .back()
-            .is_none_or(|(_, seen_ms)| fetched_ms - seen_ms >= spacing_ms)
+        let Some((offset, seen_ms)) = fetched else { return };
+        let high_watermark = End { offset: offset + checkpoint.unstable_offsets, seen_ms };
+        self.high_watermarks.advance(high_watermark, position, &mut checkpoint.complete_ms);
+        if self.stable_ends.advance(End { offset, seen_ms }, position, &mut checkpoint.synced_ms)
+            && !std::mem::replace(&mut checkpoint.has_caught_up, true)
         {
-            self.ends_ahead.push_back((end, fetched_ms));
+            self.shared.wake_leases.notify_one();
         }
     }
 

@@ -34,6 +34,8 @@ pub(super) struct Discovery {
     ids: BTreeMap<String, Uuid>,
     /// Applications own these names, and may delete and recreate the topics.
     promoted: BTreeSet<String>,
+    /// The skipped topics that the log has named.
+    unnamed: BTreeSet<String>,
 }
 
 /// The findings and planned changes of one round.
@@ -45,8 +47,10 @@ struct Round {
     to_grow: Vec<CreatePartitionsTopic>,
     to_alter: Vec<(String, Changes)>,
     problems: Vec<String>,
-    /// The topics that only an operator can make work.
-    rejected: usize,
+    /// The topics that only an operator can make work, each with the reason.
+    rejected: BTreeMap<String, String>,
+    /// The mirror topics that `--exclude` leaves out.
+    excluded: BTreeMap<String, Uuid>,
     has_created: bool,
 }
 
@@ -64,14 +68,16 @@ impl Discovery {
             store: Store::default(),
             ids: BTreeMap::new(),
             promoted: BTreeSet::new(),
+            unnamed: BTreeSet::new(),
         }
     }
 
     /// Runs the first round. Fails if none of the named topics can be mirrored.
     pub(super) async fn start(&mut self) -> Outcome {
-        let named = self.shared.options.topics.names();
+        let selection = &self.shared.options.topics;
+        let named = selection.others.is_empty().then_some(selection.required()?.len());
         match self.round().await {
-            Ok(round) if named.is_some_and(|names| round.rejected >= names.len()) => {
+            Ok(round) if named.is_some_and(|count| round.rejected.len() >= count) => {
                 Err(failed(round.problems.join("; ")))
             }
             // The next round reports any problem that lasts.
@@ -104,7 +110,9 @@ impl Discovery {
             self.shared.wake_leases.notify_one();
             self.shared.wake_routing.notify_one();
         }
+        self.shared.excluded.replace(std::mem::take(&mut round.excluded));
         self.create(&mut round).await?;
+        self.shared.rejected.replace(round.rejected.clone());
         self.grow(&mut round).await?;
         self.alter(&mut round).await?;
 
@@ -112,7 +120,8 @@ impl Discovery {
     }
 
     async fn survey(&mut self) -> Outcome<Round> {
-        let selection = &self.shared.options.topics;
+        let shared = Rc::clone(&self.shared);
+        let selection = &shared.options.topics;
         let source = Layout::read(&mut self.source, selection).await?;
         if source.cluster_id != self.cluster_id {
             return Err(failed(format_args!(
@@ -122,27 +131,37 @@ impl Discovery {
         }
 
         let destination = Layout::read(&mut self.destination, selection).await?;
-        let mut current =
-            topics::describe(&mut self.destination, None, destination.topics.keys()).await?;
-        let mirrored = current.iter().filter(|(_, it)| {
-            it.as_ref().is_ok_and(|it| {
-                it.mirror().is_some_and(|(_, origin)| origin.cluster_id() == self.cluster_id)
-            })
-        });
-        let source = source
-            .confirm(&mut self.source, mirrored.map(|(name, _)| name.clone()).collect())
-            .await?;
+        let names = destination.topics.keys().chain(destination.left_out.keys());
+        let mut current = topics::describe(&mut self.destination, None, names).await?;
+        let is_ours = |name: &&String| {
+            let mirror = current.get(*name).and_then(|it| it.as_ref().ok()?.mirror());
+            mirror.is_some_and(|(_, origin)| origin.cluster_id() == self.cluster_id)
+        };
+        let mut round = Round::default();
+        for (name, topic) in destination.left_out.iter().filter(|(name, _)| is_ours(name)) {
+            round
+                .excluded
+                .extend(selection.excluded.contains(name)?.then(|| (name.clone(), topic.id)));
+        }
+        let mirrored = destination.topics.keys().filter(is_ours).cloned().collect();
+        let source = source.confirm(&mut self.source, mirrored).await?;
         let mut wanted = topics::describe_at_leaders(&mut self.source, &source).await?;
 
-        let mut round = Round::default();
-        let all = source.topics.keys().chain(destination.topics.keys()).cloned();
-        let names = selection.names().map_or_else(|| all.collect(), BTreeSet::from_iter);
+        let mut names = selection.required()?;
+        names.extend(source.topics.keys().chain(destination.topics.keys()).cloned());
         for name in &names {
             let original = source.topics.get(name).zip(wanted.remove(name));
             let copy = destination.topics.get(name).zip(current.remove(name));
             match destination.errors.get(name) {
-                Some(error) => round.reject(format!("destination: {error}")),
+                Some(error) => round.reject(name, format!("destination: {error}")),
                 None => self.plan(&mut round, &source, name, original, copy),
+            }
+        }
+        for name in source.left_out.keys() {
+            if !selection.excluded.contains(name)? && self.unnamed.insert(name.clone()) {
+                self.shared.log(&format!(
+                    "skipping topic {name}, because it begins with two underscores; add its name to mirror it"
+                ));
             }
         }
         if names.is_empty() {
@@ -159,19 +178,25 @@ impl Discovery {
         original: Side<'_>,
         copy: Side<'_>,
     ) {
-        let is_named = matches!(self.shared.options.topics, crate::Selection::Named(_));
+        let is_named = self.shared.options.topics.names.contains(name);
         let (layout, settings) = match (&original, copy) {
             (_, Some((layout, Ok(settings)))) => (layout, settings),
             (None, Some(_)) if !is_named => return,
-            (_, Some((_, Err(failure)))) => return round.reject(format!("destination: {failure}")),
-            (Some((_, Err(failure))), None) => return round.reject(format!("source: {failure}")),
+            (_, Some((_, Err(failure)))) => {
+                return round.reject(name, format!("destination: {failure}"));
+            }
+            (Some((_, Err(failure))), None) => {
+                return round.reject(name, format!("source: {failure}"));
+            }
             (Some((layout, Ok(settings))), None) => {
                 return round.to_create.push(self.new_topic(source, name, layout, settings));
             }
             (None, None) => {
                 let missing = format!("topic {name} does not exist");
-                return round
-                    .reject(format!("source: {}", source.errors.get(name).unwrap_or(&missing)));
+                return round.reject(
+                    name,
+                    format!("source: {}", source.errors.get(name).unwrap_or(&missing)),
+                );
             }
         };
         let mirror = settings.mirror();
@@ -198,9 +223,11 @@ impl Discovery {
             tombstone_retention_ms: settings.tombstone_retention_ms(),
         };
         match (topic.origin.find(source, name), original) {
-            (Err(stop), _) => {
-                round.problems.push(format!("topic {name} stopped ({}): {stop}", stop.cause))
-            }
+            (Err(stop), _) => round.problems.push(format!(
+                "topic {name} stopped ({}): {}",
+                stop.cause,
+                stop.explain(name)
+            )),
             (_, Some((_, Err(failure)))) => round.problems.push(format!("source: {failure}")),
             (_, Some((original, Ok(wanted)))) => {
                 topic.tombstone_retention_ms = wanted.tombstone_retention_ms();
@@ -272,14 +299,16 @@ impl Discovery {
                         ) => {
                             round.problems.push(failure.to_string());
                         }
-                        Some(ErrorCode::InvalidConfig) => round.reject(format!(
-                            "{failure}; check that -b names an up-to-date Ottla cluster"
-                        )),
-                        Some(ErrorCode::PolicyViolation) => round.reject(format!(
+                        Some(ErrorCode::InvalidConfig) => {
+                            let remedy = topics::remedy_for_setting(&failure);
+                            let remedy = remedy.as_deref().unwrap_or("check that -b names an up-to-date Ottla cluster");
+                            round.reject(&result.name, format!("{failure}; {remedy}"));
+                        }
+                        Some(ErrorCode::PolicyViolation) => round.reject(&result.name, format!(
                             "{failure}; change the destination's limit, or set --replicas for a \
                              replication factor"
                         )),
-                        _ => round.reject(failure.to_string()),
+                        _ => round.reject(&result.name, failure.to_string()),
                     },
                 }
             }
@@ -357,7 +386,7 @@ impl Discovery {
             round.topics.insert(deleted.name.to_string(), None);
         }
         for (name, _) in ordinary.iter().filter(|(name, _)| !self.promoted.contains(name)) {
-            round.reject(format!(
+            round.reject(name, format!(
                 "topic {name} is not mirrored: the destination has an ordinary topic of that name; check -b, \
                  or delete that topic if it is unused"
             ));
@@ -367,8 +396,8 @@ impl Discovery {
 }
 
 impl Round {
-    fn reject(&mut self, problem: String) {
-        self.rejected += 1;
+    fn reject(&mut self, topic: &str, problem: String) {
+        self.rejected.insert(topic.to_owned(), problem.clone());
         self.problems.push(problem);
     }
 

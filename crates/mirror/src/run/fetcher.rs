@@ -61,7 +61,7 @@ impl Fetcher {
         cursors: &mut Cursors,
         bytes_max: usize,
     ) -> Outcome<Option<Vec<(TopicPartition, PartitionData)>>> {
-        let size = self.bytes.min(bytes_max.max(1));
+        let (proven, size) = (self.bytes, self.bytes.min(bytes_max.max(1)));
         let request = self.request(cursors, size);
         let version = if self.names.contains_key(&Uuid::ZERO) { FETCH_BY_NAME } else { i16::MAX };
         // These values stay after a failure.
@@ -96,7 +96,7 @@ impl Fetcher {
             .await;
             return Ok(None);
         }
-        let next = if started.elapsed() > SLOW_RESPONSE { size / 2 } else { size.max(bytes * 2) };
+        let next = if started.elapsed() > SLOW_RESPONSE { size / 2 } else { proven.max(bytes * 2) };
         self.bytes = next.clamp(*BYTES.start(), *BYTES.end());
         Ok(Some(changed))
     }

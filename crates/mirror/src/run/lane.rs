@@ -16,6 +16,7 @@ use ottla_protocol::messages::produce_response::PartitionProduceResponse;
 use ottla_protocol::mirror::{MIRROR_ACKS, attach_log_start};
 use tokio::sync::watch;
 
+use super::capacity::Share;
 use super::cursor::{Cursor, Halt, Lookup};
 use super::fetcher::{Cursors, Fetcher};
 use super::shared::{Claim, Route, Shared};
@@ -37,14 +38,11 @@ const PAUSE_PER_CURSOR: Duration = Duration::from_micros(100);
 /// The end of the error message with which a broker of release 0.2.1 rejects a marker.
 const MARKER_REJECTION: &str = "has a producer id, or is a transactional or control batch";
 
-#[derive(Default)]
-pub(super) struct Assignment {
-    pub(super) claims: Vec<(Rc<Claim>, Route)>,
-    pub(super) fetch_bytes_max: usize,
-}
+pub(super) type Assignment = Vec<(Rc<Claim>, Route)>;
 
 pub(super) struct Lane {
     shared: Rc<Shared>,
+    capacity: Share,
     fetcher: Fetcher,
     destination: Cluster,
     destination_broker: i32,
@@ -60,12 +58,14 @@ impl Lane {
     /// Starts a lane between two brokers. It ends after the sender is dropped.
     pub(super) fn spawn(
         shared: Rc<Shared>,
+        capacity: Share,
         source: (Cluster, i32),
         destination: (Cluster, i32),
     ) -> watch::Sender<Assignment> {
         let (sender, assignment) = watch::channel(Assignment::default());
         let lane = Self {
             shared,
+            capacity,
             fetcher: Fetcher::new(source.0, source.1),
             destination: destination.0,
             destination_broker: destination.1,
@@ -86,7 +86,9 @@ impl Lane {
             self.append(batches).await;
             let now_ms = now_millis();
             self.cursors.values_mut().for_each(|cursor| cursor.on_round(fetched_ms, now_ms));
-            if !self.cursors.values().any(Cursor::is_behind) {
+            let is_behind = self.cursors.values().any(Cursor::is_behind);
+            self.capacity.set_behind(is_behind);
+            if !is_behind {
                 let count = u32::try_from(self.cursors.len()).unwrap_or(u32::MAX);
                 tokio::time::sleep((PAUSE_PER_CURSOR * count).min(IDLE_PAUSE)).await;
             }
@@ -98,7 +100,7 @@ impl Lane {
         let Ok(has_changed) = self.assignment.has_changed() else { return false };
         if has_changed {
             self.drop_moved();
-            for (claim, route) in &self.assignment.borrow_and_update().claims {
+            for (claim, route) in self.assignment.borrow_and_update().iter() {
                 let new = || Cursor::new(Rc::clone(&self.shared), Rc::clone(claim), *route);
                 self.cursors.entry(claim.name.clone()).or_insert_with(new);
             }
@@ -216,7 +218,7 @@ impl Lane {
             true => self.shared.throttled_until.get().saturating_duration_since(started),
             false => IDLE_PAUSE,
         };
-        let bytes_max = self.assignment.borrow().fetch_bytes_max;
+        let bytes_max = self.capacity.fetch_bytes_max();
         let response = if pause.is_zero() {
             self.fetcher.fetch(&mut self.cursors, bytes_max).await
         } else {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use ottla_client::failure::{Outcome, failed};
 use ottla_client::{Cluster, TopicPartition, now_millis};
+use ottla_protocol::Uuid;
 
 use super::shared::{Claim, Shared};
 use crate::checkpoint::{Cause, Checkpoint, FAILING_AFTER_MS, State};
@@ -94,11 +95,12 @@ impl Leases {
                     shared.claims.borrow_mut().insert(key, claim);
                     renewed
                 } else {
-                    (lease_ms > 0).then(|| self.first_checkpoint(stored, lease_ms, now_ms))
+                    (lease_ms > 0).then(|| self.first_checkpoint(name, stored, lease_ms, now_ms))
                 };
                 due.extend(checkpoint.map(|it| (key, TopicPartition::new(name, key.1), it)));
             }
         }
+        due.extend(self.exclusions(now_ms));
         ended.values().for_each(|claim| claim.route.set(None));
         if shared.standby.borrow().is_empty() && !standby.is_empty() {
             shared.log(&format!(
@@ -110,8 +112,24 @@ impl Leases {
         due
     }
 
+    /// Marks the copy of each excluded topic as stale, in its first checkpoint, unless another instance copies it.
+    fn exclusions(&self, now_ms: i64) -> Vec<(Key, TopicPartition, Checkpoint)> {
+        let excluded = self.shared.excluded.borrow();
+        let unmarked = excluded.iter().filter(|(_, id)| {
+            !self.store.of_topic(**id).any(|it| it.is_excluded || it.is_leased(now_ms))
+        });
+        let mark = |(name, id): (&String, &Uuid)| {
+            let stored = self.store.checkpoints.get(&(*id, 0)).cloned().unwrap_or_default();
+            let checkpoint =
+                Checkpoint { is_excluded: true, group_offsets_problem: None, ..stored };
+            ((*id, 0), TopicPartition::new(name, 0), checkpoint)
+        };
+        unmarked.map(mark).collect()
+    }
+
     fn first_checkpoint(
         &self,
+        topic: &str,
         stored: Option<&Checkpoint>,
         lease_ms: i64,
         now_ms: i64,
@@ -127,14 +145,21 @@ impl Leases {
             validated_epoch: None,
             stop: stored
                 .stop
-                .filter(|stop| !(self.shared.options.skip_gaps && stop.cause.is_gap())),
+                .filter(|stop| !(stop.cause.is_gap() && self.shared.skips_gaps(topic))),
             error: stored.error.filter(|_| is_failing),
             group_offsets_problem: None,
+            is_excluded: false,
             ..stored
         }
     }
 
     fn on_stored(&self, key: Key, name: &TopicPartition, checkpoint: &Checkpoint) {
+        if checkpoint.is_excluded {
+            let topic = &name.topic;
+            return self.shared.log(&format!(
+                "topic {topic} is excluded; its mirror topic stays as a stale copy"
+            ));
+        }
         let mut claims = self.shared.claims.borrow_mut();
         let claim = claims.entry(key).or_insert_with(|| {
             self.shared.wake_routing.notify_one();

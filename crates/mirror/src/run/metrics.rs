@@ -58,7 +58,7 @@ fn render(shared: &Shared) -> String {
         family("partitions", "Partitions by state.", states.into_iter().chain([standby])),
         family(
             "lag_records",
-            "Offsets that remain to be copied.",
+            "Offsets that remain to be copied, up to the high watermark.",
             topics().map(|(labels, lag)| (labels, lag.records)),
         ),
         family(

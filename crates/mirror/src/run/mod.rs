@@ -10,9 +10,12 @@
 //! | `progress`, `metrics` | Report |
 
 mod acls;
+mod capacity;
 mod cursor;
 mod discovery;
+mod ends;
 mod fetcher;
+mod gaps;
 mod group_offsets;
 mod lane;
 mod leases;
@@ -20,6 +23,8 @@ mod metrics;
 mod progress;
 mod routing;
 mod shared;
+mod snapshot;
+mod source_apis;
 
 use std::num::NonZeroU64;
 use std::pin::pin;
@@ -34,7 +39,7 @@ use tokio::task::{LocalSet, spawn_local};
 use self::discovery::Discovery;
 use self::leases::Leases;
 use self::shared::Shared;
-use crate::Selection;
+use crate::{Selection, TopicSelection};
 
 /// How long a graceful shutdown tries to release the leases, which otherwise expire.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -43,7 +48,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub struct Options {
     /// The topics to mirror.
-    pub topics: Selection,
+    pub topics: TopicSelection,
     /// The groups whose offsets are copied.
     pub groups: Selection,
     /// The replication factor of new topics; `None` is the destination's default.
@@ -54,8 +59,8 @@ pub struct Options {
     pub metrics: Option<String>,
     /// Whether ACLs are copied.
     pub acls: bool,
-    /// Whether a partition continues after the source has deleted records that were not copied.
-    pub skip_gaps: bool,
+    /// The topics that continue after the source has deleted records that were not copied.
+    pub skip_gaps: Selection,
     /// Prints a line of the log.
     pub log: fn(&str),
 }
@@ -93,7 +98,8 @@ async fn start(shared: &Rc<Shared>, source: Target, destination: Target) -> Outc
         spawn_local(metrics::serve(Rc::clone(shared), listener));
     }
     let destination = connect(shared, "destination", destination).await?;
-    let source = connect(shared, "source", source).await?;
+    let mut source = connect(shared, "source", source).await?;
+    source_apis::check(&mut source, &shared.options).await?;
     let mut discovery = Discovery::new(Rc::clone(shared), source.fork(), destination.fork());
     discovery.start().await?;
     spawn_local(discovery.run());
@@ -116,4 +122,20 @@ async fn connect(shared: &Shared, side: &'static str, target: Target) -> Outcome
     shared.report(side, Vec::new());
     shared.log(&format!("the {side} is cluster {}", cluster.id.as_deref().unwrap_or_default()));
     Ok(cluster)
+}
+
+#[cfg(test)]
+impl Options {
+    fn for_tests() -> Self {
+        Self {
+            topics: TopicSelection { others: Selection::All, ..TopicSelection::named([].into()) },
+            groups: Selection::All,
+            replicas: None,
+            rate_limit: None,
+            metrics: None,
+            acls: false,
+            skip_gaps: Selection::NONE,
+            log: |_| {},
+        }
+    }
 }

@@ -32,7 +32,8 @@ impl Summary {
         for claim in shared.claims.borrow().values() {
             let checkpoint = claim.checkpoint.borrow();
             *summary.partitions.entry(checkpoint.state(now_ms)).or_default() += 1;
-            if let Some(records) = checkpoint.lag(checkpoint.position, checkpoint.source_end) {
+            if let Some(records) = checkpoint.lag(checkpoint.position, checkpoint.high_watermark())
+            {
                 let ms = checkpoint.lag_ms(now_ms).unwrap_or(checkpoint.behind_ms(now_ms));
                 let lag = summary.topics.entry(claim.name.topic.clone()).or_default();
                 *lag = Lag { records: lag.records.saturating_add(records), ms: lag.ms.max(ms) };
@@ -74,7 +75,7 @@ fn problems(shared: &Shared) -> Vec<String> {
     let problems = claims.values().filter_map(|claim| {
         let (name, checkpoint) = (&claim.name, claim.checkpoint.borrow());
         if let Some(stop) = checkpoint.stopped() {
-            return Some(format!("{name} stopped ({}): {stop}", stop.cause));
+            return Some(format!("{name} stopped ({}): {}", stop.cause, stop.explain(&name.topic)));
         }
         (checkpoint.state(now_ms) == State::Failing)
             .then(|| format!("{name} is failing: {}", checkpoint.failure()))

@@ -7,13 +7,12 @@ use std::rc::Rc;
 use ottla_client::{Address, Cluster};
 use tokio::sync::watch;
 
+use super::capacity::Capacity;
 use super::lane::{Assignment, Lane};
-use super::shared::{Claim, Route, Shared};
+use super::shared::{Route, Shared};
 use crate::layout::{Layout, Leader};
 
 const TASK: &str = "leaders";
-/// The size of all lanes' fetch responses together.
-const FETCH_BYTES_TOTAL: usize = 32 << 20;
 /// The kernel's buffers limit one connection on a link with latency, so small clusters get about this many lanes too.
 const LANES_MIN: usize = 8;
 
@@ -22,6 +21,7 @@ type LaneId = ([(i32, Address); 2], usize);
 
 pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination: Cluster) {
     let mut lanes: BTreeMap<LaneId, watch::Sender<Assignment>> = BTreeMap::new();
+    let capacity = Capacity::new(shared.options.rate_limit);
     loop {
         let (interval, selection) = (shared.interval(), &shared.options.topics);
         let _ = tokio::time::timeout(interval, shared.wake_routing.notified()).await;
@@ -40,19 +40,16 @@ pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination
                     assign(&shared, [(&source, &at_source), (&destination, &at_destination)]);
                 // A lane ends when its sender is dropped.
                 lanes.retain(|id, _| assigned.contains_key(id));
-                let rate =
-                    shared.options.rate_limit.and_then(|rate| usize::try_from(rate.get() / 2).ok());
-                let fetch_bytes_max =
-                    rate.unwrap_or(usize::MAX).min(FETCH_BYTES_TOTAL) / assigned.len().max(1);
                 for (id, claims) in assigned {
                     let lane = lanes.entry(id).or_insert_with_key(|([(from, _), (to, _)], _)| {
                         Lane::spawn(
                             Rc::clone(&shared),
+                            capacity.share(),
                             (source.fork(), *from),
                             (destination.fork(), *to),
                         )
                     });
-                    lane.send_replace(Assignment { claims, fetch_bytes_max });
+                    lane.send_replace(claims);
                 }
             }
             (Err(failure), _) | (_, Err(failure)) => {
@@ -67,7 +64,7 @@ pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination
 fn assign(
     shared: &Shared,
     [source, destination]: [(&Cluster, &Layout); 2],
-) -> BTreeMap<LaneId, Vec<(Rc<Claim>, Route)>> {
+) -> BTreeMap<LaneId, Assignment> {
     let (mut lanes, topics) = (BTreeMap::<_, Vec<_>>::new(), shared.topics.borrow());
     let shards = LANES_MIN.div_ceil((source.0.nodes.len() * destination.0.nodes.len()).max(1));
     for claim in shared.claims.borrow().values() {

@@ -10,6 +10,7 @@ use ottla_protocol::Uuid;
 use tokio::sync::Notify;
 
 use super::Options;
+use super::gaps::Gaps;
 use crate::checkpoint::Checkpoint;
 use crate::epochs::Epochs;
 use crate::layout::Leader;
@@ -28,6 +29,10 @@ pub(super) struct Shared {
     pub(super) id: String,
     /// The selected topics that exist on the destination. `None` is one that no mirror may change.
     pub(super) topics: RefCell<BTreeMap<String, Option<Topic>>>,
+    /// The selected topics that only an operator can make work, each with the reason.
+    pub(super) rejected: RefCell<BTreeMap<String, String>>,
+    /// The destination's ids of the source's mirror topics that `--exclude` leaves out.
+    pub(super) excluded: RefCell<BTreeMap<String, Uuid>>,
     /// The partitions that this instance copies.
     pub(super) claims: RefCell<BTreeMap<Key, Rc<Claim>>>,
     /// The partitions that other instances copy.
@@ -67,6 +72,8 @@ pub(super) struct Claim {
     /// The value of `source_start` before the copied group offsets were read. After a failover, Kafka Streams reads
     /// the later records again, although it has purged them on the source.
     pub(super) purgeable: Cell<i64>,
+    /// The skipped offsets that a snapshot of the group offsets may still need.
+    pub(super) gaps: RefCell<Gaps>,
     pub(super) checkpoint: RefCell<Checkpoint>,
     pub(super) stored_epochs: RefCell<Epochs>,
 }
@@ -83,12 +90,15 @@ pub(super) struct Route {
 impl Claim {
     /// Takes a checkpoint that is stored.
     pub(super) fn new(name: TopicPartition, topic_id: Uuid, checkpoint: Checkpoint) -> Self {
+        let mut gaps = Gaps::default();
+        gaps.push(0..checkpoint.first_offset);
         Self {
             name,
             topic_id,
             route: Cell::new(None),
             source_start: Cell::new(0),
             purgeable: Cell::new(0),
+            gaps: RefCell::new(gaps),
             tombstone_retention_ms: Cell::new(None),
             stored_epochs: RefCell::new(checkpoint.epochs.clone()),
             checkpoint: RefCell::new(checkpoint),
@@ -106,6 +116,8 @@ impl Shared {
             options,
             id,
             topics: RefCell::default(),
+            rejected: RefCell::default(),
+            excluded: RefCell::default(),
             claims: RefCell::default(),
             standby: RefCell::default(),
             wake_leases: Notify::new(),
@@ -143,6 +155,11 @@ impl Shared {
             more => self.log(&format!("{task}: {more} more problems")),
         }
         *known = problems;
+    }
+
+    /// Whether `--skip-gaps` applies to a topic. A pattern that is too slow for its name does not.
+    pub(super) fn skips_gaps(&self, topic: &str) -> bool {
+        self.options.skip_gaps.contains(topic).unwrap_or(false)
     }
 
     pub(super) fn problem_count(&self) -> usize {

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use self::comparison::Missing;
 use self::reader::Reader;
-use crate::Selection;
+use crate::TopicSelection;
 use crate::inventory::{Inventory, Phase, Topic};
 use crate::layout::Layout;
 use crate::offsets::Bound;
@@ -28,8 +28,10 @@ const WORKERS: usize = 8;
 pub struct Verification {
     /// By topic and index.
     pub partitions: Vec<Verified>,
-    /// The source's selected topics that have no mirror topic.
+    /// The source's topics that have no mirror topic.
     pub unmirrored_topics: Vec<String>,
+    /// The mirror topics that are not compared, because the command or the mirror excludes them.
+    pub excluded_topics: Vec<String>,
 }
 
 /// The result for one partition.
@@ -53,7 +55,7 @@ pub struct Verified {
 pub async fn verify(
     destination: &mut Cluster,
     source: &mut Cluster,
-    selection: &Selection,
+    selection: &TopicSelection,
 ) -> Outcome<Verification> {
     let mut store = Store::default();
     store.refresh(destination).await?;
@@ -91,7 +93,7 @@ pub async fn verify(
     let results = join_all((0..WORKERS).map(|_| work(source.fork(), destination.fork()))).await;
     let mut partitions: Vec<_> = results.into_iter().flatten().collect();
     partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    Ok(Verification { partitions, unmirrored_topics })
+    Ok(Verification { partitions, unmirrored_topics, excluded_topics: inventory.excluded.clone() })
 }
 
 impl Verified {
@@ -108,7 +110,7 @@ impl Verified {
                 "the forced promotion could not record where the mirrored records end",
             ));
         }
-        topic.origin.find(source, &self.topic).map_err(failed)?;
+        topic.origin.find(source, &self.topic).map_err(|stop| failed(stop.explain(&self.topic)))?;
         let mut copy = copy.ok_or_else(|| failed("the destination lacks this partition"))?;
         let copy_end = copy.offset(Bound::HighWatermark).await?;
         let end = match &topic.phase {

@@ -11,17 +11,8 @@ use crate::layout::Leader;
 use crate::run::Options;
 
 fn cursor(topic: &str, skip_gaps: bool) -> Cursor {
-    let (topics, groups) = (Selection::All, Selection::All);
-    let options = Options {
-        topics,
-        groups,
-        replicas: None,
-        rate_limit: None,
-        metrics: None,
-        acls: false,
-        skip_gaps,
-        log: |_| {},
-    };
+    let skip_gaps = Selection::Named([if skip_gaps { topic } else { "other" }.to_owned()].into());
+    let options = Options { skip_gaps, ..Options::for_tests() };
     let claim = Claim::new(TopicPartition::new(topic, 0), Uuid::ZERO, Checkpoint::default());
     let leader = Leader { id: 1, epoch: 9 };
     let route =
@@ -65,20 +56,51 @@ fn cause(result: Result<(), Halt>) -> Option<Cause> {
 }
 
 #[test]
-fn only_the_first_log_start_is_no_gap() {
-    for (topic, skip_gaps, stop, skipped) in [
-        ("t", false, Some(Cause::LogStartPassed), 0),
-        ("t", true, None, 20),
-        ("app-x-repartition", false, None, 20),
+fn a_passed_log_start_stops_only_a_partition_that_has_caught_up() {
+    for (topic, source_end, skip_gaps, stop, skipped) in [
+        ("t", 100, false, None, 20),
+        ("t", 51, false, Some(Cause::LogStartPassed), 0),
+        ("t", 51, true, None, 20),
+        ("app-x-repartition", 51, false, None, 20),
     ] {
         let mut cursor = cursor(topic, skip_gaps);
         assert_eq!(cause(cursor.open(lookup(0, 40), 0)), None);
         assert_eq!(cause(cursor.open(lookup(0, 50), 0)), None, "nothing is copied yet");
         assert_eq!(cursor.fetch_offset(), Some(50));
-        copy(&mut cursor, 5, &[50], 100, 0).unwrap();
-        assert_eq!(cause(cursor.open(lookup(51, 71), 0)), stop, "{topic}");
+        copy(&mut cursor, 5, &[50], source_end, 0).unwrap();
+        assert_eq!(cause(cursor.open(lookup(51, 71), 0)), stop, "{topic} {source_end}");
         assert_eq!(cursor.claim.checkpoint.borrow().skipped_offsets, skipped);
+        assert_eq!(cursor.claim.gaps.borrow().overlaps(&(50..52)), stop.is_none());
     }
+}
+
+#[test]
+fn an_open_transaction_counts_as_lag_but_not_against_the_tombstones() {
+    let mut cursor = cursor("t", false);
+    cursor.claim.tombstone_retention_ms.set(Some(5000));
+    cursor.open(lookup(0, 0), 0).unwrap();
+    let copied = PartitionData {
+        last_stable_offset: 1,
+        high_watermark: 1,
+        ..response(batch(BatchOptions::default(), &[0]))
+    };
+    let converted = cursor.on_fetched(&copied, 0).unwrap();
+    cursor.on_appended(&converted, 0);
+    cursor.on_round(Some(0), 0);
+    for second in 1..=70 {
+        let held = PartitionData {
+            last_stable_offset: 1,
+            high_watermark: 1 + second * 100,
+            ..response(Vec::new())
+        };
+        assert!(cursor.on_fetched(&held, second * 1000).unwrap().bytes.is_empty());
+        cursor.on_round(Some(second * 1000), second * 1000);
+    }
+    let checkpoint = cursor.claim.checkpoint.borrow().clone();
+    assert_eq!(checkpoint.lag(1, checkpoint.high_watermark()), Some(7000));
+    assert_eq!((checkpoint.lag_ms(70_000), checkpoint.behind_ms(70_000)), (Some(70_000), 0));
+    assert!(checkpoint.waits_for_transaction());
+    assert_eq!(cause(copy(&mut cursor, 5, &[7], 8, 71_000)), None);
 }
 
 #[test]
@@ -147,7 +169,8 @@ fn only_an_epoch_without_an_acknowledged_append_needs_a_comparison() {
 fn a_compacted_partition_stops_only_after_its_tombstones_may_have_expired() {
     for (retention_ms, pause_ms, next, stops) in [
         (60_000, 59_000, 7, false),
-        (60_000, 61_000, 1, true),
+        (60_000, 61_000, 1, false),
+        (60_000, 61_000, 7, true),
         (100, 600, 1, false),
         (100, 600, 7, true),
     ] {

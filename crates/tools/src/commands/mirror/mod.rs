@@ -2,13 +2,12 @@
 
 mod output;
 
-use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ArgGroup;
-use ottla_mirror::{Selection, promote, run, status, verify};
+use ottla_mirror::{Selection, TopicSelection, promote, run, status, verify, wait};
 
 use super::{Common, servers, with_cluster};
 use crate::client::{Cluster, Target};
@@ -25,6 +24,7 @@ Examples:
   ottla mirror run --all --from kafka:9092 -b ottla:9092
   ottla mirror status -b ottla:9092
   ottla mirror verify --from kafka:9092 -b ottla:9092
+  ottla mirror wait --group billing --from kafka:9092 -b ottla:9092
   ottla mirror promote orders --from kafka:9092 -b ottla:9092
   ottla mirror promote --all --force -b ottla:9092     # the source is lost";
 
@@ -70,6 +70,12 @@ enum Command {
         #[command(flatten)]
         source: SourceArgs,
     },
+    /// Wait until the final offsets of stopped groups are on the destination
+    ///
+    /// Their consumers can then move before the producers, provided that they write to no mirror topic. By
+    /// default, each topic on which a group has offsets must be mirrored.
+    #[command(group = one_of("source", &SOURCE))]
+    Wait(WaitArgs),
     /// Make mirror topics writable, and end their mirroring
     ///
     /// Stop the topics' producers and consumers on the source first, and restart them on the destination
@@ -98,9 +104,27 @@ struct RunArgs {
     /// Add all of the source's ACLs for topics, groups and transactional IDs; none is ever deleted
     #[arg(long)]
     acls: bool,
-    /// Continue although the source has deleted records or tombstones that were not copied
-    #[arg(long)]
-    skip_gaps: bool,
+    /// Continue although the source has deleted records or tombstones that were not copied; with a value,
+    /// only in the topics that match as for --exclude
+    #[arg(long, value_name = "REGEX", num_args = 0..=1, require_equals = true, default_missing_value = ".*")]
+    skip_gaps: Vec<String>,
+}
+
+#[derive(Debug, clap::Args)]
+struct WaitArgs {
+    #[command(flatten)]
+    topics: TopicArgs,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// ID of a group whose consumers have stopped; may be repeated
+    #[arg(short, long = "group", value_name = "GROUP", required = true)]
+    groups: Vec<String>,
+    /// How long the offsets on the source must stay unchanged, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 5000)]
+    quiet_ms: u64,
+    /// How long to wait for the members to leave and the offsets to arrive, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 120_000)]
+    wait_ms: u64,
 }
 
 #[derive(Debug, clap::Args)]
@@ -123,17 +147,19 @@ struct PromoteArgs {
 }
 
 #[derive(Debug, clap::Args)]
-#[group(multiple = false)]
 struct TopicArgs {
-    /// Topic names
+    /// Topic names; beside --all or --matching, only those that start with two underscores
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
     /// The topics whose whole name matches
-    #[arg(long, value_name = "REGEX")]
+    #[arg(long, value_name = "REGEX", conflicts_with = "all")]
     matching: Option<String>,
-    /// All topics, except internal ones: those whose name starts with two underscores
+    /// All topics; one whose name starts with two underscores is copied only by name
     #[arg(long)]
     all: bool,
+    /// Leave out the topics whose whole name matches; commas separate alternatives; may be repeated
+    #[arg(long, value_name = "REGEX")]
+    exclude: Vec<String>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -181,6 +207,17 @@ pub(crate) fn run(MirrorArgs { common, command }: &MirrorArgs) -> Outcome {
                 out,
             )
         }),
+        Command::Wait(args) => with_cluster(common, async |destination, out| {
+            let options = wait::Options {
+                groups: args.groups.iter().cloned().collect(),
+                topics: args.topics.selection()?,
+                quiet: Duration::from_millis(args.quiet_ms),
+                wait: Duration::from_millis(args.wait_ms),
+                log: |line| print_error(line),
+            };
+            let source = &mut args.source.connect(common).await?;
+            output::arrival(&wait::wait(destination, source, &options).await?, out)
+        }),
         Command::Promote(args) => with_cluster(common, async |destination, out| {
             let (topics, groups) = (args.topics.selection()?, args.groups.selection()?);
             let report = if args.force {
@@ -206,7 +243,7 @@ fn mirror(args: &RunArgs, common: &Common) -> Outcome {
         rate_limit: args.rate_limit,
         metrics: args.metrics.clone(),
         acls: args.acls,
-        skip_gaps: args.skip_gaps,
+        skip_gaps: matching_any(&args.skip_gaps)?,
         log: |line| print_error(format_args!("{} {line}", show_millis(now_millis()))),
     };
     let shutdown = async {
@@ -220,21 +257,36 @@ fn mirror(args: &RunArgs, common: &Common) -> Outcome {
     block_on(run::run(args.source.target(common)?, common.target()?, options, shutdown))?
 }
 
+fn matching_any(patterns: &[String]) -> Outcome<Selection> {
+    patterns.iter().map(|it| Pattern::topics(it)).collect::<Outcome<_>>().map(Selection::Matching)
+}
+
 impl TopicArgs {
-    fn selection(&self) -> Outcome<Selection> {
-        Ok(match &self.matching {
-            Some(pattern) => Selection::Matching(Pattern::new(pattern)?),
-            None if self.topics.is_empty() => Selection::All,
-            None => Selection::Named(self.topics.iter().cloned().collect()),
-        })
+    fn selection(&self) -> Outcome<TopicSelection> {
+        let has_rule = self.all || self.matching.is_some();
+        if let Some(name) =
+            self.topics.iter().find(|it| has_rule && !TopicSelection::needs_name(it))
+        {
+            return Err(Failure::Usage(format!(
+                "the topic name {name} cannot be combined with --all or --matching; only one that starts with two \
+                 underscores can. To skip gaps in it, write --skip-gaps={name}"
+            )));
+        }
+        let others = match &self.matching {
+            Some(pattern) => Selection::Matching(vec![Pattern::new(pattern)?]),
+            None if self.all || self.topics.is_empty() => Selection::All,
+            None => Selection::NONE,
+        };
+        let names = self.topics.iter().cloned().collect();
+        Ok(TopicSelection { names, others, excluded: matching_any(&self.exclude)? })
     }
 }
 
 impl GroupArgs {
     fn selection(&self) -> Outcome<Selection> {
         Ok(match &self.groups {
-            Some(pattern) => Selection::Matching(Pattern::new(pattern)?),
-            None if self.no_groups => Selection::Named(BTreeSet::new()),
+            Some(pattern) => Selection::Matching(vec![Pattern::new(pattern)?]),
+            None if self.no_groups => Selection::NONE,
             None => Selection::All,
         })
     }

@@ -3,6 +3,7 @@
 use ottla_mirror::promote::Report;
 use ottla_mirror::status::{PartitionStatus, State, Status};
 use ottla_mirror::verify::{Verification, Verified};
+use ottla_mirror::wait::Arrival;
 use serde_json::{Value, json};
 
 use crate::failure::{Outcome, failed, print_error};
@@ -37,7 +38,10 @@ pub(super) fn status(status: &Status, by_partition: bool, out: &mut Out) -> Outc
             ))
         });
         let notes = notes.chain(status.group_offsets_problems.iter().cloned());
-        with_notes(&table(&columns, &rows), notes.chain(unmirrored(&status.unmirrored_topics)))
+        with_notes(
+            &table(&columns, &rows),
+            notes.chain(left_out(&status.unmirrored_topics, &status.excluded_topics)),
+        )
     });
     match status.partitions.iter().filter(|it| it.state > State::Starting).count() {
         0 if status.group_offsets_stalled => {
@@ -91,7 +95,9 @@ pub(super) fn verification(verification: &Verification, out: &mut Out) -> Outcom
         let columns = ["topic", "compared", "unmirrored_offsets", "expired_offsets", "problems"];
         with_notes(
             &table(&columns, &rows),
-            problems.clone().chain(unmirrored(&verification.unmirrored_topics)),
+            problems
+                .clone()
+                .chain(left_out(&verification.unmirrored_topics, &verification.excluded_topics)),
         )
     });
     match problems.count() {
@@ -129,9 +135,25 @@ pub(super) fn promotion(report: &Report, out: &mut Out) -> Outcome {
     })
 }
 
-fn unmirrored(topics: &[String]) -> Option<String> {
-    (!topics.is_empty())
-        .then(|| format!("Source topics without a mirror topic: {}", topics.join(", ")))
+pub(super) fn arrival(arrival: &Arrival, out: &mut Out) -> Outcome {
+    out.report(&json!(arrival), || {
+        let rows: Vec<_> = arrival.offsets.iter().map(|it| json!(it)).collect();
+        let note = "Start the consumers with the destination's address.".to_owned();
+        with_notes(&table(&["group", "topic", "partition", "offset"], &rows), [note].into_iter())
+    })
+}
+
+fn left_out<'a>(
+    unmirrored: &'a [String],
+    excluded: &'a [String],
+) -> impl Iterator<Item = String> + 'a {
+    [
+        ("Source topics without a mirror topic", unmirrored),
+        ("Excluded topics, whose copy may be stale", excluded),
+    ]
+    .into_iter()
+    .filter(|(_, topics)| !topics.is_empty())
+    .map(|(title, topics)| format!("{title}: {}", topics.join(", ")))
 }
 
 fn with_notes(table: &str, notes: impl Iterator<Item = String>) -> String {

@@ -1,0 +1,192 @@
+//! The group offsets of one moment, and the records that the destination needs before it may get them.
+//!
+//! An application writes its output before it commits the offsets of its input, and any topic may hold that output.
+//! So a snapshot has the offsets, and the later high watermark of every selected partition. The mirror must have
+//! copied each record below those, unless the source had deleted it before the offsets were read. Kafka Streams
+//! purges a record only after it has committed an offset beyond it, so such offsets account for its output too.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use ottla_client::{TopicPartition, now_millis};
+
+use super::shared::Shared;
+use crate::checkpoint::{Cause, Checkpoint, State};
+use crate::groups::Commits;
+use crate::layout::Layout;
+use crate::store::Key;
+
+#[derive(Default)]
+pub(super) struct Snapshot {
+    pub(super) read_ms: i64,
+    pub(super) offsets: BTreeMap<String, Commits>,
+    pub(super) is_complete: bool,
+    pub(super) layout: Layout,
+    pub(super) ends: BTreeMap<TopicPartition, i64>,
+    /// The source's log start offsets before the group offsets were read.
+    pub(super) starts: BTreeMap<Key, i64>,
+}
+
+/// Why a snapshot waits for a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Hold {
+    /// The mirror has yet to copy the records.
+    Lag,
+    /// The mirror has skipped records, so only a later snapshot can pass.
+    Gap,
+    OpenTransaction,
+    Failing,
+    Stopped(Cause),
+    /// The mirror topic cannot be created, for this reason.
+    Rejected(String),
+}
+
+impl Snapshot {
+    /// The known log start offset of each partition. Call it before the group offsets are read.
+    pub(super) fn known_starts(shared: &Shared) -> BTreeMap<Key, i64> {
+        let (claims, standby) = (shared.claims.borrow(), shared.standby.borrow());
+        let claimed = claims.iter().map(|(key, it)| {
+            (*key, it.source_start.get().max(it.checkpoint.borrow().first_offset))
+        });
+        claimed.chain(standby.iter().map(|(key, it)| (*key, it.first_offset))).collect()
+    }
+
+    /// The partitions whose end the mirror has not passed, in the log of the leader that reported it.
+    pub(super) fn holds<'a>(
+        &'a self,
+        shared: &'a Shared,
+    ) -> impl Iterator<Item = (&'a TopicPartition, Hold)> {
+        self.ends.iter().filter_map(|(name, end)| Some((name, self.hold(shared, name, *end)?)))
+    }
+
+    pub(super) fn is_passed(&self, shared: &Shared) -> bool {
+        self.holds(shared).next().is_none()
+    }
+
+    fn hold(&self, shared: &Shared, name: &TopicPartition, end: i64) -> Option<Hold> {
+        let topics = shared.topics.borrow();
+        let Some(topic) = topics.get(&name.topic) else {
+            let rejection = shared.rejected.borrow().get(&name.topic).cloned();
+            return (end > 0).then(|| rejection.map_or(Hold::Lag, Hold::Rejected));
+        };
+        let topic = topic.as_ref()?;
+        if let Err(stop) = topic.origin.find(&self.layout, &name.topic) {
+            return Some(Hold::Stopped(stop.cause));
+        }
+        let key = (topic.id, name.partition);
+        let needed = self.starts.get(&key).copied().unwrap_or(0)..end;
+        let judge = |checkpoint: &Checkpoint, has_skipped: bool| {
+            let (epoch, now_ms) = (self.layout.leader(name).map(|it| it.epoch), now_millis());
+            Some(match checkpoint.stopped() {
+                Some(stop) => Hold::Stopped(stop.cause),
+                None if has_skipped => Hold::Gap,
+                None if checkpoint.position >= end && checkpoint.validated_epoch >= epoch => {
+                    return None;
+                }
+                None if checkpoint.state(now_ms) == State::Failing => Hold::Failing,
+                None if checkpoint.waits_for_transaction() => Hold::OpenTransaction,
+                None => Hold::Lag,
+            })
+        };
+        if let Some(claim) = shared.claims.borrow().get(&key) {
+            return judge(&claim.checkpoint.borrow(), claim.gaps.borrow().overlaps(&needed));
+        }
+        match shared.standby.borrow().get(&key) {
+            // A checkpoint has only the end of the last gap.
+            Some(checkpoint) => judge(checkpoint, checkpoint.first_offset > needed.start),
+            None => Some(Hold::Lag),
+        }
+    }
+
+    /// Drops the ends of deleted topics, which the mirror could never pass. Returns whether the source still has
+    /// the others.
+    pub(super) fn reconcile(&mut self, later: &Self) -> bool {
+        self.ends.retain(|name, _| later.layout.topics.contains_key(&name.topic));
+        let id = |snapshot: &Self, name: &TopicPartition| {
+            snapshot.layout.topics.get(&name.topic).map(|it| it.id)
+        };
+        self.ends.iter().all(|(name, end)| {
+            later.ends.get(name) >= Some(end) && id(self, name) == id(later, name)
+        })
+    }
+}
+
+impl Hold {
+    /// Whether a mirror that keeps up ends the hold by itself.
+    pub(super) const fn is_transient(&self) -> bool {
+        matches!(self, Self::Lag | Self::Gap)
+    }
+}
+
+impl fmt::Display for Hold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Lag => f.write_str("its records are being copied"),
+            Self::Gap => f.write_str("the source deletes its records before they are copied"),
+            Self::OpenTransaction => f.write_str("open transaction"),
+            Self::Failing => f.write_str("failing"),
+            Self::Stopped(cause) => write!(f, "stopped: {cause}"),
+            Self::Rejected(reason) => write!(f, "no mirror topic: {reason:.400}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use ottla_protocol::Uuid;
+
+    use super::*;
+    use crate::layout::{Leader, TopicLayout};
+    use crate::run::Options;
+    use crate::run::shared::{Claim, Topic};
+    use crate::topics::Origin;
+
+    /// A snapshot that needs offsets 10 to 99 of one partition, which the mirror has passed.
+    fn passed() -> (Shared, Rc<Claim>, Snapshot) {
+        let (name, id) = (TopicPartition::new("t", 0), Uuid::from_u128(1));
+        let original = TopicLayout { id, leaders: [(0, Leader { id: 1, epoch: 3 })].into() };
+        let mut snapshot = Snapshot::default();
+        let origin = Origin::new(&snapshot.layout, &original);
+        snapshot.layout.topics.insert("t".to_owned(), original);
+        snapshot.ends.insert(name.clone(), 100);
+        snapshot.starts.insert((id, 0), 10);
+        let shared = Shared::new(Options::for_tests(), String::new());
+        let topic = Topic { id, origin, partitions: 1, tombstone_retention_ms: None };
+        shared.topics.borrow_mut().insert("t".to_owned(), Some(topic));
+        let checkpoint =
+            Checkpoint { position: 500, validated_epoch: Some(3), ..Checkpoint::default() };
+        let claim = Rc::new(Claim::new(name, id, checkpoint));
+        shared.claims.borrow_mut().insert((id, 0), Rc::clone(&claim));
+        (shared, claim, snapshot)
+    }
+
+    #[test]
+    fn only_a_gap_in_the_records_that_a_snapshot_needs_voids_it() {
+        for (gaps, is_passed) in [
+            (vec![0..10, 100..300], true),
+            (vec![0..5, 5..11], false),
+            (vec![99..120, 200..300], false),
+            (vec![0..10, 50..51, 200..300], false),
+        ] {
+            let (shared, claim, snapshot) = passed();
+            gaps.iter().for_each(|gap| claim.gaps.borrow_mut().push(gap.clone()));
+            assert_eq!(snapshot.is_passed(&shared), is_passed, "{gaps:?}");
+        }
+    }
+
+    #[test]
+    fn a_gap_that_another_instance_has_skipped_voids_a_snapshot() {
+        for (first_offset, is_passed) in [(10, true), (11, false)] {
+            let (shared, claim, snapshot) = passed();
+            shared.claims.take();
+            let checkpoint = Checkpoint { first_offset, ..claim.checkpoint.take() };
+            shared.standby.borrow_mut().insert((claim.topic_id, 0), checkpoint.clone());
+            assert_eq!(snapshot.is_passed(&shared), is_passed, "standby at {first_offset}");
+            let claim = Claim::new(claim.name.clone(), claim.topic_id, checkpoint);
+            shared.claims.borrow_mut().insert((claim.topic_id, 0), Rc::new(claim));
+            assert_eq!(snapshot.is_passed(&shared), is_passed, "taken over at {first_offset}");
+        }
+    }
+}
