@@ -27,6 +27,7 @@ mod moves;
 mod quorum_disks;
 mod quotas;
 mod rejected_batches;
+mod requests;
 mod security;
 mod share;
 mod standalone_quorum;

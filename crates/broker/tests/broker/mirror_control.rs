@@ -389,10 +389,7 @@ fn a_condition_needs_alter_on_the_cluster_and_the_usual_permission() {
 fn a_controller_without_support_prevents_mirror_topics_until_it_restarts_upgraded() {
     let disk = formatted();
     let node = Node::start(&disk).unwrap();
-    let controller_id = node.broker.node_id().0;
-    let incarnation_id = node.broker.image().controllers().next().unwrap().incarnation;
-    let old = m::ControllerRegistrationRequest { controller_id, incarnation_id, ..<_>::default() };
-    assert_eq!(node.connect_controller().call(&node, 0, &old).error_code, 0);
+    let controller_id = crate::requests::register_old_controller(&node);
     let message = call(&node, 7, &mirror_creation("t")).topics.remove(0).error_message.unwrap();
     assert!(message.contains(&format!("controller {controller_id}")), "{message}");
     drop(node);

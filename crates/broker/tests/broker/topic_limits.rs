@@ -4,8 +4,9 @@ use ottla_config::topic_limits::{PARTITIONS_MAX, REPLICATION_FACTOR_MIN};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages as m;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
-use ottla_protocol::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
 use ottla_test_node::node::{Node, formatted};
+
+use crate::requests::{register_old_controller, streams_join};
 
 const VIOLATION: &str =
     "replication factor 1 is below the cluster's limit ottla.topic.replication.factor.min=2";
@@ -57,22 +58,7 @@ fn a_streams_group_learns_why_its_internal_topic_is_missing() {
     let find =
         m::FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
     client.call(&node, 4, &find);
-    let subtopology = Subtopology {
-        subtopology_id: "0".into(),
-        source_topics: vec!["t".into()],
-        state_changelog_topics: vec![TopicInfo { name: "changelog".into(), ..Default::default() }],
-        ..Default::default()
-    };
-    let join = m::StreamsGroupHeartbeatRequest {
-        group_id: "g".into(),
-        member_id: "m".into(),
-        rebalance_timeout_ms: 1000,
-        topology: Some(Topology { subtopologies: vec![subtopology], ..Default::default() }),
-        active_tasks: Some(Vec::new()),
-        standby_tasks: Some(Vec::new()),
-        warmup_tasks: Some(Vec::new()),
-        ..Default::default()
-    };
+    let join = streams_join();
     assert_eq!(client.call(&node, 0, &join).error_code, 0);
     node.pass(100);
     let status = client.call(&node, 0, &join).status.unwrap();
@@ -83,10 +69,7 @@ fn a_streams_group_learns_why_its_internal_topic_is_missing() {
 fn a_limit_that_the_active_controller_ignores_is_a_health_issue() {
     let disk = formatted();
     let node = Node::start(&disk).unwrap();
-    let controller_id = node.broker.node_id().0;
-    let incarnation_id = node.broker.image().controllers().next().unwrap().incarnation;
-    let old = m::ControllerRegistrationRequest { controller_id, incarnation_id, ..<_>::default() };
-    assert_eq!(node.connect_controller().call(&node, 0, &old).error_code, 0);
+    register_old_controller(&node);
     assert_eq!(issue(&node, "topic-limits"), None, "no limit is set");
     limit(&node, PARTITIONS_MAX, "3");
     let message = issue(&node, "topic-limits").unwrap();

@@ -1,7 +1,5 @@
 //! A group's description needs Describe on the topics that it shows.
 
-use m::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
-
 use super::*;
 
 const GROUP: i8 = 3;
@@ -47,22 +45,7 @@ fn a_share_group_hides_assigned_topics() {
 #[test]
 fn a_streams_group_hides_internal_topics() {
     let (node, mut admin) = start();
-    let subtopology = Subtopology {
-        subtopology_id: "0".into(),
-        source_topics: vec!["t".into()],
-        state_changelog_topics: vec![TopicInfo { name: "changelog".into(), ..Default::default() }],
-        ..Default::default()
-    };
-    let join = m::StreamsGroupHeartbeatRequest {
-        group_id: "g".into(),
-        member_id: "m".into(),
-        rebalance_timeout_ms: 1000,
-        topology: Some(Topology { subtopologies: vec![subtopology], ..Default::default() }),
-        active_tasks: Some(Vec::new()),
-        standby_tasks: Some(Vec::new()),
-        warmup_tasks: Some(Vec::new()),
-        ..Default::default()
-    };
+    let join = crate::requests::streams_join();
     assert_eq!(admin.call(&node, 0, &join).error_code, 0);
     allow(&node, "viewer", DESCRIBE, (TOPIC, "t"));
     let request =
