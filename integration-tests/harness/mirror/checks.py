@@ -7,6 +7,7 @@ from unittest.mock import patch
 
 from harness import clients
 from harness.health import wait_for
+from harness.mirror.proxy import OFFSET_FETCH
 from harness.mirror.side import SECONDS, Side
 from harness.waiting import eventually
 
@@ -67,6 +68,13 @@ def wait_for_round(source: Side, destination: Side, topic: str) -> None:
     wait_for_ends(source, destination, [topic])
     wait_for_settings(source, destination, topic)
     wait_for_offsets(source, destination, "witness", topic)
+
+
+def wait_for_offsets_round(source: Side, group: str) -> None:
+    """Waits until a proxied mirror has read the group's offsets twice, so it has finished with the first result."""
+    request = source.proxy.delay(OFFSET_FETCH, group.encode(), skip=1)
+    request.wait()
+    request.deliver()
 
 
 def wait_for_end(side: Side, topic: str, offset: int) -> None:

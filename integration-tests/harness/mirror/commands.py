@@ -2,6 +2,8 @@
 
 import http.client
 import json
+import re
+import shlex
 import signal
 import subprocess
 from collections.abc import Sequence
@@ -14,6 +16,7 @@ from harness.broker import free_ports
 from harness.health import wait_for
 from harness.mirror.side import SECONDS, Partition, Side
 from harness.processes import freeze
+from harness.waiting import eventually
 
 Row = dict[str, Any]
 
@@ -75,11 +78,19 @@ def between(source: Side, destination: Side) -> list[str]:
     return ["--from", source.address, "-b", destination.address]
 
 
+def proxied(source: Side, destination: Side) -> list[str]:
+    return ["--from", source.proxy.address, "-b", destination.address]
+
+
 def run(*words: object, code: int | None = 0) -> subprocess.CompletedProcess[str]:
     """Runs a command with JSON output, and checks its exit code unless `code` is `None`."""
     done = subprocess.run(command(*words, "-o", "json"), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=2 * SECONDS)
     assert code in (None, done.returncode), f"{words} exited with {done.returncode}: {done.stderr}{done.stdout[-3000:]}"
     return done
+
+
+def report(*words: object, code: int | None = 0) -> Row:
+    return json.loads(run(*words, code=code).stdout)
 
 
 def rows(*words: object, code: int | None = 0) -> dict[Partition, Row]:
@@ -96,6 +107,24 @@ def wait_for_status(destination: Side, partition: Partition, **expected: object)
 
     wait_for(problems, SECONDS)
     return row
+
+
+def wait_for_offsets_problem(destination: Side, *topics: str) -> str:
+    """Waits until `status` says that the group offsets wait for all these topics, and returns that line."""
+    def naming(lines: list[str]) -> list[str]:
+        return [line for line in lines if line.startswith("the group offsets wait for") and all(f"{topic} (" in line for topic in topics)]
+
+    def read() -> list[str]:
+        return report("status", "-b", destination.address, code=None)["group_offsets_problems"]
+
+    return naming(eventually(f"status names {topics}", read, naming, SECONDS, interval=0.5))[0]
+
+
+def suggested(message: str, option: str) -> list[str]:
+    """The option with its value, as a shell reads it from the remedy in a message."""
+    found = re.search(rf"`[^`]*?({option}[ =][^` ]+)[^`]*`", message)
+    assert found, f"the message suggests no {option}: {message}"
+    return shlex.split(found[1])
 
 
 def verify(source: Side, destination: Side, code: int = 0) -> dict[Partition, Row]:

@@ -11,7 +11,7 @@ from kafka.protocol.consumer import FetchResponse
 
 from harness.broker import free_ports, read_exactly
 
-PRODUCE, FETCH, OFFSET_COMMIT, CREATE_PARTITIONS, INCREMENTAL_ALTER_CONFIGS = 0, 1, 8, 37, 44
+PRODUCE, FETCH, OFFSET_COMMIT, OFFSET_FETCH, CREATE_PARTITIONS, INCREMENTAL_ALTER_CONFIGS = 0, 1, 8, 9, 37, 44
 # The sizes of the mirror's tagged fields, by tag (crates/protocol/src/private_tags.rs).
 CONDITIONS = {20_311: 12, 20_312: 8, 20_313: 17}
 MIRROR_ACKS = -20_312
@@ -55,6 +55,10 @@ class Proxy:
         self.on_request: Callable[[int, bytes], bytes] = lambda _, body: body
         # Changes a partition's entry in a Fetch response.
         self.on_fetched: Callable[[Any], None] | None = None
+        # Changes the responses of an API, by kafka-python's class for them.
+        self.on_response: dict[Any, Callable[[Any], None]] = {}
+        # The API key of each request so far.
+        self.requests: list[int] = []
         self.listener = socket.create_server(("127.0.0.1", self.port))
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -77,6 +81,7 @@ class Proxy:
 
     def _exchange(self, backend: socket.socket, request: bytes) -> bytes:
         api_key, version, _, client_id_size = struct.unpack_from(">hhih", request)
+        self.requests.append(api_key)
         header_size = 11 + client_id_size  # With the empty tagged fields of a flexible version.
         request = request[:header_size] + self.on_request(api_key, request[header_size:])
         delay = self.delayed if self.delayed and self.delayed.selects(api_key, request) else None
@@ -88,6 +93,11 @@ class Proxy:
         response = receive(backend)
         if delay:
             delay.handled.set()
+        for kind, change_response in list(self.on_response.items()):
+            if api_key == kind.API_KEY:
+                decoded = kind.decode(response, version=version, header=True)
+                change_response(decoded)
+                response = bytes(decoded.encode(header=True))
         if api_key != FETCH or not (change := self.on_fetched):
             return response
         fetched = FetchResponse.decode(response, version=version, header=True)

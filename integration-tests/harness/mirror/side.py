@@ -59,10 +59,10 @@ class Side:
                  "listener.security.protocol.map": protocol}
         self.node.settings |= {key: f"{self.node.properties()[key]},MIRROR:{value}" for key, value in added.items()}
 
-    def add_proxy(self) -> Proxy:
+    def add_proxy(self, protocol: str = "PLAINTEXT") -> Proxy:
         """Only clients that bootstrap from the proxy use it."""
         self.proxy = Proxy()
-        self.add_listener("PLAINTEXT", self.proxy.backend_port, self.proxy.port)
+        self.add_listener(protocol, self.proxy.backend_port, self.proxy.port)
         return self.proxy
 
     def start(self) -> "Side":

@@ -13,8 +13,8 @@ from harness.admin import create_topics
 from harness.broker import free_ports
 from harness.health import wait_for
 from harness.mirror import checks, commands
-from harness.mirror.checks import assert_mirrored
-from harness.mirror.commands import between, wait_for_status
+from harness.mirror.checks import assert_mirrored, wait_for_offsets_round
+from harness.mirror.commands import between, proxied, wait_for_status
 from harness.mirror.side import SECONDS, Side
 from harness.registry import cli
 from harness.waiting import eventually, until
@@ -22,7 +22,7 @@ from harness.waiting import eventually, until
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla")]
 on_request = pytest.mark.tier("on-request")
 
-LIST_OFFSETS, METADATA, OFFSET_FETCH = 2, 3, 9
+LIST_OFFSETS, METADATA = 2, 3
 DEBUGGING_REPLICA_ID = (-2).to_bytes(4, "big", signed=True)
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
 # One group for each partition of __consumer_offsets.
@@ -41,17 +41,6 @@ def hide(side: Side, topic: str) -> None:
     """An ACL for another user ends the default access."""
     cli("acl", "add", "other", "read", "topic", topic, "-b", side.address)
     until(f"{topic} is hidden", lambda: topic not in side.topics(), SECONDS)
-
-
-def proxied(source: Side, destination: Side) -> list[str]:
-    return ["--from", source.proxy.address, "-b", destination.address]
-
-
-def wait_for_offsets_round(source: Side, group: str) -> None:
-    """Waits until a proxied mirror has read the group's offsets twice, so it has finished with the first result."""
-    request = source.proxy.delay(OFFSET_FETCH, group.encode(), skip=1)
-    request.wait()
-    request.deliver()
 
 
 def mirror_offsets(source: Side, destination: Side, offset: int) -> None:
@@ -290,7 +279,9 @@ def test_a_failover_reports_the_records_behind_an_open_transaction(source, desti
     wait_for_status(destination, ("orders", 0), position=10, unstable_offsets=11)
     source.node.kill()
     assert commands.rows("status", *between(source, destination), code=3)["orders", 0]["unstable_offsets"] == 11
-    assert "orders lacks 11 offsets" in " ".join(commands.force(destination, "orders")["warnings"])
+    forced = commands.force(destination, "orders")
+    assert forced["topics"][0]["lag_records"] == 11
+    assert "the lag of orders includes 11 offsets" in " ".join(forced["warnings"])
 
 
 def test_an_unrelated_topic_without_describe_configs_blocks_no_failover(source, new_side, new_mirror):

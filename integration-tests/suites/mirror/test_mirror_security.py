@@ -1,6 +1,7 @@
 """A mirror over TLS and SASL, with the documented permissions and with fewer. The harness is a super user on another listener."""
 
 import re
+from contextlib import closing
 
 import pytest
 from confluent_kafka.admin import AclBindingFilter, AclOperation, AclPermissionType, ResourcePatternType, ResourceType
@@ -89,6 +90,26 @@ def test_the_documented_permissions_suffice(source, destination, new_mirror):
     assert "secret" not in destination.topics()
     assert acls_of(destination, "reader") == set()
     assert "password-" not in mirror.output()
+
+
+def test_a_group_that_the_user_cannot_describe_prevents_a_promotion_only_with_offsets(source, destination, new_mirror):
+    """ConsumerGroupDescribe fails if the user may not describe one of the group's topics."""
+    def join(group):
+        member = source.consumer(group, {"group.protocol": "consumer", "auto.offset.reset": "earliest"})
+        member.subscribe(["secret"])
+        assert member.poll(SECONDS).offset() == 0
+        return closing(member)
+
+    access = ["--from-config", user(source, "reader", SOURCE_ACLS), "-b", destination.address]
+    source.commit("billing", "orders", 4)
+    new_mirror("orders", *access).launch()
+    checks.wait_for_ends(source, destination, ["orders"])
+    with join("unrelated"):
+        with join("billing"):
+            assert "billing" in commands.run("promote", "orders", *access, "--quiet-ms", 300, code=1).stderr
+        promoted = commands.report("promote", "orders", *access, "--quiet-ms", 300)
+    assert "unrelated" in " ".join(promoted["warnings"])
+    assert destination.offsets("billing", "orders") == {0: 4}
 
 
 @pytest.mark.parametrize("missing", DESTINATION_ACLS[:2], ids=["alter", "write"])

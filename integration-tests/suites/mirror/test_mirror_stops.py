@@ -146,6 +146,7 @@ def test_log_start_passed_except_in_a_repartition_topic(source, destination, sta
     source.write("orders")
     mirror = start_mirror()
     assert_mirrored(source, destination, ["orders", purged])
+    eventually("the end of the first copy", lambda: mirror.metric("records_total"), 30, SECONDS)
     mirror.stop()
     source.node.stop()
     source.start()  # With a new leader epoch, the deletions also remove the mirrored one.
