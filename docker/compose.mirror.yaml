@@ -12,7 +12,8 @@ services:
     # The broker's service builds this image.
     image: ottla:dev
     pull_policy: never
-    # For TLS or SASL, mount the source's client properties and add --from-config.
+    # For TLS or SASL, mount the source's client properties and add --from-config. Mount a token file's directory, not the
+    # file: the container would not see a new file that replaces it.
     command: ["ottla", "mirror", "run", "--all", "--from=${MIRROR_FROM:-}", "--metrics=0.0.0.0:9645"]
     environment:
       OTTLA_BROKERS: kafka:29092

@@ -29,6 +29,8 @@ class Declared:
     is_restricted: bool = False
     # Those that must have run to their end before.
     after: list = field(default_factory=list)
+    # The names of those that must be healthy before.
+    after_healthy: list = field(default_factory=list)
 
 
 def take(settings, *names):
@@ -39,10 +41,21 @@ def take(settings, *names):
     return [settings.get(name) for name in names]
 
 
-def services(path):
+def read_services(path, variables):
+    """Resolves `${NAME:-}` with `variables`, and each service that only extends another."""
+    text = re.sub(r"(?<!\$)\$\{(\w+):-\}", lambda found: variables.get(found[1], ""), path.read_text())
+    found = yaml.safe_load(text)["services"]
+    for name, service in found.items():
+        if list(service) == ["extends"]:
+            file, base = take(service["extends"], "file", "service")
+            found[name] = read_services(path.with_name(file), variables)[base]
+    return found
+
+
+def services(path, variables=None):
     """The services of a compose file that go on running; the others are in their `after`."""
     found, first = {}, {}
-    for name, service in yaml.safe_load(path.read_text())["services"].items():
+    for name, service in read_services(path, variables or {}).items():
         ports, env, volumes, check, stop, command, before = take(
             service, "ports", "environment", "volumes", "healthcheck", "stop_grace_period", "command", "depends_on")
         command = command and [word.replace("$$", "$") for word in command]
@@ -54,11 +67,14 @@ def services(path):
         found[name] = Declared(
             name, {key: str(value) for key, value in (env or {}).items()}, checks, seconds(stop or "10s"), command,
             ports=[tuple(map(int, port.removeprefix("127.0.0.1:").split(":"))) for port in ports or []],
-            volumes={place: volume for volume, place in (volume.split(":") for volume in volumes)})
+            volumes={place: volume for volume, place in (volume.split(":") for volume in volumes or [])})
         for other, how in (before or {}).items():
-            if how != {"condition": "service_completed_successfully"}:
+            if how == {"condition": "service_healthy"}:
+                found[name].after_healthy.append(other)
+            elif how == {"condition": "service_completed_successfully"}:
+                first.setdefault(other, []).append(name)
+            else:
                 raise AssertionError(f"not played here: {name} depends on {other}: {how}")
-            first.setdefault(other, []).append(name)
     for other, names in first.items():
         for name in names:
             found[name].after.append(found[other])

@@ -31,6 +31,8 @@ class Project(Network):
         for name in names or self.declared:
             for one in self.declared[name].after:
                 self.complete(one)
+            for other in self.declared[name].after_healthy:
+                self.wait("health", other)
             self.running[name] = self.member(self.declared[name])
 
     def member(self, one):

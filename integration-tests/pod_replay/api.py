@@ -14,7 +14,8 @@ Object = dict[str, Any]
 
 PORT = 6443
 GROUPS = {"statefulsets": "apis/apps/v1", "endpointslices": "apis/discovery.k8s.io/v1", "networkpolicies": "apis/networking.k8s.io/v1",
-          "poddisruptionbudgets": "apis/policy/v1", "servicemonitors": "apis/monitoring.coreos.com/v1"}
+          "poddisruptionbudgets": "apis/policy/v1", "servicemonitors": "apis/monitoring.coreos.com/v1",
+          "deployments": "apis/apps/v1", "replicasets": "apis/apps/v1"}
 
 
 class ApiError(Exception):

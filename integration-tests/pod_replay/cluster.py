@@ -95,7 +95,7 @@ class Cluster:
     def clear(self, namespace: str) -> None:
         for pod in self.kubelet.running(namespace):
             pod.crash.set()
-        for kind in ("statefulsets", "pods", "services", "persistentvolumeclaims"):
+        for kind in ("statefulsets", "deployments", "replicasets", "pods", "services", "persistentvolumeclaims"):
             self.api.call("DELETE", path(kind, namespace), {"gracePeriodSeconds": 0})
         until(f"the pods of {namespace} end", lambda: not self.kubelet.running(namespace), SECONDS)
         self.tasks.failures.clear()

@@ -25,7 +25,7 @@ class PodContainer(Container):
         context = spec["securityContext"] | container["securityContext"]
         user, group = image_settings()[1].split(":")
         self.user, self.groups = f"{context.get('runAsUser', user)}:{context.get('runAsGroup', group)}", str(context.get("fsGroup", ""))
-        super().__init__(folders, command, env, user=self.user, groups=self.groups, name=spec["hostname"], setup=mounts(pod, volumes))
+        super().__init__(folders, command, env, user=self.user, groups=self.groups, name=hostname(pod), setup=mounts(pod, volumes))
 
     def execute(self, command: list[str], seconds: float) -> tuple[bool, str]:
         """Whether a command succeeds in time in the container, with its user and environment, and the command's output."""
@@ -36,6 +36,10 @@ class PodContainer(Container):
 
     def unshare(self) -> list[str]:
         return ["nsenter", "-t", str(self.sandbox.process.pid), "-n", "setpriv", "--no-new-privs", "unshare"]
+
+
+def hostname(pod: Object) -> str:
+    return str(pod["spec"].get("hostname", pod["metadata"]["name"]))
 
 
 def environment(api: Api, pod: Object) -> dict[str, str]:
@@ -69,7 +73,7 @@ def mounts(pod: Object, volumes: PodVolumes) -> str:
     """The shell commands that complete the container's root directory, `$root`."""
     container, spec, namespace = container_of(pod), pod["spec"], pod["metadata"]["namespace"]
     search = [f"{namespace}.svc.{network.DOMAIN}", f"svc.{network.DOMAIN}", network.DOMAIN]
-    names = f"{spec['hostname']}.{spec['subdomain']}.{search[0]} {spec['hostname']}"
+    names = f"{hostname(pod)}.{spec['subdomain']}.{search[0]} {hostname(pod)}" if "subdomain" in spec else hostname(pod)
     files = {"hosts": f"127.0.0.1 localhost\n{pod['status']['podIP']} {names}\n",
              "resolv.conf": f"search {' '.join(search)}\nnameserver {network.NAME_SERVER}\noptions ndots:5\n"}
     lines = [f"printf %s {shlex.quote(text)} > $root/etc/{name}" for name, text in files.items()]

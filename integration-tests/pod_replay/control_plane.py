@@ -15,7 +15,7 @@ from pod_replay.api import PORT, Api, ApiError
 # Starting takes seconds on an idle machine.
 START_SECONDS = 240
 CONTROLLERS = ["statefulset", "endpointslice", "disruption", "garbagecollector", "serviceaccount", "persistentvolume-binder",
-               "pvc-protection", "pv-protection"]
+               "pvc-protection", "pv-protection", "deployment", "replicaset"]
 
 
 class ControlPlane:
