@@ -47,6 +47,8 @@ pub(crate) struct Checkpoint {
     pub(crate) group_offsets_ms: Option<i64>,
     /// Why some group offsets are not copied. Only an instance's first partition of each topic has it.
     pub(crate) group_offsets_problem: Option<String>,
+    /// The same with every topic and the remedy. Only an instance's first partition has it.
+    pub(crate) group_offsets_details: Option<String>,
     /// The source's log start when the copy began or skipped a gap. Earlier offsets need no copy.
     pub(crate) first_offset: i64,
     /// How many offsets the source deleted before they were copied.
@@ -90,7 +92,7 @@ pub(crate) struct Stop {
     pub(crate) evidence: String,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Cause {
     SourceTruncated,
@@ -229,12 +231,17 @@ impl Stop {
     /// The evidence, and the commands that resolve the stop with what they lose.
     pub(crate) fn explain(&self, topic: &str) -> String {
         let skip = format!(
-            "to continue, restart `ottla mirror run` with `--skip-gaps={}`",
+            "to continue, restart each `ottla mirror run` with `--skip-gaps={}`",
             pattern_of([topic])
         );
         let delete = format!("`ottla topic delete {topic} -b DESTINATION`");
+        let again = format!(
+            "to copy the topic again, run {delete}, which loses the records that only the copy has, and leaves the \
+             group offsets ahead of it until the new copy is complete"
+        );
         let keep = format!(
-            "to keep the copy and end its mirroring, run `ottla mirror promote {topic} --force -b DESTINATION`"
+            "to keep the copy, run `ottla mirror promote {topic} --force -b DESTINATION`, after which it gets no \
+             records of the source, and no group offsets wait for it"
         );
         let remedy = match self.cause {
             Cause::LogStartPassed => {
@@ -243,18 +250,10 @@ impl Stop {
                 )
             }
             Cause::CompactionPassed => {
-                format!(
-                    "to copy the topic again, run {delete}; {skip}, after which deleted keys may remain"
-                )
+                format!("{again}; {skip}, after which deleted keys may remain")
             }
-            Cause::NoCheckpoint => {
-                format!(
-                    "to copy the topic again, run {delete}; {skip}, which trusts the mirrored records"
-                )
-            }
-            Cause::SourceTruncated | Cause::TopicRecreated => format!(
-                "to copy the topic again, run {delete}, which loses the records that only the copy has; {keep}"
-            ),
+            Cause::NoCheckpoint => format!("{again}; {skip}, which trusts the mirrored records"),
+            Cause::SourceTruncated | Cause::TopicRecreated => format!("{again}; {keep}"),
             Cause::TopicDeleted => {
                 format!("{keep}; to delete the copy and its records, run {delete}")
             }

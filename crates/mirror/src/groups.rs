@@ -24,7 +24,8 @@ pub(crate) const OVERDUE_MS: i64 = 30_000;
 const OFFSET_FETCH_VERSION: i16 = 9;
 /// The first version of OffsetFetch with `require_stable`, and the last for a single group.
 const SINGLE_GROUP_VERSION: i16 = 7;
-const GROUPS_PER_REQUEST: usize = 100;
+/// A response has the offsets of all topics of its groups, so a larger batch needs much memory.
+const GROUPS_PER_REQUEST: usize = 16;
 /// The last version that names topics.
 const OFFSET_COMMIT_VERSION: i16 = 9;
 /// The number of OffsetFetch requests that share a round trip.

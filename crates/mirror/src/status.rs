@@ -83,6 +83,7 @@ pub async fn status(
     let (mut partitions, mut group_offsets_problems, mut is_overdue) =
         (Vec::new(), BTreeSet::new(), false);
     let mut are_records_current = true;
+    let mut reporters = BTreeSet::new();
     for ((name, topic), layout) in inventory.topics.iter().zip(inventory.layout.topics.values()) {
         let found = live.as_ref().map(|(layout, _)| topic.origin.find(layout, name));
         let at_source = found.iter().flatten().next().map_or(0, |it| it.partition_count());
@@ -105,10 +106,11 @@ pub async fn status(
                 Phase::Mirror(_) if index >= layout.partition_count() => Some(0),
                 Phase::Mirror(_) => positions.get(&name).ok(),
             };
-            if let (Phase::Mirror(_), Some(problem)) =
-                (&topic.phase, checkpoint.group_offsets_problem.take())
-            {
-                group_offsets_problems.insert(problem);
+            if let (Phase::Mirror(_), Some(_)) = (&topic.phase, &checkpoint.group_offsets_problem) {
+                if reporters.insert(checkpoint.owner.clone()) {
+                    group_offsets_problems
+                        .extend(store.group_offsets_problem(&checkpoint).map(str::to_owned));
+                }
                 let age_ms =
                     checkpoint.written_ms.saturating_sub(checkpoint.group_offsets_ms.unwrap_or(0));
                 is_overdue |= age_ms > OVERDUE_MS.max(checkpoint.lease_ms);
@@ -231,6 +233,6 @@ fn explain_transaction(name: &TopicPartition, checkpoint: &Checkpoint) -> String
     format!(
         "a transaction is open on the source at offset {offset}; wait for its producer or its timeout. If `ottla txn \
          list --hanging -t {topic} -b SOURCE` shows it, run `ottla txn abort {topic}:{partition} --start-offset \
-         {offset} -b SOURCE`, which discards its records"
+         {offset} -b SOURCE` as an administrator, which discards its records"
     )
 }

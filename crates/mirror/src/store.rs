@@ -108,6 +108,24 @@ impl Store {
         self.checkpoints.range((id, 0)..=(id, i32::MAX)).map(|(_, checkpoint)| checkpoint)
     }
 
+    /// The problem with the group offsets that a checkpoint reports, with the details that its owner has stored.
+    pub(crate) fn group_offsets_problem<'a>(
+        &'a self,
+        checkpoint: &'a Checkpoint,
+    ) -> Option<&'a str> {
+        let summary = checkpoint.group_offsets_problem.as_deref()?;
+        // A promoted partition keeps its last checkpoint.
+        let since_ms = checkpoint.written_ms.saturating_sub(checkpoint.lease_ms);
+        let recent = self
+            .checkpoints
+            .values()
+            .filter(|it| it.owner == checkpoint.owner && it.written_ms >= since_ms);
+        let details = recent
+            .filter_map(|it| Some((it.written_ms, it.group_offsets_details.as_deref()?)))
+            .max();
+        Some(details.map_or(summary, |(_, details)| details))
+    }
+
     /// Whether the last mirror that ran has excluded the topic, so that its copy is stale.
     pub(crate) fn is_excluded(&self, id: Uuid) -> bool {
         self.of_topic(id).any(|checkpoint| checkpoint.is_excluded)

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use ottla_client::failure::{Failure, Outcome, failed};
-use ottla_client::{Cluster, retry_until};
+use ottla_client::{Cluster, now_millis, retry_until};
 use ottla_protocol::ErrorCode;
 use serde::Serialize;
 
+use crate::checkpoint::State;
 use crate::groups::{self, Commits, Listing, Query, is_share_group};
-use crate::inventory::Inventory;
+use crate::inventory::{Inventory, Phase, Topic};
 use crate::layout::Layout;
 use crate::offsets::{self, Bound};
 use crate::store::Store;
@@ -121,8 +122,12 @@ impl Waiter<'_> {
         self.last_seen = Some((offsets.clone(), since));
         let compared = self.compare(offsets).await?;
         if read_at.saturating_duration_since(since) < self.options.quiet {
-            let quiet = self.options.quiet;
-            return Ok(Err(format!("the offsets on the source must stay unchanged for {quiet:?}")));
+            let (quiet, groups) =
+                (self.options.quiet, Vec::from_iter(self.options.groups.clone()).join(", "));
+            return Ok(Err(format!(
+                "the offsets of group {groups} on the source must stay unchanged for {quiet:?}; stop any consumer \
+                 that still commits"
+            )));
         }
         Ok(compared)
     }
@@ -174,6 +179,9 @@ impl Waiter<'_> {
         let layout = Layout::read(self.source, &topics).await?;
         for (name, topic) in &inventory.topics {
             topic.origin.check(&layout, name)?;
+            if let Err(pending) = self.check_mirrored(name, topic)? {
+                return Ok(Err(pending));
+            }
         }
         let ends =
             offsets::list(self.source, layout.partitions(), Bound::HighWatermark).await.all()?;
@@ -194,7 +202,7 @@ impl Waiter<'_> {
                 if found != Some(commit) {
                     let id = inventory.topics.get(&name.topic).map(|it| it.id).unwrap_or_default();
                     let problem =
-                        self.store.of_topic(id).find_map(|it| it.group_offsets_problem.as_deref());
+                        self.store.of_topic(id).find_map(|it| self.store.group_offsets_problem(it));
                     return Ok(Err(format!(
                         "the offset of group {group} in {name} is {} on the source, but {} on the destination; {}",
                         commit.offset,
@@ -208,6 +216,38 @@ impl Waiter<'_> {
         }
         self.check_retained(&wanted, &layout, &inventory.layout).await?;
         Ok(Ok(wanted))
+    }
+
+    /// Consumers that move to a mirror topic need its mirror to keep running.
+    fn check_mirrored(&self, name: &str, topic: &Topic) -> Outcome<Result<(), Pending>> {
+        if matches!(topic.phase, Phase::Promoted(_)) {
+            return Ok(Ok(()));
+        }
+        if self.store.is_excluded(topic.id) {
+            return Err(failed(format_args!(
+                "the mirror excludes topic {name}, so its copy is stale; mirror it again, or add --exclude if no \
+                 group reads it any more"
+            )));
+        }
+        let mut checkpoints = self.store.of_topic(topic.id);
+        if let Some(stop) = checkpoints.clone().find_map(|it| it.stop.as_ref()) {
+            return Err(failed(format_args!(
+                "topic {name} stopped ({}): {}",
+                stop.cause,
+                stop.explain(name)
+            )));
+        }
+        let now_ms = now_millis();
+        Ok(
+            match checkpoints
+                .all(|it| it.is_leased(now_ms) && it.state(it.written_ms) == State::Mirroring)
+            {
+                true => Ok(()),
+                false => {
+                    Err(format!("topic {name} is not being mirrored; check `ottla mirror status`"))
+                }
+            },
+        )
     }
 
     /// The destination has other segments than the source, so its retention can delete records sooner.

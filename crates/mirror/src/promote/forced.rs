@@ -69,7 +69,7 @@ pub async fn forced(
         } else if !groups.is_empty() && checkpoints.any(|it| it.group_offsets_ms.is_none()) {
             promoter.report.warnings.push(format!(
                 "the mirror has not reported a copy of all group offsets on {name}; a group without offsets starts at \
-                 its auto.offset.reset"
+                 its auto.offset.reset, and offsets on other topics may be ahead of this topic's records"
             ));
         }
     }

@@ -160,7 +160,8 @@ impl<'a> Promoter<'a> {
         for ((name, topic), promotion) in self.topics.iter().zip(promotions) {
             self.report.add(name, &promotion, false);
             let skipped: i64 = self.store.of_topic(topic.id).map(|it| it.skipped_offsets).sum();
-            if skipped > 0 {
+            // After a planned promotion, the offsets account for all that Kafka Streams has purged.
+            if skipped > 0 && (promotion.forced || !topics::is_purged_by_streams(name)) {
                 self.report.warnings.push(format!(
                     "the source deleted {skipped} offsets of {name} before they were copied"
                 ));

@@ -45,9 +45,13 @@ pub async fn planned(
     let inventory = Inventory::read(destination, &plan.topics, &store).await?;
     let (_, unmirrored) = inventory.source_layout(source, &plan.topics).await?;
     let mut promoter = Promoter::new(destination, store, inventory);
-    let warnings =
-        unmirrored.iter().map(|name| format!("the source's topic {name} has no mirror topic"));
-    promoter.report.warnings.extend(warnings);
+    for name in &unmirrored {
+        let reason = if plan.topics.admits(name)? { "" } else { ", and is excluded" };
+        promoter
+            .report
+            .warnings
+            .push(format!("the source's topic {name} has no mirror topic{reason}"));
+    }
     if promoter.topics.is_empty() {
         return Ok(promoter.report);
     }
@@ -252,6 +256,7 @@ impl Promoter<'_> {
             None,
         )?;
         let own = self.destination.list_consumer_group_offsets(group).await?;
+        let mut ahead = None;
         for (name, commit) in commits {
             let (own, wanted) = (own.get(name).map(|it| it.offset), commit.offset);
             let state = format!(
@@ -263,9 +268,12 @@ impl Promoter<'_> {
                     "{state}; stop them and delete that offset, or leave the group out with --groups"
                 )));
             } else if own > Some(wanted) {
-                self.report.warnings.push(format!("{state}; it stays"));
+                ahead.get_or_insert(state);
             }
         }
+        self.report.warnings.extend(ahead.map(|state| {
+            format!("{state}; its offsets stay, which is right if the group has moved before its producers")
+        }));
         Ok(())
     }
 }

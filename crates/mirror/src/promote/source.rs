@@ -144,12 +144,12 @@ async fn check_no_members(
                  and Streams applications stay in their group until their session times out"
             )));
         }
-        hidden.extend((members.count.is_none() && !listing.denied.contains(&id)).then_some(id));
+        hidden.extend(members.count.is_none().then_some(id));
     }
     Ok(name_some(&hidden).map(|groups| {
         format!(
-            "ACLs hide the assignment of group {groups}, which has members but no offsets on these topics; if it \
-             reads them, move it too"
+            "group {groups} has members on the source, and ACLs hide whether they read these topics; if they do, \
+             move them too"
         )
     }))
 }

@@ -164,6 +164,8 @@ impl Cursor {
             checkpoint.first_offset = source_start;
             checkpoint.epochs.assign(epochs::UNKNOWN, position..source_start);
             self.claim.gaps.borrow_mut().push(wanted..source_start);
+            // A growing backoff would let the source delete more each time.
+            self.failures = 0;
         }
         let synced_ms = *checkpoint.synced_ms.get_or_insert(now_ms);
         checkpoint.complete_ms.get_or_insert(synced_ms);

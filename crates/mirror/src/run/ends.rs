@@ -20,6 +20,7 @@ impl Ends {
     pub(super) fn advance(&mut self, end: End, position: i64, passed_ms: &mut Option<i64>) -> bool {
         if end.offset <= position {
             self.0.clear();
+            self.0.shrink_to(4);
             *passed_ms = Some(end.seen_ms);
             return true;
         }

@@ -8,6 +8,7 @@ use ottla_client::failure::{Outcome, check};
 use ottla_client::{Cluster, TopicPartition, now_millis};
 use ottla_protocol::mirror::{MirrorCondition, MirrorState, WRONG_STATE};
 
+use super::holds::{Description, Holds};
 use super::shared::{Claim, Shared};
 use super::snapshot::{Hold, Snapshot};
 use crate::TopicSelection;
@@ -15,7 +16,6 @@ use crate::checkpoint::FAILING_AFTER_MS;
 use crate::groups::{self, Commit, Commits, Listing, OVERDUE_MS, Query};
 use crate::layout::Layout;
 use crate::offsets::{self, Bound};
-use crate::selection::pattern_of;
 use crate::store::Key;
 
 const TASK: &str = "group offsets";
@@ -24,11 +24,6 @@ const TASK: &str = "group offsets";
 const INTERVALS_PER_RENEWAL: u32 = 10;
 /// How long a group without a coordinator delays the others.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The length from which a message names no further topics. The first checkpoint of each topic has a copy.
-const HOLDS_BYTES_MAX: usize = 1500;
-
-/// The topics that hold the offsets back, each with the reason.
-type Holds = BTreeMap<String, String>;
 
 struct Copier {
     shared: Rc<Shared>,
@@ -39,8 +34,9 @@ struct Copier {
     passed_ms: i64,
     /// The offsets that need no commit until the next renewal.
     committed: BTreeMap<String, BTreeMap<Key, Commit>>,
-    /// The topics whose end offsets the last round could not read.
-    unreadable: Holds,
+    /// The source's offsets when the destination first rejected them, because clients use their group there.
+    taken_over: BTreeMap<String, Commits>,
+    holds: Holds,
     problems: Vec<String>,
 }
 
@@ -79,18 +75,7 @@ pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination
         if copier.problems.is_empty() {
             healthy_ms = now_millis();
         }
-        let holds = copier.describe_holds();
-        let lasting =
-            copier.problems.first().filter(|_| now_millis() - healthy_ms > FAILING_AFTER_MS);
-        let problem =
-            Vec::from_iter(holds.iter().chain(lasting).map(String::as_str)).join(". Also, ");
-        let mut last_topic = None;
-        for ((topic_id, _), claim) in shared.claims.borrow().iter() {
-            let is_first = last_topic.replace(*topic_id) != Some(*topic_id);
-            claim.checkpoint.borrow_mut().group_offsets_problem =
-                (is_first && !problem.is_empty()).then(|| problem.clone());
-        }
-        shared.report(TASK, holds.into_iter().chain(copier.problems.drain(..)).collect());
+        copier.report(now_millis() - healthy_ms > FAILING_AFTER_MS);
         tokio::time::sleep_until(next_round.max(Instant::now() + interval / 10).into()).await;
     }
 }
@@ -103,7 +88,8 @@ impl Copier {
             waiting: None,
             passed_ms: now_millis(),
             committed: BTreeMap::new(),
-            unreadable: Holds::new(),
+            taken_over: BTreeMap::new(),
+            holds: Holds::default(),
             problems: Vec::new(),
         }
     }
@@ -111,7 +97,7 @@ impl Copier {
     /// Returns a snapshot, unless the end of a partition is unknown.
     async fn read(&mut self, source: &mut Cluster) -> Option<Snapshot> {
         let (shared, read_ms) = (Rc::clone(&self.shared), now_millis());
-        let (options, starts) = (&shared.options, Snapshot::known_starts(&shared));
+        let (options, starts) = (&shared.options, Snapshot::read_starts(&shared, source).await);
         // A busy transactional application always has newer offsets pending, so do not wait for those.
         let query =
             Query { groups: &options.groups, topics: &options.topics, require_stable: false };
@@ -119,7 +105,6 @@ impl Copier {
         let failures = listing.failures.iter().chain(&listing.doubt).map(ToString::to_string);
         self.problems.extend(failures.chain(listing.denial()).map(|it| format!("source: {it}")));
         let is_complete = listing.failures.is_empty() && listing.denied.is_empty();
-        self.unreadable.clear();
         let mut layout = match self.read_layout(source).await {
             Ok(layout) => layout,
             Err(failure) => {
@@ -136,18 +121,18 @@ impl Copier {
         for (name, _) in layout.partitions() {
             match found.get(&name) {
                 Ok(end) => drop(ends.insert(name, end)),
-                Err(failure) => drop(self.unreadable.insert(name.topic, failure.to_string())),
+                Err(failure) => {
+                    self.holds.insert(&name.topic, Hold::Unreadable(failure.to_string()))
+                }
             }
         }
         let offsets = listing.offsets;
-        self.unreadable.is_empty().then_some(Snapshot {
-            read_ms,
-            offsets,
-            is_complete,
-            layout,
-            ends,
-            starts,
-        })
+        let snapshot = Snapshot { read_ms, offsets, is_complete, layout, ends, starts };
+        if self.holds.is_empty() {
+            return Some(snapshot);
+        }
+        self.holds.add(snapshot.holds(&shared));
+        None
     }
 
     /// A topic that ACLs hide may still get records, unlike a deleted one. Only a request by name tells them apart.
@@ -160,7 +145,9 @@ impl Copier {
         if !absent.is_empty() {
             let named = Layout::read(source, &TopicSelection::named(absent)).await?;
             let unlisted = |name| (name, "a broker does not know it yet".to_owned());
-            self.unreadable.extend(named.topics.into_keys().map(unlisted).chain(named.errors));
+            for (topic, error) in named.topics.into_keys().map(unlisted).chain(named.errors) {
+                self.holds.insert(&topic, Hold::Unreadable(error));
+            }
         }
         Ok(layout)
     }
@@ -168,6 +155,7 @@ impl Copier {
     /// Commits the latest snapshot that the mirror has passed. Returns whether that had the offsets of all groups.
     async fn advance(&mut self, mut fresh: Option<Snapshot>) -> bool {
         let shared = &self.shared;
+        self.holds.add(fresh.iter().chain(&self.waiting).flat_map(|it| it.holds(shared)));
         self.waiting.take_if(|waiting| {
             fresh.as_ref().is_some_and(|fresh| {
                 !waiting.reconcile(fresh) || waiting.holds(shared).any(|(_, it)| it == Hold::Gap)
@@ -178,18 +166,15 @@ impl Copier {
         if passed.is_some() || self.waiting.is_none() {
             self.waiting = fresh;
         }
+        self.waiting.iter().chain(&passed).take(1).for_each(|it| it.remove_earlier_gaps(shared));
         let Some(mut snapshot) = passed else { return false };
         self.passed_ms = snapshot.read_ms;
         let (targets, offsets) = (Targets::new(shared), &mut snapshot.offsets);
         offsets.values_mut().for_each(|commits| groups::limit_to_ends(commits, &snapshot.ends));
         let is_complete = self.commit(&targets, snapshot.offsets).await && snapshot.is_complete;
-        for (key, claim) in &targets.claims {
-            let start = snapshot.starts.get(key).copied().unwrap_or(0);
-            claim.gaps.borrow_mut().remove_before(start);
-            if is_complete {
-                claim.checkpoint.borrow_mut().group_offsets_ms = Some(snapshot.read_ms);
-                claim.purgeable.set(start);
-            }
+        for (key, claim) in targets.claims.iter().filter(|_| is_complete) {
+            claim.checkpoint.borrow_mut().group_offsets_ms = Some(snapshot.read_ms);
+            claim.purgeable.set(snapshot.starts.get(key).copied().unwrap_or(0));
         }
         is_complete
     }
@@ -199,14 +184,21 @@ impl Copier {
         let (targets, options) = (Targets::new(&self.shared), &self.shared.options);
         let query =
             Query { groups: &options.groups, topics: &options.topics, require_stable: false };
-        let Listing { offsets, failures, .. } = Listing::read(&mut self.destination, query).await;
+        let Listing { offsets, mut failures, .. } =
+            Listing::read(&mut self.destination, query).await;
+        for (group, mut commits) in offsets {
+            let committed = self.committed.get(&group);
+            commits.retain(|name, _| {
+                targets
+                    .key(name)
+                    .is_some_and(|key| committed.is_none_or(|it| !it.contains_key(&key)))
+            });
+            let rejected =
+                groups::commit(&mut self.destination, &group, &commits, &targets.conditions).await;
+            failures.extend(rejected.and_then(|it| check_rejected(&it)).err());
+        }
         self.problems
             .extend(failures.iter().map(|it| format!("failed to renew the offsets: {it}")));
-        let (committed, mut offsets) = (self.committed.clone(), offsets);
-        offsets.retain(|group, _| committed.get(group).is_none_or(BTreeMap::is_empty));
-        self.commit(&targets, offsets).await;
-        // A client's offset also passes as renewed, and must be judged again when a snapshot arrives.
-        self.committed = committed;
     }
 
     /// Returns whether no commit has failed.
@@ -237,60 +229,74 @@ impl Copier {
         commits.retain(|name, commit| {
             targets.key(name).is_some_and(|key| committed.get(&key) != Some(commit))
         });
-        let mut rejected =
+        let rejected =
             groups::commit(&mut self.destination, group, &commits, &targets.conditions).await?;
-        if rejected.values().any(|code| groups::is_in_use(*code)) {
-            // A group that has moved before its producers is not behind its offsets on the source.
-            let own = self.destination.list_consumer_group_offsets(group).await?;
-            rejected.retain(|name, code| {
-                !groups::is_in_use(*code)
-                    || own.get(name).map(|it| it.offset) < commits.get(name).map(|it| it.offset)
-            });
+        let in_use = commits.extract_if(.., |name, _| rejected.contains_key(name));
+        let in_use: Commits = in_use
+            .filter(|(name, _)| rejected.get(name).is_some_and(|it| groups::is_in_use(*it)))
+            .collect();
+        if let Some(first) = self.taken_over.get_mut(group) {
+            first.retain(|name, _| !commits.contains_key(name));
         }
-        commits.retain(|name, _| !rejected.contains_key(name));
-        committed
-            .extend(commits.into_iter().filter_map(|(name, it)| Some((targets.key(&name)?, it))));
-        if rejected.values().any(|code| groups::is_in_use(*code)) {
+        if self.has_moved(group, &in_use).await? {
+            commits.extend(in_use);
+        } else {
             self.problems.push(format!(
-                "clients have used group {group} on the destination, so its offsets there stay behind the source's; \
-                 stop those clients, and delete the group on the destination"
+                "clients have used group {group} on the destination, but it has not moved there, so its offsets \
+                 there are wrong; stop those clients, and delete the group on the destination"
             ));
         }
-        let code =
-            rejected.into_values().find(|it| !groups::is_in_use(*it) && *it != WRONG_STATE.code());
-        check("the destination rejected them", code.unwrap_or(0), None)
+        let keyed = commits.into_iter().filter_map(|(name, it)| Some((targets.key(&name)?, it)));
+        self.committed.entry(group.to_owned()).or_default().extend(keyed);
+        check_rejected(&rejected)
     }
 
-    /// Says what holds the offsets back, and how to end that. A hold that may end by itself must be overdue.
-    fn describe_holds(&self) -> Option<String> {
-        let is_overdue = now_millis() - self.passed_ms > OVERDUE_MS;
-        let holds = || self.waiting.iter().flat_map(|it| it.holds(&self.shared));
-        let mut lasting = if is_overdue { self.unreadable.clone() } else { Holds::new() };
-        for (name, hold) in holds().filter(|(_, hold)| !hold.is_transient()) {
-            lasting.entry(name.topic.clone()).or_insert_with(|| hold.to_string());
+    /// Whether clients rightly own these offsets on the destination. A group that has moved before its producers
+    /// commits no more on the source, and is not behind its offsets there.
+    async fn has_moved(&mut self, group: &str, at_source: &Commits) -> Outcome<bool> {
+        if at_source.is_empty() {
+            return Ok(true);
         }
-        if lasting.is_empty() {
-            let (name, hold) =
-                holds().max_by_key(|(_, it)| *it == Hold::Gap).filter(|_| is_overdue)?;
-            return Some(format!("the group offsets wait for topic {}: {hold}", name.topic));
-        }
-        let (mut list, mut named) = (String::new(), Vec::new());
-        for (topic, reason) in &lasting {
-            let separator = if list.is_empty() { "" } else { ", " };
-            if list.len() > HOLDS_BYTES_MAX {
-                list += &format!(" and {} more topic(s)", lasting.len() - named.len());
-                break;
-            }
-            list += &format!("{separator}{topic} ({reason})");
-            named.push(topic.as_str());
-        }
-        Some(format!(
-            "the group offsets wait for {list}; resolve that, or restart `ottla mirror run` with `--exclude {}`. The \
-             destination then lacks the later records and offsets of those topics, so a failover loses what \
-             applications have written to them",
-            pattern_of(named)
-        ))
+        let own = self.destination.list_consumer_group_offsets(group).await?;
+        let first = self.taken_over.entry(group.to_owned()).or_insert_with(|| {
+            self.shared
+                .log(&format!("clients use group {group} on the destination; their offsets stay"));
+            Commits::new()
+        });
+        Ok(at_source.iter().fold(true, |has_moved, (name, commit)| {
+            let is_unchanged =
+                first.entry(name.clone()).or_insert_with(|| commit.clone()).offset == commit.offset;
+            has_moved && is_unchanged && own.get(name).is_some_and(|it| it.offset >= commit.offset)
+        }))
     }
+
+    /// Logs the round's holds and problems, and adds them to the checkpoints. `is_failing` says that problems last.
+    fn report(&mut self, is_failing: bool) {
+        let holds =
+            std::mem::take(&mut self.holds).describe(now_millis() - self.passed_ms > OVERDUE_MS);
+        let lasting = self.problems.first().filter(|_| is_failing);
+        let with_lasting = |text: fn(&Description) -> &String| {
+            let texts = Vec::from_iter(holds.iter().map(text).chain(lasting).map(String::as_str));
+            (!texts.is_empty()).then(|| texts.join(". Also, "))
+        };
+        let (summary, mut details) =
+            (with_lasting(|it| &it.summary), with_lasting(|it| &it.details));
+        let mut last_topic = None;
+        for ((topic_id, _), claim) in self.shared.claims.borrow().iter() {
+            let is_first = last_topic.replace(*topic_id) != Some(*topic_id);
+            let mut checkpoint = claim.checkpoint.borrow_mut();
+            checkpoint.group_offsets_problem = summary.as_ref().filter(|_| is_first).cloned();
+            checkpoint.group_offsets_details = details.take();
+        }
+        let problems = holds.map(|it| it.details).into_iter().chain(self.problems.drain(..));
+        self.shared.report(TASK, problems.collect());
+    }
+}
+
+/// Fails unless clients or a promotion explain each rejection.
+fn check_rejected(rejected: &BTreeMap<TopicPartition, i16>) -> Outcome {
+    let code = rejected.values().find(|it| !groups::is_in_use(**it) && **it != WRONG_STATE.code());
+    check("the destination rejected them", code.copied().unwrap_or(0), None)
 }
 
 impl Targets {

@@ -120,8 +120,7 @@ impl Leases {
         });
         let mark = |(name, id): (&String, &Uuid)| {
             let stored = self.store.checkpoints.get(&(*id, 0)).cloned().unwrap_or_default();
-            let checkpoint =
-                Checkpoint { is_excluded: true, group_offsets_problem: None, ..stored };
+            let checkpoint = Checkpoint { is_excluded: true, ..stored };
             ((*id, 0), TopicPartition::new(name, 0), checkpoint)
         };
         unmarked.map(mark).collect()
@@ -147,7 +146,9 @@ impl Leases {
                 .stop
                 .filter(|stop| !(stop.cause.is_gap() && self.shared.skips_gaps(topic))),
             error: stored.error.filter(|_| is_failing),
+            group_offsets_ms: stored.group_offsets_ms.filter(|_| !stored.is_excluded),
             group_offsets_problem: None,
+            group_offsets_details: None,
             is_excluded: false,
             ..stored
         }

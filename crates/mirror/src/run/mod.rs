@@ -17,6 +17,7 @@ mod ends;
 mod fetcher;
 mod gaps;
 mod group_offsets;
+mod holds;
 mod lane;
 mod leases;
 mod metrics;

@@ -8,13 +8,15 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use ottla_client::{TopicPartition, now_millis};
+use ottla_client::{Cluster, TopicPartition, now_millis};
 
 use super::shared::Shared;
 use crate::checkpoint::{Cause, Checkpoint, State};
 use crate::groups::Commits;
 use crate::layout::Layout;
+use crate::offsets::{self, Bound};
 use crate::store::Key;
+use crate::topics::is_purged_by_streams;
 
 #[derive(Default)]
 pub(super) struct Snapshot {
@@ -27,28 +29,48 @@ pub(super) struct Snapshot {
     pub(super) starts: BTreeMap<Key, i64>,
 }
 
-/// Why a snapshot waits for a partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Why the group offsets wait for a partition, from the most ordinary reason to the least.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Hold {
     /// The mirror has yet to copy the records.
     Lag,
     /// The mirror has skipped records, so only a later snapshot can pass.
     Gap,
+    /// The end offset is unknown, for this reason.
+    Unreadable(String),
     OpenTransaction,
-    Failing,
+    /// The copy keeps failing with this error.
+    Failing(String),
     Stopped(Cause),
     /// The mirror topic cannot be created, for this reason.
     Rejected(String),
 }
 
 impl Snapshot {
-    /// The known log start offset of each partition. Call it before the group offsets are read.
-    pub(super) fn known_starts(shared: &Shared) -> BTreeMap<Key, i64> {
-        let (claims, standby) = (shared.claims.borrow(), shared.standby.borrow());
-        let claimed = claims.iter().map(|(key, it)| {
-            (*key, it.source_start.get().max(it.checkpoint.borrow().first_offset))
-        });
-        claimed.chain(standby.iter().map(|(key, it)| (*key, it.first_offset))).collect()
+    /// Returns the log start offset of each partition. Call it before the group offsets are read.
+    pub(super) async fn read_starts(shared: &Shared, source: &mut Cluster) -> BTreeMap<Key, i64> {
+        let mut starts: BTreeMap<_, _> =
+            shared.standby.borrow().iter().map(|(key, it)| (*key, it.first_offset)).collect();
+        let mut purged = Vec::new();
+        for (key, claim) in shared.claims.borrow().iter() {
+            starts
+                .insert(*key, claim.source_start.get().max(claim.checkpoint.borrow().first_offset));
+            // The last fetch may be older than a purge, whose gap would then void the snapshot.
+            let route = claim.route.get().filter(|_| is_purged_by_streams(&claim.name.topic));
+            purged.extend(route.map(|route| (*key, claim.name.clone(), route.source)));
+        }
+        let leaders = purged.iter().map(|(_, name, leader)| (name.clone(), *leader));
+        let found = offsets::list(source, leaders, Bound::LogStart).await;
+        starts
+            .extend(purged.iter().filter_map(|(key, name, _)| Some((*key, found.get(name).ok()?))));
+        starts
+    }
+
+    /// Removes the gaps that neither this snapshot nor a later one needs.
+    pub(super) fn remove_earlier_gaps(&self, shared: &Shared) {
+        for (key, claim) in shared.claims.borrow().iter() {
+            claim.gaps.borrow_mut().remove_before(self.starts.get(key).copied().unwrap_or(0));
+        }
     }
 
     /// The partitions whose end the mirror has not passed, in the log of the leader that reported it.
@@ -83,7 +105,9 @@ impl Snapshot {
                 None if checkpoint.position >= end && checkpoint.validated_epoch >= epoch => {
                     return None;
                 }
-                None if checkpoint.state(now_ms) == State::Failing => Hold::Failing,
+                None if checkpoint.state(now_ms) == State::Failing => {
+                    Hold::Failing(checkpoint.failure().to_owned())
+                }
                 None if checkpoint.waits_for_transaction() => Hold::OpenTransaction,
                 None => Hold::Lag,
             })
@@ -112,22 +136,28 @@ impl Snapshot {
 }
 
 impl Hold {
-    /// Whether a mirror that keeps up ends the hold by itself.
-    pub(super) const fn is_transient(&self) -> bool {
-        matches!(self, Self::Lag | Self::Gap)
+    /// Whether the hold has already lasted longer than a leader change or an ordinary transaction.
+    pub(super) const fn needs_operator(&self) -> bool {
+        !matches!(self, Self::Lag | Self::Gap | Self::Unreadable(_))
     }
 }
 
 impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Lag => f.write_str("its records are being copied"),
-            Self::Gap => f.write_str("the source deletes its records before they are copied"),
-            Self::OpenTransaction => f.write_str("open transaction"),
-            Self::Failing => f.write_str("failing"),
-            Self::Stopped(cause) => write!(f, "stopped: {cause}"),
-            Self::Rejected(reason) => write!(f, "no mirror topic: {reason:.400}"),
-        }
+        let (label, error) = match self {
+            Self::Lag => return f.write_str("its records are being copied"),
+            Self::Gap => {
+                return f.write_str("the source deletes its records before they are copied");
+            }
+            Self::OpenTransaction => return f.write_str("open transaction"),
+            Self::Stopped(cause) => return write!(f, "stopped: {cause}"),
+            Self::Unreadable(error) => ("unreadable", error),
+            Self::Failing(error) => ("failing", error),
+            Self::Rejected(error) => ("no mirror topic", error),
+        };
+        // The log has the general advice for a denied request.
+        let error = error.split_once("; run `").map_or(error.as_str(), |(cause, _)| cause);
+        write!(f, "{label}: {error:.400}")
     }
 }
 
@@ -174,6 +204,16 @@ mod tests {
             gaps.iter().for_each(|gap| claim.gaps.borrow_mut().push(gap.clone()));
             assert_eq!(snapshot.is_passed(&shared), is_passed, "{gaps:?}");
         }
+    }
+
+    #[test]
+    fn the_gaps_of_a_long_hold_do_not_void_later_snapshots() {
+        let (shared, claim, mut snapshot) = passed();
+        (0..40).for_each(|at| claim.gaps.borrow_mut().push(at * 2..at * 2 + 1));
+        snapshot.starts.insert((claim.topic_id, 0), 80);
+        snapshot.remove_earlier_gaps(&shared);
+        claim.gaps.borrow_mut().push(200..300);
+        assert!(snapshot.is_passed(&shared));
     }
 
     #[test]

@@ -269,7 +269,7 @@ impl TopicArgs {
         {
             return Err(Failure::Usage(format!(
                 "the topic name {name} cannot be combined with --all or --matching; only one that starts with two \
-                 underscores can. To skip gaps in it, write --skip-gaps={name}"
+                 underscores can. A value of --skip-gaps needs an equals sign"
             )));
         }
         let others = match &self.matching {
