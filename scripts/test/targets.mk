@@ -104,7 +104,7 @@ schema-collections: ## registers the schemas in DIRS='a b', and round-trips gene
 
 ##@ Upgrades, faults and soak tests
 .PHONY: test-long upgrade-test manual test-helm kill-loop kill-cluster txn-chaos soak-cluster soak-overload soak-compaction \
-	tiered-soak restore-sequences mirror-tests
+	tiered-soak restore-sequences mirror-tests mirror-rehearsal
 
 # The released commits that can run a cluster. Add each new release.
 RELEASES = 68123797 4044a3be 25eb35df b8471a47
@@ -154,6 +154,10 @@ restore-sequences: ## drawn sequences of backups, restores, takeovers and store 
 
 mirror-tests:   ## mirrors from Kafka 3.9, Kafka 4.4 and Ottla under faults, and promotes groups and Streams; SEED=N; needs root
 	integration-tests/run --only mirror-degraded,mirror-faults,mirror-migration,mirror-upgrade
+
+mirror-rehearsal: ## fails over and migrates a distant, busy Kafka cluster with 300 topics by the mirror's guide; SEED=N
+	integration-tests/run --only mirror-rehearsal
+	@cat .build/integration-logs/mirror-rehearsal.log
 
 ##@ More benchmarks
 .PHONY: bench-tiered bench-fixtures failure-schedules busy-operations
