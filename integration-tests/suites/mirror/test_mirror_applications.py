@@ -136,6 +136,29 @@ def test_a_consumer_moves_before_its_producer(source, destination, new_mirror):
     assert destination.offsets("billing", "orders") == {0: 8}
 
 
+def test_a_trial_consumer_does_not_pass_for_a_group_that_has_moved(source, destination, start_mirror):
+    fill(source, "orders")
+    source.commit("billing", "orders", 1)
+    mirror = start_mirror()
+    checks.wait_for_offsets(source, destination, "billing", "orders")
+    destination.commit("billing", "orders", 10)
+    source.commit("billing", "orders", 2)
+    mirror.wait_for_output("clients use group billing")
+    source.commit("billing", "orders", 3)
+    mirror.wait_for_output("but it has not moved there")
+
+
+def test_wait_rejects_a_stale_copy(source, destination, start_mirror):
+    fill(source, "orders", "other")
+    source.commit("billing", "orders", 3)
+    mirror = start_mirror()
+    checks.wait_for_offsets(source, destination, "billing", "orders")
+    mirror.stop()
+    assert "not being mirrored" in wait_error(source, destination, "--group", "billing")
+    start_mirror("--all", "--exclude", "orders").wait_for_output("stale copy")
+    assert "stale" in wait_error(source, destination, "--group", "billing")
+
+
 def test_wait_fails_while_the_group_is_active(source, destination, start_mirror):
     def commit_before_each_read(api_key, body):
         """A consumer that assigns its own partitions commits without being a member."""

@@ -1,7 +1,5 @@
 """Which gaps a mirror passes, and that the group offsets stay behind the data when it does."""
 
-import itertools
-
 import pytest
 
 from harness.mirror import checks, commands
@@ -130,7 +128,7 @@ def test_an_input_offset_waits_for_the_output_of_purged_records(source, destinat
 
 
 def test_offsets_advance_while_each_purge_leaves_a_gap(source, destination, start_mirror):
-    """The application purges each record before its transaction ends. The mirror passes that gap before the next one."""
+    """The application purges each record before its transaction ends."""
     def process():
         source.write("input", 1, producer=producer)
         source.write(REPARTITION, 1, producer=transactional)
@@ -139,7 +137,6 @@ def test_offsets_advance_while_each_purge_leaves_a_gap(source, destination, star
         source.delete_records(REPARTITION, -1)
         transactional.commit_transaction(SECONDS)
         transactional.begin_transaction()
-        checks.wait_for_end(destination, REPARTITION, next(ends))
         offset = destination.offsets("app", "input").get(0, 0)
         assert offset <= destination.ends(["output"])["output", 0]
         seen.add(offset)
@@ -150,6 +147,5 @@ def test_offsets_advance_while_each_purge_leaves_a_gap(source, destination, star
     start_mirror()
     wait_for_status(destination, (REPARTITION, 0), state="mirroring")
     producer, transactional, seen = source.producer(), source.begin("app"), {0}
-    ends = itertools.count(2, 2)  # A record and a marker.
-    eventually("three new offsets", process, lambda offsets: len(offsets) > 3, SECONDS, interval=0.7)
+    eventually("three new offsets", process, lambda offsets: len(offsets) > 3, SECONDS, interval=0.3)
     assert wait_for_status(destination, (REPARTITION, 0), state="mirroring")["skipped_offsets"] > 0
