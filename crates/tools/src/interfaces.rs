@@ -51,6 +51,10 @@ fn argument_facts(arg: &Arg) -> Vec<String> {
     };
     let value = if arg.get_action().takes_values() { " VALUE" } else { "" };
     let mut facts = vec![format!("{name}{value}")];
+    // Such a flag still works without a value, because it never takes the next word.
+    if arg.is_require_equals_set() && arg.get_num_args().is_some_and(|it| it.min_values() == 0) {
+        facts.push(name.clone());
+    }
     let aliases = arg.get_all_aliases().unwrap_or_default();
     facts.extend(aliases.iter().map(|alias| format!("--{alias}{value}")));
     let shorts = arg.get_short().into_iter().chain(arg.get_all_short_aliases().unwrap_or_default());
