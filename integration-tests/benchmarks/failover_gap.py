@@ -25,7 +25,8 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
 from harness import install
-from harness.cluster import START_SECONDS, Cluster, Node
+from harness.broker import START_SECONDS
+from harness.cluster import Cluster, Node
 from harness.network import Network
 from harness.waiting import until
 

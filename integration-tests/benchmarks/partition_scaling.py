@@ -13,7 +13,8 @@ from benchmarks.suite import setup
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
-from harness.cluster import START_SECONDS, Cluster
+from harness.broker import START_SECONDS
+from harness.cluster import Cluster
 from harness.waiting import until
 
 # Partitions per topic, and topics per request.

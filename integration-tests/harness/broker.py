@@ -20,6 +20,8 @@ KINDS = ("ottla", "kafka")
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
 # In a test, the JVM's optimizing compiler costs more CPU time than it saves. benchmarks/run enables it.
 KAFKA_COMPILER = [] if os.environ.get("INTEGRATION_FULL_JIT") else ["-XX:TieredStopAtLevel=1"]
+# The limit of a start only detects a hang. Beside other modules on a slow machine, Kafka's recovery takes over a minute.
+START_SECONDS = 180
 
 _started = []
 
@@ -61,7 +63,7 @@ class Broker:
     def pid(self):
         return self.process.pid
 
-    def start(self, seconds=60):
+    def start(self, seconds=START_SECONDS):
         """Formats the data directory where needed, starts the process and waits for its answer."""
         self.launch()
         self.wait_ready(seconds)

@@ -11,15 +11,13 @@ import uuid
 from pathlib import Path
 
 from harness import barrier
-from harness.broker import Broker, BrokerError, free_ports
+from harness.broker import START_SECONDS, Broker, BrokerError, free_ports
 from harness.late_metadata import LateMetadataProxy
 from harness.processes import freeze
 from harness.waiting import until
 
 # The id of the first controller that is no broker; those of brokers begin with 1.
 CONTROLLER = 100
-# Several JVMs, and those who use them, share the machine.
-START_SECONDS = 180
 
 
 class Node(Broker):

@@ -34,7 +34,8 @@ from harness.accounted import Load, check, check_compacted, read_all
 from harness.admin import create_topics
 from harness.changes import Changes
 from harness.clients import CODECS
-from harness.cluster import START_SECONDS, Cluster
+from harness.broker import START_SECONDS
+from harness.cluster import Cluster
 from harness.members import Watched
 from harness.network import Network
 from harness.replicas import differences

@@ -68,7 +68,8 @@ class Traveller:
         self.broker = None
 
     def open_with(self, kind, settings=None):
-        self.broker = Broker(self.directory, kind, {**SETTINGS, **(settings or {})}, self.ports).start()
+        self.broker = Broker(self.directory, kind, {**SETTINGS, **(settings or {})}, self.ports)
+        self.broker.start()
 
     def close(self):
         if self.ending == "SIGKILL":

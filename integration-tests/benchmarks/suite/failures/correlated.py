@@ -7,7 +7,8 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 
 from harness import accounted, faults
-from harness.cluster import START_SECONDS, Node
+from harness.broker import START_SECONDS
+from harness.cluster import Node
 from benchmarks.suite.failures import concurrently, remedies, verify
 from benchmarks.suite.failures.disks import SlowFsync, Volume
 from benchmarks.suite.failures.proxy import add_proxies

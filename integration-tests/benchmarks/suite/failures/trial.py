@@ -11,7 +11,8 @@ from pathlib import Path
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
-from harness.cluster import START_SECONDS, Cluster, Node
+from harness.broker import START_SECONDS
+from harness.cluster import Cluster, Node
 from harness.network import Network
 from benchmarks.suite import setup
 from benchmarks.suite.failures import concurrently, verify
