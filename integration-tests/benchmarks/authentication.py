@@ -147,7 +147,7 @@ class SecureCluster:
         result.connect_seconds.append(ended - began)
         result.broker_cpu.append(meter.cpu)
         result.noise.append(meter.noise)
-        self.side.quiesce()
+        time.sleep(1)  # The brokers close the connections.
         result.isr_shrinks += self.isr_shrinks() - shrinks_before
 
 
