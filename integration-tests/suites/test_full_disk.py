@@ -1,15 +1,22 @@
 """A broker whose disk fills up."""
 
 import os
+import re
+import shutil
 import subprocess
 import tempfile
+import threading
+import time
 from pathlib import Path
 
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 
-from harness.admin import create_topic
-from harness.broker import Broker
+from harness import node_health
+from harness.admin import create_replicated, create_topic
+from harness.broker import Broker, free_ports
+from harness.cluster import Cluster
+from harness.tiering import LOGS
 from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.suite("full-disk", "hostile")]
@@ -66,6 +73,72 @@ def test_a_full_disk_refuses_produce_serves_reads_and_recovers(case):
     finally:
         broker.remove()
         disk.remove()
+
+
+class Flood(threading.Thread):
+    """Writes unevenly to three partitions without a pause, and notes when each last acknowledged a record."""
+
+    def __init__(self, address, topic):
+        super().__init__(daemon=True)
+        self.topic, self.acknowledged_at, self.stopping, self.size = topic, [0.0] * 3, threading.Event(), 200_000
+        self.producer = Producer({"bootstrap.servers": address, "message.timeout.ms": 5000, "request.timeout.ms": 3000, "log_level": 0})
+        self.start()
+
+    def run(self):
+        while not self.stopping.is_set():
+            for partition in (0, 0, 0, 1, 1, 2) if len(self.producer) < 6 else ():
+                self.producer.produce(self.topic, bytes(self.size), partition=partition, on_delivery=self.note)
+            self.producer.poll(0.05)
+            self.stopping.wait(0.02)
+
+    def note(self, error, message):
+        if error is None:
+            self.acknowledged_at[message.partition()] = time.monotonic()
+
+    def stop(self):
+        self.stopping.set()
+        self.join()
+
+
+@pytest.mark.parametrize("remedy", ["retention", "trim-prefix"])
+@pytest.mark.ottla_only("Apache Kafka takes the directory offline and ends")
+def test_three_full_nodes_accept_records_after_the_advised(remedy, cleanup):
+    cluster = Cluster(["ottla"] * 3, controllers=(), settings={"min.insync.replicas": 2})
+    for node, port in zip(cluster.nodes, free_ports(3)):
+        cleanup.callback((disk := Tmpfs(64)).remove)
+        node.admin_port = port
+        node.settings |= {"log.dirs": f"{disk.path}/data", "ottla.admin.listener": f"127.0.0.1:{port}"}
+    cleanup.callback(cluster.remove)
+    cleanup.callback(cluster.keep_logs, LOGS, f"full-disk-{remedy}")
+    topic = "bills"
+    create_replicated(cluster.start().address, {topic: 3})
+    cleanup.callback((flood := Flood(cluster.address, topic)).stop)
+
+    def advice():
+        return [" ".join(node_health.issues(node, "disk-full") + node_health.issues(node, "disk-low")) for node in cluster.nodes]
+
+    def is_full(messages):
+        return "produce requests are rejected for" in str(messages) and all("can free nothing. `ottla config" in one for one in messages)
+
+    message = eventually("every node advises", advice, is_full, 120, 0.5)[0]
+    assert f"The largest topics there are {topic} (" in message
+    lower, trim = re.findall(r"`ottla (.*?)`", message)[:2]
+    command = lower if remedy == "retention" else f"{trim} {topic} --offset end --execute"
+
+    def follow():
+        subprocess.run([os.environ["OTTLA_BIN"], *command.split(), "-b", cluster.address], check=True, timeout=120)
+
+    def has_recovered():
+        if remedy == "trim-prefix" and "needs another trim" in str(advice()):
+            follow()
+        return min(flood.acknowledged_at) > applied and all(shutil.disk_usage(one.properties_dir()).free > 4 << 20 for one in cluster.nodes)
+
+    began = time.monotonic()
+    follow()
+    flood.size = 10_000
+    applied = time.monotonic()
+    eventually("all partitions accept records, and every node has space", has_recovered, True, 120, 0.5)
+    print(f"{remedy}: writable after {time.monotonic() - began:.0f} s")
 
 
 def produce(broker, topic, values):

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use ottla_locks::Mutex;
 
+use crate::disk::OpenMode;
 use crate::error::{Context, StorageError};
 use crate::location::LogLocation;
 
@@ -42,6 +43,8 @@ pub(crate) enum Change {
     Retire(PathBuf),
     /// Deletes a file.
     Remove(PathBuf),
+    /// Syncs a file, if the file exists.
+    Persist(PathBuf),
     /// Syncs the directory, which makes the preceding operations durable.
     Sync,
 }
@@ -103,7 +106,7 @@ impl NamesWork {
 impl Plan {
     /// Whether all operations are idempotent, so that the sequence can restart after a partial run.
     fn is_repeatable(&self) -> bool {
-        self.changes.iter().all(|change| matches!(change, Change::Retire(_) | Change::Sync))
+        !self.changes.iter().any(|change| matches!(change, Change::Rename(..) | Change::Remove(_)))
     }
 
     /// Runs the operations from index `next`. After an error, `next` is the index of the failed
@@ -122,6 +125,13 @@ impl Plan {
                     renamed => renamed.context("rename", path)?,
                 },
                 Change::Remove(path) => loc.remove(path)?,
+                Change::Persist(path) => match loc.disk.open(path, OpenMode::Read) {
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    opened => {
+                        let file = opened.context("open", path)?;
+                        file.sync().context("sync", path).map_err(full_is_fatal)?;
+                    }
+                },
                 Change::Sync => loc.sync_dir()?,
             }
             *next += 1;

@@ -309,6 +309,34 @@ impl Log {
         self.offline_if_fatal(done)
     }
 
+    /// Returns the size of the local segments that the settings do not keep. Retention deletes them once their records
+    /// are committed and, in a tiered log, copied.
+    ///
+    /// # Errors
+    /// An I/O error.
+    #[doc(hidden)]
+    pub fn expired_bytes(&self, now: Now) -> Result<u64, StorageError> {
+        let local = self.settings.local_retention.map(|local| self.limits(local));
+        let limits = local.unwrap_or_else(|| Limits::total(&self.settings));
+        let count = self.deletable(limits, self.next_offset, now)?;
+        Ok(self.segments.iter().take(count).map(|segment| u64::from(segment.size)).sum())
+    }
+
+    /// Returns the timestamp by which each local segment expires, and its size. No segment expires before an earlier one.
+    ///
+    /// # Errors
+    /// An I/O error.
+    #[doc(hidden)]
+    pub fn retention_timestamps(&self) -> Result<Vec<(Timestamp, u64)>, StorageError> {
+        let mut newest = Timestamp::NONE;
+        let filled = self.segments.iter().filter(|segment| segment.size > 0);
+        let dated = filled.map(|segment| {
+            newest = newest.max(segment.retention_timestamp(&self.loc)?);
+            Ok((newest, u64::from(segment.size)))
+        });
+        dated.collect()
+    }
+
     /// Removes the sealed segments of a future log below `end`, its replica's local log start offset. A tiered log
     /// must be flushed first.
     ///
@@ -357,6 +385,10 @@ impl Log {
             count = count.min(self.segments.len() - 1);
         }
         let mut changes = Vec::new();
+        if let Some(first) = self.segments.get(count).filter(|first| !first.snapshot_durable) {
+            // This snapshot becomes the only record of the deleted segments' producers.
+            changes.push(Change::Persist(self.loc.path(first.base, ext::SNAPSHOT)));
+        }
         if self.unsynced.dir_entries.pending() {
             // Sync the directory first. Otherwise a crash could persist the deletion of the old
             // segments, but lose the creation of the remaining ones.
@@ -372,12 +404,10 @@ impl Log {
             let next = deleted.get(at + 1).map_or(first, |next| next.base);
             let paths = self.take_deleted_files(segment, next);
             files.extend(paths.iter().map(|path| deleted_path(path)));
-            // The `.log` file is renamed first. A tiered log syncs that rename before the others,
-            // because a segment that survives a crash needs its producer snapshot and transaction
-            // index.
-            let before_sync = if self.is_tiered() { 1 } else { paths.len() };
+            // The `.log` file's rename is synced before the others, because a segment that survives a
+            // crash needs its producer snapshot and transaction index.
             let mut renames = paths.into_iter().map(Change::Retire);
-            changes.extend(renames.by_ref().take(before_sync));
+            changes.extend(renames.next());
             // Sync after each segment. Otherwise a crash could leave an older segment followed by a
             // gap, and recovery would truncate the log there.
             changes.push(Change::Sync);
@@ -415,7 +445,8 @@ impl Log {
             if end > high_watermark || (next.is_none() && segment.size == 0) {
                 return Ok(at);
             }
-            let below_start = next.is_some_and(|next| next <= self.log_start);
+            // Unlike Kafka, this includes the active segment, or DeleteRecords might free nothing.
+            let below_start = end <= self.log_start;
             let exceeds_size = surplus > 0 && surplus >= u64::from(segment.size);
             if !(below_start || exceeds_size || self.is_expired(segment, limits, now)?) {
                 return Ok(at);

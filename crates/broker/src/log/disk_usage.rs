@@ -9,7 +9,8 @@ use ottla_replication::partition::Directory;
 use super::context::LogContext;
 use super::storage_report::StorageReporter;
 use super::tasks::DirectoryState;
-use crate::observability::health::{HEALTH_CHECK_INTERVAL_MS, NodeCause};
+use super::{DirectoryWork, Retention, space_advice};
+use crate::observability::health::{GENERAL_SPACE_ADVICE, HEALTH_CHECK_INTERVAL_MS, NodeCause};
 
 /// Disk space is low when the free space is below both this percentage and [`LOW_BYTES`]. The health issue
 /// resolves once the free space is one percentage point above this, or reaches [`LOW_BYTES`].
@@ -33,15 +34,40 @@ pub struct DiskUsage {
     pub total: u64,
 }
 
+impl DiskUsage {
+    fn is_full(&self) -> bool {
+        self.available < (self.total / 100).min(RESUME_BYTES)
+    }
+}
+
+/// Whether a directory was full at its last check, or rejects writes. A quota does not show in the free space.
+pub(super) fn is_full(ctx: &LogContext, state: &DirectoryState) -> bool {
+    let was_full = state.usage.lock().as_ref().is_some_and(DiskUsage::is_full);
+    was_full
+        || ctx
+            .health
+            .message(NodeCause::DiskFull, &state.directory.path.to_string_lossy())
+            .is_some()
+}
+
 /// Measures the log directories and maintains their health issues.
 pub(crate) struct DiskMonitor {
     ctx: Arc<LogContext>,
     reporter: Arc<StorageReporter>,
+    retention: Arc<Retention>,
 }
 
 impl DiskMonitor {
-    pub(super) fn new(ctx: &Arc<LogContext>, reporter: &Arc<StorageReporter>) -> Self {
-        Self { ctx: Arc::clone(ctx), reporter: Arc::clone(reporter) }
+    pub(super) fn new(
+        ctx: &Arc<LogContext>,
+        reporter: &Arc<StorageReporter>,
+        retention: &Arc<Retention>,
+    ) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+            reporter: Arc::clone(reporter),
+            retention: Arc::clone(retention),
+        }
     }
 
     /// Returns the disk usage of the online log directories, as of the last health check.
@@ -52,7 +78,7 @@ impl DiskMonitor {
     }
 
     /// Measures the free space of a directory and updates its health issues. May block.
-    pub(super) fn check(&self, state: &DirectoryState) {
+    pub(super) fn check(&self, state: &Arc<DirectoryState>) {
         let directory = &state.directory;
         let usage = directory.offline().is_none().then(|| self.measure(directory)).flatten();
         let now = self.ctx.runtime.now();
@@ -74,6 +100,20 @@ impl DiskMonitor {
         }
         self.reporter.add(state, usage.as_ref());
         *state.usage.lock() = usage;
+        if self.ctx.is_serving() {
+            self.update_advice(directory, now);
+            // This applies a lowered retention or a follower's new log start offset, without the usual interval.
+            if is_full(&self.ctx, state) {
+                self.ctx.submit_work(state, DirectoryWork::Retention);
+            }
+        }
+    }
+
+    fn update_advice(&self, directory: &Directory, now: Now) {
+        let path = directory.path.display().to_string();
+        self.ctx.health.update_space_advice(&path, || {
+            space_advice::advise(&self.ctx.replicas_in(directory), &self.retention, now)
+        });
     }
 
     /// Raises a health issue for each offline directory.
@@ -92,11 +132,12 @@ impl DiskMonitor {
 
     fn measure(&self, directory: &Directory) -> Option<DiskUsage> {
         let space = self.ctx.disk().space(&directory.path).ok()?;
-        if space.available >= (space.total / 100).min(RESUME_BYTES) {
+        let path = directory.path.clone();
+        let usage = DiskUsage { path, available: space.available, total: space.total };
+        if !usage.is_full() {
             directory.set_full(false);
         }
-        let path = directory.path.clone();
-        Some(DiskUsage { path, available: space.available, total: space.total })
+        Some(usage)
     }
 
     fn check_low_space(&self, space: &DiskUsage, now: Now) {
@@ -107,8 +148,7 @@ impl DiskMonitor {
             self.ctx.health.raise(NodeCause::DiskLow, &path, now, || {
                 format!(
                     "low disk space: {path} has {} MiB free of {} MiB, and produce requests are \
-                     rejected when it is full. Lower retention.ms or retention.bytes, delete \
-                     topics, or add disk space",
+                     rejected when it is full. {GENERAL_SPACE_ADVICE}",
                     available >> 20,
                     total >> 20
                 )

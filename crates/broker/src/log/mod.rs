@@ -40,6 +40,7 @@ mod restart_proof;
 mod retention;
 mod scrub;
 mod shutdown;
+mod space_advice;
 mod startup;
 mod storage_report;
 mod tasks;
@@ -193,7 +194,7 @@ impl LogManager {
             preferred_dirs: PreferredDirs::default(),
             scrubber: Scrubber::new(&ctx),
             proof: RestartProof::new(&ctx),
-            disk_monitor: DiskMonitor::new(&ctx, &reporter),
+            disk_monitor: DiskMonitor::new(&ctx, &reporter, &retention),
             ctx,
             checkpoints,
             deleter,

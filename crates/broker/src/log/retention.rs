@@ -10,8 +10,9 @@ use super::checkpoints::Checkpoints;
 use super::claims::{CLAIM_TIMEOUT, log_name};
 use super::context::LogContext;
 use super::deletion::Deleter;
+use super::disk_usage::is_full;
+use super::id;
 use super::tasks::{DirectoryState, Task};
-use super::{DirectoryWork, id};
 
 /// The delay before local retention checks whether the flush that it needs has completed.
 const FLUSH_WAIT_MS: i64 = 200;
@@ -47,13 +48,6 @@ impl Retention {
         self.is_held.get_or_init(|| Box::new(is_held));
     }
 
-    /// Queues a retention pass, which also deletes the segments below a new log start offset.
-    pub(crate) fn request_all(&self) {
-        for state in &self.ctx.states {
-            self.ctx.submit_work(state, DirectoryWork::Retention);
-        }
-    }
-
     /// Queues a retention pass for one partition, unless one is queued. Takes no partition lock.
     pub(crate) fn request(&self, partition: &Arc<Partition>) {
         self.queue_retention(partition, 0);
@@ -82,12 +76,16 @@ impl Retention {
         Some(partition)
     }
 
+    /// Whether a partition's retention waits, because its settings may be outdated.
+    pub(super) fn is_suspended(&self, partition: &Partition) -> bool {
+        // Local retention of a log that is being copied never advances the log start offset.
+        self.is_held.get().is_some_and(|is_held| is_held(partition.name.topic_id))
+            && partition.topic_settings().tiering().is_none_or(|tiering| tiering.copy_disabled)
+    }
+
     /// Runs a partition's retention pass. Deleting a segment aborts a compaction that reads it.
     pub(super) fn run(&self, partition: &Arc<Partition>) {
-        // Local retention of a log that is being copied never advances the log start offset.
-        if self.is_held.get().is_some_and(|is_held| is_held(partition.name.topic_id))
-            && partition.topic_settings().tiering().is_none_or(|tiering| tiering.copy_disabled)
-        {
+        if self.is_suspended(partition) {
             return self.queue_retention(partition, HOLD_WAIT_MS);
         }
         let applied = self.apply_retention(partition);
@@ -158,7 +156,11 @@ impl Retention {
         });
         let Some(retired) = retired? else { return Ok(()) };
         let renamed = retired.names.run();
-        self.deleter.submit_deletion(retired.files.due, retired.files);
+        // A full disk cannot wait for `file.delete.delay.ms`. Readers keep their open files.
+        let is_full =
+            self.ctx.state_of(&partition.directory()).is_some_and(|it| is_full(&self.ctx, it));
+        let due = if is_full { now.monotonic } else { retired.files.due };
+        self.deleter.submit_deletion(due, retired.files);
         renamed.map_err(|error| partition.storage_failed(&error))
     }
 

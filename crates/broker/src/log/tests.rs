@@ -1,5 +1,6 @@
 //! Tests the log manager without a broker, on an in-memory disk.
 
+mod full_disk;
 mod moves;
 mod offline;
 mod scrub;

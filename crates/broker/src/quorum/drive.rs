@@ -383,7 +383,9 @@ impl MetadataQuorum {
         let Some(oldest) = oldest else { return Ok(()) };
         state.snapshots.retain(|snapshot| *snapshot >= oldest);
         state.log.increase_log_start_offset(oldest.end);
-        let retired = state.log.enforce_retention(oldest.end, now)?;
+        // The active segment stays, as in Kafka.
+        let sealed_end = state.log.segment_bases().last().unwrap_or(oldest.end);
+        let retired = state.log.enforce_retention(oldest.end.min(sealed_end), now)?;
         drop(state);
         if let Some(retired) = retired {
             retired.names.run()?;

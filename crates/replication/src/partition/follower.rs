@@ -75,13 +75,18 @@ impl Partition {
             if headers.any(|header| header.partition_leader_epoch > leader.leader_epoch) {
                 return Err(PartitionError::NotLeader);
             }
-            let mut flush = false;
+            let mut flush = Ok(false);
             // The new log start offset empties a superseded log, and the next fetch restarts it at this batch.
             if !records.is_empty() && !state.is_superseded(records, leader.log_start) {
                 let appended = state.log.append_as_follower(records, now);
-                let appended = appended.map_err(|error| self.append_failed(error))?;
-                let rolled = appended.is_some_and(|appended| appended.rolled);
-                flush = self.after_append(state, rolled, now);
+                flush = match appended.map_err(|error| self.append_failed(error)) {
+                    Ok(appended) => {
+                        Ok(self.after_append(state, appended.is_some_and(|it| it.rolled), now))
+                    }
+                    // Retention needs the leader's offsets to free space.
+                    Err(full @ PartitionError::DiskFull(_)) => Err(full),
+                    Err(error) => return Err(error),
+                };
             }
             state.leader_log_start = Some((leader.leader_epoch, leader.log_start));
             if state.log.increase_log_start_offset(leader.log_start) {
@@ -96,7 +101,7 @@ impl Partition {
                 state.take_waiters(wakes);
                 self.directory.load().changed.high_watermark();
             }
-            Ok((state.follower_log(), flush))
+            Ok((state.follower_log(), flush?))
         })
     }
 

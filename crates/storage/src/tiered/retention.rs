@@ -167,7 +167,7 @@ impl Log {
     /// Returns the retention limits for local segments. As in Kafka, `local.retention.*` applies
     /// even if `cleanup.policy` is empty. While `remote.log.copy.disable` is set, `retention.*`
     /// applies instead (KIP-950).
-    fn limits(&self, local: LocalRetention) -> Limits {
+    pub(crate) fn limits(&self, local: LocalRetention) -> Limits {
         if local.is_copy_disabled {
             Limits::total(&self.settings)
         } else {

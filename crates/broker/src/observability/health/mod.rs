@@ -23,6 +23,11 @@ pub const REPORT_TAG: u32 = ottla_protocol::private_tags::HEALTH_REPORT;
 /// The interval of the periodic health checks.
 pub(crate) const HEALTH_CHECK_INTERVAL_MS: i64 = 10_000;
 
+/// Ends an issue about disk space, until the next check replaces what follows [`SPACE_ADVICE_START`].
+pub(crate) const GENERAL_SPACE_ADVICE: &str =
+    "Retention deletes only whole segments. Lower retention.ms, delete topics, or add disk space";
+const SPACE_ADVICE_START: &str = "Retention deletes only whole segments. ";
+
 /// How many subjects (topics, directories, clients) get their own issue for one cause. Any more share one
 /// issue, [`OTHERS`].
 const SUBJECTS_MAX: usize = 10;

@@ -6,7 +6,7 @@ use ottla_protocol::ids::Now;
 use ottla_replication::partition::{Directory, Partition, PartitionError};
 use ottla_rpc::ControllerReply;
 
-use super::{HealthIssues, NodeCause, quoted};
+use super::{GENERAL_SPACE_ADVICE, HealthIssues, NodeCause, SPACE_ADVICE_START, quoted};
 
 impl HealthIssues {
     /// Records a partition's append or read error, if the node rather than the client caused it.
@@ -75,9 +75,26 @@ impl HealthIssues {
         self.record(NodeCause::DiskFull, &path, now, || {
             format!(
                 "produce requests are rejected for {path}, but consumers can still fetch: \
-                 {reason}. Lower retention.ms or retention.bytes, delete topics, or add disk space"
+                 {reason}. {GENERAL_SPACE_ADVICE}"
             )
         });
+    }
+
+    /// Replaces the advice in the issues about a directory's space. `advice` runs only if there is one, without a lock.
+    pub(crate) fn update_space_advice(&self, path: &str, advice: impl FnOnce() -> String) {
+        let causes = [NodeCause::DiskFull, NodeCause::DiskLow];
+        if causes.iter().all(|cause| self.message(*cause, path).is_none()) {
+            return;
+        }
+        let advice = advice();
+        let mut current = self.current.lock();
+        for cause in causes {
+            if let Some(issue) = current.0.get_mut(&(cause, path.to_owned()))
+                && let Some((finding, _)) = issue.message.rsplit_once(SPACE_ADVICE_START)
+            {
+                issue.message = format!("{finding}{SPACE_ADVICE_START}{advice}");
+            }
+        }
     }
 
     /// Records that no file descriptor was left for `what`.

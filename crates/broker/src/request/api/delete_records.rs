@@ -39,10 +39,6 @@ impl ApiHandler for DeleteRecords {
             TopicDeletions { partitions: partitions.collect(), name: topic.name }
         });
         let topics: Vec<_> = topics.collect();
-        if topics.iter().flat_map(|topic| &topic.partitions).any(|(_, deletion)| deletion.is_ok()) {
-            // Delete the segments below the new log start offsets now, not at the next retention check.
-            ctx.logs.retention.request_all();
-        }
         // Wait for the low watermarks: a lagging follower that became leader would serve the deleted
         // records again.
         let deadline = ctx.deadline(request.timeout_ms);
@@ -140,6 +136,8 @@ fn delete(ctx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Del
             Ok(log.released_end())
         })
         .map_err(|error| ErrorCode::from(&error))?;
+    // Delete the segments below the new log start offset now, not at the next retention check.
+    ctx.logs.retention.request(&partition);
     ctx.audit_context().report(
         (TOPIC, topic),
         format_args!(

@@ -552,3 +552,30 @@ fn a_remembered_start_survives_a_restart_but_not_a_deletion_of_records() {
     log.increase_log_start_offset(Offset(3));
     assert_eq!(reopened(), None);
 }
+
+#[test]
+fn deleting_all_records_frees_the_active_segment_and_keeps_the_producers_through_a_crash() {
+    let local_retention = Some(LocalRetention { ms: -1, ..LOCAL });
+    for config in [small(), LogConfig { local_retention, ..small() }] {
+        let prepare = || {
+            let (disk, mut log) = filled(&config);
+            flush(&mut log);
+            (disk, log)
+        };
+        let delete_below = |log: &mut Log, start| {
+            log.increase_log_start_offset(start);
+            let retired = log.enforce_retention_on_full_disk(END, at(0))?;
+            retired.map_or(Ok(()), |retired| retired.names.run())
+        };
+        let check = |disk: &MemDisk, is_done: bool, case: &str| {
+            let (log, _) = open(disk, &config, unclean(Offset(0))).unwrap();
+            assert_eq!(producers(&log), [7, 8], "{case}");
+            assert_eq!(log.log_end_offset(), END, "{case}");
+            assert!(!is_done || log.size_bytes() == 0, "{case}");
+        };
+        crash_everywhere(prepare, |log| delete_below(log, END), check);
+        let (_, mut log) = prepare();
+        delete_below(&mut log, END.plus(-1)).unwrap();
+        assert_eq!(read_all(&log, END.plus(-1)).len(), 1);
+    }
+}

@@ -1,0 +1,129 @@
+//! Tells the operator what takes a log directory's space, and how to free it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_protocol::ids::Now;
+use ottla_replication::partition::Partition;
+
+use super::Retention;
+
+const TOPICS_NAMED_MAX: usize = 3;
+/// A shorter retention would delete records before any consumer has them.
+const RETENTION_MS_MIN: i64 = 1000;
+
+/// The replicas of one topic in the directory.
+#[derive(Default)]
+struct Usage {
+    bytes: u64,
+    /// The bytes that the settings do not keep.
+    expired_bytes: u64,
+    /// Whether a segment has both deleted and retained records.
+    is_partly_deleted: bool,
+    /// The setting that expires the local segments; `None` if none does.
+    setting: Option<&'static str>,
+    /// Why `retention.ms` is not that setting.
+    remark: &'static str,
+}
+
+/// Returns the advice for a directory with these `replicas`. Takes their locks.
+pub(super) fn advise(replicas: &[Arc<Partition>], retention: &Retention, now: Now) -> String {
+    let mut topics = BTreeMap::<&str, Usage>::new();
+    for replica in replicas {
+        topics.entry(&replica.name.topic).or_default().add(replica, retention, now);
+    }
+    let mut topics: Vec<_> = topics.into_iter().filter(|(_, it)| it.bytes > 0).collect();
+    if topics.is_empty() {
+        return "No topic has records there, so retention can free nothing. Delete other files, or add disk space"
+            .to_owned();
+    }
+    let outlook = match topics.iter().map(|(_, it)| it.expired_bytes).sum() {
+        0 => "The current settings can free nothing".to_owned(),
+        bytes => format!(
+            "Retention frees {} once those records are replicated and, if tiered, copied",
+            show(bytes)
+        ),
+    };
+    topics.sort_by_key(|(_, it)| Reverse(it.bytes));
+    topics.truncate(TOPICS_NAMED_MAX);
+    let largest: Vec<_> = topics
+        .iter()
+        .map(|(name, it)| {
+            let rest = if it.is_partly_deleted {
+                ", with deleted records whose segment needs another trim"
+            } else {
+                ""
+            };
+            format!("{name} ({}{}{rest})", show(it.bytes), it.remark)
+        })
+        .collect();
+    // A small topic is not worth its records.
+    let total: u64 = topics.iter().map(|(_, it)| it.bytes).sum();
+    let mut large = topics.iter().filter(|(_, it)| it.bytes >= total / 4);
+    let lowering = large.find_map(|(name, it)| it.lowering(name, replicas, now));
+    format!(
+        "The largest topics there are {}. {outlook}. {}You can delete records with `ottla topic trim-prefix`, \
+         delete topics, or add disk space",
+        largest.join(", "),
+        lowering.unwrap_or_default()
+    )
+}
+
+impl Usage {
+    /// Returns the command that expires a quarter of the topic, unless that much has expired and only waits.
+    fn lowering(&self, name: &str, replicas: &[Arc<Partition>], now: Now) -> Option<String> {
+        let wanted = self.bytes.div_ceil(4);
+        let setting = self.setting.filter(|_| self.expired_bytes < wanted)?;
+        let own = replicas.iter().filter(|it| it.name.topic == name);
+        let dated =
+            own.filter_map(|it| it.with_replica(|log, _| log.retention_timestamps()).ok()?.ok());
+        let mut segments: Vec<_> = dated.flatten().collect();
+        segments.sort_unstable();
+        let mut freed = 0;
+        let (cut, _) = segments.iter().find(|(_, bytes)| {
+            freed += bytes;
+            freed >= wanted
+        })?;
+        let ms = now.wall.0.saturating_sub(cut.0).saturating_sub(1);
+        (ms >= RETENTION_MS_MIN).then(|| {
+            format!(
+                "`ottla config set topic {name} {setting}={ms}` deletes at least {} of it, and from then on \
+                 all its segments of that age, so raise the value again afterwards. ",
+                show(freed)
+            )
+        })
+    }
+
+    fn add(&mut self, replica: &Partition, retention: &Retention, now: Now) {
+        let settings = Arc::clone(&replica.topic_settings());
+        let is_suspended = retention.is_suspended(replica);
+        (self.setting, self.remark) = match settings.tiering() {
+            _ if is_suspended => (None, ", retention suspended"),
+            _ if replica.name.topic.starts_with("__") => (None, ", internal"),
+            Some(tiering) if !tiering.copy_disabled => (Some("local.retention.ms"), ", tiered"),
+            _ if settings.cleanup_policy.delete => (Some("retention.ms"), ""),
+            _ => (None, ", no retention by its cleanup.policy"),
+        };
+        // An offline or deleted replica adds nothing.
+        let _ = replica.with_replica(|log, _| {
+            self.bytes += log.size_bytes();
+            let start = log.log_start_offset();
+            self.is_partly_deleted |= start < log.log_end_offset()
+                && log
+                    .segment_bases()
+                    .filter(|base| *base <= start)
+                    .last()
+                    .is_some_and(|base| base < start);
+            self.expired_bytes +=
+                if is_suspended { 0 } else { log.expired_bytes(now).unwrap_or(0) };
+        });
+    }
+}
+
+fn show(bytes: u64) -> String {
+    match bytes >> 20 {
+        0 => format!("{} KiB", bytes.div_ceil(1024)),
+        mebibytes => format!("{mebibytes} MiB"),
+    }
+}
