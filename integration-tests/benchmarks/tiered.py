@@ -233,7 +233,8 @@ def store_segments(store: Minio, count: int) -> None:
 
 def restore_once(broker: Broker, count: int) -> tuple[float, float]:
     """Returns the seconds, and the CLI's peak RSS in MiB."""
-    command = [os.environ["OTTLA_BIN"], "remote", "restore", TOPIC, "-b", broker.address, "-c", str(broker.directory / "ottla.properties")]
+    command = [os.environ["OTTLA_BIN"], "remote", "restore", TOPIC, "-b", broker.address, "-c", str(broker.directory / "ottla.properties"),
+               "--accept-unknown=catalog"]
     started = time.monotonic()
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
         output = "".join(process.stdout or [])

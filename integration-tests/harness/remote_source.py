@@ -47,6 +47,14 @@ def source(name: str, settings: Mapping[str, object] | None = None) -> Iterator[
         yield node, store, topic
 
 
+def write_singly(topic: Topic, count: int) -> None:
+    """Fills segments with ten records each, and waits until they are only remote."""
+    producer = topic.producer()
+    for _ in range(count):
+        topic.expect_records(topic.send(producer, 1))
+    topic.wait_until_tiered()
+
+
 def plain(start: int, end: int) -> remote.Records:
     return [(0, offset, offset) for offset in range(start, end)]
 

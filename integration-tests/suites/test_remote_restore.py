@@ -312,7 +312,8 @@ def test_strays_are_deleted_only_on_command_and_only_if_nothing_uses_them() -> N
         own.wait_until_tiered()
         remote.run(node, *delete, code=1, error="another cluster's catalog")
         shutil.rmtree(catalog)
-        assert "is a guess" in str(remote.restore(node, "ledger", state="read-only")["notes"])
+        remote.restore(node, "ledger", state="skipped", code=1, error="--accept-unknown catalog")
+        assert "is a guess" in str(remote.restore(node, "ledger", "--accept-unknown=catalog", state="read-only")["notes"])
         remote.run(node, *delete, code=1, error="read-only topic")
         assert topic.objects(store) == before, "objects"
         remote.moved(topic, [node]).delete()
@@ -331,6 +332,7 @@ def test_topics_that_older_cluster_metadata_lacks_are_restored_or_deleted() -> N
         for topic in (wanted, unwanted):
             topic.write(25)
             topic.wait_until_tiered()
+        await_catalog(store, wanted)
         end = wanted.offset(EARLIEST_LOCAL)
         node.stop()
         shutil.rmtree(log)

@@ -15,7 +15,7 @@ import pytest
 from harness import node_health, remote, rounds
 from harness.broker import CLUSTER_ID, Broker
 from harness.object_store import Directory, Minio
-from harness.remote_source import OWN, await_catalog, located, ottla, plain, single, source
+from harness.remote_source import OWN, await_catalog, located, ottla, plain, single, source, write_singly
 from harness.tiered_topic import LATEST, SECONDS, Topic
 from harness.waiting import eventually, until
 
@@ -28,14 +28,6 @@ DESCRIPTION_LAG_SECONDS = 3
 
 def attempt(node: Broker, *words: object) -> subprocess.CompletedProcess[str]:
     return subprocess.run(remote.command(node, *words), capture_output=True, text=True, timeout=SECONDS)
-
-
-def write_singly(topic: Topic, count: int) -> None:
-    """Fills segments with ten records each, and waits until they are only remote."""
-    producer = topic.producer()
-    for _ in range(count):
-        topic.expect_records(topic.send(producer, 1))
-    topic.wait_until_tiered()
 
 
 @pytest.mark.parametrize("rehearsal", ["untouched", "written"])

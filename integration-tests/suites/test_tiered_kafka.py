@@ -124,11 +124,11 @@ def test_a_bucket_that_kafka_wrote_is_restored_and_goes_back_to_kafka(name: str)
         records, _ = remote.tear_a_transaction(topic)
         before = store.all_objects()
         topic = remote.moved(topic, [node.start()])
-        remote.restore(node, "--all", "--verify", state="read-only")
+        remote.restore(node, "--all", "--verify", "--accept-unknown=catalog", state="read-only")
         remote.verify(topic, records)
         assert store.all_objects() == before, "the objects after a drill"
         lost.remove()
-        report = remote.restore(node, "--all", "--take-ownership", "--topic-config", "local.retention.bytes=1",
+        report = remote.restore(node, "--all", "--take-ownership", "--accept-unknown=catalog", "--topic-config", "local.retention.bytes=1",
                                 "--topic-config", f"segment.bytes={topic.config['segment.bytes']}", state="restored")
         assert len(report["partitions"][0]["aborted_transactions"]) == 1, "aborted transactions"
         remote.verify(topic, records)
@@ -165,7 +165,7 @@ def test_three_kafka_nodes_lose_all_disks() -> None:
             bucket.call("PUT", f"{PREFIX}/{key}", (store.root / key).read_bytes())
         with tiering.running("tiered-kafka-successor", bucket.settings()) as cluster:
             topic = remote.moved(topic, cluster.brokers)
-            remote.restore(cluster.brokers[0], "--all", "--take-ownership", state="restored")
+            remote.restore(cluster.brokers[0], "--all", "--take-ownership", "--accept-unknown=catalog", state="restored")
             remote.verify(topic, records)
             topic.committed = [[number for partition, _, number in records if partition == index] for index in topic.partitions]
             topic.write_transactions(2)

@@ -3,6 +3,7 @@
 pub(crate) mod azure;
 mod checksum;
 mod classify;
+mod conditions;
 mod credentials;
 mod environment;
 pub(crate) mod gcs;
@@ -18,7 +19,7 @@ mod xml;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,11 +30,12 @@ use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{
     Attribute, AttributeValue, Attributes, BackoffConfig, GetOptions, GetRange, MultipartId,
-    PutMode, PutMultipartOptions, PutOptions, PutPayload, RetryConfig, UpdateVersion,
+    PutMultipartOptions, PutOptions, PutPayload, RetryConfig, UpdateVersion,
 };
 use ottla_config::{Backend, RemoteStorageConfig};
 use ottla_tiered::StoreErrorKind;
 use ottla_tiered::layout::cluster;
+use parking_lot::Mutex;
 use reqwest::Url;
 
 use self::classify::classify;
@@ -42,7 +44,7 @@ use self::incomplete::IncompleteUploads;
 use self::upload_search::UploadSearch;
 use crate::failure::{Failure, buffer_size};
 use crate::source::Source;
-use crate::update::{Replaced, Snapshot};
+use crate::update::Snapshot;
 
 /// The smallest part that S3 and Google Cloud Storage accept. Their limit of 10,000 parts then exceeds the
 /// largest segment.
@@ -57,6 +59,8 @@ const RETRIES_MAX: usize = 4;
 /// The client of one store.
 pub(crate) struct Client {
     api: Arc<dyn Api>,
+    /// The endpoint and any account, whether a setting or a variable names them.
+    service: String,
     /// For a bucket that requires checksums; `None` if a setting decides, or the store is not S3.
     with_checksums: Option<Arc<dyn Api>>,
     /// Whether neither a setting nor a variable names the source of the credentials.
@@ -73,8 +77,7 @@ impl<T: object_store::ObjectStore + MultipartStore + PaginatedListStore> Api for
 pub(crate) struct Bucket {
     client: Arc<Client>,
     needs_checksums: AtomicBool,
-    /// Whether the store has rejected a conditional write as not implemented.
-    lacks_conditions: AtomicBool,
+    condition_form: Mutex<conditions::Form>,
     incomplete: Arc<IncompleteUploads>,
     /// The storage class of segments.
     attributes: Attributes,
@@ -120,7 +123,7 @@ impl Bucket {
         Ok(Self {
             client: Arc::clone(&client),
             needs_checksums: AtomicBool::new(false),
-            lacks_conditions: AtomicBool::new(false),
+            condition_form: Mutex::default(),
             incomplete: IncompleteUploads::new(client, config),
             attributes,
             catalog_prefix: format!("{}{}", config.key_prefix, cluster::DIRECTORY),
@@ -171,34 +174,9 @@ impl Bucket {
         self.within_deadline(self.download(&path(key)?, None)).await
     }
 
-    /// Writes an object if it is still as `expected`.
-    pub(crate) async fn replace(
-        &self,
-        key: &str,
-        expected: Option<Snapshot>,
-        content: Bytes,
-    ) -> Result<Replaced, Failure> {
-        let (path, content) = (&path(key)?, &PutPayload::from(content));
-        let write = |mode: PutMode| {
-            self.write(move |api| {
-                self.request(api.put_opts(path, content.clone(), mode.clone().into()))
-            })
-        };
-        let mode = expected.map_or(Some(PutMode::Create), |it| it.version.map(PutMode::Update));
-        let Some(mode) = mode.filter(|_| !self.lacks_conditions.load(Relaxed)) else {
-            return write(PutMode::Overwrite).await.map(|_| Replaced::Unconditionally);
-        };
-        let Err(failure) = write(mode).await else { return Ok(Replaced::Atomically) };
-        match (failure.status, failure.code.as_deref().unwrap_or_default()) {
-            // The retries have taken time, so the unconditional write needs a new read.
-            (Some(501), _) | (_, "NotImplemented") => self.lacks_conditions.store(true, Relaxed),
-            // Google Cloud Storage responds with 429 to more than one write of an object per second.
-            (Some(304 | 412 | 429), _)
-            | (_, "ConditionalRequestConflict" | "OperationAborted" | "BlobAlreadyExists")
-            | (_, "NoSuchKey" | "BlobNotFound") => {}
-            _ => return Err(failure),
-        }
-        Ok(Replaced::Conflict)
+    /// Returns what, beside its name, selects the bucket.
+    pub(crate) fn service(&self) -> &str {
+        &self.client.service
     }
 
     pub(crate) async fn delete(&self, keys: &[String]) -> Result<(), Failure> {

@@ -11,13 +11,14 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_config::RemoteStorageConfig;
 use ottla_tiered::StoreErrorKind;
+use parking_lot::Mutex;
 use rustix::fs::Access;
 
 use self::staging::{Staged, staging_paths};
@@ -27,7 +28,7 @@ use crate::diagnosis::CONTENT;
 use crate::failure::{Failure, buffer_size};
 use crate::listing::Page;
 use crate::source::Source;
-use crate::update::{Replaced, Snapshot};
+use crate::update::{Conditions, Replaced, Snapshot};
 
 /// The most file operations that run at once.
 pub(crate) const THREADS_MAX: usize = 32;
@@ -38,12 +39,14 @@ const CREATE_ATTEMPTS: usize = 8;
 pub(crate) struct Directory {
     root: Arc<Path>,
     disk: Blocking,
+    /// The root's real path and inode number at the last check. One path can lead to several mounts.
+    address: Mutex<Option<String>>,
 }
 
 impl Directory {
     pub(crate) fn new(root: &Path, config: &RemoteStorageConfig) -> Result<Self, String> {
         let disk = Blocking::new(THREADS_MAX, config.operation_timeout);
-        let directory = Self { root: Arc::from(root), disk };
+        let directory = Self { root: Arc::from(root), disk, address: Mutex::default() };
         match directory.path(&format!("{}topic", config.key_prefix)) {
             Ok(_) => Ok(directory),
             Err(failure) => Err(format!("{}; change the key prefix", failure.cause)),
@@ -106,17 +109,31 @@ impl Directory {
         self.run(move |root| remove(root, &paths)).await
     }
 
+    /// Writes the scratch file `key` under a lock. The caller deletes it.
+    pub(crate) async fn try_conditions(&self, key: &str) -> Result<Conditions, Failure> {
+        let path = self.path(key)?;
+        self.run(move |root| replace::try_lock(root, &path)).await
+    }
+
     pub(crate) async fn check(&self) -> Result<(), Failure> {
-        let check = |root: &Path| -> io::Result<()> {
+        let locate = |root: &Path| {
             require_directory(root)?;
-            Ok(rustix::fs::access(root, Access::WRITE_OK | Access::EXEC_OK)?)
+            Ok(format!("{} {}", fs::canonicalize(root)?.display(), fs::metadata(root)?.ino()))
         };
-        self.run(check).await
+        let address = self.run(locate).await;
+        *self.address.lock() = address.clone().ok();
+        address?;
+        self.run(|root| Ok(rustix::fs::access(root, Access::WRITE_OK | Access::EXEC_OK)?)).await
+    }
+
+    /// Returns where the last [`Self::check`] has found the root.
+    pub(crate) fn address(&self) -> Option<String> {
+        self.address.lock().clone()
     }
 
     /// Writes, reads and removes a file in the innermost existing directory of `key`. It creates and removes no
     /// directory, because the owner of one matters to the brokers.
-    pub(crate) async fn diagnose(&self, key: &str) -> Result<(), Failure> {
+    pub(crate) async fn diagnose(&self, key: &str) -> Result<Conditions, Failure> {
         let path = self.path(key)?;
         let trial = move |root: &Path| {
             let directory =
@@ -126,14 +143,15 @@ impl Directory {
             let read = (&staged.file)
                 .write_all(CONTENT)
                 .and_then(|()| publish(directory, &staged, &path))
-                .and_then(|()| fs::read(&path));
+                .and_then(|()| fs::read(&path))
+                .and_then(|_| replace::try_lock(directory, &path));
             remove(directory, &[staged.path, path.clone()]).map_err(|error| {
                 io::Error::new(
                     error.kind(),
                     format!("failed to remove {}: {error}", path.display()),
                 )
             })?;
-            read.map(drop)
+            read
         };
         self.run(trial).await
     }

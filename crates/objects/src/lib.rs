@@ -32,6 +32,8 @@ pub use crate::diagnosis::Diagnosis;
 #[doc(hidden)]
 pub use crate::listing::ListedObject;
 use crate::store::Store;
+#[doc(hidden)]
+pub use crate::update::Conditions;
 
 /// The settings or credentials of an object store cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -97,6 +99,16 @@ impl StoreHandle {
         visit: &mut dyn FnMut(ListedObject),
     ) -> Result<(), StoreError> {
         self.0.list(prefix, visit)
+    }
+
+    /// Writes the scratch object `key`, which the caller deletes, to learn in which form the store enforces
+    /// conditions. Later calls of [`Self::update`] use that form, or none. It blocks as [`Self::list`] does.
+    ///
+    /// # Errors
+    /// A read or a write fails for another reason than its condition.
+    #[doc(hidden)]
+    pub fn try_conditions(&self, key: &str) -> Result<Conditions, StoreError> {
+        self.0.try_conditions(key)
     }
 
     /// Changes a small object atomically with respect to other updates. It blocks as [`Self::list`] does.

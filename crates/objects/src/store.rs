@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::{Backend, RemoteStorageConfig};
-use ottla_tiered::{ObjectBody, ObjectStore, OnDone, StoreError};
+use ottla_tiered::{ObjectBody, ObjectStore, OnDone, StoreError, StoreFingerprint};
 use parking_lot::Mutex;
+use ring::digest::{SHA256, digest};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tracing::Dispatch;
 use tracing::instrument::WithSubscriber;
@@ -19,7 +20,7 @@ use crate::directory::{self, Directory};
 use crate::failure::Failure;
 use crate::listing::{ListedObject, Page};
 use crate::source::{UPLOADS_MAX, Uploads};
-use crate::update::{self, Change, Snapshot};
+use crate::update::{self, Change, Conditions, Snapshot};
 
 /// The blocking threads for callbacks and DNS lookups, which no hung disk can occupy.
 const CALLBACK_THREADS: usize = 16;
@@ -33,6 +34,7 @@ pub(crate) struct Store {
     /// Drops the tasks that it receives after the store is closed.
     handle: Handle,
     location: String,
+    key_prefix: String,
     target: Target,
     uploads: Arc<Uploads>,
 }
@@ -75,6 +77,7 @@ impl Store {
             handle: runtime.handle().clone(),
             runtime: Mutex::new(Some(runtime)),
             location: config.backend.to_string(),
+            key_prefix: config.key_prefix.clone(),
             target,
             uploads: Arc::new(Uploads::new(config, buffered_bytes)),
         })
@@ -155,6 +158,18 @@ impl Store {
         update::run(&action, change, read, replace)
     }
 
+    pub(crate) fn try_conditions(&self, key: &str) -> Result<Conditions, StoreError> {
+        let action = format!("try a conditional write of {key} in {}", self.location);
+        let target = self.target.clone();
+        let key = key.to_owned();
+        self.wait(&action, async move {
+            match target {
+                Target::Bucket(bucket) => bucket.try_conditions(&key).await,
+                Target::Directory(directory) => directory.try_conditions(&key).await,
+            }
+        })
+    }
+
     pub(crate) fn diagnose(&self, config: &RemoteStorageConfig) -> Diagnosis {
         let (target, backend) = (self.target.clone(), config.backend.clone());
         let key = test_key(&config.key_prefix);
@@ -162,7 +177,8 @@ impl Store {
             match target {
                 Target::Bucket(bucket) => bucket.diagnose(&backend, &key).await,
                 Target::Directory(directory) => {
-                    directory.diagnose(&key).await.map(|()| Diagnosis::default())
+                    let warning = directory.diagnose(&key).await?.warning(&backend.to_string());
+                    Ok(Diagnosis { warnings: Vec::from_iter(warning), ..Diagnosis::default() })
                 }
             }
         });
@@ -275,6 +291,19 @@ impl ObjectStore for Store {
 
     fn location(&self) -> &str {
         &self.location
+    }
+
+    fn fingerprint(&self) -> Option<StoreFingerprint> {
+        let address = match &self.target {
+            Target::Bucket(bucket) => {
+                format!("{} {}", self.location, bucket.service().trim_end_matches('/'))
+            }
+            Target::Directory(directory) => directory.address()?,
+        };
+        let hash = |text: &str| {
+            digest(&SHA256, text.as_bytes()).as_ref().first_chunk().copied().map(u64::from_be_bytes)
+        };
+        Some(StoreFingerprint { bucket: hash(&address)?, prefix: hash(&self.key_prefix)? })
     }
 }
 

@@ -37,6 +37,34 @@ pub(crate) enum Replaced {
     Conflict,
 }
 
+/// What a store does with a write that requires an object to be unchanged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Conditions {
+    /// It writes exactly if the condition holds.
+    Enforced,
+    /// It ignores the condition, or does not implement it.
+    Missing,
+    /// It rejects the write although the condition holds.
+    Rejected,
+}
+
+impl Conditions {
+    /// Describes the protection that the store at `location` lacks.
+    #[must_use]
+    pub fn warning(self, location: &str) -> Option<String> {
+        let finding = match self {
+            Self::Enforced => return None,
+            Self::Missing => "does not enforce conditional writes",
+            Self::Rejected => "rejects conditional writes whose condition holds",
+        };
+        Some(format!(
+            "{location} {finding}, so concurrent takeovers can overwrite each other's fences, and leave \
+             a topic with two owners that delete its segments; run one takeover at a time"
+        ))
+    }
+}
+
 /// Applies `change` until a read shows it. `action` is worded to follow "failed to".
 pub(crate) fn run(
     action: &str,

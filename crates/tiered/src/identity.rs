@@ -210,10 +210,8 @@ impl StoreIdentity {
     }
 
     fn write(&self, id: Uuid, next: impl FnOnce(&Self) + Send + 'static) {
-        let identity = Identity {
-            cluster_id: self.cache.cluster_id().to_string(),
-            transferred_topics: <_>::default(),
-        };
+        let identity =
+            Identity { cluster_id: self.cache.cluster_id().to_string(), ..Identity::default() };
         self.store.put(
             self.key(id),
             cluster::body(&identity),

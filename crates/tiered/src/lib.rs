@@ -45,4 +45,6 @@ pub use problems::{ProblemKind, Problems};
 pub use remote_log::{Located, RemoteLog};
 pub use segment::{MetadataEvent, RemoteSegment, SegmentState, SegmentUpdate};
 pub use stats::{PartitionStatus, RemoteStats, TopicStats};
+#[doc(hidden)]
+pub use store::StoreFingerprint;
 pub use store::{ObjectBody, ObjectStore, OnDone, StoreError, StoreErrorKind};

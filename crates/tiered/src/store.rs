@@ -31,6 +31,40 @@ pub trait ObjectStore: Send + Sync + 'static {
         let last = size.saturating_sub(1)..size;
         self.get(key, Some(last), Box::new(move |read| then(read.map(|byte| !byte.is_empty()))));
     }
+
+    /// Identifies the store without I/O. A directory has no fingerprint unless the last [`Self::check`] has found it.
+    #[doc(hidden)]
+    fn fingerprint(&self) -> Option<StoreFingerprint> {
+        None
+    }
+}
+
+/// Hashes of a store's address, whose settings may come from secrets. Unlike the identity, it differs for a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StoreFingerprint {
+    /// The hash of the endpoint and the bucket, or of the directory.
+    pub bucket: u64,
+    /// The hash of the key prefix.
+    pub prefix: u64,
+}
+
+impl StoreFingerprint {
+    /// The key under which DescribeConfigs returns a broker's fingerprint, if the request names it. It is no setting.
+    pub const KEY: &str = "ottla.remote.storage.fingerprint";
+
+    /// Parses the displayed form.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (bucket, prefix) = text.split_once(':')?;
+        let hash = |hex| u64::from_str_radix(hex, 16).ok();
+        Some(Self { bucket: hash(bucket)?, prefix: hash(prefix)? })
+    }
+}
+
+impl std::fmt::Display for StoreFingerprint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:016x}:{:016x}", self.bucket, self.prefix)
+    }
 }
 
 /// The content of an upload, which the store reads piece by piece.

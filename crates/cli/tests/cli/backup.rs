@@ -130,7 +130,9 @@ fn a_tiered_topic_shows_its_tiers_and_no_backup_hides_its_remote_records() {
     assert_eq!(json(&format!("{backup} --allow-incomplete"))["tiered_topics"], json!(["cold"]));
     let restore = format!("storage restore --from {work}/node --data-dir {work}/data");
     assert!(fails(&restore).1.contains("--take-over-remote-storage"));
-    ok(&format!("{restore} --take-over-remote-storage"));
+    let restore = format!("{restore} --take-over-remote-storage");
+    assert!(fails(&restore).1.contains("--accept-unknown store"));
+    ok(&format!("{restore} --accept-unknown store"));
 }
 
 #[test]

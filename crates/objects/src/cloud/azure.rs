@@ -74,6 +74,7 @@ pub(crate) fn client(
         && azure.metadata_endpoint.is_none();
     Ok(Client {
         api: Arc::new(client),
+        service: format!("{account} {}", azure.endpoint.as_deref().unwrap_or_default()),
         with_checksums: None,
         has_default_identity,
         upload_search: None,
@@ -86,10 +87,26 @@ fn check_source(environment: &Environment) -> Result<(), String> {
     if environment.first_of(&KEYS).is_some() {
         return Ok(());
     }
+    let selected = environment.get(SELECTOR).map(|value| value.trim().to_ascii_lowercase());
     if let Some(name) = environment.first_of(&SECRETS) {
+        // `object_store` ignores the selector, and uses any secret that it gets.
+        let is_selected = |secret: &str| {
+            matches!(
+                (selected.as_deref(), secret),
+                (None | Some("prod"), _)
+                    | (Some("environmentcredential"), "AZURE_CLIENT_SECRET")
+                    | (Some("workloadidentitycredential"), "AZURE_FEDERATED_TOKEN_FILE")
+            )
+        };
+        if let Some(other) =
+            SECRETS.iter().find(|it| environment.get(it).is_some() && !is_selected(it))
+        {
+            return Err(format!(
+                "{SELECTOR} selects other credentials than {other}; unset one of them"
+            ));
+        }
         return environment.require(name, &["AZURE_TENANT_ID", "AZURE_CLIENT_ID"]);
     }
-    let selected = environment.get(SELECTOR).map(|value| value.trim().to_ascii_lowercase());
     let is_managed =
         matches!(selected.as_deref(), None | Some("prod" | "managedidentitycredential"));
     if let Some(name) = environment.first_of(&UNSUPPORTED).or((!is_managed).then_some(SELECTOR)) {

@@ -49,6 +49,7 @@ pub(crate) fn client(
         && gcs.metadata_endpoint.is_none();
     Ok(Client {
         api: Arc::new(client),
+        service: endpoint.to_owned(),
         with_checksums: None,
         has_default_identity,
         upload_search: Some(search),

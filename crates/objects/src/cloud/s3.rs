@@ -78,6 +78,7 @@ pub(crate) fn client(
     let search = UploadSearch::new(&url, bucket, transport, signer)?;
     Ok(Client {
         api: Arc::new(client),
+        service: endpoint.map_or_else(|| service_url("s3", region), str::to_owned),
         with_checksums,
         has_default_identity: is_instance && s3.metadata_endpoint.is_none(),
         upload_search: Some(search),

@@ -34,6 +34,11 @@ const UPLOAD: Step = Step {
     s3: "s3:PutObject (with SSE-KMS, also kms:GenerateDataKey)",
     gcs: "storage.objects.create",
 };
+const UPDATE: Step = Step {
+    action: "try the conditional write of a takeover",
+    s3: "s3:GetObject and s3:PutObject",
+    gcs: "storage.objects.get, storage.objects.create and storage.objects.delete",
+};
 const PARTS: Step = Step {
     action: "replace an object with a multipart upload",
     s3: "s3:PutObject (with SSE-KMS, also kms:Decrypt)",
@@ -97,6 +102,7 @@ impl Trial<'_> {
         match put.await {
             Ok(put) => {
                 self.read().await;
+                self.update().await;
                 self.upload_parts().await;
                 // Google Cloud Storage reports a version also without versioning.
                 if put.version.is_some_and(|id| id != "null")
@@ -125,6 +131,15 @@ impl Trial<'_> {
             Ok(_) => self.fail(&READ, Failure::unavailable("a range has the wrong content")),
             Err(failure) => self.fail(&READ, failure),
         }
+    }
+
+    /// Brokers work without conditional writes, so their lack is only a warning.
+    async fn update(&mut self) {
+        let warning = match self.bucket.try_conditions(self.path.as_ref()).await {
+            Ok(found) => found.warning(&self.backend.to_string()),
+            Err(failure) => Some(self.describe(&UPDATE, failure)),
+        };
+        self.found.warnings.extend(warning);
     }
 
     async fn upload_parts(&mut self) {

@@ -9,8 +9,9 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
 use super::staging::{Staged, lock_path};
-use super::{discard, ignore, parents, publish, require_directory};
-use crate::update::Replaced;
+use super::{CREATE_ATTEMPTS, discard, ignore, parents, publish, require_directory};
+use crate::diagnosis::CONTENT;
+use crate::update::{Conditions, Replaced};
 
 /// The permissions to read and write, for everyone.
 const READ_WRITE: u32 = 0o666;
@@ -33,7 +34,24 @@ pub(super) fn replace(
     let written = write_if_unchanged(root, path, expected, content);
     // Only the holder removes the file. If it stays, the next writer uses it.
     let _ = fs::remove_file(&lock_path);
-    Ok(if written? { outcome } else { Replaced::Conflict })
+    match written {
+        // A deletion takes no lock, and removes the staged file too.
+        Err(error) if is_conflict(&error) => require_directory(root).map(|()| Replaced::Conflict),
+        written => Ok(if written? { outcome } else { Replaced::Conflict }),
+    }
+}
+
+/// Replaces or creates a scratch file, to learn whether the file system has locks.
+pub(super) fn try_lock(root: &Path, path: &Path) -> io::Result<Conditions> {
+    for _ in 0..CREATE_ATTEMPTS {
+        match replace(root, path, fs::read(path).ok().as_deref(), CONTENT)? {
+            Replaced::Atomically => return Ok(Conditions::Enforced),
+            Replaced::Unconditionally => return Ok(Conditions::Missing),
+            // A concurrent deletion has removed the empty parent.
+            Replaced::Conflict => {}
+        }
+    }
+    Err(io::Error::other("the file system grants no lock on an unused file"))
 }
 
 fn is_conflict(error: &io::Error) -> bool {

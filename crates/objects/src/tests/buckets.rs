@@ -3,7 +3,7 @@
 use ottla_config::{Backend, BrokerConfig, S3Config};
 
 use super::cloud::{config, environment, gcs, multipart, open, pieces, s3};
-use super::mock::{Mock, Request, error, response};
+use super::mock::{Holds, Mock, Request, conditional, error, response};
 use super::{put, put_pieces};
 use crate::Diagnosis;
 use crate::store::Store;
@@ -27,6 +27,16 @@ fn locked(request: &Request) -> Option<String> {
         return response(400, "", body);
     }
     working(request)
+}
+
+/// Adds conditional writes to a store that keeps nothing.
+fn with_conditions(holds: Holds, respond: fn(&Request) -> Option<String>) -> Mock {
+    Mock::start(conditional(holds, move |request| {
+        let is_whole = !request.line.contains('?') && !request.headers.contains("range: ");
+        let response = respond(request)?;
+        let is_stored = request.line.starts_with("PUT") && response.contains(" 200 ");
+        (!(is_whole && (is_stored || request.line.starts_with("GET")))).then_some(response)
+    }))
 }
 
 fn cold(mock: &Mock) -> Backend {
@@ -75,8 +85,8 @@ fn the_catalog_has_no_storage_class() {
 
 #[test]
 fn the_diagnosis_of_a_working_store_finds_and_leaves_nothing() {
-    let (mock, google, scratch) =
-        (Mock::start(locked), Mock::start(working), tempfile::tempdir().unwrap());
+    let [mock, google] = [locked, working].map(|it| with_conditions(|sent, etag| sent == etag, it));
+    let scratch = tempfile::tempdir().unwrap();
     std::fs::create_dir(scratch.path().join("a")).unwrap();
     for backend in [cold(&mock), gcs(&google), Backend::Directory(scratch.path().into())] {
         let mut config = config(backend.clone());
@@ -110,4 +120,10 @@ fn the_diagnosis_names_what_to_change() {
         assert!(format!("{found:?}").contains(expected), "{expected}: {found:?}");
         assert_eq!(found.failures.len(), usize::from(is_failure), "{found:?}");
     }
+}
+
+#[test]
+fn the_diagnosis_says_what_a_store_without_conditions_cannot_prevent() {
+    let found = diagnose(cold(&with_conditions(|_, _| true, working)));
+    assert!(found.failures.is_empty() && found.warnings[0].contains("two owners"), "{found:?}");
 }

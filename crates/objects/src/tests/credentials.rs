@@ -163,3 +163,20 @@ fn a_google_account_works_or_is_rejected_by_name() {
         assert!(found.contains(expected), "{expected}: {found}");
     }
 }
+
+#[test]
+fn an_azure_secret_is_used_only_if_the_selector_allows_it() {
+    let [.., azure] = backends(&issuer());
+    for (selector, secret, is_accepted) in [
+        ("ManagedIdentityCredential", "AZURE_CLIENT_SECRET", false),
+        ("ManagedIdentityCredential", "AZURE_FEDERATED_TOKEN_FILE", false),
+        ("WorkloadIdentityCredential", "AZURE_CLIENT_SECRET", false),
+        ("WorkloadIdentityCredential", "AZURE_FEDERATED_TOKEN_FILE", true),
+        ("EnvironmentCredential", "AZURE_CLIENT_SECRET", true),
+        ("prod", "AZURE_CLIENT_SECRET", true),
+    ] {
+        let ids = [("AZURE_CLIENT_ID", "c"), ("AZURE_TENANT_ID", "t")];
+        let variables = [ids, [("AZURE_TOKEN_CREDENTIALS", selector), (secret, "s")]].concat();
+        assert_eq!(open(&azure, &variables).is_ok(), is_accepted, "{selector} {secret}");
+    }
+}

@@ -64,6 +64,35 @@ pub(super) fn error(status: u16, code: &str, request: &Request) -> Option<String
     response(status, "", &body)
 }
 
+/// Whether a store takes a request's condition as met by an object with this ETag.
+pub(super) type Holds = fn(&str, &str) -> bool;
+
+/// Serves whole reads and writes of one object, except for the requests to which `first` responds.
+pub(super) fn conditional(
+    holds: Holds,
+    first: impl Fn(&Request) -> Option<String>,
+) -> impl Fn(&Request) -> Option<String> {
+    let object = Mutex::new((0, String::new()));
+    move |request| {
+        if let Some(response) = first(request) {
+            return Some(response);
+        }
+        let (version, content) = &mut *object.lock();
+        let etag = format!("\"v{version}\"");
+        if request.line.starts_with("GET") {
+            let found = response(200, &format!("x-goog-generation: {etag}\r\n"), content)?;
+            return Some(found.replace("\"1\"", &etag));
+        }
+        let condition = request.headers.lines().find_map(|line| line.split_once("-match: "));
+        if condition.is_some_and(|(_, sent)| !holds(sent, &etag)) {
+            return error(412, "PreconditionFailed", request);
+        }
+        *version += 1;
+        content.clone_from(&request.body);
+        response(200, "", "")
+    }
+}
+
 fn read_request(stream: &TcpStream) -> io::Result<Request> {
     let mut reader = BufReader::new(stream);
     let (mut line, mut headers) = (String::new(), String::new());

@@ -133,6 +133,10 @@ impl Contents {
         self.changed.extend([Object::Topics, Object::Offsets]);
     }
 
+    pub(super) fn mark_offsets_changed(&mut self) {
+        self.changed.insert(Object::Offsets);
+    }
+
     /// Lets any new description replace those of a discarded history, which may have higher leader epochs.
     fn outdate_offsets(&mut self) {
         let known =

@@ -30,7 +30,7 @@ pub use self::rollback::MetadataLog;
 use self::rollback::Suspensions;
 use self::source::Source;
 pub use self::source::{CatalogSource, CommittedOffsets};
-use crate::layout::cluster::{self, IDENTITY, Topics};
+use crate::layout::cluster::{self, IDENTITY, Identity, Topics};
 use crate::retention::RetentionHold;
 use crate::{ObjectStore, OnDone, ProblemKind, Problems, RemoteJob, StoreError, StoreErrorKind};
 
@@ -84,6 +84,8 @@ struct State {
     suspensions: Suspensions,
     failing_since: Option<Monotonic>,
     rewrite_at: Option<Monotonic>,
+    /// From the identity, which a takeover changes before its topic causes an upload.
+    undoable_until_ms: Option<i64>,
 }
 
 impl CatalogWriter {
@@ -205,6 +207,10 @@ impl CatalogWriter {
         if state.rewrite_at.take_if(|at| *at <= self.deps.runtime.monotonic()).is_some() {
             state.contents.mark_changed();
         }
+        // Only a fresh description shows the former owner that nothing was appended.
+        if Some(now.0) < state.undoable_until_ms {
+            state.contents.mark_offsets_changed();
+        }
         let Some(successor) = state.contents.next_successor(&*self.source, self.deps.broker) else {
             return self.upload_next(state);
         };
@@ -259,8 +265,11 @@ impl CatalogWriter {
         next: impl FnOnce(&Arc<Self>, State) + Send + 'static,
     ) {
         let key = self.key(&state, IDENTITY);
-        let then = self.resume(|this, result| match result {
-            Ok(_) => next(this, state),
+        let then = self.resume(|this, result: Result<Bytes, _>| match result {
+            Ok(json) => {
+                let identity = serde_json::from_slice::<Identity>(&json).unwrap_or_default();
+                next(this, State { undoable_until_ms: identity.undoable_until_ms, ..state });
+            }
             Err(error) if error.kind == StoreErrorKind::NotFound => {
                 // The catalog may have been deleted with the identity.
                 state.contents.mark_changed();

@@ -24,9 +24,14 @@ pub trait MetadataLog: Send + Sync {
     fn checksum_at(&self, offset: Offset) -> Option<u32>;
 }
 
-/// The topics whose `retention.*` is suspended, by id.
+/// The topics whose `retention.*` is suspended.
 #[derive(Default)]
-pub(super) struct Suspensions(BTreeMap<String, Suspension>);
+pub(super) struct Suspensions {
+    by_id: BTreeMap<String, Suspension>,
+    /// The time of the newest catalog with each topic, and whether it is lost or leaves the topic unconfirmed. If
+    /// not, its broker has already compared the older ones, and a shorter retention is an operator's decision.
+    newest: BTreeMap<String, (i64, bool)>,
+}
 
 /// A topic as lost metadata defined it.
 pub(super) struct Suspension {
@@ -47,14 +52,15 @@ impl Suspensions {
     pub(super) fn add(&mut self, stored: &Topics, source: &dyn Source) {
         let lost_at = source.is_rolled_back(stored).then_some(stored.time_ms);
         for (id, topic) in stored.topics.iter().filter(|(_, it)| enables_tiering(&it.settings)) {
-            let Some(time_ms) = stored.unconfirmed_topics.get(id).copied().or(lost_at) else {
-                continue;
-            };
+            let time_ms = stored.unconfirmed_topics.get(id).copied().or(lost_at);
+            let newest = self.newest.entry(id.clone()).or_default();
+            *newest = (*newest).max((stored.time_ms, time_ms.is_some()));
+            let Some(time_ms) = time_ms else { continue };
             let suspension = Suspension { topic: topic.clone(), time_ms };
-            if self.0.get(id).is_none_or(|known| known.time_ms < time_ms)
+            if self.by_id.get(id).is_none_or(|known| known.time_ms < time_ms)
                 && source.lost_retention(id, &suspension).is_some()
             {
-                self.0.insert(id.clone(), suspension);
+                self.by_id.insert(id.clone(), suspension);
             }
         }
     }
@@ -66,8 +72,10 @@ impl Suspensions {
         now: Timestamp,
     ) -> BTreeMap<String, Option<String>> {
         let mut messages = BTreeMap::new();
-        self.0.retain(|id, suspension| {
-            let lost = source.lost_retention(id, suspension);
+        let newest = std::mem::take(&mut self.newest);
+        self.by_id.retain(|id, suspension| {
+            let is_open = newest.get(id).is_none_or(|(_, is_open)| *is_open);
+            let lost = source.lost_retention(id, suspension).filter(|_| is_open);
             let confirmation = now.0.max(suspension.time_ms);
             messages.insert(id.clone(), lost.as_ref().map(|it| it.message(confirmation)));
             lost.is_some()
@@ -77,7 +85,7 @@ impl Suspensions {
 
     /// Keeps the lost settings in the next catalog, which is their only record.
     pub(super) fn keep_in(&self, next: &mut Topics) {
-        for (id, Suspension { topic: lost, time_ms }) in &self.0 {
+        for (id, Suspension { topic: lost, time_ms }) in &self.by_id {
             if let Some(topic) = next.topics.get_mut(id) {
                 (topic.settings, topic.inherited) = (lost.settings.clone(), lost.inherited.clone());
                 next.unconfirmed_topics.insert(id.clone(), *time_ms);

@@ -386,3 +386,37 @@ fn local_segments_expire_although_the_store_never_responds() {
         assert_eq!(rig.broker.lock().hold, hold);
     }
 }
+
+#[test]
+fn a_lost_catalog_suspends_nothing_that_a_later_one_has_settled() {
+    let id = Uuid([7; 16]);
+    let topic = |text| (id.to_string(), Topic { settings: settings(text), ..Topic::default() });
+    for (time_ms, held) in [(4, vec![id]), (6, vec![])] {
+        for [lost_name, current_name] in [[TOPICS, "topics-2.json"], ["topics-2.json", TOPICS]] {
+            let rig = Rig::new();
+            let topics = [topic("remote.storage.enable=true retention.ms=-1")].into();
+            let lost = Topics { time_ms: 5, metadata_offset: 7, topics, ..Topics::default() };
+            rig.put(lost_name, &serde_json::to_vec(&lost).unwrap());
+            let topics = [topic("remote.storage.enable=true")].into();
+            let current = Topics { time_ms, topics, ..Topics::default() };
+            rig.put(current_name, &serde_json::to_vec(&current).unwrap());
+            rig.run(3);
+            let expected = RetentionHold::Topics(held.iter().copied().collect());
+            assert_eq!(rig.broker.lock().hold, Some(expected), "{time_ms} {lost_name}");
+        }
+    }
+}
+
+#[test]
+fn unchanged_offsets_are_uploaded_only_while_a_takeover_can_be_undone() {
+    let rig = Rig::new();
+    for is_undoable in [true, false] {
+        let undoable_until_ms = Some(if is_undoable { i64::MAX } else { -1 });
+        let identity = Identity { undoable_until_ms, ..Identity::default() };
+        rig.put(IDENTITY, &serde_json::to_vec(&identity).unwrap());
+        rig.run(3);
+        let before = rig.read::<Offsets>(OFFSETS).time_ms;
+        rig.run(3);
+        assert_eq!(rig.read::<Offsets>(OFFSETS).time_ms > before, is_undoable);
+    }
+}

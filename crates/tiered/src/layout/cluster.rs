@@ -21,12 +21,27 @@ pub const DIRECTORY: &str = "ottla-clusters/";
 pub const IDENTITY: &str = "identity.json";
 
 /// The object that marks a store as a cluster's own.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The cluster id, for messages. A new cluster may reuse it, but never the store id.
     pub cluster_id: String,
     /// The ids of the topics that another cluster has taken over. This one neither copies nor deletes their segments.
     pub transferred_topics: BTreeSet<String>,
+    /// The last takeover that found this cluster as the owner, by topic id. Only `ottla remote` reads them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub takeovers: BTreeMap<String, Takeover>,
+    /// Until when a former owner may take a topic back from this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoable_until_ms: Option<i64>,
+}
+
+/// The origin of a fence.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Takeover {
+    /// Counts the topic's takeovers. While all clusters are fenced, the highest marks the last owner.
+    pub number: u64,
+    /// The id of the new owner's `__remote_log_metadata`, which it has before it has a store id.
+    pub successor: String,
 }
 
 impl Identity {

@@ -13,6 +13,7 @@ const FLAGS_TAG: u64 = 20_300;
 /// The path of a borrowed segment. The plug-in and earlier releases must not find it, or they could delete it.
 const BORROWED_PATH_TAG: u64 = 20_299;
 const KEPT_UNTIL_TAG: u64 = 20_301;
+const AFTER_RECOVERY_TAG: u64 = 20_302;
 
 /// Ottla's additions to a segment's custom metadata.
 #[doc(hidden)]
@@ -26,6 +27,8 @@ pub struct SegmentFlags {
     pub needs_follower: bool,
     /// Until when the objects outlast the segment's deletion, because the takeover of its topic may be a mistake.
     pub kept_until: Option<Timestamp>,
+    /// The id of the recovery during whose deletion delay the segment was uploaded. That delay does not cover it.
+    pub after_recovery: Option<u64>,
 }
 
 impl SegmentFlags {
@@ -98,6 +101,8 @@ impl CustomMetadata {
         }
         fields.extend((flags.bits() != 0).then(|| (FLAGS_TAG, vec![flags.bits()])));
         fields.extend(flags.kept_until.map(|at| (KEPT_UNTIL_TAG, at.0.to_be_bytes().to_vec())));
+        fields
+            .extend(flags.after_recovery.map(|id| (AFTER_RECOVERY_TAG, id.to_be_bytes().to_vec())));
         let mut out = Vec::new();
         put_varint(&mut out, fields.len() as u64);
         for (tag, value) in &fields {
@@ -133,6 +138,9 @@ impl CustomMetadata {
                 FLAGS_TAG => flags = flags.with_bits(*value.first()?),
                 KEPT_UNTIL_TAG => {
                     flags.kept_until = Some(Timestamp(i64::from_be_bytes(*value.first_chunk()?)))
+                }
+                AFTER_RECOVERY_TAG => {
+                    flags.after_recovery = Some(u64::from_be_bytes(*value.first_chunk()?))
                 }
                 _ => {}
             }

@@ -258,7 +258,7 @@ impl RemoteLogManager {
             is_txn_index_empty: !local.has_aborts && transactions.is_none(),
             state: SegmentState::CopyStarted,
         };
-        let segment = Arc::new(segment);
+        let segment = Arc::new(self.exempt_from_delay(segment));
         Ok(Attempt {
             name: name.clone(),
             leader_epoch,
@@ -379,8 +379,8 @@ impl RemoteLogManager {
             );
             return self.attempt_failed(attempt, &cause);
         }
-        let segment =
-            Arc::new(RemoteSegment { custom_metadata, ..RemoteSegment::clone(&attempt.segment) });
+        let segment = RemoteSegment { custom_metadata, ..RemoteSegment::clone(&attempt.segment) };
+        let segment = Arc::new(self.exempt_from_delay(segment));
         // The store may have been unmounted during the upload.
         self.in_own_store(attempt, move |this, attempt| {
             this.confirm(Attempt { segment, is_uploaded: true, ..attempt })

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ottla_config::keys;
-use ottla_metadata::PastRecovery;
 use ottla_protocol::ids::Monotonic;
 use ottla_replication::PartitionKey;
 
@@ -162,15 +161,6 @@ impl RemoteLogManager {
             Err(cause) => this.deletion_failed(key, &segments, &cause),
         });
         self.deps.metadata.write(events, then);
-    }
-
-    /// Whether a former owner, or the original of a restored cluster, may still serve the segment.
-    fn is_kept(&self, segment: &RemoteSegment) -> bool {
-        let (cache, now) = (&self.deps.cache, self.deps.runtime.now().wall);
-        SegmentFlags::of(segment).is_kept(now)
-            || (now.0 < cache.config().get(keys::OTTLA_REMOTE_STORAGE_KEPT_UNTIL)
-                && PastRecovery::latest(&cache.image())
-                    .is_some_and(|it| segment.last_epoch() < it.leader_epoch))
     }
 
     fn delete_marked(&self, key: PartitionKey, mut segments: Segments, reason: Reason) {

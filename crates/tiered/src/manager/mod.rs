@@ -4,6 +4,7 @@
 //! - `append_hold`: bounds an empty leader's wait for the remote log metadata.
 //! - `copy`: copies sealed segments.
 //! - `delete`: deletes remote segments.
+//! - `deletion_delay`: keeps objects after a takeover or a recovery.
 //! - `leftovers`: deletes the objects of abandoned copies.
 //! - `log_start`: lowers a follower's log start offset to its leader's.
 //! - `orphans`: finds the segments of deleted topics, and reports stray ones.
@@ -17,6 +18,7 @@
 mod append_hold;
 mod copy;
 mod delete;
+mod deletion_delay;
 mod leftovers;
 mod log_start;
 mod orphans;

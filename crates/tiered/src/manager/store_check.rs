@@ -4,7 +4,7 @@ use ottla_protocol::ids::Monotonic;
 
 use super::{RemoteDeps, RemoteLogManager};
 use crate::layout::cluster::Identity;
-use crate::{ProblemKind, StoreError};
+use crate::{ProblemKind, StoreError, StoreFingerprint};
 
 /// The shortest interval between two checks.
 const STORE_CHECK_INTERVAL_MS: i64 = 5000;
@@ -12,6 +12,13 @@ const STORE_CHECK_INTERVAL_MS: i64 = 5000;
 const OWNERSHIP: &str = "ownership";
 
 impl RemoteLogManager {
+    /// Identifies the store that this process uses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn store_fingerprint(&self) -> Option<StoreFingerprint> {
+        self.deps.store.fingerprint()
+    }
+
     /// Checks the bucket and the credentials and, if a local replica may change the store, its identity.
     pub(super) fn check_store(&self) {
         {

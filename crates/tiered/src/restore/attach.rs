@@ -110,8 +110,8 @@ impl TargetTopic<'_> {
         let flags = SegmentFlags {
             is_borrowed,
             has_foreign_producers,
-            needs_follower: false,
             kept_until: self.kept_until,
+            ..SegmentFlags::default()
         };
         segment.custom_metadata = custom.encode_with_flags(flags);
         Some(segment)

@@ -8,10 +8,18 @@ use ottla_protocol::ids::BrokerId;
 
 use super::inventory::{ClusterObject, Inventory, Kind, StoredTopic};
 use crate::RemoteSegment;
-use crate::layout::cluster::{Coordinator, Identity, Offsets, PartitionOffsets, Topic, Topics};
+use crate::layout::cluster::{
+    Coordinator, Identity, Offsets, PartitionOffsets, Takeover, Topic, Topics,
+};
 
 /// How long after a copy a leader's description counts it: one second, and a margin for busy brokers and clocks.
 const DESCRIPTION_LAG_MS: i64 = 3000;
+/// The task interval of a release whose catalog does not state it.
+const DEFAULT_INTERVAL_MS: u64 = 30_000;
+
+/// How far a takeover advances the leader epochs. It exceeds the elections after the last upload, whose epochs
+/// surviving clients remember.
+pub const LEADER_EPOCH_MARGIN: i32 = 1000;
 
 /// The newest statements of each cluster that has used the store.
 #[derive(Debug, Default)]
@@ -46,6 +54,10 @@ pub struct TopicRecord<'a> {
     /// The topic's objects.
     pub stored: Option<&'a StoredTopic>,
     owner: Option<&'a ClusterCatalog>,
+    /// Whether any cluster is fenced for the topic.
+    has_fence: bool,
+    /// The highest leader epoch in any cluster's definition.
+    leader_epoch_max: Option<i32>,
 }
 
 #[derive(Debug, Default)]
@@ -160,11 +172,33 @@ impl Catalog {
 
     /// Returns one of [`Self::topics`].
     pub fn topic<'a>(&'a self, id: Uuid, inventory: &'a Inventory) -> Option<TopicRecord<'a>> {
+        self.topic_without(None, id, inventory)
+    }
+
+    /// Returns a topic as the cluster describes it that owns it instead of, or beside, the one with `store_id`.
+    pub fn rival<'a>(
+        &'a self,
+        store_id: Uuid,
+        id: Uuid,
+        inventory: &'a Inventory,
+    ) -> Option<TopicRecord<'a>> {
+        self.topic_without(Some(store_id), id, inventory).filter(|it| it.owner().is_some())
+    }
+
+    fn topic_without<'a>(
+        &'a self,
+        ignored: Option<Uuid>,
+        id: Uuid,
+        inventory: &'a Inventory,
+    ) -> Option<TopicRecord<'a>> {
         let text = id.to_string();
-        let mentioning = self.clusters.values().filter(|cluster| cluster.mentions(&text));
+        let has_fence = self.clusters.values().any(|cluster| cluster.has_transferred(&text));
+        let mentioning =
+            self.clusters.values().filter(|it| Some(it.store_id) != ignored && it.mentions(&text));
         let owner = mentioning.max_by_key(|cluster| {
             let epoch = cluster.topics.topics.get(&text).map(|topic| topic.leader_epoch);
-            (!cluster.has_transferred(&text), epoch, cluster.topics.time_ms)
+            let fence = cluster.takeover(&text).map(|it| it.number);
+            (!cluster.has_transferred(&text), fence, epoch, cluster.topics.time_ms)
         });
         let definition = owner.and_then(|cluster| cluster.topics.topics.get(&text));
         let status = match definition {
@@ -176,8 +210,19 @@ impl Catalog {
             None => TopicStatus::Unknown,
         };
         let stored = inventory.topics.get(&id);
-        let name = stored.map(|topic| &topic.name).or(definition.map(|topic| &topic.name))?;
-        Some(TopicRecord { id, name, status, definition, stored, owner })
+        let defined = || self.clusters.values().filter_map(|it| it.topics.topics.get(&text));
+        let leader_epoch_max = defined().map(|it| it.leader_epoch).max();
+        let name = stored.map(|topic| &topic.name).or_else(|| Some(&defined().next()?.name))?;
+        Some(TopicRecord {
+            id,
+            name,
+            status,
+            definition,
+            stored,
+            owner,
+            has_fence,
+            leader_epoch_max,
+        })
     }
 }
 
@@ -225,6 +270,26 @@ impl<'a> TopicRecord<'a> {
         self.partitions()?.get(&index).map(|dated| &dated.value)
     }
 
+    /// Returns the time of [`Self::offsets`].
+    pub fn offsets_ms(&self, index: i32) -> Option<i64> {
+        self.partitions()?.get(&index).map(|dated| dated.time_ms)
+    }
+
+    /// Whether the leader kept uploading `segments` for longer than a running catalog takes to describe one. A
+    /// single slow upload can make a current catalog look outdated.
+    pub fn is_outdated<'b>(
+        &self,
+        index: i32,
+        segments: impl Iterator<Item = &'b RemoteSegment>,
+    ) -> bool {
+        let uploads = segments.map(|it| it.event_time.0);
+        let later: BTreeSet<_> = uploads.filter(|it| Some(*it) > self.offsets_ms(index)).collect();
+        let span_ms =
+            later.last().zip(later.first()).map_or(0, |(last, first)| last.abs_diff(*first));
+        let interval_ms = self.interval_ms().unwrap_or(DEFAULT_INTERVAL_MS);
+        span_ms > interval_ms.saturating_add(DESCRIPTION_LAG_MS.unsigned_abs()).saturating_mul(2)
+    }
+
     /// Returns the store id of the cluster whose catalog describes the topic.
     pub fn describer(&self) -> Option<Uuid> {
         self.owner.map(|cluster| cluster.store_id)
@@ -235,12 +300,20 @@ impl<'a> TopicRecord<'a> {
         self.owner.filter(|it| !it.has_transferred(&self.id.to_string())).map(|it| it.store_id)
     }
 
+    /// Returns the takeover that has fenced [`Self::describer`].
+    pub fn takeover(&self) -> Option<&'a Takeover> {
+        self.owner?.takeover(&self.id.to_string())
+    }
+
     /// Returns how often the owner writes its catalog.
     pub fn interval_ms(&self) -> Option<u64> {
         self.owner?.topics.interval_ms
     }
 
-    /// Whether a catalog from after the upload of `segment` describes a log that cannot have its last record.
+    /// Whether the owner's catalog describes a log that cannot have the last record of `segment`.
+    ///
+    /// An idle cluster that takes a topic back writes no catalog, so only their epochs expose the segments that it
+    /// gave up. That also flags an upload between a recovery and its first catalog, which the operator can choose.
     pub fn has_discarded(&self, segment: &RemoteSegment) -> bool {
         let (end, epoch) = (segment.end.0, segment.last_epoch().0);
         let is_later = |time_ms| segment.event_time.0 < time_ms;
@@ -252,7 +325,14 @@ impl<'a> TopicRecord<'a> {
                 Some((own, _)) => epoch < *own || (epoch > *own && end < log.high_watermark),
                 None => log.epochs.first().is_some_and(|(first, _)| epoch > *first),
             };
+        let has_takeover_epoch = self.definition.is_some_and(|topic| {
+            // A fenced cluster's successor has such epochs too, but an undone one has left its catalog.
+            (self.owner().is_some() || self.leader_epoch_max > Some(topic.leader_epoch))
+                && epoch.saturating_sub(topic.leader_epoch) > LEADER_EPOCH_MARGIN / 2
+        });
         defined.is_some_and(|topic| epoch > topic.leader_epoch)
+            || (has_takeover_epoch
+                && (self.has_fence || leader.is_some_and(|it| is_later(it.time_ms))))
             || leader.is_some_and(|it| is_later(it.time_ms) && contradicts(&it.value))
     }
 
@@ -329,6 +409,11 @@ impl ClusterCatalog {
         self.topics.topics.contains_key(topic_id)
             || self.topics.deleted_topics.contains(topic_id)
             || self.partitions.contains_key(topic_id)
+    }
+
+    /// Returns the takeover that has fenced this cluster, unless it was undone.
+    fn takeover(&self, topic_id: &str) -> Option<&Takeover> {
+        self.identity.as_ref()?.takeovers.get(topic_id).filter(|_| self.has_transferred(topic_id))
     }
 
     fn has_transferred(&self, topic_id: &str) -> bool {

@@ -13,7 +13,7 @@ use ottla_protocol::ids::{LeaderEpoch, Offset};
 use super::catalog::TopicRecord;
 use super::coverage::{Gaps, show};
 use super::examine::Examined;
-use super::history::Claim;
+use super::history::{Claim, describe_unattached};
 use super::inventory::Part;
 use crate::layout::cluster::PartitionOffsets;
 use crate::{Lineage, RemoteSegment};
@@ -135,6 +135,11 @@ impl<'a> Chain<'a> {
         let epochs = described.map(|entry| entry.epoch.0);
         let leader_epoch_max =
             epochs.chain(expected.offsets.as_ref().map(|it| it.leader_epoch)).max().unwrap_or(0);
+        let diverging = examined.iter().filter_map(Examined::intact).filter(|it| {
+            it.end.0 >= survey.offsets.start
+                && head.as_ref().is_some_and(|head| !head.lineage.contains(it))
+        });
+        findings.notes.extend(describe_unattached(diverging));
         examined.retain(|it| survey.attaches(it));
         examined.sort_by_key(|it| Reverse(it.segment.as_ref().map(rank)));
         let Survey { offsets, uncopied, .. } = survey;

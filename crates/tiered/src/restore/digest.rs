@@ -1,9 +1,12 @@
 //! Summarizes the batches at some offsets, to compare two segments or a segment and a leader's log.
+//!
+//! Each replica of a formerly compacted topic has compacted by itself. So only the batches that both sides have
+//! count, and one that compaction has rewritten counts only by its last offset and its producer.
 
 use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader, crc32c_append, entry_bounds};
+use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader, entry_bounds};
 
 use super::examine::Contents;
 use crate::layout::IndexKind;
@@ -12,12 +15,22 @@ use crate::layout::IndexKind;
 const TAIL_BYTES: u32 = 1 << 20;
 /// The size of one download, before it is rounded up to whole chunks.
 const PIECE_BYTES: u32 = 2 << 20;
+/// The most batches in a digest.
+const BATCHES_MAX: usize = 1 << 18;
 
-/// A checksum of the base offsets and CRCs of the batches that hold some offsets.
+/// The headers of the batches that hold some offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Digest {
     offsets: Range<i64>,
-    checksum: u32,
+    batches: Vec<Batch>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Batch {
+    offsets: Range<i64>,
+    producer_id: i64,
+    /// `None` if compaction has rewritten the batch.
+    crc: Option<u32>,
 }
 
 /// A segment's manifest and offset index.
@@ -39,20 +52,44 @@ pub struct DigestScan<'a> {
 impl Digest {
     /// Creates the digest of no batches.
     pub const fn new(offsets: Range<i64>) -> Self {
-        Self { offsets, checksum: 0 }
+        Self { offsets, batches: Vec::new() }
     }
 
     /// Adds the log's next batch if it has one of the offsets. Returns whether later batches can have one.
     pub fn add(&mut self, batch: &BatchHeader) -> bool {
-        let (first, crc) = (batch.base_offset.0, batch.crc);
-        let next = first.saturating_add(i64::from(batch.last_offset_delta) + 1);
-        if first < self.offsets.end && next > self.offsets.start {
-            self.checksum = crc32c_append(
-                crc32c_append(self.checksum, &first.to_be_bytes()),
-                &crc.to_be_bytes(),
-            );
+        let first = batch.base_offset.0;
+        let length = i64::from(batch.last_offset_delta) + 1;
+        let next = first.saturating_add(length);
+        if first < self.offsets.end && next > self.offsets.start && batch.records_count > 0 {
+            let is_whole = i64::from(batch.records_count) == length && !batch.has_delete_horizon();
+            self.batches.push(Batch {
+                offsets: first..next,
+                producer_id: batch.producer_id.0,
+                crc: is_whole.then_some(batch.crc),
+            });
+            if self.batches.len() >= BATCHES_MAX {
+                self.offsets.end = self.offsets.end.min(next);
+            }
         }
         next < self.offsets.end
+    }
+
+    /// Returns the offsets that the digest covers. A full one ends early, and the rest needs another.
+    pub fn offsets(&self) -> Range<i64> {
+        self.offsets.clone()
+    }
+
+    /// Whether both digests have the same batch wherever both have one.
+    pub fn agrees_with(&self, other: &Self) -> bool {
+        self.batches.iter().all(|own| {
+            let first = other.batches.partition_point(|it| it.offsets.end <= own.offsets.start);
+            let overlapping =
+                other.batches.get(first).filter(|it| it.offsets.start < own.offsets.end);
+            overlapping.is_none_or(|it| match it.crc.and(own.crc) {
+                Some(_) => it == own,
+                None => it.offsets.end == own.offsets.end && it.producer_id == own.producer_id,
+            })
+        })
     }
 }
 

@@ -182,6 +182,23 @@ pub fn last_segments<'a>(
     runs.rev().filter_map(|run| run.last().copied()).collect()
 }
 
+/// Names the offsets of a partition's `segments` that its log does not include, and says how to read them.
+pub fn describe_unattached<'a>(
+    segments: impl Iterator<Item = &'a RemoteSegment>,
+) -> Option<String> {
+    let segments: Vec<_> = segments.collect();
+    let last = segments.iter().max_by_key(|it| (it.event_time, it.end))?;
+    let start = segments.iter().map(|it| it.start.0).min()?;
+    let end = segments.iter().map(|it| it.end.0).max()?;
+    Some(format!(
+        "ignored {} segment(s) of other histories, with records within {}; to read the latest of those \
+         histories, restore the topic with `--as NAME --history {}`",
+        segments.len(),
+        show(&(start..end.saturating_add(1))),
+        last.id
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use ottla_protocol::ids::Timestamp;

@@ -10,7 +10,7 @@ use ottla_protocol::ids::Offset;
 use super::chain::{Findings, extent, rank};
 use super::coverage::{Gaps, show};
 use super::examine::Examined;
-use super::history::Claim;
+use super::history::{Claim, describe_unattached};
 use crate::{RemoteLog, RemoteSegment, SegmentState};
 
 /// A leader's log, as a client can see it.
@@ -111,10 +111,10 @@ impl<'a> LivePartition<'a> {
             findings.damage.push(format!(
                 "the log has started over without {foreign} segment(s); read them with --as"
             ));
-        } else if foreign > 0 {
-            findings
-                .notes
-                .push(format!("ignored {foreign} segment(s) outside the leader's lineage"));
+        } else {
+            let diverging = unknown().filter(|it| !is_whole(it)).filter_map(Examined::intact);
+            let kept = diverging.filter(|it| it.end.0 >= self.leader.log_start);
+            findings.notes.extend(describe_unattached(kept));
         }
         (added, findings)
     }

@@ -22,10 +22,10 @@ mod tests;
 
 pub use crate::compat::Attachment;
 pub use attach::{Replay, TargetTopic};
-pub use catalog::{Catalog, TopicRecord, TopicStatus};
+pub use catalog::{Catalog, LEADER_EPOCH_MARGIN, TopicRecord, TopicStatus};
 pub use chain::{Chain, Expected, Findings, Head, head_candidates, rank};
 pub use digest::{Digest, DigestScan, IndexedSegment};
 pub use examine::{Contents, Examined};
-pub use history::{Agreement, Claim, Histories, Overlap, last_segments};
+pub use history::{Agreement, Claim, Histories, Overlap, describe_unattached, last_segments};
 pub use inventory::{ClusterObject, Inventory, Part, StoredSegment, StoredTopic};
 pub use live::{LeaderLog, LivePartition};

@@ -464,6 +464,7 @@ fn a_digest_covers_exactly_its_offsets_and_survives_corrupt_objects() {
             );
             log.extend([0, offset, size - 12, 0, 2 << 24].into_iter().flat_map(u32::to_be_bytes));
             log.resize(at + size as usize, 0);
+            log[at + 60] = 1; // One record.
             positions.push(at);
         }
         let (offsets, changed) =
@@ -471,7 +472,7 @@ fn a_digest_covers_exactly_its_offsets_and_survives_corrupt_objects() {
         let before = digest(&log, &[], offsets.clone()).unwrap();
         log[positions[changed as usize] + 18] = 1;
         assert_eq!(
-            digest(&log, &index, offsets.clone()).unwrap() != before,
+            !digest(&log, &index, offsets.clone()).unwrap().agrees_with(&before),
             offsets.contains(&changed),
             "seed {seed}"
         );
@@ -479,4 +480,71 @@ fn a_digest_covers_exactly_its_offsets_and_survives_corrupt_objects() {
         index[rng.below(16) as usize] = rng.next_u64() as u8;
         drop(digest(&log, &index, offsets));
     }
+}
+
+/// The digest of batches with these offsets, record counts and CRCs.
+fn digest_of(batches: impl IntoIterator<Item = (Range<i64>, i32, u32)>) -> Digest {
+    let mut bytes = [0; 61];
+    (bytes[11], bytes[16]) = (49, 2);
+    let mut header = ottla_protocol::records::BatchHeader::parse(&bytes).unwrap();
+    let mut digest = Digest::new(0..i64::MAX);
+    for (offsets, records, crc) in batches {
+        header.base_offset = Offset(offsets.start);
+        header.last_offset_delta = (offsets.end - offsets.start - 1) as i32;
+        header.records_count = records;
+        header.crc = crc;
+        digest.add(&header);
+    }
+    digest
+}
+
+#[test]
+fn replicas_that_compacted_differently_agree_and_other_histories_do_not() {
+    let whole = digest_of([(0..3, 3, 1), (3..6, 3, 2), (6..9, 3, 3)]);
+    for (name, batches, agrees) in [
+        ("removed", vec![(0..3, 3, 1), (6..9, 3, 3)], true),
+        ("rewritten", vec![(0..3, 1, 7), (3..6, 3, 2)], true),
+        ("placeholder", vec![(4..5, 0, 7), (6..9, 3, 3)], true),
+        ("other records", vec![(0..3, 1, 7), (6..9, 3, 7)], false),
+        ("other boundaries", vec![(0..4, 4, 1)], false),
+        ("rewritten with other boundaries", vec![(3..5, 1, 7)], false),
+    ] {
+        let other = digest_of(batches);
+        assert_eq!([whole.agrees_with(&other), other.agrees_with(&whole)], [agrees; 2], "{name}");
+    }
+    assert_eq!(digest_of((0..300_000).map(|at| (at..at + 1, 1, 0))).offsets(), 0..1 << 18);
+}
+
+#[test]
+fn the_segments_of_an_undone_takeover_are_discarded_without_a_later_catalog() {
+    let fence = json!({"cluster_id": "c", "transferred_topics": [TOPIC_ID.to_string()]});
+    for (fenced, epoch, is_discarded) in [(2, 1000, true), (2, 3, false), (1, 1000, false)] {
+        let objects = [
+            (1, "topics-1.json", topics(TOPIC_ID, 1, 1)),
+            (fenced, "identity.json", fence.clone()),
+        ];
+        let stored = RemoteSegment { event_time: Timestamp(50), ..segment(30, 39, &[(epoch, 30)]) };
+        let found = catalog(&objects).topics(&Inventory::default())[0].has_discarded(&stored);
+        assert_eq!(found, is_discarded, "{fenced} {epoch}");
+    }
+}
+
+#[test]
+fn an_interrupted_takeover_keeps_following_the_owner_and_not_an_undone_rehearsal() {
+    let id = TOPIC_ID.to_string();
+    let fence = json!({"cluster_id": "c", "transferred_topics": [&id]});
+    let mut last = fence.clone();
+    last["takeovers"] = json!({&id: {"number": 1, "successor": "s"}});
+    let mut rehearsed = topics(TOPIC_ID, 1, 1);
+    rehearsed["topics"][&id]["leader_epoch"] = 1000.into();
+    let catalog = catalog(&[
+        (1, "topics-1.json", topics(TOPIC_ID, 1, 1)),
+        (1, "identity.json", last),
+        (2, "topics-1.json", rehearsed),
+        (2, "identity.json", fence),
+    ]);
+    let inventory = Inventory::default();
+    let topic = catalog.topics(&inventory)[0];
+    assert_eq!(topic.describer(), Some(Uuid([1; 16])));
+    assert!(topic.has_discarded(&segment(30, 39, &[(1000, 30)])));
 }

@@ -133,6 +133,13 @@ impl Report {
         &self.bytes
     }
 
+    /// The node's cluster metadata.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn image(&self) -> &Image {
+        &self.image
+    }
+
     /// Whether both reports describe the same state.
     pub(super) fn has_state_of(&self, other: &Self) -> bool {
         let NodeState { nonce, kept_until_ms, .. } = other.node;

@@ -17,6 +17,7 @@ use ottla_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsSynonym,
 };
 use ottla_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse, ResponseHeader};
+use ottla_tiered::StoreFingerprint;
 
 use super::config_resource::{self, ResourceError};
 use super::{ErasedReply, Operation, Row, Rule};
@@ -243,10 +244,30 @@ fn describe(ctx: &Context<'_>, entries_key: &EntriesKey<'_>) -> Vec<Entry> {
         ConfigResource::BROKER if entries_key.is_default => {
             ottla_config::describe_broker_defaults(&config)
         }
-        ConfigResource::BROKER => ottla_config::describe_broker(&config),
+        ConfigResource::BROKER => {
+            let mut entries = ottla_config::describe_broker(&config);
+            if entries_key.keys.contains(StoreFingerprint::KEY) {
+                entries.push(store_fingerprint(ctx));
+            }
+            entries
+        }
         ConfigResource::GROUP => ottla_config::describe_group(overrides, &config),
         ConfigResource::CLIENT_METRICS => ottla_config::describe_client_metrics(overrides),
         _ => loggers(ctx),
+    }
+}
+
+/// Tells `ottla remote` which object store this process uses, without revealing the settings that select it.
+fn store_fingerprint(ctx: &Context<'_>) -> Entry {
+    Entry {
+        name: StoreFingerprint::KEY.to_owned(),
+        value: ctx.remote.and_then(|it| it.store_fingerprint()).map(|it| it.to_string()),
+        source: Source::StaticBroker,
+        read_only: true,
+        sensitive: false,
+        ty: 2,
+        doc: "Hashes of the address and the key prefix of the broker's object store.",
+        synonyms: Vec::new(),
     }
 }
 

@@ -6,17 +6,19 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, RemoteStorageConfig};
-use ottla_objects::StoreHandle;
+use ottla_objects::{Conditions, StoreHandle};
 use ottla_protocol::Uuid;
 use ottla_tiered::layout::cluster::{self, IDENTITY, Identity};
 use ottla_tiered::layout::{Layout, Probe};
-use ottla_tiered::restore::{Catalog, Inventory};
-use ottla_tiered::{OnDone, RemoteSegment, StoreError, StoreErrorKind};
+use ottla_tiered::restore::{Catalog, Inventory, TopicStatus};
+use ottla_tiered::{OnDone, RemoteSegment, StoreError, StoreErrorKind, StoreFingerprint};
 use tokio::sync::oneshot;
 
+use super::served::pinned_prefix;
 use crate::args::ConfigArgs;
 use crate::commands::cluster::messages::warn;
 use crate::failure::{Failure, Outcome, failed};
+use crate::time::now_millis;
 
 pub(super) const URL: &str = "ottla.remote.storage.url";
 /// Brokers write no larger catalog object.
@@ -42,17 +44,29 @@ pub(super) struct Bucket {
     pub(super) catalog: Catalog,
     /// The corrupt or missing identities and catalog objects.
     pub(super) damage: Vec<String>,
+    /// When the command began to read the catalog, in milliseconds since 1970.
+    pub(super) opened_ms: i64,
     /// When the listing ended.
     pub(super) listed_at: Instant,
     handle: StoreHandle,
 }
 
+impl StoreArgs {
+    pub(super) fn load(&self) -> Outcome<BrokerConfig> {
+        let mut options = self.config.options();
+        options.overrides.extend(self.url.clone().map(|url| (URL.to_owned(), url)));
+        Ok(options.load().map_err(failed)?.config)
+    }
+}
+
 impl Bucket {
-    /// Reads the catalog, and then lists the segments, so that the listing has all that the catalog counts as copied.
     pub(super) async fn open(args: &StoreArgs) -> Outcome<Self> {
-        let mut options = args.config.options();
-        options.overrides.extend(args.url.clone().map(|url| (URL.to_owned(), url)));
-        let mut bucket = Self::open_catalog(&options.load().map_err(failed)?.config).await?;
+        Self::open_for(&args.load()?).await
+    }
+
+    /// Reads the catalog, and then lists the segments, so that the listing has all that the catalog counts as copied.
+    pub(super) async fn open_for(broker: &BrokerConfig) -> Outcome<Self> {
+        let mut bucket = Self::open_catalog(broker).await?;
         bucket.inventory = bucket.list("")?;
         bucket.listed_at = Instant::now();
         Ok(bucket)
@@ -71,8 +85,15 @@ impl Bucket {
         let config = RemoteStorageConfig { is_default_directory: false, ..config };
         let handle = StoreHandle::open_for(&config, broker).map_err(failed)?;
         let (inventory, catalog, damage) = Default::default();
-        let mut bucket =
-            Self { config, inventory, catalog, damage, listed_at: Instant::now(), handle };
+        let mut bucket = Self {
+            config,
+            inventory,
+            catalog,
+            damage,
+            opened_ms: now_millis(),
+            listed_at: Instant::now(),
+            handle,
+        };
         let listing = bucket.list_catalog().await?;
         bucket.damage.extend(listing.missing_catalog_objects());
         for object in listing.cluster_objects {
@@ -105,7 +126,19 @@ impl Bucket {
     }
 
     fn list(&self, directory: &str) -> Outcome<Inventory> {
-        let (prefix, mut inventory) = (&self.config.key_prefix, Inventory::default());
+        self.list_under(&self.config.key_prefix, directory)
+    }
+
+    /// Lists the objects of one segment, under the keys that a broker requests.
+    pub(super) fn list_segment(&self, segment: &RemoteSegment) -> Outcome<Inventory> {
+        let prefix = pinned_prefix(segment).unwrap_or_else(|| self.config.key_prefix.clone());
+        let key = Layout::new(&self.config).keys(segment).pop().unwrap_or_default();
+        let path = key.strip_prefix(&prefix).and_then(|it| it.rsplit_once('.'));
+        self.list_under(&prefix, path.map_or(&*key, |(path, _)| path))
+    }
+
+    fn list_under(&self, prefix: &str, directory: &str) -> Outcome<Inventory> {
+        let mut inventory = Inventory::default();
         let listed = self.handle.list(&format!("{prefix}{directory}"), &mut |object| {
             inventory.add(prefix, &object.key, object.bytes, object.modified_ms);
         });
@@ -119,6 +152,38 @@ impl Bucket {
             self.config.backend.to_string().trim_end_matches('/'),
             self.config.key_prefix
         )
+    }
+
+    /// Identifies the store as a broker does.
+    pub(super) async fn fingerprint(&self) -> Option<StoreFingerprint> {
+        let store = self.handle.store();
+        if store.fingerprint().is_none() {
+            // The check locates a directory even if it then fails for lack of write access.
+            drop(completion(|then| store.check(then)).await);
+        }
+        store.fingerprint()
+    }
+
+    /// Tries the writes of [`Self::update_identity`] on a scratch object, beside the identity of `store_id`.
+    pub(super) async fn try_conditions(&self, store_id: Option<Uuid>) -> Outcome<Conditions> {
+        let prefix = &self.config.key_prefix;
+        let name = format!("ottla-check-{}", ottla_server::random_uuid());
+        let key = store_id
+            .map_or_else(|| format!("{prefix}{name}"), |id| cluster::key(prefix, id, &name));
+        let found = self.handle.try_conditions(&key).map_err(store_failure);
+        if let Err(failure) = self.delete(vec![key.clone()]).await {
+            warn(&format!("{key} may remain, and nothing needs it: {failure}"));
+        }
+        found
+    }
+
+    /// Whether the cluster with `store_id` is fenced for a topic, or has lost that fence and another one owns it.
+    pub(super) fn is_contested(&self, store_id: Option<Uuid>, topic_id: Uuid) -> bool {
+        let topic = self.catalog.topic(topic_id, &self.inventory);
+        let owner = topic.filter(|it| it.status == TopicStatus::Tiered).and_then(|it| it.owner());
+        store_id.is_some_and(|own| {
+            self.catalog.has_transferred(own, topic_id) || owner.is_some_and(|id| id != own)
+        })
     }
 
     /// Reads a range of an object; `None` if the object does not exist.
@@ -168,8 +233,7 @@ impl Bucket {
     ) -> Outcome {
         let (key, mut result) = (cluster::key(&self.config.key_prefix, store_id, IDENTITY), Ok(()));
         let mut apply = |json: Option<&[u8]>| {
-            let lost =
-                Identity { cluster_id: "unknown".to_owned(), transferred_topics: BTreeSet::new() };
+            let lost = Identity { cluster_id: "unknown".to_owned(), ..Identity::default() };
             let mut identity = json.map_or(Ok(lost), serde_json::from_slice)?;
             change(&mut identity)
                 .then(|| serde_json::to_vec(&identity).map(Bytes::from))

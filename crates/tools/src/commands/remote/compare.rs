@@ -72,8 +72,8 @@ impl<'a, 'b> Comparer<'a, 'b> {
         let compared = async {
             let segment = self.open(id).await?;
             let offsets = self.sample(&segment.1, offsets);
-            Ok(self.digest(&segment, offsets.clone()).await?
-                == fetch_digest(cluster, partition, offsets).await?)
+            let leader = async |offsets| Ok(fetch_digest(cluster, partition, offsets).await?);
+            self.agrees(&segment, offsets, leader).await
         };
         Ok(settle(compared.await, true)?.unwrap_or(false))
     }
@@ -87,11 +87,32 @@ impl<'a, 'b> Comparer<'a, 'b> {
         for (offsets, agreement) in
             [(self.sample(&one.1, offsets.clone()), Agreement::Whole), (first, Agreement::Start)]
         {
-            if self.digest(&one, offsets.clone()).await? == self.digest(&other, offsets).await? {
+            if self
+                .agrees(&one, offsets, async |offsets| self.digest(&other, offsets).await)
+                .await?
+            {
                 return Ok(agreement);
             }
         }
         Ok(Agreement::None)
+    }
+
+    /// Compares a segment's batches with those of `other`, as many at a time as a digest holds.
+    async fn agrees(
+        &self,
+        segment: &(String, IndexedSegment),
+        mut offsets: Range<i64>,
+        mut other: impl AsyncFnMut(Range<i64>) -> Result<Digest, Stop>,
+    ) -> Result<bool, Stop> {
+        while !offsets.is_empty() {
+            let own = self.digest(segment, offsets.clone()).await?;
+            let theirs = other(own.offsets()).await?;
+            if !own.agrees_with(&theirs) {
+                return Ok(false);
+            }
+            offsets.start = theirs.offsets().end;
+        }
+        Ok(true)
     }
 
     fn sample(&self, segment: &IndexedSegment, offsets: Range<i64>) -> Range<i64> {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_config::REMOTE_LOG_METADATA_TOPIC as TOPIC;
+use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Compression, Record, TimestampType};
 use ottla_tiered::MetadataEvent;
@@ -28,6 +29,8 @@ const BATCH_BYTES: usize = 128 << 10;
 /// The metadata topic, up to the offsets that were read.
 pub(super) struct MetadataTopic {
     pub(super) replay: Replay,
+    /// Zero if the topic does not exist.
+    pub(super) topic_id: Uuid,
     /// Empty if the topic does not exist.
     positions: BTreeMap<TopicPartition, i64>,
     /// A partition whose first records were deleted.
@@ -40,6 +43,7 @@ impl MetadataTopic {
     pub(super) async fn read(cluster: &mut Cluster, bucket: &Bucket) -> Outcome<Self> {
         let mut topic = Self {
             replay: Replay::new(&bucket.inventory),
+            topic_id: Uuid::ZERO,
             positions: BTreeMap::new(),
             trimmed: None,
         };
@@ -67,6 +71,9 @@ impl MetadataTopic {
             Err(Failure::NotFound(_)) if !self.exists() => return Ok(()),
             partitions => partitions?,
         };
+        if !self.exists() {
+            self.topic_id = until_known(cluster, async |c| c.topic(TOPIC).await).await?.topic_id;
+        }
         let mut offsets = async |at| {
             until_known(cluster, async |c| c.list_offsets_at(&partitions, at).await).await
         };

@@ -2,14 +2,18 @@
 //!
 //! `ottla_tiered::restore` makes the decisions about segments; these modules reach the store and the cluster.
 
+mod broker_store;
 mod bucket;
 mod compare;
 mod list;
 mod metadata;
+pub(super) mod newer;
 mod restore;
 mod scan;
+mod served;
 mod strays;
 mod target;
+pub(super) mod unknown;
 mod verify;
 pub(super) mod watch;
 

@@ -1,25 +1,23 @@
 //! Describes the tiered storage and the topics of the cluster that a command works on.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ottla_config::{
-    Backend, REMOTE_STORAGE_ID as STORE_ID, RestoreState, Settings, enables_tiering,
-};
+use ottla_config::{REMOTE_STORAGE_ID as STORE_ID, RestoreState, Settings, enables_tiering};
 use ottla_metadata::RemoteTombstone;
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::MetadataResponse;
 use ottla_tiered::layout::cluster::DIRECTORY;
 use ottla_tiered::restore::{LeaderLog, LivePartition, Replay};
 
+use super::broker_store::BrokerStore;
 use super::bucket::{Bucket, URL};
 use super::scan::Scan;
+use super::unknown::Accepted;
 use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, TopicPartition};
-use crate::failure::{Outcome, check, failed, print_error};
+use crate::failure::{Outcome, check, failed};
 
 const TOMBSTONES: &str = "ottla.remote.storage.tombstones";
 /// A setting of the releases that delay deletions after a takeover.
@@ -37,21 +35,13 @@ pub(super) struct Brokers {
     pub(super) tombstones: BTreeMap<Uuid, RemoteTombstone>,
     /// The time within which the brokers' periodic tasks notice a change.
     pub(super) patience: Duration,
-    /// DescribeConfigs does not show `rsm.config.key.prefix`.
-    has_hidden_prefix: bool,
-    has_other_prefix: bool,
-    /// A broker's directory store, unless that path leads to the command's directory on this host.
-    other_directory: Option<PathBuf>,
+    pub(super) stores: Vec<BrokerStore>,
     /// A broker that runs Kafka or an earlier release.
     outdated: Option<i32>,
     /// A broker whose release has no deletion delay.
     pub(super) without_delay: Option<i32>,
     /// The end of the deletion delay of a restore or recovery.
     pub(super) kept_until_ms: i64,
-    /// A broker whose store is selected by settings that DescribeConfigs hides.
-    pub(super) with_hidden_store: Option<i32>,
-    /// Describes a broker that uses another bucket.
-    other_bucket: Option<String>,
 }
 
 /// A topic that the cluster has.
@@ -68,7 +58,8 @@ impl Brokers {
     /// Fails if a broker evidently cannot reach the objects of `bucket`.
     pub(super) async fn describe(cluster: &mut Cluster, bucket: &Bucket) -> Outcome<Self> {
         let brokers = Self::describe_any(cluster, bucket).await?;
-        let Some(other) = &brokers.other_bucket else { return Ok(brokers) };
+        let other = brokers.stores.iter().find(|it| it.is_other_bucket);
+        let Some(other) = other.and_then(|it| it.difference(bucket)) else { return Ok(brokers) };
         Err(failed(format_args!(
             "{other}, so it cannot read {}; copy the objects there, or change {URL}",
             bucket.location()
@@ -95,97 +86,63 @@ impl Brokers {
             if entry(CHECK_INTERVAL).is_none_or(|entry| entry.sensitive) {
                 brokers.without_delay = Some(id);
             }
-            if value(URL).is_empty()
-                && entries.iter().any(|it| {
-                    it.sensitive && (it.name == URL || it.name.ends_with("storage.backend.class"))
-                })
-            {
-                brokers.with_hidden_store = Some(id);
-            }
             brokers.kept_until_ms =
                 brokers.kept_until_ms.max(value(KEPT_UNTIL).parse().unwrap_or(0));
             brokers.store_id = brokers.store_id.or(value(STORE_ID).parse().ok());
             brokers.tombstones.extend(RemoteTombstone::parse(value(TOMBSTONES)));
             let interval = Duration::from_millis(value(TASK_INTERVAL).parse().unwrap_or(0));
             brokers.patience = brokers.patience.max(2 * interval.min(TASK_INTERVAL_MAX));
-            brokers.has_hidden_prefix |= entries
-                .iter()
-                .any(|it| it.sensitive && (it.name == URL || it.name.ends_with("key.prefix")));
-            brokers.compare_store(id, value(URL), bucket);
+            brokers.stores.push(BrokerStore::describe(cluster, id, &entries, bucket).await?);
         }
         Ok(brokers)
     }
 
-    fn compare_store(&mut self, broker: i32, url: &str, bucket: &Bucket) {
-        let config = &bucket.config;
-        let location = format!("{}/", url.trim_end_matches('/'));
-        // A directory may be mounted elsewhere on this host.
-        let is_directory = url.starts_with('/') || url.starts_with("file:");
-        let path = Path::new(url.trim_start_matches("file:"));
-        let inode = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
-        if let Backend::Directory(root) = &config.backend
-            && is_directory
-            && inode(path) != inode(root)
-        {
-            self.other_directory = Some(path.to_owned());
-        }
-        let prefix = match location.strip_prefix(&format!("{}/", config.backend)) {
-            _ if url.is_empty()
-                || (is_directory && matches!(config.backend, Backend::Directory(_))) =>
-            {
-                ""
-            }
-            Some(prefix) => prefix,
-            None => return self.other_bucket = Some(format!("broker {broker} uses {url}")),
-        };
-        self.has_other_prefix |= prefix != config.key_prefix;
+    /// Fails unless the brokers are known to read the objects that a restore checks, and to obey its fences.
+    pub(super) fn check_store(&self, bucket: &Bucket, accepted: &Accepted) -> Outcome {
+        // The segments' metadata can name the prefix, unless it holds a copy of the cluster's own store.
+        let needs_same_prefix = self.have_identity_in(bucket);
+        let doubtful =
+            self.stores.iter().filter(|it| it.has_same_address != Some(true) || needs_same_prefix);
+        doubtful.filter_map(|it| Some((it.unknown(), it.difference(bucket)?))).try_for_each(|(unknown, finding)| {
+            let remedy = "run the command with the settings, the environment and the mounts of the running brokers";
+            accepted.require(unknown, finding, remedy)
+        })
     }
 
-    /// Describes a broker whose store has another address than the command's.
-    pub(super) fn other_store(&self) -> Option<String> {
-        let directory =
-            self.other_directory.as_ref().map(|path| format!("a broker uses {}", path.display()));
-        let prefix = self.use_other_prefix().then(|| "a broker uses another key prefix".to_owned());
-        self.other_bucket.clone().or(directory).or(prefix)
-    }
-
-    /// Fails if the brokers' directory is evidently not `bucket`, and warns if it may not be. A takeover that is
-    /// recorded in a copy does not stop the former owner from deleting the segments.
+    /// Fails if the brokers' directory is evidently not `bucket`. A takeover that is recorded in a copy does not
+    /// stop the former owner from deleting the segments.
     pub(super) fn check_takeover(&self, bucket: &Bucket) -> Outcome {
-        let Some(path) = &self.other_directory else {
+        let Some(path) = self.stores.iter().find_map(|it| it.other_directory(bucket)) else {
             return Ok(());
         };
-        let finding = format!(
-            "the brokers use {}, but the takeover is recorded in {}",
-            path.display(),
-            bucket.location()
-        );
         // A copy has the same identity, so only its absence proves anything.
-        let lacks_identity = self.store_id.is_some()
-            && !self.have_identity_in(bucket)
-            && !self.has_other_prefix
-            && !self.has_hidden_prefix;
+        let lacks_identity =
+            self.store_id.is_some() && !self.have_identity_in(bucket) && self.use_same_prefix();
         if lacks_identity || path.join(format!("{}{DIRECTORY}", bucket.config.key_prefix)).exists()
         {
             return Err(failed(format_args!(
-                "{finding}, which is another store; pass their directory to --url"
+                "the brokers use {}, but the takeover is recorded in {}, which is another store; pass \
+                 their directory to --url",
+                path.display(),
+                bucket.location()
             )));
         }
-        print_error(format_args!(
-            "ottla: warning: {finding}. Unless both paths are mounts of one directory, never start the former cluster again"
-        ));
         Ok(())
     }
 
-    /// Whether the brokers are known to have another key prefix than the bucket.
-    pub(super) const fn use_other_prefix(&self) -> bool {
-        self.has_other_prefix && !self.has_hidden_prefix
+    fn use_same_prefix(&self) -> bool {
+        self.stores.iter().all(|it| it.has_same_prefix == Some(true))
+    }
+
+    /// Whether a broker is known to have another key prefix than the bucket.
+    pub(super) fn use_other_prefix(&self) -> bool {
+        self.stores.iter().any(|it| it.has_same_prefix == Some(false))
     }
 
     /// The prefix to record with each segment; `None` if the brokers are known to use it.
     pub(super) fn explicit_prefix<'a>(&self, bucket: &'a Bucket) -> Option<&'a str> {
-        let may_differ = self.has_other_prefix || self.has_hidden_prefix;
-        (may_differ && !self.have_identity_in(bucket)).then_some(&bucket.config.key_prefix)
+        (!self.use_same_prefix() && !self.have_identity_in(bucket))
+            .then_some(&bucket.config.key_prefix)
     }
 
     pub(super) fn have_identity_in(&self, bucket: &Bucket) -> bool {

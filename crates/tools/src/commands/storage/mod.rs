@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 mod capture;
+mod expiry;
 pub(crate) mod files;
 pub(crate) mod manifest;
 pub(crate) mod recover;

@@ -6,7 +6,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ottla_server::recovery::{Plan, Report, Risk, StoppedNode};
+use ottla_config::BrokerConfig;
+use ottla_server::recovery::{Plan, Report, Risk};
 use ottla_server::{Options, stopped_node};
 use serde_json::{Value, json};
 
@@ -52,7 +53,8 @@ pub(crate) struct RecoverArgs {
 }
 
 pub(super) fn recover(args: &RecoverArgs, out: &mut Out) -> Outcome {
-    let nodes = args.config.iter().map(|path| open(path)).collect::<Outcome<Vec<_>>>()?;
+    let configs = args.config.iter().map(|path| load(path)).collect::<Outcome<Vec<_>>>()?;
+    let nodes = configs.iter().map(stopped_node).collect::<Result<Vec<_>, _>>().map_err(failed)?;
     let end = watch::delay_end(args.deletion_delay);
     let own = nodes.iter().map(|node| node.report().with_deletion_delay(end).map_err(failed));
     if let Some(dir) = &args.collect {
@@ -87,11 +89,14 @@ pub(super) fn recover(args: &RecoverArgs, out: &mut Out) -> Outcome {
             previous.display()
         ));
     }
+    let broker = configs.iter().find(|config| config.is_broker());
+    let notes = broker.map(|config| tiered::describe_store(config, &plan)).unwrap_or_default();
+    lines.extend(notes.iter().cloned());
     lines.push(match args.execute {
         true => format!("Start the nodes once all of them have applied plan {:016x}.\n", plan.id),
         false => "Nothing was changed: add --execute to apply this plan.\n".to_owned(),
     });
-    out.report(&to_json(&plan, args.execute), || lines.join("\n"))
+    out.report(&to_json(&plan, &notes, args.execute), || lines.join("\n"))
 }
 
 /// Requires the operator to name the absent nodes. Nodes that each recover alone would form several clusters.
@@ -112,14 +117,14 @@ fn check_absent(plan: &Plan, without: &[i32]) -> Outcome {
     )))
 }
 
-fn open(config: &Path) -> Outcome<StoppedNode> {
+fn load(config: &Path) -> Outcome<BrokerConfig> {
     let options = Options {
         config: Some(config.to_owned()),
         overrides: Vec::new(),
         data_dir: None,
         format: false,
     };
-    stopped_node(&options.load().map_err(failed)?.config).map_err(failed)
+    Ok(options.load().map_err(failed)?.config)
 }
 
 /// Writes a report without an fsync: its checksum reveals a partial file.
@@ -187,7 +192,7 @@ fn describe(plan: &Plan) -> Vec<String> {
     lines
 }
 
-fn to_json(plan: &Plan, executed: bool) -> Value {
+fn to_json(plan: &Plan, notes: &[String], executed: bool) -> Value {
     let nodes = plan.reports.iter().map(|report| {
         let at = report.position();
         json!({"node": report.node_id().0, "epoch": at.epoch.0, "log_end": at.end.0})
@@ -215,6 +220,7 @@ fn to_json(plan: &Plan, executed: bool) -> Value {
         "partitions": partitions.collect::<Value>(),
         "risks": risks.collect::<Value>(),
         "kept_until_ms": plan.kept_until_ms(),
+        "notes": notes,
         "executed": executed,
     })
 }

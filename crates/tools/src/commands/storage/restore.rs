@@ -19,8 +19,9 @@ use super::files::{
     Checksum, Listing, check_empty, check_space, create_dir, create_log_dir, discard, sync,
 };
 use super::manifest::{self, check_defects, incomplete_note, warn, warn_incomplete};
-use super::{segments, tiered};
+use super::{expiry, segments, tiered};
 use crate::args::ConfigArgs;
+use crate::commands::remote::unknown::Accepted;
 use crate::commands::remote::watch;
 use crate::failure::{Failure, Outcome, failed, file_error, print_error};
 use crate::io::output::{Out, show_bytes};
@@ -66,7 +67,20 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "verify_only", value_parser = crate::time::parse_timeout)]
     deletion_delay: Duration,
     #[command(flatten)]
+    accepted: Accepted,
+    #[command(flatten)]
     config: ConfigArgs,
+}
+
+/// What the recovery of the restored node has done and found.
+#[derive(Default)]
+struct Recovered {
+    /// What the operator must do instead of just starting the node.
+    next_step: Option<&'static str>,
+    /// The end of the deletion delay.
+    kept_until_ms: Option<i64>,
+    /// The limits of the restore.
+    notes: Vec<String>,
 }
 
 /// A log directory and what to restore to it.
@@ -108,26 +122,29 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     let dirs = all_dirs(&config);
     let targets = targets(&manifest, &listing, &dirs)?;
     targets.iter().try_for_each(|target| target.check(&config))?;
-    tiered::check_retired(&manifest, &listing, &config, args.ignore_running_cluster.as_deref())?;
+    let ignored = args.ignore_running_cluster.as_deref();
+    tiered::check_retired(&manifest, &listing, &config, ignored, &args.accepted)?;
     let disk = prepare(&targets, &dirs)?;
     let expected = Some(&manifest).filter(|_| defects.is_empty());
     write(&disk, &listing, &targets, expected)?;
-    let kept_until_ms =
-        recover(&disk, &config, BrokerId(*node), args.deletion_delay, !skipped.is_empty())?;
+    let Recovered { next_step, kept_until_ms, notes } =
+        recover(&disk, &config, &manifest, args.deletion_delay, !skipped.is_empty())?;
     let names: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
-    out.report(
-        &json!({"node": node, "made": made, "directories": names, "skipped": skipped, "kept_until_ms": kept_until_ms}),
-        || {
-            let unformatted =
-                targets.iter().any(|target| !target.files.contains_key(META_PROPERTIES));
-            let next = match unformatted {
-                true => "Run `ottla storage format --ignore-formatted`, and start the node.",
-                false => "Start the node.",
-            };
-let delay = tiered::describe_delay(kept_until_ms).map(|it| it + "\n").unwrap_or_default();
- format!("Restored node {node} as of {made} to {}. {next}{note}\n{delay}", names.join(", "))
-        },
-    )
+    let summary = json!({
+        "node": node, "made": made, "directories": names, "skipped": skipped,
+        "kept_until_ms": kept_until_ms, "notes": notes,
+    });
+    out.report(&summary, || {
+        let format = match targets.iter().all(|it| it.files.contains_key(META_PROPERTIES)) {
+            true => "",
+            false => "First run `ottla storage format --ignore-formatted`. ",
+        };
+        let next = next_step.unwrap_or("Start the node.");
+        let names = names.join(", ");
+        let first = format!("Restored node {node} as of {made} to {names}. {format}{next}{note}");
+        let lines = [first].into_iter().chain(notes).chain(tiered::describe_delay(kept_until_ms));
+        lines.map(|line| line + "\n").collect::<String>()
+    })
 }
 
 fn report_verified(manifest: &Manifest, skipped: &[String], out: &mut Out) -> Outcome {
@@ -149,17 +166,18 @@ fn report_verified(manifest: &Manifest, skipped: &[String], out: &mut Out) -> Ou
 }
 
 /// Advances the epochs and producer ids, and lets the node start. An incomplete backup is restored even if that fails.
-/// Returns the end of the deletion delay.
 fn recover(
     disk: &RealDisk,
     config: &BrokerConfig,
-    node: BrokerId,
+    manifest: &Manifest,
     deletion_delay: Duration,
     is_incomplete: bool,
-) -> Outcome<Option<i64>> {
+) -> Outcome<Recovered> {
+    let node = BrokerId(manifest.node);
+    let mut recovered = Recovered::default();
     let marker = Path::new(config.metadata_log_dir()).join(METADATA_LOG).join(INCOMPLETE_MARKER);
     if !marker.exists() {
-        return Ok(None);
+        return Ok(recovered);
     }
     let describe = |cause: &dyn std::fmt::Display| {
         format!(
@@ -167,8 +185,14 @@ fn recover(
              cause, and run `ottla storage recover` before you start the node"
         )
     };
-    match restored_node(config, node) {
-        Err(error) if is_incomplete => warn(&[describe(&error)]),
+    let stopped = restored_node(config, node);
+    let image = stopped.as_ref().ok().map(|it| it.report().image());
+    recovered.notes.extend(image.and_then(|it| expiry::describe(config, it, manifest)));
+    match stopped {
+        Err(error) if is_incomplete => {
+            warn(&[describe(&error)]);
+            recovered.next_step = Some("Run `ottla storage recover` before you start it.");
+        }
         Err(error) => return Err(Failure::Failed(describe(&error))),
         Ok(stopped) if !stopped.report().has_metadata() => {}
         Ok(stopped) if !config.is_controller() || !stopped.report().peers().is_empty() => {
@@ -177,15 +201,20 @@ fn recover(
                  `ottla storage recover` on all nodes before you start any: only that advances the \
                  epochs and delays remote deletions"
             )]);
+            recovered.next_step = Some(
+                "Unless the other nodes have their current data, run `ottla storage recover` before you start any.",
+            );
         }
         Ok(stopped) => {
             let report = stopped.report().with_deletion_delay(watch::delay_end(deletion_delay));
             let plan = report.and_then(|report| Plan::single_node(&report));
-            let applied = plan.and_then(|plan| stopped.apply(&plan).map(|_| plan.kept_until_ms()));
-            return applied.map_err(|error| Failure::Failed(describe(&error)));
+            let applied = plan.and_then(|plan| stopped.apply(&plan).map(|_| plan));
+            let plan = applied.map_err(|error| Failure::Failed(describe(&error)))?;
+            recovered.notes.extend(tiered::describe_store(config, &plan));
+            return Ok(Recovered { kept_until_ms: plan.kept_until_ms(), ..recovered });
         }
     }
-    ottla_storage::dirs::files::remove(disk, &marker).map(|_| None).map_err(failed)
+    ottla_storage::dirs::files::remove(disk, &marker).map(|_| recovered).map_err(failed)
 }
 
 /// Verifies a backup of an older release, whose manifest has counts but no checksums.

@@ -12,13 +12,14 @@ use ottla_config::{
 use ottla_metadata::{ConfigResource, Image};
 use ottla_protocol::ids::BrokerId;
 use ottla_server::RealDisk;
+use ottla_server::recovery::Plan;
 use ottla_storage::dirs::{META_PROPERTIES, MetaProperties, PARTITION_METADATA, PartitionMetadata};
 
 use super::backup::Manifest;
 use super::files::Listing;
-use super::manifest::warn;
 use crate::commands::cluster::messages::list;
-use crate::commands::remote::watch;
+use crate::commands::remote::unknown::{Accepted, Unknown};
+use crate::commands::remote::{newer, watch};
 use crate::failure::{Failure, Outcome};
 use crate::runtime::block_on;
 use crate::time::{now_millis, show_millis};
@@ -73,17 +74,19 @@ pub(super) fn check_independent(manifest: &Manifest, listing: &Listing) -> Outco
     ))
 }
 
-/// Fails if the original node evidently still uses the store of `config`, unless its cluster is `ignored`.
+/// Fails if the original node still uses the store of `config`, or if the store cannot show that, unless its cluster is
+/// `ignored`.
 pub(super) fn check_retired(
     manifest: &Manifest,
     listing: &Listing,
     config: &BrokerConfig,
     ignored: Option<&str>,
+    accepted: &Accepted,
 ) -> Outcome {
     // The default store is in a log directory, which is empty.
     let has_own_store =
         matches!(RemoteStorageConfig::from_broker(config), Ok(Some(it)) if it.is_default_directory);
-    if has_own_store || !is_tiered(manifest, listing) {
+    if has_own_store || !config.is_broker() || !is_tiered(manifest, listing) {
         return Ok(());
     }
     let disk = RealDisk::default();
@@ -100,19 +103,33 @@ pub(super) fn check_retired(
         .filter_map(|dir| PartitionMetadata::read(&disk, &dir).ok()?)
         .map(|it| it.topic_id)
         .collect();
-    match block_on(watch::is_broker_running(config, BrokerId(node), &topics))? {
+    match block_on(watch::is_broker_running(config, cluster, BrokerId(node), &topics))? {
         Ok(false) => Ok(()),
         Ok(true) => Err(Failure::Failed(format!(
             "nothing was restored, because node {node} of the topics' owner is running and has just changed \
              its objects in remote storage. For a drill, configure a copy of the store. Otherwise stop that \
              node, or add --ignore-running-cluster {cluster}"
         ))),
-        // The store may be mounted or copied back after the restore.
-        Err(failure) => {
-            warn(&[format!("failed to check whether the original node is running: {failure}")]);
-            Ok(())
-        }
+        Err(failure) => accepted.require(
+            Unknown::Store,
+            format_args!("failed to check whether the original node is running: {failure}"),
+            "configure, mount or copy back its store",
+        ),
     }
+}
+
+/// Describes what the store of `config` holds beyond the logs of `plan`.
+pub(super) fn describe_store(config: &BrokerConfig, plan: &Plan) -> Vec<String> {
+    let source = plan.reports.iter().find(|it| it.node_id() == plan.source);
+    let Some(source) = source.filter(|_| config.has_tiered_storage() && config.is_broker()) else {
+        return Vec::new();
+    };
+    block_on(newer::describe(config, plan, source.image())).flatten().unwrap_or_else(|failure| {
+        vec![format!(
+            "The store may have later records, but was not read: {failure}. After the start, \
+             `ottla remote restore --all --dry-run --config FILE` names them."
+        )]
+    })
 }
 
 pub(super) fn describe_delay(end_ms: Option<i64>) -> Option<String> {

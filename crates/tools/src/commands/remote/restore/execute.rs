@@ -21,11 +21,18 @@ pub(super) async fn run(
     report: &mut TopicReport,
 ) -> Outcome {
     let (args, bucket, name) = (restore.args, restore.bucket, &plan.definition.name);
+    if args.take_ownership {
+        ownership::try_conditions(restore, &plan.source).await?;
+    }
     topics::provide_metadata(restore, cluster, plan.definition.replicas).await?;
     if let Some(drill) = plan.existing.as_ref().filter(|_| !plan.is_resumed()) {
         topics::delete(cluster, name, drill.id).await?;
     }
     if args.take_ownership {
+        if !ownership::claim(restore, &plan.source)? {
+            report.reject(ownership::LOST_RACE);
+            return Ok(());
+        }
         ownership::take(restore, cluster, plan.source.id).await?;
     }
     // The metadata precedes the topic, so that the first segment that a leader learns of is the head.
@@ -50,12 +57,11 @@ pub(super) async fn run(
     if !args.take_ownership {
         report.state = State::ReadOnly;
     } else if report.problems.is_empty() || args.allow_incomplete {
-        if let Some(objection) =
-            ownership::confirm(restore, cluster, plan.source.id, report).await?
-        {
+        if let Some(objection) = ownership::confirm(restore, cluster, plan.source.id).await? {
             report.problems.push(format!("topic {name}: {objection}"));
             return Ok(());
         }
+        ownership::allow_undo(restore)?;
         let finish = AlterConfigOp::Delete(RestoreState::KEY.to_owned());
         cluster.incremental_alter_configs(&ConfigResource::topic(name), &[finish]).await?;
         report.state = State::Restored;

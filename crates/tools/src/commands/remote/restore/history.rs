@@ -7,7 +7,8 @@ use std::str::FromStr;
 use ottla_protocol::Uuid;
 use ottla_tiered::RemoteSegment;
 use ottla_tiered::restore::{
-    Chain, Examined, Expected, Head, Histories, LivePartition, TopicRecord, last_segments,
+    Chain, Examined, Expected, Head, Histories, LivePartition, TopicRecord, describe_unattached,
+    last_segments,
 };
 
 use super::super::compare::Comparer;
@@ -111,7 +112,7 @@ pub(super) async fn plan<'a>(
         )));
     }
     let mut chain = Chain { leader_epoch_max, ..Chain::plan(kept, head, &all.expected) };
-    chain.findings.notes.push(format!("ignored {} segment(s) of other histories", ignored.len()));
+    chain.findings.notes.extend(describe_unattached(ignored.iter().filter_map(Examined::intact)));
     chain.findings.notes.extend(
         is_older.then(|| "the group offsets belong to the latest history; reset them".to_owned()),
     );
@@ -200,14 +201,14 @@ impl Candidates<'_, '_> {
 }
 
 /// Removes the stored segments that belong to another history than a running partition's. That needs a choice too,
-/// because only the order of the uploads may link a segment to the leader's log.
+/// because only the order of the uploads may link a segment to the leader's log. Describes the removed ones.
 pub(super) async fn retain_own<'a>(
     args: &Args,
     cluster: &mut Cluster,
     scan: &Scan<'a>,
     name: &TopicPartition,
     live: &mut LivePartition<'a>,
-) -> Outcome<Result<(), String>> {
+) -> Outcome<Result<Option<String>, String>> {
     let comparer = Comparer::new(scan, &live.examined);
     let histories = match comparer.histories(live.claims()).await? {
         Ok(histories) => histories,
@@ -226,7 +227,7 @@ pub(super) async fn retain_own<'a>(
             foreign.insert(claim.segment.id);
         }
     }
-    let Some(conflict) = conflict else { return Ok(Ok(())) };
+    let Some(conflict) = conflict else { return Ok(Ok(None)) };
     let mut trusted: BTreeSet<_> = live.finished().map(|it| it.id).collect();
     foreign.extend(trusted.iter().flat_map(|id| histories.rivals(*id)));
     if !trusted.is_disjoint(&foreign) {
@@ -255,6 +256,7 @@ pub(super) async fn retain_own<'a>(
             "segment {id} is not in this cluster's history; read it with --as"
         )));
     }
-    live.examined.retain(|it| !ignored.contains(&it.stored.id));
-    Ok(Ok(()))
+    let removed: Vec<_> =
+        live.examined.extract_if(.., |it| ignored.contains(&it.stored.id)).collect();
+    Ok(Ok(describe_unattached(removed.iter().filter_map(Examined::intact))))
 }

@@ -6,10 +6,13 @@
 //! - `limits`: checks all of them against the cluster's topic limits.
 //! - `plan`, `settings`: check a topic and define it, without changing anything.
 //! - `history`: chooses among the segments of several histories.
+//! - `evidence`: names what the store does not show about a planned topic.
 //! - `ownership`: watches and fences the other clusters.
+//! - `undo`: takes a topic back.
 //! - `execute`, `topics`, `groups`: create it.
 //! - `rebuild`: repairs the metadata of a topic that the cluster already has.
 
+mod evidence;
 mod execute;
 mod groups;
 mod history;
@@ -21,7 +24,9 @@ mod report;
 mod select;
 mod settings;
 mod topics;
+mod undo;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_config::RestoreState;
@@ -33,6 +38,7 @@ use self::report::{Report, State, TopicReport};
 use super::bucket::{Bucket, StoreArgs};
 use super::metadata::MetadataTopic;
 use super::target::{Brokers, LiveTopic};
+use super::unknown::Accepted;
 use crate::client::Cluster;
 use crate::commands::storage::manifest::require_none;
 use crate::failure::{Outcome, print_error};
@@ -107,6 +113,8 @@ pub(super) struct Args {
     /// Only check, and show what would be restored
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    accepted: Accepted,
 }
 
 /// The state that the restores of all topics share.
@@ -116,6 +124,12 @@ struct Restore<'a> {
     brokers: Brokers,
     metadata: MetadataTopic,
     watch: Option<ownership::Watch>,
+    /// The selected topics that this cluster has, and another has taken over.
+    contested: BTreeSet<Uuid>,
+    successors: Option<undo::Successors>,
+    has_tried_conditions: bool,
+    /// Whether a wait for a newer catalog has timed out, so that further topics do not wait.
+    is_owner_silent: bool,
 }
 
 pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -135,13 +149,26 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     if args.take_ownership {
         brokers.check_takeover(bucket)?;
     }
-    let existing = cluster.all_topics().await?.iter().map(|topic| topic.topic_id).collect();
+    brokers.check_store(bucket, &args.accepted)?;
+    let existing = select::Existing::describe(args, cluster, bucket, &brokers).await?;
     let selected = select::topics(args, bucket, &brokers, &existing, &mut report)?;
+    let ids = selected.iter().map(|it| it.id).filter(|id| existing.all.contains(id));
+    let contested = ids.filter(|id| bucket.is_contested(brokers.store_id, *id)).collect();
     let metadata = MetadataTopic::read(cluster, bucket).await?;
     if bucket.config.metadata_topic.retention_ms.is_none_or(|ms| ms <= 0) {
         metadata.check_complete()?;
     }
-    let mut restore = Restore { args, bucket, brokers, metadata, watch: None };
+    let mut restore = Restore {
+        args,
+        bucket,
+        brokers,
+        metadata,
+        watch: None,
+        contested,
+        successors: None,
+        has_tried_conditions: false,
+        is_owner_silent: false,
+    };
     limits::check(&restore, cluster, &selected).await?;
     let done = until_signal(async {
         for source in selected {
@@ -162,8 +189,9 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         print_error("ottla: the restore stopped; fix any error below, and run the command again");
         return done;
     }
-    let advice = match args.allow_incomplete || report.topics.iter().any(|topic| topic.is_rejected)
-    {
+    let has_own_remedies = report.topics.iter().any(|topic| topic.is_rejected)
+        || problems.iter().all(|problem| problem.contains("--accept-unknown"));
+    let advice = match args.allow_incomplete || has_own_remedies {
         true => "see docs/REMOTE-RESTORE.md for the remedies",
         false => {
             "fix the cause and run the command again, or add --allow-incomplete to accept a loss"
@@ -173,6 +201,11 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
 }
 
 impl<'a> Restore<'a> {
+    /// Returns how often a topic's owner writes its catalog. Without one, it is taken to resemble this cluster.
+    fn interval_of(&self, topic: &TopicRecord<'_>) -> Duration {
+        topic.interval_ms().map_or(self.brokers.patience / 2, Duration::from_millis)
+    }
+
     /// Records the problems of this topic alone in `report`. An error ends the command.
     async fn topic(
         &mut self,
@@ -205,6 +238,7 @@ impl<'a> Restore<'a> {
         let Some(plan) = Plan::new(self, cluster, source, existing, report).await? else {
             return Ok(());
         };
+        evidence::check(self, &plan, report).await?;
         if !report.problems.is_empty() && !self.args.allow_incomplete {
             report.state = State::Skipped;
         } else if let Some(objection) = ownership::running_owner(self, &plan).await? {

@@ -4,27 +4,29 @@
 //! one, so the new owner also keeps the objects for a while, and the former one can take the topic back.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
+use ottla_objects::Conditions;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::Timestamp;
-use ottla_tiered::restore::{
-    Examined, Replay, StoredSegment, StoredTopic, TopicRecord, TopicStatus, rank,
-};
+use ottla_tiered::layout::cluster::{IDENTITY, Takeover};
+use ottla_tiered::restore::{StoredSegment, StoredTopic, TopicRecord};
 
 use super::super::bucket::Bucket;
-use super::super::scan::Scan;
-use super::super::target::{Brokers, LiveTopic};
+use super::super::target::Brokers;
+use super::super::unknown::Unknown;
 use super::super::{wait_for, watch};
-use super::plan::{LEADER_EPOCH_MARGIN, Plan};
-use super::report::TopicReport;
+use super::plan::Plan;
 use super::{Args, Restore};
 use crate::client::Cluster;
+use crate::commands::cluster::messages::warn;
 use crate::failure::Outcome;
+use crate::io::output::show_bytes;
 use crate::time::show_millis;
 
 /// The name of an owner that writes no catalog, such as a Kafka cluster.
 const UNKNOWN_CLUSTER: &str = "unknown";
+pub(super) const LOST_RACE: &str =
+    "another cluster has taken it over meanwhile; run the command on only one";
 
 /// The store at the end of the wait, which all topics share.
 pub(super) struct Watch {
@@ -38,10 +40,8 @@ impl Watch {
         if let Some(watch) = restore.watch.take() {
             return Ok(watch);
         }
-        let interval =
-            source.interval_ms().map_or(restore.brokers.patience / 2, Duration::from_millis);
         let earlier = restore.bucket;
-        watch::wait(earlier, interval).await;
+        watch::wait(earlier, restore.interval_of(source)).await;
         let later = Bucket::open(&restore.args.store).await?;
         let changed = later.catalog.topics(&later.inventory).into_iter().filter(|topic| {
             let [now, then] = [topic.stored, earlier.inventory.topics.get(&topic.id)].map(|it| {
@@ -81,6 +81,13 @@ pub(super) async fn running_owner(
     if !args.take_ownership || is_taken || is_exempt(restore.bucket, source.describer()) {
         return Ok(None);
     }
+    let blind_spot = watch::blind_spot(restore.interval_of(source));
+    let remedy = "name it with --fence-running-cluster";
+    if let Some(problem) =
+        blind_spot.and_then(|it| args.accepted.problem(Unknown::Owner, it, remedy))
+    {
+        return Ok(Some(problem));
+    }
     let watch = Watch::once(restore, source).await?;
     let watch = restore.watch.insert(watch);
     let owner = watch.topic(source.id).unwrap_or(*source).owner();
@@ -91,6 +98,46 @@ pub(super) async fn running_owner(
              --take-ownership. Otherwise stop that cluster, or add --fence-running-cluster {name}"
         )
     }))
+}
+
+/// Checks once, before the first change, that the store accepts the writes of a fence.
+pub(super) async fn try_conditions(restore: &mut Restore<'_>, source: &TopicRecord<'_>) -> Outcome {
+    if std::mem::replace(&mut restore.has_tried_conditions, true) {
+        return Ok(());
+    }
+    let found = restore.bucket.try_conditions(source.describer()).await?;
+    let Some(finding) = found.warning(&restore.bucket.location()) else { return Ok(()) };
+    if found == Conditions::Missing {
+        warn(&finding);
+        return Ok(());
+    }
+    restore.args.accepted.require(Unknown::Conditions, finding, "upgrade the store or its proxy")
+}
+
+/// Fences the topic's last owner, unless another takeover has done so since the command began. Returns whether this one
+/// is the first. That also decides between clusters whose identities are under different key prefixes.
+pub(super) fn claim(restore: &Restore<'_>, source: &TopicRecord<'_>) -> Outcome<bool> {
+    let Some(former) = source.describer().filter(|id| Some(*id) != restore.brokers.store_id) else {
+        return Ok(true);
+    };
+    let topic = source.id.to_string();
+    let earlier =
+        restore.bucket.catalog.identities().filter_map(|(_, it)| it.takeovers.get(&topic));
+    let number = earlier.map(|it| it.number).max().unwrap_or(0).saturating_add(1);
+    let own = Takeover { number, successor: restore.metadata.topic_id.to_string() };
+    let mut is_first = false;
+    restore.bucket.update_identity(former, |identity| {
+        let is_fenced = !identity.owns(source.id);
+        let found = identity.takeovers.get(&topic).filter(|_| is_fenced);
+        is_first = found.is_some_and(|it| it.successor == own.successor);
+        if is_first || is_fenced != source.owner().is_none() || found != source.takeover() {
+            return false;
+        }
+        identity.transferred_topics.insert(topic.clone());
+        identity.takeovers.insert(topic.clone(), own.clone());
+        true
+    })?;
+    Ok(is_first)
 }
 
 /// Fences all other clusters, and then unfences this one, so that an interruption never leaves two owners.
@@ -109,7 +156,6 @@ pub(super) async fn confirm(
     restore: &mut Restore<'_>,
     cluster: &mut Cluster,
     topic_id: Uuid,
-    report: &mut TopicReport,
 ) -> Outcome<Option<String>> {
     let (bucket, brokers) = (restore.bucket, &restore.brokers);
     if brokers.store_id.is_none() && brokers.without_delay.is_none() {
@@ -117,10 +163,13 @@ pub(super) async fn confirm(
             let store_id = Brokers::describe(cluster, bucket).await?.store_id;
             Ok(store_id.is_none().then(|| "the brokers have recorded no store identity".to_owned()))
         });
-        let failure = established.await.err();
-        report
-            .notes
-            .extend(failure.map(|it| format!("a later takeover may not fence this cluster: {it}")));
+        let problem = established.await.err().and_then(|failure| {
+            let finding = format_args!("another takeover may not fence this cluster: {failure}");
+            restore.args.accepted.problem(Unknown::Identity, finding, "then repeat the command")
+        });
+        if problem.is_some() {
+            return Ok(problem);
+        }
     }
     let mut is_owner = true;
     if let Some(own) = fence_others(restore, cluster, topic_id).await? {
@@ -129,9 +178,7 @@ pub(super) async fn confirm(
             false
         })?;
     }
-    Ok((!is_owner).then(|| {
-        "another cluster has taken it over meanwhile; run the command on only one".to_owned()
-    }))
+    Ok((!is_owner).then(|| LOST_RACE.to_owned()))
 }
 
 /// Returns this cluster's store id, which its brokers may have established since the command began.
@@ -145,8 +192,9 @@ async fn fence_others(
         restore.brokers.store_id = Brokers::describe(cluster, bucket).await?.store_id;
     }
     let own = restore.brokers.store_id;
-    // Until then, a new identity may be their proposal.
-    let is_old = |id: &Uuid| bucket.inventory.cluster_objects.iter().any(|it| it.store_id == *id);
+    // Until then, an identity without a catalog may be their proposal, also from an interrupted run.
+    let catalogs = bucket.inventory.cluster_objects.iter().filter(|it| !it.key.ends_with(IDENTITY));
+    let is_old = |id: &Uuid| catalogs.clone().any(|it| it.store_id == *id);
     others.retain(|id| own.map_or_else(|| is_old(id), |own| own != *id));
     for id in others {
         bucket.update_identity(id, |it| it.transferred_topics.insert(topic_id.to_string()))?;
@@ -154,86 +202,18 @@ async fn fence_others(
     Ok(own)
 }
 
-/// Takes back a topic that this cluster still has, and returns whether it owns the topic now.
-pub(super) async fn take_back(
-    restore: &mut Restore<'_>,
-    cluster: &mut Cluster,
-    source: &TopicRecord<'_>,
-    own: &LiveTopic,
-    report: &mut TopicReport,
-) -> Outcome<bool> {
-    if !restore.args.take_ownership {
-        report.reject("another cluster has taken it over; take it back with --take-ownership, or read it with --as");
-        return Ok(false);
-    }
-    let watch = Watch::once(restore, source).await?;
-    let topic = watch.topic(source.id).unwrap_or(*source);
-    let log_starts: Vec<_> =
-        own.leader_logs(cluster).await?.iter().map(|(_, it)| it.log_start).collect();
-    let appended =
-        first_appended(&watch.later, &topic, &restore.metadata.replay, &log_starts).await?;
-    restore.watch = Some(watch);
-    if let Some(index) = appended {
-        report.reject(format_args!(
-            "its new owner has appended to partition {index}; to give up those records, delete the topic \
-             there, or add --allow-incomplete"
-        ));
-        report.is_rejected = !restore.args.allow_incomplete;
-    }
-    if !report.is_rejected && !restore.args.dry_run {
-        take(restore, cluster, source.id).await?;
-        match confirm(restore, cluster, source.id, report).await? {
-            Some(objection) => report.reject(objection),
-            None => report.notes.push(format!(
-                "topic {}: this cluster owns it again; delete it in the other one",
-                source.name
-            )),
-        }
-    }
-    Ok(!report.is_rejected)
-}
-
-/// Returns a partition in which the new owner has more than this cluster's segments and their abort markers.
-async fn first_appended(
-    bucket: &Bucket,
-    topic: &TopicRecord<'_>,
-    replay: &Replay,
-    log_starts: &[i64],
-) -> Outcome<Option<i32>> {
-    if topic.status == TopicStatus::Deleted {
-        return Ok(None);
-    }
-    let scan = Scan::new(bucket, topic.id, false);
-    let log_starts = log_starts.iter().copied().chain(std::iter::repeat(0));
-    for (index, log_start) in (0..topic.partition_count()).zip(log_starts) {
-        let known = replay.log(topic.id, index);
-        let is_own = |it: &Examined<'_>| {
-            known.get(it.stored.id).is_some() || replay.is_deleted(it.stored.id)
-        };
-        let examined = scan.examine(bucket.inventory.segments(topic.id, index)).await?;
-        let (mut own, others): (Vec<_>, Vec<_>) = examined.into_iter().partition(is_own);
-        let has_appended = if let Some(theirs) = topic.owner().and(topic.offsets(index)) {
-            own.retain(|it| it.intact().is_some_and(|it| it.end.0 < theirs.high_watermark));
-            let head = scan.head(&mut own).await?;
-            let restored_end =
-                head.map_or(0, |it| it.lineage.log_end.0 + it.open_transactions.len() as i64);
-            theirs.high_watermark > restored_end.max(log_start)
-        } else {
-            let last = own
-                .iter()
-                .filter_map(Examined::intact)
-                .map(|it| (rank(it).0.0, it.event_time.0))
-                .max();
-            let (epoch, uploaded) = last.unwrap_or_default();
-            let mut later =
-                others.iter().filter_map(Examined::intact).filter(|it| it.event_time.0 > uploaded);
-            later.any(|it| rank(it).0.0 - epoch >= LEADER_EPOCH_MARGIN)
-        };
-        if has_appended {
-            return Ok(Some(index));
-        }
-    }
-    Ok(None)
+/// Makes the brokers describe their partitions in every round of the deletion delay, which an undo relies on.
+pub(super) fn allow_undo(restore: &Restore<'_>) -> Outcome {
+    let listed = restore.bucket.store_ids()?;
+    let Some(own) = restore.brokers.store_id.filter(|id| listed.contains(id)) else {
+        return Ok(());
+    };
+    let end_ms = delay_end(restore.args).map(|it| it.0);
+    restore.bucket.update_identity(own, |identity| {
+        let is_extended = identity.undoable_until_ms < end_ms;
+        identity.undoable_until_ms = identity.undoable_until_ms.max(end_ms);
+        is_extended
+    })
 }
 
 /// Returns until when the new owner keeps the objects that it takes over.
@@ -242,7 +222,7 @@ pub(super) fn delay_end(args: &Args) -> Option<Timestamp> {
         .then(|| watch::delay_end(args.deletion_delay))
 }
 
-pub(super) fn describe_delay(restore: &Restore<'_>, topic: &str) -> String {
+pub(super) fn describe_delay(restore: &Restore<'_>, topic: &str, bytes: u64) -> String {
     match (restore.brokers.without_delay, delay_end(restore.args)) {
         (_, None) => {
             format!("topic {topic}: retention and deletion remove its objects without delay")
@@ -251,7 +231,8 @@ pub(super) fn describe_delay(restore: &Restore<'_>, topic: &str) -> String {
             format!("topic {topic}: broker {id} ignores the deletion delay until you upgrade it")
         }
         (None, Some(end)) => format!(
-            "topic {topic}: this takeover keeps the restored objects until {}",
+            "topic {topic}: this takeover keeps the restored objects ({}) until {}",
+            show_bytes(bytes),
             show_millis(end.0)
         ),
     }

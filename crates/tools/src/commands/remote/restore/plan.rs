@@ -6,7 +6,7 @@ use ottla_metadata::RestoredTopic;
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_tiered::layout::SegmentFlags;
-use ottla_tiered::restore::{Chain, Replay, TopicRecord, rank};
+use ottla_tiered::restore::{Chain, LEADER_EPOCH_MARGIN, Replay, TopicRecord, rank};
 use ring::digest::{SHA256, digest};
 
 use super::super::scan::Scan;
@@ -18,8 +18,6 @@ use crate::client::Cluster;
 use crate::failure::{Failure, Outcome};
 use crate::time::{now_millis, show_millis};
 
-/// Exceeds the elections after the last upload, whose epochs surviving clients remember.
-pub(super) const LEADER_EPOCH_MARGIN: i32 = 1000;
 /// Bounds the plan for a corrupt key or catalog. The controller's limit is lower.
 const PARTITIONS_MAX: i32 = 100_000;
 const CONCURRENT_PARTITIONS: usize = 8;
@@ -103,14 +101,46 @@ impl<'a> Plan<'a> {
         }
         if restore.args.take_ownership {
             report.confirm_retention = settings::confirmation(&self.source);
-            report.notes.push(ownership::describe_delay(restore, name));
+            let segments = self.chains.iter().flat_map(|chain| &chain.segments);
+            let bytes = segments.map(|it| it.stored.bytes()).sum();
+            report.notes.push(ownership::describe_delay(restore, name, bytes));
             report.notes.extend(restore.brokers.use_other_prefix().then(|| {
-                format!("topic {name}: new segments get another key prefix; a later restore needs all objects under one")
+                format!(
+                    "topic {name}: the restored objects must stay in {}, but new segments get another key \
+                     prefix. A later restore needs a copy of all under that one, and an undo cannot fence this cluster",
+                    restore.bucket.location()
+                )
+            }));
+            report.notes.extend(restore.args.fence_running_cluster.is_some().then(|| {
+                format!("topic {name}: segments that a running owner uploads during this command stay unattached; `ottla remote verify` names them")
             }));
         }
+        report.notes.extend(self.describe_expiry(restore));
         if *name == self.source.name {
             report.groups = groups::plan(self);
         }
+    }
+
+    /// Says when the `retention.ms` of an override, or else of the original, deletes the restored segments.
+    fn describe_expiry(&self, restore: &Restore<'_>) -> Option<String> {
+        const KEY: &str = "retention.ms";
+        let limit = |value: &str| value.parse::<i64>().ok().filter(|ms| *ms >= 0);
+        let (ms, condition) = match self.definition.settings.get(KEY).and_then(|it| limit(it)) {
+            Some(ms) => (ms, "with"),
+            None if restore.args.take_ownership => {
+                (limit(self.source.setting(KEY)?)?, "once you confirm")
+            }
+            None => (limit(self.source.setting(KEY)?)?, "while the owner runs with"),
+        };
+        let segments = self.chains.iter().flat_map(|chain| &chain.segments);
+        let times =
+            segments.filter_map(|it| Some(it.segment.as_ref()?.max_timestamp.0.saturating_add(ms)));
+        Some(format!(
+            "topic {}: {condition} {KEY}={ms}, the restored records expire from {} to {}",
+            self.definition.name,
+            show_millis(times.clone().min()?),
+            show_millis(times.max()?)
+        ))
     }
 
     /// Returns why the cluster cannot take the topic.

@@ -1,18 +1,14 @@
 //! Rebuilds the entries that `__remote_log_metadata` has lost of a topic that the cluster still has.
 
-use futures_util::{StreamExt, TryStreamExt, stream};
-use ottla_tiered::layout::Layout;
 use ottla_tiered::restore::{LivePartition, TargetTopic, TopicRecord};
 
-use super::super::bucket::Bucket;
 use super::super::scan::Scan;
+use super::super::served;
 use super::super::target::LiveTopic;
 use super::report::{PartitionReport, State, TopicReport};
-use super::{Args, Restore, history, ownership, topics};
-use crate::client::Cluster;
-use crate::failure::{Failure, Outcome};
-
-const CONCURRENT_PROBES: usize = 32;
+use super::{Args, Restore, history, ownership, topics, undo};
+use crate::client::{Cluster, TopicPartition};
+use crate::failure::Outcome;
 
 /// Adds the intact segments even if others are lost: that takes nothing away, and can be repeated.
 pub(super) async fn run(
@@ -23,9 +19,8 @@ pub(super) async fn run(
     report: &mut TopicReport,
 ) -> Outcome {
     let (args, bucket) = (restore.args, restore.bucket);
-    let is_fenced =
-        restore.brokers.store_id.is_some_and(|id| bucket.catalog.has_transferred(id, topic.id));
-    if is_fenced && !ownership::take_back(restore, cluster, source, topic, report).await? {
+    let is_fenced = restore.contested.contains(&topic.id);
+    if is_fenced && !undo::take_back(restore, cluster, source, topic, report).await? {
         return Ok(());
     }
     report_ignored_options(args, topic, report);
@@ -34,7 +29,7 @@ pub(super) async fn run(
         true => restore.metadata.catch_up(cluster).await?,
         false => topics::await_metadata(restore, cluster).await?,
     }
-    let (scan, replay) = (Scan::new(bucket, topic.id, args.verify), &restore.metadata.replay);
+    let scan = Scan::new(bucket, topic.id, args.verify);
     let target_topic = TargetTopic {
         name: &topic.name,
         topic_id: topic.id,
@@ -43,15 +38,18 @@ pub(super) async fn run(
     };
     for (leader, index) in leaders.into_iter().zip(0..) {
         let name = leader.0.clone();
-        let mut live = topic.partition(cluster, &scan, replay, leader).await?;
-        if let Err(conflict) = history::retain_own(args, cluster, &scan, &name, &mut live).await? {
-            report.reject(format_args!("conflict in partition {index}: {conflict}"));
-            continue;
-        }
+        let mut live = topic.partition(cluster, &scan, &restore.metadata.replay, leader).await?;
+        let ignored = match history::retain_own(args, cluster, &scan, &name, &mut live).await? {
+            Ok(ignored) => ignored,
+            Err(conflict) => {
+                report.reject(format_args!("conflict in partition {index}: {conflict}"));
+                continue;
+            }
+        };
+        let missing = missing_objects(restore, cluster, &scan, topic, &name, &mut live).await?;
         let (forgotten, mut findings) = live.forgotten();
-        if !restore.brokers.use_other_prefix() {
-            findings.damage.extend(missing_objects(bucket, &live).await?);
-        }
+        findings.damage.extend(missing);
+        findings.notes.extend(ignored);
         report.add_findings(index, findings);
         report.partitions.push(PartitionReport {
             partition: index,
@@ -62,7 +60,8 @@ pub(super) async fn run(
         });
         if !args.dry_run {
             let segments = forgotten.into_iter().filter_map(|it| target_topic.recovered(it));
-            restore.metadata.append(cluster, segments.map(|it| replay.missing_events(it))).await?;
+            let events = segments.map(|it| restore.metadata.replay.missing_events(it));
+            restore.metadata.append(cluster, events).await?;
         }
     }
     let stored =
@@ -91,14 +90,26 @@ fn report_ignored_options(args: &Args, topic: &LiveTopic, report: &mut TopicRepo
     }
 }
 
-/// Names the missing objects of the segments that the cluster serves. The listing is too old to prove that.
-async fn missing_objects(bucket: &Bucket, live: &LivePartition<'_>) -> Outcome<Vec<String>> {
-    let layout = Layout::new(&bucket.config);
-    let probes = stream::iter(live.unconfirmed().flat_map(|segment| layout.keys(segment))).map(
-        async |key| {
-            let is_missing = bucket.get(key.clone(), 0..1).await?.is_none();
-            Ok::<_, Failure>(Vec::from_iter(is_missing.then(|| format!("{key} is missing"))))
-        },
-    );
-    probes.buffered(CONCURRENT_PROBES).try_concat().await
+/// Names the missing objects of the segments that the cluster serves, and updates `live` if anything seems lost.
+async fn missing_objects(
+    restore: &mut Restore<'_>,
+    cluster: &mut Cluster,
+    scan: &Scan<'_>,
+    topic: &LiveTopic,
+    name: &TopicPartition,
+    live: &mut LivePartition<'_>,
+) -> Outcome<Vec<String>> {
+    // Until an undo, the other cluster may have deleted listed objects too.
+    let mut segments = match restore.contested.contains(&topic.id) {
+        true => live.served().collect(),
+        false => served::unlisted(scan, live),
+    };
+    // The segments under the brokers' own, other prefix are no part of this restore.
+    segments
+        .retain(|it| !restore.brokers.use_other_prefix() || served::pinned_prefix(it).is_some());
+    let mut defects = served::probe(scan, &segments).await?;
+    if defects.values().any(|it| !it.is_empty()) || !live.forgotten().1.damage.is_empty() {
+        served::refresh(cluster, &mut restore.metadata, (topic.id, name), live).await?;
+    }
+    Ok(live.served().filter_map(|it| defects.remove(&it.id)).flatten().collect())
 }

@@ -7,12 +7,51 @@ use ottla_protocol::Uuid;
 use ottla_tiered::restore::{Catalog, StoredTopic, TopicRecord, TopicStatus};
 
 use super::super::bucket::Bucket;
-use super::super::target::Brokers;
+use super::super::target::{Brokers, LiveTopic};
+use super::super::unknown::Unknown;
 use super::Args;
 use super::history::Choice;
 use super::report::Report;
+use crate::client::Cluster;
 use crate::commands::cluster::messages::list;
 use crate::failure::{Failure, Outcome, failed};
+
+/// The ids of the cluster's topics.
+pub(super) struct Existing {
+    pub(super) all: BTreeSet<Uuid>,
+    /// Those that the command works on, whatever a catalog says about them.
+    required: BTreeSet<Uuid>,
+}
+
+impl Existing {
+    pub(super) async fn describe(
+        args: &Args,
+        cluster: &mut Cluster,
+        bucket: &Bucket,
+        brokers: &Brokers,
+    ) -> Outcome<Self> {
+        let all: BTreeSet<_> = cluster.all_topics().await?.iter().map(|it| it.topic_id).collect();
+        let mut required = BTreeSet::new();
+        for topic in named_topics(args, bucket).iter().filter(|it| all.contains(&it.id)) {
+            // A former owner may have deleted a topic whose restore is pending here, and a new one may have
+            // disabled its tiering. The cluster's own catalog may be outdated.
+            if topic.status != TopicStatus::Untiered
+                || brokers.store_id.is_some_and(|id| bucket.catalog.has_transferred(id, topic.id))
+                || (topic.stored.is_some()
+                    && LiveTopic::by_id(cluster, topic.id).await?.is_some_and(|it| it.is_tiered))
+            {
+                required.insert(topic.id);
+            }
+        }
+        Ok(Self { all, required })
+    }
+}
+
+fn named_topics<'a>(args: &Args, bucket: &'a Bucket) -> Vec<TopicRecord<'a>> {
+    let mut topics = bucket.catalog.topics(&bucket.inventory);
+    topics.retain(|topic| args.all || args.topics.iter().any(|name| name == topic.name));
+    topics
+}
 
 pub(super) fn check_usage(args: &Args) -> Outcome {
     if args.topics.len() > 1 && (args.name.is_some() || args.partitions.is_some()) {
@@ -24,19 +63,17 @@ pub(super) fn check_usage(args: &Args) -> Outcome {
     Ok(())
 }
 
-/// Returns one topic for each selected name, and reports the names that have none or several. `existing` has the
-/// ids of the cluster's topics.
+/// Returns one topic for each selected name, and reports the names that have none or several.
 pub(super) fn topics<'a>(
     args: &Args,
     bucket: &'a Bucket,
     brokers: &Brokers,
-    existing: &BTreeSet<Uuid>,
+    existing: &Existing,
     report: &mut Report,
 ) -> Outcome<Vec<TopicRecord<'a>>> {
-    let mut topics = bucket.catalog.topics(&bucket.inventory);
-    topics.retain(|topic| args.all || args.topics.iter().any(|name| name == topic.name));
+    let mut topics = named_topics(args, bucket);
     if args.all || args.source_cluster.is_some() {
-        retain_one_cluster(args, &bucket.catalog, existing, &mut topics, report)?;
+        retain_one_cluster(args, &bucket.catalog, &existing.all, &mut topics, report)?;
     }
     check_found(args, bucket, &topics)?;
     for topic in &mut topics {
@@ -49,11 +86,28 @@ pub(super) fn topics<'a>(
         let mut chosen: Vec<_> =
             namesakes.iter().filter(|it| args.topic_ids.contains(&it.id)).copied().collect();
         if chosen.is_empty() {
-            // A former owner may have deleted a topic whose restore is pending here.
-            let own = namesakes
-                .iter()
-                .find(|it| existing.contains(&it.id) && it.status != TopicStatus::Untiered);
+            let own = namesakes.iter().find(|it| existing.required.contains(&it.id));
             chosen = own.map_or_else(|| TopicRecord::current(namesakes), |own| vec![*own]);
+            // Only this cluster's own tombstone proves that nobody wants the segments.
+            let left = namesakes.iter().filter(|it| {
+                it.stored.is_some()
+                    && !brokers.tombstones.contains_key(&it.id)
+                    && chosen.iter().all(|other| other.id != it.id)
+                    && (args.all || !chosen.is_empty())
+            });
+            for topic in left {
+                let remedy = format!("restore them with --topic-id {}", topic.id);
+                let finding = format_args!(
+                    "topic {} {}, but the store has segments of it",
+                    topic.name,
+                    cause(topic)
+                );
+                report.problems.extend(args.accepted.problem(
+                    Unknown::SkippedTopics,
+                    finding,
+                    &remedy,
+                ));
+            }
         }
         match chosen.as_slice() {
             [topic] => selected.push(*topic),
@@ -105,10 +159,16 @@ fn retain_one_cluster(
         Some(name) => match *Vec::from_iter(all.iter().filter(|id| catalog.is_named(**id, name))) {
             [] => format!("cluster {name} has none of the topics"),
             [chosen] => {
-                let unknown = topics.iter().filter(|topic| topic.describer().is_none());
-                report.skipped.extend(unknown.map(|it| {
-                    format!("topic {} is in no catalog; to restore it, name it without --source-cluster", it.name)
-                }));
+                for topic in topics.iter().filter(|topic| topic.describer().is_none()) {
+                    let finding = format!("topic {} is in no catalog", topic.name);
+                    let remedy = "to restore it, name it without --source-cluster";
+                    report.skipped.push(format!("{finding}; {remedy}"));
+                    report.problems.extend(args.accepted.problem(
+                        Unknown::SkippedTopics,
+                        finding,
+                        remedy,
+                    ));
+                }
                 topics.retain(|topic| sources(topic).contains(chosen));
                 return Ok(());
             }
@@ -143,13 +203,18 @@ fn check_found(args: &Args, bucket: &Bucket, topics: &[TopicRecord<'_>]) -> Outc
     )))
 }
 
-/// Says why a deleted or untiered topic is not restored.
+/// Says why a topic is not restored, worded to follow its name.
+fn cause(topic: &TopicRecord<'_>) -> &'static str {
+    match (topic.status, topic.setting("cleanup.policy")) {
+        (TopicStatus::Deleted, _) => "was deleted",
+        (TopicStatus::Untiered, Some(policy)) if policy.contains("compact") => "was compacted",
+        (TopicStatus::Untiered, _) => "was not tiered",
+        (TopicStatus::Tiered | TopicStatus::Unknown, _) => "is skipped under another of its ids",
+    }
+}
+
 fn excuse(topic: &TopicRecord<'_>) -> String {
-    let cause = match topic.setting("cleanup.policy") {
-        _ if topic.status == TopicStatus::Deleted => "was deleted",
-        Some(policy) if policy.contains("compact") => "was compacted",
-        _ => "was not tiered",
-    };
+    let cause = cause(topic);
     match topic.stored {
         Some(_) => format!(
             "topic {} {cause}; to restore its remaining segments, add --topic-id {}",

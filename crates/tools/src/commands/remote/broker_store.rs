@@ -1,0 +1,132 @@
+//! Compares the store of a running broker with the command's.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use ottla_config::Backend;
+use ottla_tiered::StoreFingerprint;
+
+use super::bucket::{Bucket, URL};
+use super::unknown::Unknown;
+use crate::client::Cluster;
+use crate::client::admin::configs::{ConfigEntry, ConfigResource, DescribeConfigsOptions};
+use crate::failure::Outcome;
+
+/// The ends of the names of the settings that select a bucket's server. DescribeConfigs hides their values.
+const SERVER_SETTINGS: [&str; 3] = ["endpoint.url", "account.name", "connection.string"];
+
+/// How a broker's store relates to the command's.
+#[derive(Debug)]
+pub(super) struct BrokerStore {
+    broker: i32,
+    /// The broker's `ottla.remote.storage.url`; empty if it is unset or hidden.
+    url: String,
+    /// Whether both use one bucket at one address; `None` if the broker hides that.
+    pub(super) has_same_address: Option<bool>,
+    pub(super) has_same_prefix: Option<bool>,
+    /// Whether the URL names another bucket, and not perhaps another route to the same.
+    pub(super) is_other_bucket: bool,
+}
+
+impl BrokerStore {
+    /// Compares the fingerprints. Without one, as on earlier releases, only the visible `settings` are evidence.
+    pub(super) async fn describe(
+        cluster: &mut Cluster,
+        broker: i32,
+        settings: &[ConfigEntry],
+        bucket: &Bucket,
+    ) -> Outcome<Self> {
+        let mut store = Self::from_settings(broker, settings, bucket);
+        let options =
+            DescribeConfigsOptions { keys: Some(&[StoreFingerprint::KEY]), ..Default::default() };
+        let results = cluster.describe_configs(&[ConfigResource::broker(broker)], options).await?;
+        let mut entries = results.iter().flat_map(|it| &it.configs);
+        if let Some(entry) = entries.rfind(|it| it.name == StoreFingerprint::KEY) {
+            let theirs = entry.value.as_deref().and_then(StoreFingerprint::parse);
+            let both = theirs.zip(bucket.fingerprint().await);
+            store.has_same_address = both.map(|(theirs, own)| theirs.bucket == own.bucket);
+            store.has_same_prefix = both.map(|(theirs, own)| theirs.prefix == own.prefix);
+        }
+        Ok(store)
+    }
+
+    fn from_settings(broker: i32, settings: &[ConfigEntry], bucket: &Bucket) -> Self {
+        let config = &bucket.config;
+        let hides = |end: &str| settings.iter().any(|it| it.sensitive && it.name.ends_with(end));
+        let url = settings.iter().find(|it| it.name == URL).and_then(|it| it.value.clone());
+        let url = url.unwrap_or_default();
+        let location = format!("{}/", url.trim_end_matches('/'));
+        let (has_same_address, prefix) = match (&config.backend, directory_of(&url)) {
+            _ if url.is_empty() => (None, Some("")),
+            (Backend::Directory(root), Some(path)) => (Some(is_same_file(path, root)), Some("")),
+            (backend, _) => {
+                let is_visible = !names_server(backend) && !SERVER_SETTINGS.into_iter().any(hides);
+                let prefix = location.strip_prefix(&format!("{backend}/"));
+                (prefix.map_or(Some(false), |_| is_visible.then_some(true)), prefix)
+            }
+        };
+        let visible_prefix = prefix.filter(|_| !hides(URL) && !hides("key.prefix"));
+        Self {
+            broker,
+            has_same_address,
+            has_same_prefix: visible_prefix.map(|it| it == config.key_prefix),
+            is_other_bucket: prefix.is_none(),
+            url,
+        }
+    }
+
+    /// Returns the broker's directory, unless that path leads to the command's directory on this host.
+    pub(super) fn other_directory(&self, bucket: &Bucket) -> Option<&Path> {
+        let Backend::Directory(root) = &bucket.config.backend else { return None };
+        directory_of(&self.url).filter(|path| !is_same_file(path, root))
+    }
+
+    /// Returns the name of [`Self::difference`]. Accepting a hidden store must not excuse a broker that reveals another.
+    pub(super) fn unknown(&self) -> Unknown {
+        match [self.has_same_address, self.has_same_prefix].contains(&Some(false)) {
+            true => Unknown::BrokerAddress,
+            false => Unknown::BrokerStore,
+        }
+    }
+
+    /// Describes why the broker is not known to request the command's keys from the command's bucket.
+    pub(super) fn difference(&self, bucket: &Bucket) -> Option<String> {
+        let Self { broker, url, .. } = self;
+        let own = bucket.location();
+        Some(match (self.has_same_address, self.has_same_prefix) {
+            (Some(true), Some(true)) => return None,
+            _ if self.is_other_bucket => format!("broker {broker} uses {url}"),
+            (Some(false), _) if url.is_empty() => {
+                format!("broker {broker} uses another store than {own}")
+            }
+            (Some(false), _) => {
+                format!("broker {broker} uses {url} at another endpoint, path or mount than {own}")
+            }
+            (_, Some(false)) => format!("broker {broker} uses another key prefix than {own}"),
+            _ => format!(
+                "broker {broker} does not reveal its store: it runs Kafka or an earlier release, or has \
+                 not found its directory"
+            ),
+        })
+    }
+}
+
+fn directory_of(url: &str) -> Option<&Path> {
+    (url.starts_with('/') || url.starts_with("file:"))
+        .then(|| Path::new(url.trim_start_matches("file:")))
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    let inode = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+    inode(one) == inode(other)
+}
+
+/// Whether more than its URL selects the bucket.
+const fn names_server(backend: &Backend) -> bool {
+    match backend {
+        Backend::S3(s3) => s3.endpoint.is_some(),
+        Backend::Gcs(gcs) => gcs.endpoint.is_some(),
+        Backend::Azure(_) => true,
+        Backend::Directory(_) => false,
+    }
+}

@@ -1,0 +1,213 @@
+//! Takes back a topic that another cluster has taken over, on evidence that this gives up no record.
+//!
+//! During its deletion delay, the new owner describes its partitions in every round. The first description that the
+//! command sees arrive may have been taken earlier, so only the second covers all appends from before the command.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::Uuid;
+use ottla_tiered::restore::{
+    Examined, LEADER_EPOCH_MARGIN, Replay, TopicRecord, TopicStatus, rank,
+};
+
+use super::super::bucket::Bucket;
+use super::super::scan::Scan;
+use super::super::target::LiveTopic;
+use super::super::unknown::Unknown;
+use super::super::watch;
+use super::report::TopicReport;
+use super::{Restore, ownership};
+use crate::client::Cluster;
+use crate::failure::Outcome;
+
+/// The description at the command's start, and two later ones.
+const DESCRIPTIONS_NEEDED: usize = 3;
+
+/// What the new owners have said about all contested topics.
+pub(super) struct Successors {
+    later: Bucket,
+    seen: Descriptions,
+}
+
+/// The times of the successive descriptions, by topic id and partition index.
+#[derive(Default)]
+struct Descriptions(BTreeMap<(Uuid, i32), Vec<Option<i64>>>);
+
+impl Descriptions {
+    fn add(&mut self, topic: &TopicRecord<'_>) {
+        for index in 0..topic.partition_count() {
+            let times = self.0.entry((topic.id, index)).or_default();
+            times.push(topic.offsets_ms(index));
+            times.dedup();
+        }
+    }
+
+    fn are_current(&self, topic: &TopicRecord<'_>) -> bool {
+        let count = |index| self.0.get(&(topic.id, index)).map_or(0, Vec::len);
+        topic.status == TopicStatus::Tiered
+            && (0..topic.partition_count()).all(|index| count(index) >= DESCRIPTIONS_NEEDED)
+    }
+}
+
+impl Successors {
+    async fn once(restore: &mut Restore<'_>, source: &TopicRecord<'_>) -> Outcome<Self> {
+        if let Some(successors) = restore.successors.take() {
+            return Ok(successors);
+        }
+        let store = &restore.args.store;
+        let interval = restore.interval_of(source);
+        let all_known = |bucket: &Bucket| {
+            restore.contested.iter().all(|id| successor(restore, bucket, *id).is_some())
+        };
+        // A new owner takes a round to describe the topic for the first time.
+        if !all_known(restore.bucket) {
+            watch::poll_catalog(store, interval, all_known).await?;
+        }
+        let mut seen = Descriptions::default();
+        let described = watch::poll_catalog(store, interval, |bucket| {
+            let topics = restore.contested.iter().filter_map(|id| successor(restore, bucket, *id));
+            let tiered: Vec<_> = topics.filter(|it| it.status == TopicStatus::Tiered).collect();
+            tiered.iter().for_each(|topic| seen.add(topic));
+            tiered.iter().all(|topic| seen.are_current(topic))
+        });
+        described.await?;
+        Ok(Self { later: Bucket::open(store).await?, seen })
+    }
+}
+
+/// Returns a topic as its new owner describes it.
+fn successor<'a>(restore: &Restore<'_>, bucket: &'a Bucket, id: Uuid) -> Option<TopicRecord<'a>> {
+    bucket.catalog.rival(restore.brokers.store_id?, id, &bucket.inventory)
+}
+
+/// Takes back a topic that this cluster still has, and returns whether it owns the topic now.
+pub(super) async fn take_back(
+    restore: &mut Restore<'_>,
+    cluster: &mut Cluster,
+    source: &TopicRecord<'_>,
+    own: &LiveTopic,
+    report: &mut TopicReport,
+) -> Outcome<bool> {
+    if !restore.args.take_ownership {
+        report.reject("another cluster has taken it over; take it back with --take-ownership, or read it with --as");
+        return Ok(false);
+    }
+    let successors = Successors::once(restore, source).await?;
+    if let Some(objection) = objection(restore, cluster, &successors, source, own).await? {
+        report.reject(objection);
+        report.is_rejected = !restore.args.allow_incomplete;
+    }
+    restore.successors = Some(successors);
+    if report.is_rejected {
+        report.notes.push(format!(
+            "topic {}: it was not taken back, and the other cluster may delete its objects when its \
+             deletion delay ends",
+            source.name
+        ));
+    } else if !restore.args.dry_run {
+        ownership::try_conditions(restore, source).await?;
+        ownership::take(restore, cluster, source.id).await?;
+        match ownership::confirm(restore, cluster, source.id).await? {
+            Some(objection) => report.reject(objection),
+            None => report.notes.push(format!(
+                "topic {}: this cluster owns it again; delete it in the other one",
+                source.name
+            )),
+        }
+    }
+    Ok(!report.is_rejected)
+}
+
+/// Describes the records that the undo gives up, or why they are unknown.
+async fn objection(
+    restore: &Restore<'_>,
+    cluster: &mut Cluster,
+    Successors { later, seen }: &Successors,
+    source: &TopicRecord<'_>,
+    own: &LiveTopic,
+) -> Outcome<Option<String>> {
+    let theirs = successor(restore, later, source.id);
+    let log_starts: Vec<_> =
+        own.leader_logs(cluster).await?.iter().map(|(_, it)| it.log_start).collect();
+    let topic = theirs.as_ref().unwrap_or(source);
+    if let Some(index) = first_appended(later, topic, &restore.metadata.replay, &log_starts).await?
+    {
+        return Ok(Some(format!(
+            "its new owner has appended to partition {index}; to give up those records, delete the topic \
+             there, or add --allow-incomplete"
+        )));
+    }
+    let accepted = &restore.args.accepted;
+    let name = source.name;
+    Ok(match theirs {
+        Some(it) if it.status == TopicStatus::Deleted || seen.are_current(&it) => None,
+        Some(_) => accepted.problem(
+            Unknown::Appends,
+            format_args!(
+                "the new owner is not describing the partitions of {name}, so it may have records \
+                 that the store does not show"
+            ),
+            "check the topic in that cluster, delete it there, and keep that cluster running",
+        ),
+        None => accepted.problem(
+            Unknown::Owner,
+            format_args!(
+                "the new owner of {name} has written no catalog here, so its appends are unknown. With \
+                 another key prefix it cannot be fenced, and must never run again"
+            ),
+            "finish its takeover and keep it running",
+        ),
+    })
+}
+
+/// Returns a partition in which the new owner has more than this cluster's segments and their abort markers.
+async fn first_appended(
+    bucket: &Bucket,
+    topic: &TopicRecord<'_>,
+    replay: &Replay,
+    log_starts: &[i64],
+) -> Outcome<Option<i32>> {
+    if topic.status == TopicStatus::Deleted {
+        return Ok(None);
+    }
+    let scan = Scan::new(bucket, topic.id, false);
+    let log_starts = log_starts.iter().copied().chain(std::iter::repeat(0));
+    for (index, log_start) in (0..topic.partition_count()).zip(log_starts) {
+        let known = replay.log(topic.id, index);
+        let is_own = |it: &Examined<'_>| {
+            known.get(it.stored.id).is_some() || replay.is_deleted(it.stored.id)
+        };
+        let examined = scan.examine(bucket.inventory.segments(topic.id, index)).await?;
+        let (mut own, others): (Vec<_>, Vec<_>) = examined.into_iter().partition(is_own);
+        let has_appended = if let Some(theirs) = topic.owner().and(topic.offsets(index)) {
+            own.retain(|it| it.intact().is_some_and(|it| it.end.0 < theirs.high_watermark));
+            match scan.head(&mut own).await? {
+                Some(head) => {
+                    let end = head.lineage.log_end.0;
+                    // This cluster may have uploaded the head after the takeover's listing.
+                    let replaces = |(epoch, start): &(i32, i64)| {
+                        *epoch > head.segment.last_epoch().0 && *start < end
+                    };
+                    theirs.high_watermark > end + head.open_transactions.len() as i64
+                        || theirs.epochs.iter().any(replaces)
+                }
+                // A partition without segments continues at its log start offset.
+                None => theirs.high_watermark > log_start.min(theirs.log_start),
+            }
+        } else {
+            let last = own
+                .iter()
+                .filter_map(Examined::intact)
+                .map(|it| (rank(it).0.0, it.event_time.0))
+                .max();
+            let (epoch, uploaded) = last.unwrap_or_default();
+            let mut later =
+                others.iter().filter_map(Examined::intact).filter(|it| it.event_time.0 > uploaded);
+            later.any(|it| rank(it).0.0 - epoch >= LEADER_EPOCH_MARGIN)
+        };
+        if has_appended {
+            return Ok(Some(index));
+        }
+    }
+    Ok(None)
+}
