@@ -26,6 +26,9 @@ if str(CACHE / "bin") not in os.environ["PATH"].split(os.pathsep):
 
 # The S3 server, which Debian does not package.
 MINIO_PACKAGE = "minio-server=2025.01.20.14.49.07"
+# Ceph's gateway and what it runs on. The harness needs the files of each package here, even if the system has it.
+CEPH_PACKAGES = ["radosgw", "ceph-mon", "ceph-osd", "ceph-base", "ceph-common"]
+CEPH = CACHE / "debian" / "ceph"
 # The emulator of Azure Blob Storage, in a release that runs on Node.js 20. The date pins its dependencies.
 AZURITE_PACKAGE = ["azurite@3.35.0", "--before=2025-08-31"]
 KUBERNETES_PACKAGES = ["kubernetes-helm=4.2.0", "kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "etcd=3.4.16"]
@@ -136,22 +139,25 @@ def need(*programs):
         raise InstallError(f"{hint}\n{error}") from error
 
 
-def unpack(program):
-    """Unpacks a program's package into the cache, with the dependencies that the system lacks, and puts it on PATH."""
-    package = UNPACKED[program]
-    target = CACHE / "debian" / package
-
+def unpack_packages(target: Path, *packages: str) -> None:
+    """Unpacks Debian packages, with the dependencies that the system lacks."""
     def build():
         with tempfile.TemporaryDirectory() as directory:
             for name in ("lists", "archives"):
                 Path(directory, name, "partial").mkdir(parents=True)
             apt = ["apt-get", "-o", f"Dir::State::Lists={directory}/lists", "-o", f"Dir::Cache={directory}", "-o", "Debug::NoLocking=1"]
             run(*apt, "update")
-            run(*apt, "install", "--download-only", "--reinstall", "-y", "--no-install-recommends", package)
+            run(*apt, "install", "--download-only", "--reinstall", "-y", "--no-install-recommends", *packages)
             for archive in Path(directory, "archives").glob("*.deb"):
                 run("dpkg-deb", "-x", archive, target)
 
     stamped(target, build=build)
+
+
+def unpack(program):
+    """Unpacks a program's package into the cache, and puts the program on PATH."""
+    target = CACHE / "debian" / UNPACKED[program]
+    unpack_packages(target, UNPACKED[program])
     libraries = os.pathsep.join(str(path) for path in target.glob("**/lib/*-linux-*"))
     script = CACHE / "bin" / program
     script.parent.mkdir(exist_ok=True)
@@ -267,6 +273,12 @@ def install_minio():
         print("installing minio", file=sys.stderr, flush=True)
         shutil.rmtree(CACHE / "minio", ignore_errors=True)
         run("micromamba", "create", "--quiet", "--yes", "--prefix", CACHE / "minio", "-c", "conda-forge", MINIO_PACKAGE)
+
+
+def install_ceph() -> None:
+    if shutil.which("apt-get") is None:
+        raise InstallError("apt-get not found: the tests against Ceph need Debian's packages")
+    unpack_packages(CEPH, *CEPH_PACKAGES)
 
 
 def azurite():
@@ -439,6 +451,7 @@ PARTS = {
     "aiven": install_aiven,
     "azurite": install_azurite,
     "minio": install_minio,
+    "ceph": install_ceph,
     "kubernetes": install_kubernetes,
     "go": install_go,
     "node": install_node,

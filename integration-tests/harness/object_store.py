@@ -1,4 +1,4 @@
-"""The remote storage of tiered topics: a MinIO server on loopback, or a directory."""
+"""The remote storage of tiered topics: an S3 server on loopback, or a directory."""
 
 import hashlib
 import hmac
@@ -39,8 +39,65 @@ class Store(ABC):
         return {key: size for key, size in self.all_objects().items() if "ottla-clusters/" not in key}
 
 
-class Minio(Store):
-    """An S3 server with one bucket and static keys. As a context manager it runs for the block."""
+class S3Server(Store):
+    """An S3 server on loopback, with one bucket and static keys."""
+
+    port: int
+    ca: Path | None = None
+
+    def settings(self, port: int | None = None) -> dict[str, object]:
+        """Ottla's settings for the bucket, optionally through a proxy. No request can leave the loopback interface."""
+        endpoint = f"{'https' if self.ca else 'http'}://127.0.0.1:{port or self.port}"
+        return {
+            "ottla.remote.storage.url": f"s3://{BUCKET}/{PREFIX}",
+            "ottla.remote.storage.metadata.endpoint": endpoint,
+            "rsm.config.storage.s3.endpoint.url": endpoint,
+            "rsm.config.storage.s3.region": REGION,
+            "rsm.config.storage.s3.path.style.access.enabled": "true",
+            "rsm.config.storage.aws.access.key.id": ACCESS_KEY,
+            "rsm.config.storage.aws.secret.access.key": SECRET_KEY,
+        }
+
+    def connect(self, timeout: float) -> http.client.HTTPConnection:
+        if self.ca:
+            return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=timeout, context=ssl.create_default_context(cafile=self.ca))
+        return http.client.HTTPConnection("127.0.0.1", self.port, timeout=timeout)
+
+    def call(self, method: str, key: str = "", body: bytes = b"", query: Mapping[str, str] | None = None) -> bytes:
+        """Sends one request for the bucket or for one of its objects."""
+        connection = self.connect(30)
+        try:
+            target, headers = signed(method, self.port, key, query or {})
+            connection.request(method, target, body, headers)
+            response = connection.getresponse()
+            content = response.read()
+        finally:
+            connection.close()
+        if key and response.status == 404:
+            raise FileNotFoundError(f"{method} {target}: {content[:300]!r}")
+        assert response.status < 300, f"{method} {target}: {response.status} {content[:300]!r}"
+        return content
+
+    def all_objects(self) -> dict[str, int]:
+        found: dict[str, int] = {}
+        while True:
+            page = ElementTree.fromstring(self.call("GET", query={"list-type": "2", "start-after": max(found, default="")}))
+            found |= {one.findtext("{*}Key", ""): int(one.findtext("{*}Size", "")) for one in page.iterfind("{*}Contents")}
+            if page.findtext("{*}IsTruncated") != "true":
+                return found
+
+    def read(self, key: str) -> bytes:
+        return self.call("GET", key)
+
+    def write(self, key: str, content: bytes) -> None:
+        self.call("PUT", key, content)
+
+    def delete(self, key: str) -> None:
+        self.call("DELETE", key)
+
+
+class Minio(S3Server):
+    """As a context manager it runs for the block."""
 
     def __init__(self, has_tls: bool = False) -> None:
         binary = install.minio()
@@ -65,19 +122,6 @@ class Minio(Store):
         self.kill()
         shutil.rmtree(self.directory)
 
-    def settings(self, port: int | None = None) -> dict[str, object]:
-        """Ottla's settings for the bucket, optionally through a proxy. No request can leave the loopback interface."""
-        endpoint = f"{'https' if self.ca else 'http'}://127.0.0.1:{port or self.port}"
-        return {
-            "ottla.remote.storage.url": f"s3://{BUCKET}/{PREFIX}",
-            "ottla.remote.storage.metadata.endpoint": endpoint,
-            "rsm.config.storage.s3.endpoint.url": endpoint,
-            "rsm.config.storage.s3.region": REGION,
-            "rsm.config.storage.s3.path.style.access.enabled": "true",
-            "rsm.config.storage.aws.access.key.id": ACCESS_KEY,
-            "rsm.config.storage.aws.secret.access.key": SECRET_KEY,
-        }
-
     def start(self, secret: str = SECRET_KEY, volume: str = "data") -> None:
         """With another `secret` the server rejects the brokers; another `volume` has no bucket."""
         env = {name: value for name, value in os.environ.items() if not name.startswith("MINIO_")}
@@ -87,11 +131,6 @@ class Minio(Store):
         with open(self.directory / "minio.log", "ab") as log:
             self.process = subprocess.Popen(command, cwd=self.directory, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         until("MinIO is ready", self.is_ready, 60)
-
-    def connect(self, timeout: float) -> http.client.HTTPConnection:
-        if self.ca:
-            return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=timeout, context=ssl.create_default_context(cafile=self.ca))
-        return http.client.HTTPConnection("127.0.0.1", self.port, timeout=timeout)
 
     def is_ready(self) -> bool:
         assert self.process and self.process.poll() is None, f"MinIO ended: {(self.directory / 'minio.log').read_text()[-400:]}"
@@ -129,27 +168,6 @@ class Minio(Store):
         freeze(self.process)
         yield
         self.process.send_signal(signal.SIGCONT)
-
-    def call(self, method: str, key: str = "", body: bytes = b"", query: Mapping[str, str] | None = None) -> bytes:
-        """Sends one request for the bucket or for one of its objects."""
-        connection = self.connect(30)
-        try:
-            target, headers = signed(method, self.port, key, query or {})
-            connection.request(method, target, body, headers)
-            response = connection.getresponse()
-            content = response.read()
-        finally:
-            connection.close()
-        assert response.status < 300, f"{method} {target}: {response.status} {content[:300]!r}"
-        return content
-
-    def all_objects(self) -> dict[str, int]:
-        found: dict[str, int] = {}
-        while True:
-            page = ElementTree.fromstring(self.call("GET", query={"list-type": "2", "start-after": max(found, default="")}))
-            found |= {one.findtext("{*}Key", ""): int(one.findtext("{*}Size", "")) for one in page.iterfind("{*}Contents")}
-            if page.findtext("{*}IsTruncated") != "true":
-                return found
 
     def parts(self, key: str) -> int:
         """The number of parts in which an object was uploaded, which follows a dash in its ETag."""
@@ -193,6 +211,16 @@ class Directory(Store):
                 return {str(path.relative_to(self.root)): path.stat().st_size for path in paths}
             except FileNotFoundError:  # The broker has deleted or renamed it.
                 continue
+
+    def read(self, key: str) -> bytes:
+        return (self.root / key).read_bytes()
+
+    def write(self, key: str, content: bytes) -> None:
+        (self.root / key).parent.mkdir(parents=True, exist_ok=True)
+        (self.root / key).write_bytes(content)
+
+    def delete(self, key: str) -> None:
+        (self.root / key).unlink(missing_ok=True)
 
 
 def create_certificate(directory: Path) -> Path:
