@@ -1,37 +1,39 @@
-"""Drawn sequences of backups, restores, rollbacks, drills, takeovers and store moves under load, with one skipped step each.
+"""Drawn sequences of backups, restores, rollbacks, drills, takeovers, undos, store moves and losses of the cluster, under load.
 
-SEEDS=FIRST..END selects the sequences. WITHOUT names the steps that a release lacks the commands for. With FROM_BIN, that
-binary first writes a backup and two histories, and the sequence continues after an upgrade.
+SEEDS=FIRST..END selects the sequences. WITHOUT names the steps, or their arguments, that a release lacks the commands for. With FROM_BIN,
+that binary first writes a backup and two histories, and the sequence continues after an upgrade.
 """
 
 import os
-import random
 from contextlib import ExitStack
 from unittest.mock import patch
 
 import pytest
 
-from harness.restore_sequence import SKIPPABLE, STEPS, Sequence
+from harness.restore_sequence import plan, steps
+from harness.restore_sequence.rehearsal import UndoTooLate
+from harness.restore_sequence.site import Site
 
-pytestmark = [pytest.mark.tier("system"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("minio"), pytest.mark.timeout(900)]
 
-LENGTH = 7
+# Two short sequences with most kinds of step. None of their undos depends on a deletion delay, or on the pace of a running owner's catalog.
+DEFAULT_SEEDS = (2, 25)
+UPGRADE = [plan.Step(name) for name in ("drill", "restart", "rebuild", "restore")]
 
 
-@pytest.mark.parametrize("seed", range(*map(int, os.environ.get("SEEDS", "1..3").split(".."))))
+@pytest.mark.parametrize("seed", range(*map(int, os.environ["SEEDS"].split(".."))) if "SEEDS" in os.environ else DEFAULT_SEEDS)
 def test_seed(seed: int) -> None:
-    rng, without, earlier = random.Random(seed), os.environ.get("WITHOUT", "").split(","), os.environ.get("FROM_BIN")
-    steps = [(step, False) for step in rng.choices([step for step in STEPS if step not in without], k=LENGTH - 2)]
-    steps.insert(rng.randint(0, len(steps)), (rng.choice([step for step in SKIPPABLE if step not in without]), True))
-    steps.append((rng.choice(["drill", "take_over"]), False))
+    earlier = os.environ.get("FROM_BIN")
+    deployment, drawn = plan.draw(seed, os.environ.get("WITHOUT", "").split(","), is_single=bool(earlier))
+    print(deployment, flush=True)
     with ExitStack() as cleanup:
         with patch.dict(os.environ, OTTLA_BIN=earlier or os.environ["OTTLA_BIN"]):
-            site = Sequence(cleanup, rng, 3 if seed % 4 == 0 and not earlier else 1)
+            site = Site(cleanup, seed, deployment)
             if earlier:
-                site.run("restore")
+                steps.run(site, plan.Step("restore"))
                 site.await_uploads(0, 1)
-        for step in ["drill", "restart", "rebuild", "restore"] if earlier else []:
-            site.run(step)
-        for step, is_careless in steps:
-            site.is_careless = is_careless
-            site.run(step)
+        try:
+            for step in UPGRADE + drawn if earlier else drawn:
+                steps.run(site, step)
+        except UndoTooLate:
+            print("the sequence ends early, because the undo took longer than the deletion delay", flush=True)

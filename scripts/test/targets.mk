@@ -104,7 +104,7 @@ schema-collections: ## registers the schemas in DIRS='a b', and round-trips gene
 
 ##@ Upgrades, faults and soak tests
 .PHONY: test-long upgrade-test manual test-helm kill-loop kill-cluster txn-chaos soak-cluster soak-overload soak-compaction \
-	tiered-soak restore-sequences mirror-tests mirror-rehearsal
+	tiered-soak restore-sequences takeover-stores mirror-tests mirror-rehearsal
 
 # The released commits that can run a cluster. Add each new release.
 RELEASES = 68123797 4044a3be 25eb35df b8471a47
@@ -149,8 +149,11 @@ tiered-soak:    ## 5 GB (TIERED_MEGABYTES) through 200 MB of local retention whi
 	integration-tests/run --only tiered-soak
 	@cat .build/integration-logs/tiered-soak.log
 
-restore-sequences: ## drawn sequences of backups, restores, takeovers and store moves under load
+restore-sequences: ## drawn sequences of backups, restores, takeovers, undos and store moves under load
 	SEEDS=1..41 integration-tests/run --only restore-sequences
+
+takeover-stores: ## doctor, a drill, a takeover, its undo and concurrent takeovers against MinIO and Debian's Ceph gateway
+	integration-tests/run --only takeover-stores
 
 mirror-tests:   ## mirrors from Kafka 3.9, Kafka 4.4 and Ottla under faults, and promotes groups and Streams; SEED=N; needs root
 	integration-tests/run --only mirror-degraded,mirror-faults,mirror-migration,mirror-upgrade
