@@ -316,7 +316,8 @@ impl Log {
             return Ok(too_far);
         }
         let full = segment.size as usize + run.len > settings.topic.segment_bytes as usize;
-        if full || too_far {
+        // A new record would keep retention from deleting a segment whose records are all deleted.
+        if full || too_far || self.log_start >= self.next_offset {
             return Ok(true);
         }
         let first = segment.first_timestamp(&self.loc)?;

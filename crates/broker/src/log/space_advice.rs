@@ -12,6 +12,7 @@ use super::Retention;
 const TOPICS_NAMED_MAX: usize = 3;
 /// A shorter retention would delete records before any consumer has them.
 const RETENTION_MS_MIN: i64 = 1000;
+const LOCAL_RETENTION: &str = "local.retention.ms";
 
 /// The replicas of one topic in the directory.
 #[derive(Default)]
@@ -86,12 +87,16 @@ impl Usage {
             freed >= wanted
         })?;
         let ms = now.wall.0.saturating_sub(cut.0).saturating_sub(1);
-        (ms >= RETENTION_MS_MIN).then(|| {
-            format!(
-                "`ottla config set topic {name} {setting}={ms}` deletes at least {} of it, and from then on \
-                 all its segments of that age, so raise the value again afterwards. ",
-                show(freed)
-            )
+        let freed = show(freed);
+        let command = format!("ottla config set topic {name}");
+        let loss =
+            "and from then on all its segments of that age, so raise the value again afterwards";
+        (ms >= RETENTION_MS_MIN).then(|| match setting {
+            LOCAL_RETENTION => format!(
+                "`{command} {setting}={ms}` frees {freed} if a store on another disk accepts the copies. \
+                 Otherwise `{command} retention.ms={ms} {setting}=-2` deletes those and its remote records, {loss}. "
+            ),
+            _ => format!("`{command} {setting}={ms}` deletes at least {freed} of it, {loss}. "),
         })
     }
 
@@ -101,7 +106,7 @@ impl Usage {
         (self.setting, self.remark) = match settings.tiering() {
             _ if is_suspended => (None, ", retention suspended"),
             _ if replica.name.topic.starts_with("__") => (None, ", internal"),
-            Some(tiering) if !tiering.copy_disabled => (Some("local.retention.ms"), ", tiered"),
+            Some(tiering) if !tiering.copy_disabled => (Some(LOCAL_RETENTION), ", tiered"),
             _ if settings.cleanup_policy.delete => (Some("retention.ms"), ""),
             _ => (None, ", no retention by its cleanup.policy"),
         };

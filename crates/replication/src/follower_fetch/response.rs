@@ -275,7 +275,12 @@ impl Change {
     fn may_sync(&self, now: Now) -> bool {
         let records = records(&self.data);
         self.diverging.is_some()
-            || (!records.is_empty() && self.partition.may_sync_to_append(records, now))
+            || (!records.is_empty()
+                && self.partition.may_sync_to_append(
+                    records,
+                    Offset(self.data.log_start_offset),
+                    now,
+                ))
     }
 }
 

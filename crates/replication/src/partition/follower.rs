@@ -52,8 +52,14 @@ impl Partition {
     }
 
     /// Whether [`Partition::append_as_follower`] may wait for an fsync to append `records`.
-    pub(crate) fn may_sync_to_append(&self, records: &[u8], now: Now) -> bool {
-        self.state.lock().log.may_sync_as_follower(records, now)
+    pub(crate) fn may_sync_to_append(
+        &self,
+        records: &[u8],
+        leader_start: Offset,
+        now: Now,
+    ) -> bool {
+        let state = self.state.lock();
+        state.is_emptied_by(leader_start) || state.log.may_sync_as_follower(records, now)
     }
 
     /// Appends the leader's batches and adopts its high watermark and log start offset. Returns the
@@ -78,11 +84,16 @@ impl Partition {
             let mut flush = Ok(false);
             // The new log start offset empties a superseded log, and the next fetch restarts it at this batch.
             if !records.is_empty() && !state.is_superseded(records, leader.log_start) {
-                let appended = state.log.append_as_follower(records, now);
+                // The new records must not keep a segment whose other records are deleted.
+                let rolls = state.is_emptied_by(leader.log_start);
+                let rolled = if rolls { state.log.roll(now).map_err(Into::into) } else { Ok(()) };
+                let appended = rolled.and_then(|()| state.log.append_as_follower(records, now));
                 flush = match appended.map_err(|error| self.append_failed(error)) {
-                    Ok(appended) => {
-                        Ok(self.after_append(state, appended.is_some_and(|it| it.rolled), now))
-                    }
+                    Ok(appended) => Ok(self.after_append(
+                        state,
+                        rolls || appended.is_some_and(|it| it.rolled),
+                        now,
+                    )),
                     // Retention needs the leader's offsets to free space.
                     Err(full @ PartitionError::DiskFull(_)) => Err(full),
                     Err(error) => return Err(error),
@@ -287,9 +298,14 @@ impl State {
     /// then diverged below `leader_start`, where the leader has no epochs left to locate the divergence.
     fn is_superseded(&self, records: &[u8], leader_start: Offset) -> bool {
         let end = self.log.log_end_offset();
-        self.log.log_start_offset() < end
-            && end <= leader_start
+        self.is_emptied_by(leader_start)
             && BatchHeader::parse(records).is_ok_and(|first| first.base_offset < end)
+    }
+
+    /// Whether the leader's log start offset deletes all remaining records of this log.
+    fn is_emptied_by(&self, leader_start: Offset) -> bool {
+        let end = self.log.log_end_offset();
+        self.log.log_start_offset() < end && end <= leader_start
     }
 
     fn may_install(&self, remote: &RemoteState) -> bool {

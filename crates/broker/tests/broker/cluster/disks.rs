@@ -458,3 +458,29 @@ fn brokers_with_hung_disks_are_fenced_only_while_a_healthy_replica_can_take_over
         assert_eq!([2, 3].map(|id| !serves_clients(&cluster, id)), fenced, "{id} {is_hung}");
     }
 }
+
+#[test]
+fn a_new_record_does_not_keep_a_followers_segment_of_deleted_records() {
+    for is_absent in [false, true] {
+        let mut cluster = Cluster::start(3);
+        cluster.create("t", &[1, 2, 3]);
+        assert_eq!(cluster.produce(1, "t", "old"), Some((0, 0)));
+        // An absent follower learns the log start offset together with the new record.
+        if is_absent {
+            cluster
+                .replica(3, "t")
+                .update_log(|log, _| log.sync(ottla_broker::Env::now(&*cluster.node(3).world)))
+                .unwrap();
+            cluster.kill(3);
+            cluster.until(|cluster| cluster.is_fenced(3), "fenced");
+        }
+        assert_eq!(cluster.delete_records(1, "t", 1), (0, 1));
+        assert_eq!(cluster.produce(1, "t", "new"), Some((0, 1)));
+        if is_absent {
+            cluster.start_node(3);
+        }
+        cluster.until(|cluster| cluster.log_end(3, "t") == Offset(2), "replicated");
+        let active = cluster.replica(3, "t").with_replica(|log, _| log.segment_bases().last());
+        assert_eq!(active.unwrap(), Some(Offset(1)), "{is_absent}");
+    }
+}

@@ -158,8 +158,7 @@ fn the_sync_of_each_operation_is_needed() {
             disk.ignore_syncs_after((SetLen, "*.log"), (Sync, "*.log"));
         }),
         ("retention: renamed segments", &|disk| {
-            disk.ignore_syncs_after((Rename, "*.snapshot"), names);
-            disk.ignore_syncs_after((Rename, "*index"), names);
+            disk.ignore_syncs_after((Rename, "*.log"), names);
         }),
         ("roll: the segment before", &|disk| {
             disk.ignore_syncs_after((SetLen, "*.timeindex"), names);
