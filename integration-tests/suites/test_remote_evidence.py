@@ -108,6 +108,15 @@ def test_an_idle_new_owner_also_describes_its_partitions_without_segments():
         remote.restore(old, "--all", OWN, state="rebuilt")
 
 
+def test_the_store_of_a_stopped_broker_is_unknown(tmp_path):
+    with tiering.running("remote-restore-stopped", located(Directory(tmp_path))) as cluster:
+        node, _, last = cluster.brokers
+        last.stop()
+        cluster.settle()
+        remote.run(node, "verify", **unknown("fenced-broker"))
+        remote.run(node, "verify", "--accept-unknown=fenced-broker", error="broker 3 is fenced")
+
+
 def test_the_records_that_an_undo_gave_up_are_not_restored():
     with source("giving-up") as (old, store, topic), single("given-up", located(store)) as node, single("heir", located(store)) as heir:
         remote.restore(node, *TAKE, state="restored")

@@ -42,6 +42,7 @@ def main():
                  "integration-tests/harness/maintenance.py", "integration-tests/harness/steady_load.py",
                  "integration-tests/harness/dead_letters.py", "integration-tests/system_tests", "integration-tests/plugins",
                  "integration-tests/programs/__main__.py", "integration-tests/programs/_checks.py", "integration-tests/run",
+                 "integration-tests/harness/restore_sequence", "integration-tests/harness/ceph.py",
                  *(f"integration-tests/harness/{name}.py" for name in ("client_scenarios", "names", "namespaces", "text", "wire"))]]
     env = {**os.environ, "MYPYPATH": os.pathsep.join([str(ROOT / "integration-tests"), str(ROOT / "crates" / "cli" / "python")])}
     return int(any(subprocess.run(command, cwd=ROOT, env=env).returncode for command in commands))
