@@ -126,7 +126,11 @@ def test_three_full_nodes_accept_records_after_the_advised(remedy, cleanup):
     command = lower if remedy == "retention" else f"{trim} {topic} --offset end --execute"
 
     def follow():
-        subprocess.run([os.environ["OTTLA_BIN"], *command.split(), "-b", cluster.address], check=True, timeout=120)
+        line = [os.environ["OTTLA_BIN"], *command.split(), "-b", cluster.address]
+        done = subprocess.run(line, capture_output=True, text=True, timeout=120)
+        print(done.stderr, end="")
+        # A leader may have handed over while it had uncommitted records.
+        assert done.returncode == 0 or "later records may remain" in done.stderr, done.stderr
 
     def has_recovered():
         if remedy == "trim-prefix" and "needs another trim" in str(advice()):

@@ -2,18 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::ErrorCode;
 use ottla_security::Operation;
 use serde_json::json;
 
-use crate::client::admin::offsets::OffsetSpec;
+use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::{Cluster, TopicPartition};
 use crate::commands::{dry_run, first_failure};
-use crate::failure::{Outcome, failed};
+use crate::failure::{Outcome, check, failed};
 use crate::io::output::Out;
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic trim-prefix orders --offset 1000 -p 0       # a dry run
   ottla topic trim-prefix orders --offset end --execute   # delete all records";
+
+/// The offset with which DeleteRecords deletes up to the leader's high watermark.
+const TO_HIGH_WATERMARK: i64 = -1;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -52,7 +56,23 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     };
     let starts = cluster.list_offsets_at(&partitions, OffsetSpec::Earliest).await?;
     let mut targets = BTreeMap::new();
-    for (partition, end) in cluster.list_offsets_at(&partitions, OffsetSpec::Latest).await? {
+    let mut failures = Vec::new();
+    let wanted: Vec<_> = partitions.iter().map(|it| (it.clone(), OffsetSpec::Latest)).collect();
+    let (ends, errors) = cluster.list_offsets_partial(&wanted, IsolationLevel::default()).await?;
+    for (partition, code) in errors {
+        // A new leader hides its end until its followers catch up (KIP-207). On full disks, they need this space first.
+        let is_hidden = code == ErrorCode::OffsetNotAvailable.code();
+        if !(is_hidden && args.execute && matches!(args.offset, FirstKept::End)) {
+            check(format_args!("failed to list the offsets of {partition}"), code, None)?;
+        }
+        failures.push(failed(format_args!(
+            "the end of {partition} is unknown until its followers catch up, so later records may \
+             remain; run the command again"
+        )));
+        targets.insert(partition, TO_HIGH_WATERMARK);
+    }
+    for (partition, end) in ends.into_iter().filter_map(|(partition, end)| Some((partition, end?)))
+    {
         let offset = match args.offset {
             FirstKept::End => end,
             FirstKept::Offset(offset) if offset <= end => offset,
@@ -70,7 +90,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         true => cluster.delete_records(&targets).await?,
         false => targets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect(),
     };
-    let (mut rows, mut failures) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
     for (partition, result) in results {
         match result {
             Ok(start) => rows.push(json!({
