@@ -201,7 +201,7 @@ fn an_election_does_not_prolong_the_wait_of_an_empty_tiered_partition() {
 
 #[test]
 fn an_interrupted_copy_outlives_a_replacement_that_went_to_another_store() {
-    let report = assert_passes_through("keeping a replaced copy", 809_751_235_817, &tiered());
+    let report = assert_passes_through("keeping a replaced copy", 256_804_641_797, &tiered());
     assert!(report.tiered.wrong_stores > 0, "no broker had another store");
 }
 

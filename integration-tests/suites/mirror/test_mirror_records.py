@@ -142,8 +142,8 @@ def test_verify_fails_if_the_copied_retention_does_not_explain_deleted_records(s
     for topic, (config, timestamp, is_transactional, _) in cases.items():
         source.create(topic, 1, config)
         source.write(topic, 1)  # Keeps the source's only segment from expiring.
-        source.delete_records(topic, 1)
         source.write(topic, 10, producer=producer if is_transactional else None, timestamp=timestamp)
+        source.delete_records(topic, 1)
     producer.commit_transaction(SECONDS)
     source.begin("orders")  # Waits for the markers.
     ends = source.ends(cases)
