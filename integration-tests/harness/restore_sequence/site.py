@@ -3,13 +3,14 @@
 import itertools
 import random
 import shutil
-from collections.abc import Iterable, Iterator
+import time
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from harness import remote, tiering
+from harness import health, remote, tiering
 from harness.cluster import Cluster, Node
 from harness.object_store import Directory, Minio
 from harness.restore_sequence import records
@@ -21,6 +22,7 @@ from harness.restore_sequence.waits import await_catalog_update
 from harness.tiered_topic import EARLIEST_LOCAL, LATEST, RECORD_BYTES, SECONDS, Topic
 from harness.waiting import until
 
+STALL_SECONDS = 10
 SEGMENT_BYTES = 20_000
 SMALL_SEGMENTS = {"internal.segment.bytes": SEGMENT_BYTES}
 UNTIERED = "remote.storage.enable=false,remote.log.delete.on.disable=true"
@@ -122,11 +124,19 @@ class Site:
             self.load.stop()
         self.load = None
 
-    def restart(self, nodes: Iterable[Node]) -> None:
+    def restart(self, nodes: Iterable[Node], if_stalled: Callable[[], None] = lambda: None) -> None:
+        """A rolling restart. The operator calls `if_stalled` while a replica takes unusually long to rejoin."""
+        def out_of_sync() -> list[str]:
+            problems: list[str] = health.out_of_sync(self.cluster)
+            if problems and time.monotonic() > started + STALL_SECONDS:
+                if_stalled()
+            return problems
+
         for node in nodes:
             node.stop()
             node.start()
-            tiering.wait_for_isr(self.cluster)
+            started = time.monotonic()
+            health.wait_for(out_of_sync, 2 * SECONDS)
 
     def lose_cluster(self) -> None:
         for node in self.cluster.nodes:

@@ -124,7 +124,7 @@ def move_store(site: Site, other_prefix: bool = False, skipped: str = "") -> Non
             replace(old, prefix=site.former_prefix).copy_missing(replace(new, prefix=site.former_prefix))
 
     def restart_and_copy() -> None:
-        site.restart(outdated)
+        site.restart(outdated, if_stalled=copy)
         outdated.clear()
         copy()
 
@@ -134,7 +134,8 @@ def move_store(site: Site, other_prefix: bool = False, skipped: str = "") -> Non
     site.await_uploads(0)
     site.location = new
     site.cluster.settings |= new.settings()
-    site.restart(node for node in site.cluster.nodes if node not in outdated)
+    # A follower that falls behind its leader's local log needs a segment that only the old store may have.
+    site.restart((node for node in site.cluster.nodes if node not in outdated), if_stalled=copy)
     if skipped != "copy":
         copy()
     remedies = dict(site.verification_remedies())
