@@ -36,4 +36,4 @@ def test_seed(seed: int) -> None:
             for step in UPGRADE + drawn if earlier else drawn:
                 steps.run(site, step)
         except UndoTooLate:
-            print("the sequence ends early, because the undo took longer than the deletion delay", flush=True)
+            pytest.fail("the sequence is incomplete: the undo took longer than the deletion delay")

@@ -57,7 +57,8 @@ def rehearse(site: Site, **drawn: Any) -> None:
         options = [OWN, "--replication-factor=1", *[f"--deletion-delay={DELAY_SECONDS}s"] * expires]
         takeover = Command(other.nodes[0], "remote", "restore", site.topic.name, *options, location=site.location)
         earliest_end = time.time() + DELAY_SECONDS if expires else inf
-        takeover.run({**site.remedies(), "is running": ["--fence-running-cluster", CLUSTER_ID]})
+        rejections = takeover.run({**site.remedies(), "is running": ["--fence-running-cluster", CLUSTER_ID]})
+        assert "is running" in rejections or not rehearsal.is_busy, "the takeover ignored a busy owner"
         latest_end = time.time() + DELAY_SECONDS
         records.check(remote.moved(site.topic, other.nodes), required.keys() - site.superseded, site.acknowledged)
         with _before(earliest_end):
