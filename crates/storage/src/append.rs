@@ -426,7 +426,7 @@ impl Log {
             interval: self.settings.topic.index_interval_bytes,
         };
         self.next_offset = entry.next_offset();
-        self.active.since_snapshot = self.active.since_snapshot.saturating_add(entry.size);
+        self.active.since_snapshot.add_batch(entry.size);
         self.active.tail.push(entry.base_offset, entry.last_offset, position);
         if self.epochs.latest().is_none_or(|latest| entry.leader_epoch > latest)
             && self.epochs.assign(entry.leader_epoch, entry.base_offset)

@@ -16,7 +16,8 @@ pub struct LogSettings {
     /// This log's random part of `segment.jitter.ms`, which is subtracted from `roll_ms`.
     pub roll_jitter_ms: i64,
     /// The number of appended bytes after which a flush writes a producer snapshot. This bounds how
-    /// much of a segment crash recovery scans to rebuild the producer state and indexes.
+    /// much of a segment crash recovery scans to rebuild the producer state and indexes. A log with
+    /// many producers waits until the appends also outweigh the snapshot.
     pub snapshot_bytes: u32,
     /// The maximum number of producers whose state the log keeps. Above the limit, expired
     /// producers are evicted first. If that is not enough, the eighth of the producers that have

@@ -17,6 +17,7 @@ use crate::error::{Context, StorageError, is_full};
 use crate::location::{Directory, LogLocation, ext};
 use crate::log::Log;
 use crate::renames::NamesWork;
+use crate::since_snapshot::SinceSnapshot;
 use crate::unsynced_files::UnsyncedFiles;
 
 /// Background flushes divide [`LogSettings::snapshot_bytes`](crate::LogSettings::snapshot_bytes) by
@@ -227,7 +228,8 @@ impl Log {
     /// # Errors
     /// A segment file cannot be opened or written.
     pub fn flush_work(&mut self) -> Result<FlushWork, StorageError> {
-        self.flush_work_with(self.snapshot_due(1))
+        let snapshot = self.snapshot_due(1);
+        self.flush_work_with(snapshot)
     }
 
     /// Like [`Log::flush_work`], for a flush that no request waits for. It writes producer
@@ -236,7 +238,8 @@ impl Log {
     /// # Errors
     /// See [`Log::flush_work`].
     pub fn background_flush_work(&mut self) -> Result<FlushWork, StorageError> {
-        self.flush_work_with(self.snapshot_due(BACKGROUND_SNAPSHOT_DIVISOR))
+        let snapshot = self.snapshot_due(BACKGROUND_SNAPSHOT_DIVISOR);
+        self.flush_work_with(snapshot)
     }
 
     /// Flushes the log synchronously on the calling thread.
@@ -351,7 +354,7 @@ impl Log {
         if let Some(offset) = done.snapshot {
             self.pending_snapshot.take_if(|pending| *pending == offset);
             self.register_snapshot(offset);
-            self.active.since_snapshot = 0;
+            self.active.since_snapshot = SinceSnapshot::default();
         }
         // A segment that was rolled during the flush has unsynced index entries, so it is not
         // durable yet.
@@ -451,7 +454,7 @@ impl Log {
         written.context("write", &path)?;
         self.register_snapshot(offset);
         self.unsynced.dir_entries.change();
-        self.active.since_snapshot = 0;
+        self.active.since_snapshot = SinceSnapshot::default();
         Ok(())
     }
 
@@ -470,16 +473,17 @@ impl Log {
         self.drop_old_snapshots();
     }
 
-    /// Whether a flush should write a producer snapshot. A snapshot is due once
-    /// `snapshot_bytes / divisor` bytes were appended since the previous snapshot.
+    /// Whether a flush should write a producer snapshot. That takes `snapshot_bytes / divisor`
+    /// appended bytes since the previous snapshot, and more if the producer state is large.
     ///
     /// No snapshot is due while the previous one lies above the checkpointed recovery point,
     /// because recovery cannot use snapshots above that point.
-    fn snapshot_due(&self, divisor: u32) -> bool {
+    fn snapshot_due(&mut self, divisor: u32) -> bool {
         let last = self.snapshots.last().copied().unwrap_or(Offset::NONE);
-        self.active.since_snapshot >= (self.settings.snapshot_bytes / divisor).max(1)
-            && last < self.next_offset
+        let bytes_min = (self.settings.snapshot_bytes / divisor).max(1);
+        last < self.next_offset
             && last <= self.unsynced.checkpointed
+            && self.active.since_snapshot.justifies_snapshot(bytes_min, &self.producers)
     }
 
     /// Deletes obsolete producer snapshots. Keeps those at segment base offsets, the latest one,

@@ -35,6 +35,7 @@ mod scan;
 mod scrub;
 mod search;
 mod segment;
+mod since_snapshot;
 mod tail;
 mod tail_cache;
 mod tiered;

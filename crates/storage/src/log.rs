@@ -18,6 +18,7 @@ use crate::location::LogLocation;
 use crate::producers::{ProducerState, Producers};
 use crate::renames::NamesWork;
 use crate::segment::Segment;
+use crate::since_snapshot::SinceSnapshot;
 use crate::tail::Tail;
 use crate::tiered::Tier;
 use crate::truncate::Truncation;
@@ -65,8 +66,8 @@ pub struct Log {
 pub(crate) struct Active {
     /// Bytes appended since the last index entry.
     pub(crate) since_index: u32,
-    /// Bytes appended since the last producer snapshot.
-    pub(crate) since_snapshot: u32,
+    /// The appends since the last producer snapshot.
+    pub(crate) since_snapshot: SinceSnapshot,
     /// The file positions of the most recent batches.
     pub(crate) tail: Tail,
     /// Whether a failed append may have left bytes after the last valid batch.

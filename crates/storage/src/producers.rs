@@ -16,7 +16,7 @@ use crate::txn_index::AbortedTxn;
 /// in flight (KIP-98).
 const BATCHES_KEPT: usize = 5;
 const SNAPSHOT_VERSION: i16 = 1;
-const SNAPSHOT_ENTRY_LEN: usize = 46;
+pub(crate) const SNAPSHOT_ENTRY_LEN: usize = 46;
 const SNAPSHOT_HEADER_LEN: usize = 10;
 
 /// A producer's recent batch, retained to detect duplicates, like Kafka's `BatchMetadata`.
@@ -558,13 +558,18 @@ impl Producers {
         }
     }
 
+    /// Counts the entries of [`Producers::to_snapshot`].
+    pub(crate) fn snapshot_entries(&self) -> usize {
+        self.iter().map(|state| state.batches().count().max(1)).sum()
+    }
+
     /// Encodes the producer state as a `.snapshot` file.
     ///
     /// A producer has one entry per retained batch, oldest first, so that a retry of any of them still counts as
     /// a duplicate. Kafka writes only the last entry, and keeps the last unexpired one that it reads. No entry may
     /// therefore have a later timestamp than the last.
     pub(crate) fn to_snapshot(&self) -> Vec<u8> {
-        let count: usize = self.iter().map(|state| state.batches().count().max(1)).sum();
+        let count = self.snapshot_entries();
         let mut body = Vec::with_capacity(4 + count * SNAPSHOT_ENTRY_LEN);
         body.extend_from_slice(&i32::try_from(count).unwrap_or(i32::MAX).to_be_bytes());
         for state in self.iter() {
@@ -623,17 +628,18 @@ impl Producers {
         }
         let mut producers = Self::default();
         while let Some((mut state, rest)) = read_state(entries) {
-            if let Some(earlier) =
-                producers.get(state.producer_id).filter(|it| it.epoch == state.epoch)
-                && let Some(&batch) = state.last_batch()
-            {
-                state.batches = earlier.batches;
-                state.add_batch(batch);
-            }
             if let Some(first) = state.txn_first_offset {
                 producers.open.insert((first, state.producer_id));
             }
-            producers.states.insert(state.producer_id, Box::new(state));
+            if let Some(earlier) = producers.states.get_mut(&state.producer_id) {
+                if let Some(&batch) = state.last_batch().filter(|_| earlier.epoch == state.epoch) {
+                    state.batches = earlier.batches;
+                    state.add_batch(batch);
+                }
+                **earlier = state;
+            } else {
+                producers.states.insert(state.producer_id, Box::new(state));
+            }
             entries = rest;
         }
         Ok(producers)

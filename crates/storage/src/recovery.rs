@@ -29,6 +29,7 @@ use crate::log::{Active, Log, Unsynced};
 use crate::producers::{Producers, TxnEnd};
 use crate::scan::{INCOMPLETE_BATCH, SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
 use crate::segment::{Indexing, Segment};
+use crate::since_snapshot::SinceSnapshot;
 use crate::tiered::{REMOTE_START_FILE, parse_start_marker};
 use crate::txn_index;
 
@@ -523,7 +524,7 @@ impl Log {
             self.remove_snapshot(snapshot)?;
             self.snapshots.pop();
         }
-        self.active.since_snapshot = 0;
+        self.active.since_snapshot = SinceSnapshot::default();
         if start >= self.next_offset {
             return Ok(());
         }
@@ -560,10 +561,11 @@ impl Log {
         };
         let (size, path) = (segment.size, self.loc.path(segment.base, ext::LOG));
         let Some((position, _)) = segment.find(&self.loc, start)? else { return Ok(()) };
-        self.active.since_snapshot = size - position;
+        self.active.since_snapshot = SinceSnapshot::default();
         let file = segment.file(&self.loc)?;
         let mut scanner = Scanner::new(file.as_ref(), position, size, SCAN_CHUNK);
         while let Step::Entry { position, entry } = scanner.step_headers().context("read", &path)? {
+            self.active.since_snapshot.add_batch(entry.size);
             let completed = scanner.replay(position, &entry, &mut self.producers);
             let Some(txn) = completed.context("read", &path)? else { continue };
             let rebuild = rebuilt_from.is_some_and(|from| txn.last_offset >= from);

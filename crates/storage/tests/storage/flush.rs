@@ -75,3 +75,52 @@ fn a_truncation_keeps_the_recent_batches_from_before_the_snapshot_of_a_flush() {
         assert_eq!((retry.base_offset.0, retry.duplicate), (i64::from(sequence) + 1, sequence < 7));
     }
 }
+
+#[test]
+fn snapshots_of_many_producers_cost_a_fraction_of_the_appends_and_bound_recovery() {
+    const PRODUCERS: i64 = 400;
+    const SNAPSHOT_BYTES: u64 = PRODUCERS as u64 * 5 * 46;
+    let config = LogConfig { snapshot_bytes: 64, ..LogConfig::default() };
+    for (value_bytes, batches_per_flush) in [(1, 100), (4000, 2)] {
+        let (disk, mut log) = flushed_log(&config);
+        let value = "x".repeat(value_bytes);
+        let batch_of = |n: i64| {
+            let sequence = i32::try_from(n / PRODUCERS).unwrap();
+            build(idempotent(n % PRODUCERS, 0, sequence), 0, &[&value])
+        };
+        let mut sent = 0;
+        let mut send = |log: &mut Log, count| {
+            for n in sent..sent + count {
+                append(log, &batch_of(n)).unwrap();
+            }
+            sent += count;
+            log.sync(at(0)).unwrap();
+            log.checkpointed(log.flushed_offset());
+        };
+        log.checkpointed(log.flushed_offset());
+        send(&mut log, 5 * PRODUCERS);
+        let has_snapshot = |log: &Log| {
+            disk.get(format!("{DIR}/{:020}.snapshot", log.log_end_offset().0)).is_some()
+        };
+        let flushes = (0..110).filter(|_| {
+            send(&mut log, batches_per_flush);
+            has_snapshot(&log)
+        });
+        let snapshots = flushes.count() as u64;
+        // One snapshot per 2,000 small batches, or per four times its size.
+        assert_eq!(
+            snapshots,
+            if value_bytes == 1 { 5 } else { 2 },
+            "values of {value_bytes} bytes"
+        );
+
+        let recovery_point = log.flushed_offset();
+        let (mut log, report) =
+            open(&disk.crash_drop_all(), &config, unclean(recovery_point)).unwrap();
+        assert!(report.scanned_bytes <= 4 * SNAPSHOT_BYTES, "{report:?}");
+        for n in sent - 5 * PRODUCERS..sent {
+            let retry = append(&mut log, &batch_of(n)).unwrap();
+            assert_eq!((retry.base_offset.0, retry.duplicate), (n + 1, true));
+        }
+    }
+}
