@@ -184,7 +184,7 @@ impl Fetcher {
 
     /// Returns the next request, unless one is in flight or the fetcher is backing off or idle.
     pub fn plan(&mut self, now: Monotonic) -> Option<FetchPlan> {
-        if self.in_flight || now < self.next_at {
+        if !self.may_send(now) {
             return None;
         }
         self.end_delays(now);
@@ -227,7 +227,7 @@ impl Fetcher {
         until: Monotonic,
         mut should_delay: impl FnMut(PartitionKey) -> bool,
     ) {
-        if self.in_flight || now < self.next_at {
+        if !self.may_send(now) {
             return;
         }
         self.end_delays(now);
@@ -235,13 +235,26 @@ impl Fetcher {
         held.into_iter().for_each(|key| self.delay(key, until));
     }
 
-    fn end_delays(&mut self, now: Monotonic) {
+    /// Whether no request is in flight, and the fetcher is not backing off.
+    pub(crate) fn may_send(&self, now: Monotonic) -> bool {
+        !self.in_flight && now >= self.next_at
+    }
+
+    /// Returns the partitions that the next request must list.
+    pub(crate) fn changed(&self) -> impl Iterator<Item = (PartitionKey, FetchPosition)> {
+        self.changed.iter().filter_map(|key| Some((*key, self.position(*key)?)))
+    }
+
+    /// Lists the partitions whose delay has ended in the next request. Returns whether there were any.
+    pub(crate) fn end_delays(&mut self, now: Monotonic) -> bool {
+        let delayed = self.delayed.len();
         while let Some(&(until, key)) = self.delayed.first().filter(|(until, _)| *until <= now) {
             self.delayed.remove(&(until, key));
             if self.partitions.contains_key(&key) {
                 self.changed.insert(key);
             }
         }
+        self.delayed.len() < delayed
     }
 
     /// Returns when [`Fetcher::plan`] must be called next, unless another event comes first.

@@ -1,7 +1,8 @@
 //! The replica manager: the leader's and the follower's side of replication for all local replicas.
 //!
-//! Lock order: the ISR proposals or the fetchers, then a partition, then its directory's locks. The ISR
-//! proposals also stay locked during [`ControllerClient::submit_command`]. The other locks are leaves.
+//! Lock order: the ISR proposals, then a partition, then its directory's locks. The ISR proposals also stay locked
+//! during [`ControllerClient::submit_command`]. The fetchers precede the replica registry and a directory's locks, and
+//! are never held with a partition. The other locks are leaves.
 //!
 //! Kafka's counterpart is `ReplicaManager`, without its handling of client requests.
 

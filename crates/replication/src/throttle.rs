@@ -18,7 +18,7 @@ use crate::partition::Partition;
 use crate::{PartitionKey, ReplicaManager};
 
 /// How long past traffic may pause out-of-sync replicas, beyond the time for one fetch response.
-/// ISR members use the quota but never pause, so their debt would otherwise grow without bound.
+/// The replicas that producers wait for use the quota but never pause, so their debt would otherwise grow without bound.
 const DEBT_SECONDS_MAX: f64 = 10.0;
 
 /// This broker's role in a follower fetch.

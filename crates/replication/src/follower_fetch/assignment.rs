@@ -9,11 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ottla_protocol::ids::LeaderEpoch;
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
 
 use super::fetcher::{FetcherGroup, FetcherId, ReplicaFetcher};
 use super::remote_state::RebuildStatus;
-use crate::{FetchPosition, PartitionKey};
+use crate::{FetchPlan, FetchPosition, PartitionKey};
 
 /// One assignment of a partition to a fetcher. Work that began under an earlier assignment is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,8 @@ pub(super) struct Followed {
 /// The followed partitions and their fetchers.
 #[derive(Default)]
 pub(super) struct Assignments {
-    pub(super) fetchers: BTreeMap<FetcherId, ReplicaFetcher>,
+    /// Fetchers are never removed. Each change must advance the fetcher's revision.
+    fetchers: BTreeMap<FetcherId, ReplicaFetcher>,
     pub(super) followed: BTreeMap<PartitionKey, Followed>,
     /// The partitions whose log a job is changing, under the current or an earlier assignment.
     pub(super) claimed: BTreeSet<PartitionKey>,
@@ -72,8 +73,56 @@ impl Assignments {
         self.followed.get(&key).map(|followed| followed.assignment)
     }
 
+    pub(super) fn fetchers(&self) -> impl Iterator<Item = (FetcherId, &ReplicaFetcher)> {
+        self.fetchers.iter().map(|(id, fetcher)| (*id, fetcher))
+    }
+
+    pub(super) fn fetcher(&self, id: FetcherId) -> Option<&ReplicaFetcher> {
+        self.fetchers.get(&id)
+    }
+
+    /// Returns a fetcher for a change, which advances its revision.
+    pub(super) fn fetcher_mut(&mut self, id: FetcherId) -> Option<&mut ReplicaFetcher> {
+        let fetcher = self.fetchers.get_mut(&id)?;
+        fetcher.revision += 1;
+        Some(fetcher)
+    }
+
     pub(super) fn fetcher_of(&mut self, key: PartitionKey) -> Option<&mut ReplicaFetcher> {
-        self.fetchers.get_mut(&self.followed.get(&key)?.assignment.fetcher)
+        self.fetcher_mut(self.get(key)?.fetcher)
+    }
+
+    /// Returns a number that stays the same only while the result of [`Assignments::listed`] and its checks are valid.
+    pub(super) fn revision(&self, id: FetcherId) -> Option<u64> {
+        self.fetcher(id).map(|fetcher| fetcher.revision)
+    }
+
+    /// Returns the partitions, with their log start offsets, that a request at `now` would list. It omits those that a
+    /// job is changing, whose locks may be held across an fsync.
+    pub(super) fn listed(&mut self, id: FetcherId, now: Monotonic) -> Vec<(PartitionKey, Offset)> {
+        let Self { fetchers, claimed, truncating, .. } = self;
+        let Some(fetcher) = fetchers.get_mut(&id).filter(|it| it.session.may_send(now)) else {
+            return Vec::new();
+        };
+        // Listing alone is no change, or two threads could keep invalidating each other's checks.
+        fetcher.revision += u64::from(fetcher.session.end_delays(now));
+        let is_idle = |key: &PartitionKey| !claimed.contains(key) && !truncating.contains(key);
+        let listed = fetcher.session.changed().filter(|(key, _)| is_idle(key));
+        listed.map(|(key, position)| (key, position.log_start)).collect()
+    }
+
+    /// Returns a fetcher's next request, if one is due. Holds the partitions that are unready or that a job is changing.
+    pub(super) fn plan(
+        &mut self,
+        id: FetcherId,
+        now: Monotonic,
+        is_unready: impl Fn(PartitionKey) -> bool,
+    ) -> Option<FetchPlan> {
+        let Self { fetchers, claimed, truncating, .. } = self;
+        let fetcher = fetchers.get_mut(&id)?;
+        fetcher.revision += 1;
+        fetcher
+            .plan(now, |key| claimed.contains(&key) || truncating.contains(&key) || is_unready(key))
     }
 
     /// Fetches a partition from `position`. Within a group it keeps its fetcher: the leader completes that
@@ -93,7 +142,9 @@ impl Assignments {
         let assignment = Assignment { key, fetcher, leader_epoch, serial };
         self.followed.insert(key, Followed { assignment, group });
         let create = || ReplicaFetcher::new(fetcher, self.settings.backoff);
-        self.fetchers.entry(fetcher).or_insert_with(create).session.follow(key, position);
+        let fetcher = self.fetchers.entry(fetcher).or_insert_with(create);
+        fetcher.revision += 1;
+        fetcher.session.follow(key, position);
     }
 
     pub(super) fn forget(&mut self, key: PartitionKey) {
@@ -172,7 +223,7 @@ impl Assignments {
         self.claimed.remove(&key);
         let current = self.get(key);
         let is_current = current == Some(assignment);
-        if let Some(fetcher) = current.and_then(|it| self.fetchers.get_mut(&it.fetcher)) {
+        if let Some(fetcher) = current.and_then(|it| self.fetcher_mut(it.fetcher)) {
             fetcher.release(key);
             if is_current {
                 update(fetcher);
@@ -198,6 +249,7 @@ impl Assignments {
     pub(super) fn resend_all(&mut self) {
         for (key, followed) in &self.followed {
             if let Some(fetcher) = self.fetchers.get_mut(&followed.assignment.fetcher) {
+                fetcher.revision += 1;
                 fetcher.session.resend(*key);
             }
         }

@@ -13,7 +13,7 @@ const ROUND_TRIP_MIN: Duration = Duration::from_millis(2);
 ///
 /// They share a budget, which doubles while responses take little more than a round trip, and halves once
 /// the transfer adds three quarters of one. That bounds the delay for the other partitions in the response.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct FetchSize {
     /// The partitions that got at least half of `replica.fetch.max.bytes` in the last response.
     large: BTreeSet<PartitionKey>,

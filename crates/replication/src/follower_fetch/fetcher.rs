@@ -57,6 +57,8 @@ impl FetcherId {
 pub(super) struct ReplicaFetcher {
     pub(super) session: Fetcher,
     pub(super) size: FetchSize,
+    /// Advances whenever the fetcher may change.
+    pub(super) revision: u64,
     is_synced: bool,
     held: BTreeSet<PartitionKey>,
     /// When a partition was last added to `held`.
@@ -71,6 +73,7 @@ impl ReplicaFetcher {
         Self {
             session: Fetcher::new(backoff),
             size: FetchSize::default(),
+            revision: 0,
             is_synced: id.group.is_synced,
             held: BTreeSet::new(),
             held_at: Monotonic(0),

@@ -9,6 +9,9 @@
 //! When a partition moves to another fetcher, the responses to the old one are dropped. If it returns before it
 //! has left that fetcher's session, a full fetch recovers the dropped high watermark.
 //!
+//! The fetchers run in parallel. They share one lock for their bookkeeping, and never hold it while they take a
+//! partition's lock, so a slow partition delays no other fetcher's responses.
+//!
 //! Kafka's counterparts are `ReplicaFetcherThread` and `RemoteLeaderEndPoint`.
 
 mod assignment;
@@ -17,6 +20,7 @@ mod fetch_size;
 mod fetcher;
 mod list_offsets;
 mod remote_state;
+mod request;
 mod response;
 mod truncation;
 
@@ -25,34 +29,37 @@ pub use response::Fetched;
 pub use truncation::Truncation;
 
 use std::fmt::Display;
+use std::sync::Arc;
 
 use ottla_config::keys;
-use ottla_locks::{Mutex, MutexGuard};
+use ottla_locks::Mutex;
 use ottla_metadata::{Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::codec::ApiRequest;
-use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, PartitionIndex};
-use ottla_protocol::messages::FetchRequest;
-use ottla_protocol::messages::fetch_request::{
-    FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
-};
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex};
 use ottla_rpc::{Route, Sender, TrafficClass};
 use ottla_runtime::{LogLimit, MetadataCache};
 
 use self::assignment::{Assignments, FetcherSettings};
 use self::config::FetchConfig;
 use self::fetcher::{FETCHERS_MAX, FetcherGroup, FetcherId, ReplicaFetcher};
-use crate::partition::{FetchPrerequisite, FollowerLog, Partition};
-use crate::{FetchPlan, FetchPosition, PartitionKey, ReplicaManager, ReplicationJob, Side};
-
-/// The Fetch version that followers send. Brokers use it from `metadata.version` level 21 on.
-const FETCH_VERSION: i16 = 17;
+use crate::partition::{FollowerLog, Partition};
+use crate::{FetchPosition, PartitionKey, ReplicaManager};
 
 /// The replica fetchers.
 pub(crate) struct Fetchers {
     state: Mutex<Assignments>,
     config: FetchConfig,
     log_limit: LogLimit,
+}
+
+/// A partition that has a new leader, leader epoch or local replica.
+struct NewLeader {
+    key: PartitionKey,
+    leader: BrokerId,
+    leader_epoch: LeaderEpoch,
+    /// `None` if the partition lists this broker in its ISR, but has no open log here.
+    local: Option<Arc<Partition>>,
 }
 
 impl Fetchers {
@@ -62,7 +69,7 @@ impl Fetchers {
     }
 
     fn with<T>(&self, id: FetcherId, change: impl FnOnce(&mut ReplicaFetcher) -> T) -> Option<T> {
-        self.state.lock().fetchers.get_mut(&id).map(change)
+        self.state.lock().fetcher_mut(id).map(change)
     }
 
     fn log_failure(
@@ -85,7 +92,7 @@ impl Fetchers {
         is_throttled: impl Fn(PartitionKey) -> bool,
     ) {
         let mut state = self.state.lock();
-        let Some(ReplicaFetcher { session, .. }) = state.fetchers.get_mut(&id) else { return };
+        let Some(ReplicaFetcher { session, .. }) = state.fetcher_mut(id) else { return };
         let throttled: Vec<_> = session.lagging().filter(|key| is_throttled(*key)).collect();
         throttled.iter().for_each(|key| session.delay(*key, until));
         state.throttled.extend(throttled);
@@ -97,7 +104,7 @@ impl ReplicaManager {
     #[must_use]
     pub fn replica_lag(&self) -> i64 {
         let state = self.fetchers.state.lock();
-        state.fetchers.values().map(|fetcher| fetcher.session.max_lag()).max().unwrap_or(0)
+        state.fetchers().map(|(_, fetcher)| fetcher.session.max_lag()).max().unwrap_or(0)
     }
 
     /// Acknowledges a follower's records to the leader, if the acknowledgement waited for the flush that ended.
@@ -127,44 +134,68 @@ impl ReplicaManager {
     /// Starts fetching the partitions of `topics` that other brokers lead, and stops fetching those that this
     /// broker now leads or no longer hosts.
     pub(crate) fn follow_leaders(&self, image: &Image, topics: impl IntoIterator<Item = Uuid>) {
-        {
-            let mut state = self.fetchers.state.lock();
-            if state.followed.is_empty() {
-                // Startup applies the dynamic settings of a metadata snapshot without `on_config_changed`.
-                state.reconfigure(fetcher_settings(&self.cache), |_| false);
+        let new_leaders = self.find_new_leaders(image, topics);
+        let positions: Vec<_> = new_leaders.iter().map(NewLeader::position).collect();
+        // One hold adds all partitions, or a fetch with only some of them could park on the leader.
+        let mut state = self.fetchers.state.lock();
+        for (NewLeader { key, leader, local, .. }, position) in new_leaders.iter().zip(positions) {
+            if local.as_ref().is_some_and(|local| local.directory().offline().is_some()) {
+                state.forget(*key);
+                continue;
             }
-            for id in topics {
-                let first = PartitionKey { topic_id: id, index: PartitionIndex(0) };
-                let last = PartitionKey { topic_id: id, index: PartitionIndex(i32::MAX) };
-                let followed: Vec<_> =
-                    state.followed.range(first..=last).map(|(key, _)| *key).collect();
-                let topic = image.topic_by_id(id);
-                for key in followed {
-                    if topic.and_then(|topic| topic.partition(key.index)).is_none() {
-                        state.forget(key);
-                    }
-                }
-                for (index, partition) in topic.into_iter().flat_map(TopicImage::partitions) {
-                    self.follow_leader(&mut state, PartitionKey { topic_id: id, index }, partition);
-                }
-            }
+            let is_synced = local.as_deref().is_some_and(is_synced);
+            state.follow(*key, FetcherGroup { leader: *leader, is_synced }, position);
+            state.unopened.extend(local.is_none().then_some(*key));
         }
+        drop(state);
         let next = self.fetch_from_leaders(self.runtime.now());
         self.runtime.schedule(next);
     }
 
-    fn follow_leader(
+    /// Stops fetching the partitions of `topics` that need no fetcher, and returns those that need a new assignment.
+    fn find_new_leaders(
+        &self,
+        image: &Image,
+        topics: impl IntoIterator<Item = Uuid>,
+    ) -> Vec<NewLeader> {
+        let mut state = self.fetchers.state.lock();
+        if state.followed.is_empty() {
+            // Startup applies the dynamic settings of a metadata snapshot without `on_config_changed`.
+            state.reconfigure(fetcher_settings(&self.cache), |_| false);
+        }
+        let mut new_leaders = Vec::new();
+        for id in topics {
+            let first = PartitionKey { topic_id: id, index: PartitionIndex(0) };
+            let last = PartitionKey { topic_id: id, index: PartitionIndex(i32::MAX) };
+            let followed: Vec<_> =
+                state.followed.range(first..=last).map(|(key, _)| *key).collect();
+            let topic = image.topic_by_id(id);
+            for key in followed {
+                if topic.and_then(|topic| topic.partition(key.index)).is_none() {
+                    state.forget(key);
+                }
+            }
+            for (index, partition) in topic.into_iter().flat_map(TopicImage::partitions) {
+                let key = PartitionKey { topic_id: id, index };
+                new_leaders.extend(self.find_new_leader(&mut state, key, partition));
+            }
+        }
+        new_leaders
+    }
+
+    fn find_new_leader(
         &self,
         state: &mut Assignments,
         key: PartitionKey,
         partition: &PartitionImage,
-    ) {
+    ) -> Option<NewLeader> {
         let local = self.partitions.get(key.topic_id, key.index.0);
         let is_unopened = local.is_none() && partition.isr.contains(&self.cache.node_id());
         let local = local.filter(|local| local.directory().offline().is_none());
         let leader = partition.leader().filter(|leader| *leader != self.cache.node_id());
         let Some(leader) = leader.filter(|_| local.is_some() || is_unopened) else {
-            return state.forget(key);
+            state.forget(key);
+            return None;
         };
         let followed = state.get(key).map(|known| (known.fetcher.group.leader, known.leader_epoch));
         if followed == Some((leader, partition.leader_epoch))
@@ -174,14 +205,9 @@ impl ReplicaManager {
             if partition.isr.contains(&self.cache.node_id()) && state.throttled.remove(&key) {
                 state.resume(key);
             }
-            return;
+            return None;
         }
-        let group = FetcherGroup { leader, is_synced: local.as_deref().is_some_and(is_synced) };
-        let empty =
-            FollowerLog { end: Offset::ZERO, last_epoch: LeaderEpoch::NONE, start: Offset::ZERO };
-        let log = local.map_or(empty, |local| local.follower_log());
-        state.follow(key, group, position(&log, partition.leader_epoch));
-        state.unopened.extend(is_unopened.then_some(key));
+        Some(NewLeader { key, leader, leader_epoch: partition.leader_epoch, local })
     }
 
     /// Stops fetching the replicas in offline log directories, so that their leaders drop them from the ISR.
@@ -211,140 +237,11 @@ impl ReplicaManager {
             let unreported = std::mem::take(&mut *directory.unreported_log_starts.lock());
             for (topic_id, index) in unreported {
                 let key = PartitionKey { topic_id, index };
-                if state.claimed.contains(&key) {
-                    // The running job may still record an older log start offset.
-                    directory.unreported_log_starts.lock().insert((topic_id, index));
-                } else if let Some(fetcher) = state.fetcher_of(key)
-                    && let Some(local) = self.partitions.get(topic_id, index.0)
-                {
-                    fetcher.session.set_log_start(key, local.follower_log().start);
+                if let Some(fetcher) = state.fetcher_of(key) {
+                    fetcher.session.resend(key);
                 }
             }
         }
-    }
-
-    /// Sends the fetches that are due. Returns the next deadline.
-    pub(crate) fn fetch_from_leaders(&self, now: Now) -> Monotonic {
-        let mut state = self.fetchers.state.lock();
-        self.check_directories(&mut state);
-        self.report_log_starts(&mut state);
-        // A session has no deadline while its request is in flight, or if it has nothing to send.
-        let waiting =
-            state.fetchers.iter().filter(|(_, it)| it.session.next_deadline() != Monotonic::NEVER);
-        let waiting: Vec<_> = waiting.map(|(id, _)| *id).collect();
-        drop(state);
-        let send = |id| self.send_if_due(self.fetchers.state.lock(), id, now.monotonic);
-        waiting.into_iter().map(send).min().unwrap_or(Monotonic::NEVER)
-    }
-
-    /// Sends one fetcher's request if it is due, or else sets the timer for it.
-    fn fetch_with(&self, state: MutexGuard<'_, Assignments>, id: FetcherId) {
-        let next = self.send_if_due(state, id, self.runtime.monotonic());
-        if next != Monotonic::NEVER {
-            self.runtime.schedule(next);
-        }
-    }
-
-    /// Plans a fetcher's request, unlocks `state`, and sends the request. Returns the fetcher's next deadline.
-    fn send_if_due(
-        &self,
-        mut state: MutexGuard<'_, Assignments>,
-        id: FetcherId,
-        now: Monotonic,
-    ) -> Monotonic {
-        self.check_directories(&mut state);
-        self.report_log_starts(&mut state);
-        let Assignments { fetchers, followed, claimed, truncating, unopened, rebuilds, .. } =
-            &mut *state;
-        let Some(fetcher) = fetchers.get_mut(&id) else { return Monotonic::NEVER };
-        let mut jobs = Vec::new();
-        let plan = fetcher.plan(now, |key| {
-            if claimed.contains(&key) || truncating.contains(&key) {
-                return true;
-            }
-            let Some(local) = self.partitions.get(key.topic_id, key.index.0) else {
-                return false;
-            };
-            let Some(prerequisite) = local.fetch_prerequisite() else { return false };
-            jobs.extend(match prerequisite {
-                FetchPrerequisite::Flush => {
-                    local.request_flush().then_some(ReplicationJob::Flush(local))
-                }
-                FetchPrerequisite::Truncation(end) => followed.get(&key).map(|followed| {
-                    truncating.insert(key);
-                    ReplicationJob::Truncate(Truncation::up_to(end, followed.assignment, local))
-                }),
-            });
-            true
-        });
-        let request = plan.map(|plan| {
-            let mut request = self.build_request(fetcher, &plan, !unopened.is_empty(), now);
-            if rebuilds
-                .iter()
-                .any(|(key, it)| it.is_running && fetcher.session.position(*key).is_some())
-            {
-                request.max_wait_ms = request.max_wait_ms.min(remote_state::REBUILD_WAIT_MS);
-            }
-            request
-        });
-        let next = fetcher.next_deadline();
-        drop(state);
-        jobs.into_iter().for_each(|job| self.runtime.submit(job));
-        if let Some(request) = request {
-            self.send_to_leader(id, FETCH_VERSION, &request, move |manager, response| {
-                let fetched = Fetched::new(id, response, manager.runtime.monotonic());
-                manager.runtime.submit(ReplicationJob::Replicate(fetched));
-            });
-        }
-        next
-    }
-
-    fn build_request(
-        &self,
-        fetcher: &ReplicaFetcher,
-        plan: &FetchPlan,
-        any_unopened: bool,
-        now: Monotonic,
-    ) -> FetchRequest {
-        let FetchConfig { limits, is_size_fixed, min_bytes, max_wait_ms, .. } =
-            self.fetchers.config;
-        let any_stalled =
-            any_unopened || self.logs.directories().iter().any(|d| d.is_stalled_for_syncs());
-        let bytes_max = |key: PartitionKey| {
-            let local = || self.partitions.get(key.topic_id, key.index.0);
-            if any_stalled && local().is_none_or(|local| local.is_stalled()) {
-                return crate::STALLED_FETCH_BYTES;
-            }
-            let share = fetcher.size.share(key);
-            let is_enlarged = share > limits.partition_bytes
-                && !is_size_fixed
-                && local().is_some_and(|local| !self.may_be_throttled(&local));
-            if is_enlarged { share } else { limits.partition_bytes }
-        };
-        FetchRequest {
-            replica_state: ReplicaState {
-                replica_id: self.cache.node_id().0,
-                replica_epoch: self.cache.epoch(),
-                ..ReplicaState::default()
-            },
-            max_wait_ms: fetcher.wait_ms(now, max_wait_ms),
-            min_bytes,
-            max_bytes: limits.response_bytes,
-            session_id: plan.session_id,
-            session_epoch: plan.session_epoch,
-            topics: fetch_topics(plan, bytes_max),
-            forgotten_topics_data: plan.forgotten.iter().map(forgotten_topic).collect(),
-            ..FetchRequest::default()
-        }
-    }
-
-    /// Whether this broker's or the leader's replication quota applies to the partition.
-    fn may_be_throttled(&self, partition: &Partition) -> bool {
-        let (image, index) = (self.cache.image(), partition.name.index);
-        let leader = image.partition(partition.name.topic_id, index).map(|state| state.leader.0);
-        let throttled = &partition.topic_settings().leader_replication_throttled_replicas;
-        self.is_throttled(Side::Follower, partition)
-            || leader.is_some_and(|leader| throttled.contains((index.0, leader)))
     }
 
     fn send_to_leader<R: ApiRequest>(
@@ -357,6 +254,18 @@ impl ReplicaManager {
         let timeout = self.fetchers.config.timeout;
         let route = Route { class: TrafficClass::Replicas, channel: id.channel() };
         self.call_broker(route, id.group.leader, version, request, timeout, then);
+    }
+}
+
+impl NewLeader {
+    /// Reads the position of the first fetch. Takes the partition's lock.
+    fn position(&self) -> FetchPosition {
+        let empty =
+            FollowerLog { end: Offset::ZERO, last_epoch: LeaderEpoch::NONE, start: Offset::ZERO };
+        position(
+            &self.local.as_ref().map_or(empty, |local| local.follower_log()),
+            self.leader_epoch,
+        )
     }
 }
 
@@ -376,37 +285,5 @@ fn position(log: &FollowerLog, leader_epoch: LeaderEpoch) -> FetchPosition {
         last_epoch: log.last_epoch,
         leader_epoch,
         log_start: log.start,
-    }
-}
-
-fn fetch_topics(plan: &FetchPlan, bytes_max: impl Fn(PartitionKey) -> i32) -> Vec<FetchTopic> {
-    let mut topics: Vec<FetchTopic> = Vec::new();
-    for (key, position) in &plan.partitions {
-        let partition = FetchPartition {
-            partition: key.index.0,
-            current_leader_epoch: position.leader_epoch.0,
-            fetch_offset: position.offset.0,
-            last_fetched_epoch: position.last_epoch.0,
-            log_start_offset: position.log_start.0,
-            partition_max_bytes: bytes_max(*key),
-            ..FetchPartition::default()
-        };
-        match topics.last_mut() {
-            Some(last) if last.topic_id == key.topic_id => last.partitions.push(partition),
-            _ => topics.push(FetchTopic {
-                topic_id: key.topic_id,
-                partitions: vec![partition],
-                ..FetchTopic::default()
-            }),
-        }
-    }
-    topics
-}
-
-fn forgotten_topic(key: &PartitionKey) -> ForgottenTopic {
-    ForgottenTopic {
-        topic_id: key.topic_id,
-        partitions: vec![key.index.0],
-        ..ForgottenTopic::default()
     }
 }

@@ -155,7 +155,7 @@ impl ReplicaManager {
             if state.get(key) != Some(assignment) {
                 return;
             }
-            if let Some(fetcher) = state.fetchers.get_mut(&fetcher) {
+            if let Some(fetcher) = state.fetcher_mut(fetcher) {
                 fetcher.session.delay(key, self.retry_at());
             }
             if std::mem::replace(&mut state.rebuilds.entry(key).or_default().is_running, true) {

@@ -93,7 +93,7 @@ impl ReplicaManager {
             Work::Syncing(changes) => self.apply_syncing(&changes, self.runtime.now()),
         }
         let mut state = self.fetchers.state.lock();
-        if is_applied && let Some(fetcher) = state.fetchers.get_mut(&fetcher) {
+        if is_applied && let Some(fetcher) = state.fetcher_mut(fetcher) {
             fetcher.session.on_processed();
         }
         self.fetch_with(state, fetcher);
@@ -192,7 +192,7 @@ impl ReplicaManager {
         }
         let mut state = self.fetchers.state.lock();
         // The session must also see the response for a partition that has left it, which may return.
-        let step = state.fetchers.get_mut(&id)?.session.step(key, &status, now.monotonic);
+        let step = state.fetcher_mut(id)?.session.step(key, &status, now.monotonic);
         let assignment = state.get(key).filter(|assignment| assignment.fetcher == id)?;
         let rebuilds = match step {
             FollowerStep::Append => {

@@ -245,17 +245,21 @@ impl Leader {
         }
         let others = self.state.replicas.iter().filter(|id| **id != self.state.me);
         let ends = others.filter_map(|id| {
-            let progress = self.followers.get(id);
-            if self.is_in_maximal_isr(*id) {
-                // An ISR member that has not fetched from this leader yet blocks any advance.
-                return Some(progress.map_or(current, |progress| progress.log_end));
-            }
-            // Wait even for a follower below the high watermark. Under steady load, its fetch offset is
-            // always a round trip old, so it could never reach a high watermark that keeps advancing.
-            let progress = progress.filter(|progress| progress.may_join)?;
-            (now.since(progress.caught_up?) <= lag_max).then_some(progress.log_end)
+            // An ISR member that has not fetched from this leader yet blocks any advance.
+            let end = || self.followers.get(id).map_or(current, |progress| progress.log_end);
+            self.waits_for(*id, lag_max, now).then(end)
         });
         ends.fold(leader_end, Offset::min).max(current)
+    }
+
+    /// Whether the high watermark, and so every producer with `acks=all`, waits for a follower.
+    pub(crate) fn waits_for(&self, id: BrokerId, lag_max: Duration, now: Monotonic) -> bool {
+        // Wait even for a follower below the high watermark. Under steady load, its fetch offset is
+        // always a round trip old, so it could never reach a high watermark that keeps advancing.
+        let is_joining = |progress: &Progress| {
+            progress.may_join && progress.caught_up.is_some_and(|at| now.since(at) <= lag_max)
+        };
+        self.is_in_maximal_isr(id) || self.followers.get(&id).is_some_and(is_joining)
     }
 
     fn is_in_maximal_isr(&self, id: BrokerId) -> bool {

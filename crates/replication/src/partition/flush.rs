@@ -133,7 +133,7 @@ impl Partition {
             }
             state.log.flushed(flushed, now);
             self.advance_high_watermark(&mut state, &mut wakes);
-            if state.commit_needs_others() {
+            if state.synced_acks && state.commit_needs_others() {
                 // Wake even if the high watermark did not move: `acks=1` waits only for the local sync.
                 state.commit_waiters.take_into(&mut wakes);
             }

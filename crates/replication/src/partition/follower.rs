@@ -39,12 +39,19 @@ pub(crate) enum FetchPrerequisite {
 }
 
 impl Partition {
-    pub(crate) fn fetch_prerequisite(&self) -> Option<FetchPrerequisite> {
+    /// Returns the log start offset that the next fetch reports.
+    ///
+    /// # Errors
+    /// Other work must precede that fetch.
+    pub(crate) fn check_fetchable(&self) -> Result<Offset, FetchPrerequisite> {
         let state = self.state.lock();
         if state.has_unverifiable_tail {
-            return Some(FetchPrerequisite::Truncation(state.high_watermark));
+            return Err(FetchPrerequisite::Truncation(state.high_watermark));
         }
-        state.awaits_sync().then_some(FetchPrerequisite::Flush)
+        if state.awaits_sync() {
+            return Err(FetchPrerequisite::Flush);
+        }
+        Ok(state.log.log_start_offset())
     }
 
     pub(crate) fn follower_log(&self) -> FollowerLog {

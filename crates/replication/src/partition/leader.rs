@@ -43,6 +43,13 @@ impl LockedPartition<'_> {
         Ok(is_outside_isr)
     }
 
+    /// Whether the high watermark waits for a follower: it is in the ISR, or is about to join.
+    #[must_use]
+    pub fn waits_for(&self, follower: BrokerId) -> bool {
+        let State { leader, lag_max, latest_time, .. } = &*self.state;
+        leader.as_ref().is_some_and(|leader| leader.waits_for(follower, *lag_max, *latest_time))
+    }
+
     /// Counts the later requests of the recorded fetch's session as fetches, while they skip this partition.
     pub fn track_idle_fetches(&mut self, from: BrokerId, fetches: Option<&Arc<IdleFetches>>) {
         if let Some(leader) = &mut self.state.leader {

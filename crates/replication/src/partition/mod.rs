@@ -107,6 +107,15 @@ pub struct Offsets {
     pub is_young: bool,
 }
 
+/// Every offset that a read compares its fetch offset with, or reports.
+#[derive(PartialEq, Eq)]
+struct Bounds {
+    offsets: Offsets,
+    released_end: Offset,
+    consumer_start: Offset,
+    local_log_start: Offset,
+}
+
 /// The local replica of a partition, as leader or follower.
 pub struct Partition {
     /// The partition's topic and index.
@@ -229,7 +238,8 @@ impl Partition {
         self.directory.load_full()
     }
 
-    /// Runs `update` on the log under the partition lock, for retention, DeleteRecords or a config change.
+    /// Runs `update` on the log under the partition lock, for retention, DeleteRecords or a config change. Wakes the
+    /// waiting requests only if an offset has changed, because each woken fetch session reads the partition again.
     ///
     /// # Errors
     /// The replica was removed, the directory is offline, or an I/O error takes it offline now.
@@ -243,14 +253,18 @@ impl Partition {
                 // Do not touch the files: the log's path may belong to another replica by now.
                 return Err(PartitionError::from(reason));
             }
-            let (offsets, released_end) = (state.offsets(), state.log.released_end());
-            let result = update(&mut state.log, offsets);
-            let log_start = state.log.log_start_offset();
-            state.high_watermark = state.high_watermark.max(log_start);
-            if (log_start, state.log.released_end()) != (offsets.log_start, released_end) {
+            let before = state.bounds();
+            let result = update(&mut state.log, before.offsets);
+            state.high_watermark = state.high_watermark.max(state.log.log_start_offset());
+            let after = state.bounds();
+            if after.offsets.log_start != before.offsets.log_start
+                || after.released_end != before.released_end
+            {
                 self.log_start_changed(state);
             }
-            state.take_waiters(wakes);
+            if after != before {
+                state.take_waiters(wakes);
+            }
             Ok(result)
         })?;
         result.map_err(|error| self.storage_failed(&error))
@@ -305,7 +319,8 @@ impl Partition {
         let mut wakes = Wakes::default();
         {
             let mut state = self.state.lock();
-            if !state.synced_acks {
+            let (had_synced_acks, had_min_isr) = (state.synced_acks, state.has_min_isr());
+            if !had_synced_acks {
                 state.synced_acks_from = state.log.log_end_offset();
             }
             state.synced_acks = log.topic.flush_messages == 1;
@@ -318,9 +333,13 @@ impl Partition {
                 self.log_start_changed(&state);
             }
             state.min_isr = min_isr(&config);
+            if (had_synced_acks && !state.synced_acks) || (had_min_isr && !state.has_min_isr()) {
+                // `acks=1` no longer waits for an fsync, or a transaction marker can no longer commit.
+                state.commit_waiters.take_into(&mut wakes);
+            }
             self.advance_high_watermark(&mut state, &mut wakes);
+            self.config.store(config);
         }
-        self.config.store(config);
         wakes.deliver();
     }
 
@@ -427,7 +446,7 @@ impl Partition {
             return Ok(()); // The leader is in sync.
         }
         let state = self.state.lock();
-        if state.replicas.has_min_isr(state.min_isr) {
+        if state.has_min_isr() {
             return Ok(());
         }
         state.check_leader(None)?;
@@ -504,7 +523,7 @@ impl Partition {
                 let offsets = (state.high_watermark, local_end);
                 leader.high_watermark(offsets, state.min_isr, (state.lag_max, state.latest_time))
             }
-            None if state.replicas.has_min_isr(state.min_isr) => local_end,
+            None if state.has_min_isr() => local_end,
             None => return,
         };
         if committed > state.high_watermark {
@@ -616,6 +635,15 @@ impl State {
         }
     }
 
+    fn bounds(&self) -> Bounds {
+        Bounds {
+            offsets: self.offsets(),
+            released_end: self.log.released_end(),
+            consumer_start: self.log.consumer_start(),
+            local_log_start: self.log.local_log_start_offset(),
+        }
+    }
+
     fn take_waiters(&mut self, wakes: &mut Wakes) {
         self.commit_waiters.take_into(wakes);
         self.append_waiters.take_into(wakes);
@@ -623,7 +651,11 @@ impl State {
 
     /// Whether a commit needs more than a local sync: there are followers, or the ISR is below min ISR.
     fn commit_needs_others(&self) -> bool {
-        self.leader.is_some() || !self.replicas.has_min_isr(self.min_isr)
+        self.leader.is_some() || !self.has_min_isr()
+    }
+
+    fn has_min_isr(&self) -> bool {
+        self.replicas.has_min_isr(self.min_isr)
     }
 }
 

@@ -47,7 +47,12 @@ impl Partition {
             state.latest_time = state.latest_time.max(now.monotonic);
             state.lag_max = Duration::from_millis(u64::try_from(lag_ms).unwrap_or(0));
             let (assigned, in_sync) = (replicas.replicas.len(), replicas.isr.len());
+            let had_min_isr = state.has_min_isr();
             state.replicas = Replicas { assigned, in_sync };
+            if had_min_isr && !state.has_min_isr() {
+                // A transaction marker fails now, instead of waiting for a commit.
+                state.commit_waiters.take_into(wakes);
+            }
             let changed = state.is_leader != is_leader || state.leader_epoch != leader_epoch;
             if changed {
                 // Another broker may have led in an epoch that the metadata skipped.

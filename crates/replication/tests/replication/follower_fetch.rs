@@ -1,5 +1,6 @@
 //! The replica fetchers of a broker that follows several partitions of broker 2.
 
+mod locking;
 mod remote_state;
 mod truncation;
 
@@ -66,7 +67,7 @@ impl LocalLogs for FakeLogs {
 struct Follower {
     deps: Deps,
     logs: Arc<FakeLogs>,
-    manager: ReplicaManager,
+    manager: Arc<ReplicaManager>,
     /// The requests in flight, by channel.
     in_flight: BTreeMap<u8, SentRequest>,
     /// The session id in the leader's responses.
@@ -101,6 +102,7 @@ impl Follower {
             logs.clone(),
             deps.partitions.clone(),
         );
+        let manager = Arc::new(manager);
         Self { deps, logs, manager, in_flight: BTreeMap::new(), session_id: 7, round_trip_ms: 0 }
     }
 
@@ -173,7 +175,7 @@ impl Follower {
         let (session_id, responses) = (self.session_id, vec![topic]);
         let response = FetchResponse { session_id, responses, ..Default::default() };
         let sent = self.in_flight.remove(&channel).unwrap();
-        sent.respond::<FetchRequest, _>(&self.manager, &response);
+        sent.respond::<FetchRequest, _>(&*self.manager, &response);
         let job = only(self.deps.runtime.take_jobs());
         assert!(matches!(&job, ReplicaJob::Replicate(fetched) if !fetched.may_sync()));
         self.run(job);
@@ -308,7 +310,7 @@ fn a_truncation_into_the_leaders_range_checkpoints_the_recovery_point() {
     // The follower requests the latest offset, then the earliest.
     for _ in 0..2 {
         let sent = follower.deps.runtime.take_requests().remove(0);
-        sent.respond::<ListOffsetsRequest, _>(&follower.manager, &empty_log);
+        sent.respond::<ListOffsetsRequest, _>(&*follower.manager, &empty_log);
     }
     follower.run(only(follower.deps.runtime.take_jobs()));
     assert_eq!(follower.partition(0).log_end_offset(), Offset(0));
@@ -566,9 +568,9 @@ fn a_failed_lookup_of_the_leaders_range_is_retried_after_the_fetch_backoff() {
     follower.respond(0, vec![PartitionData { error_code, ..Default::default() }]);
     let sent = follower.deps.runtime.take_requests();
     let failed = ListOffsetsResponse::default();
-    only(sent).respond::<ListOffsetsRequest, _>(&follower.manager, &failed);
+    only(sent).respond::<ListOffsetsRequest, _>(&*follower.manager, &failed);
     only(follower.deps.runtime.take_requests())
-        .respond::<ListOffsetsRequest, _>(&follower.manager, &failed);
+        .respond::<ListOffsetsRequest, _>(&*follower.manager, &failed);
     follower.run(only(follower.deps.runtime.take_jobs()));
     follower.respond(0, Vec::new());
     follower.pass(1000);

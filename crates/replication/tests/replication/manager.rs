@@ -15,6 +15,7 @@ use ottla_protocol::{ErrorCode, Records, Uuid};
 use ottla_replication::partition::{Directory, Partition, PartitionName, Unsynced};
 use ottla_replication::{LocalLogs, Partitions, ReplicaJob, ReplicaManager};
 use ottla_runtime::Runtime;
+use ottla_runtime::wait::{Waiter, Wake};
 use ottla_storage::{Log, LogConfig, OpenLog};
 use ottla_testkit::MemDisk;
 
@@ -251,6 +252,44 @@ fn unsynced_records_are_flushed_when_commits_begin_to_need_an_fsync() {
     let config = LogConfig { flush_messages: 1, ..partition.log_config() };
     partition.configure(config, Arc::clone(&partition.topic_config()));
     assert!(matches!(partition.unsynced(deps.runtime.now()), Unsynced::Due));
+}
+
+#[test]
+fn without_a_commit_only_a_change_that_decides_a_waiting_write_wakes_it() {
+    struct Ignored;
+    impl Wake for Ignored {
+        fn wake(&self) {}
+    }
+    let Fixture { deps, partition, .. } = Fixture::with_lagging_follower();
+    let wakes = |change: &dyn Fn()| {
+        let waiter = Waiter::new(Arc::new(Ignored));
+        partition.on_commit(&waiter);
+        change();
+        assert_eq!(partition.high_watermark(), Offset(0));
+        waiter.has_fired()
+    };
+    let flush = || {
+        let work = partition.flush_work().unwrap();
+        partition.flushed(work.run().map(|()| work.covers), deps.runtime.now());
+    };
+    let configure = |flush_messages, min_insync_replicas| {
+        let topic = TopicConfig { min_insync_replicas, ..(*partition.topic_config()).clone() };
+        partition
+            .configure(LogConfig { flush_messages, ..partition.log_config() }, Arc::new(topic));
+    };
+    let shrink_isr = || {
+        let image = deps.cache.image();
+        let mut state = image.partition(TOPIC_ID, partition.name.index).unwrap().clone();
+        state.isr = [LOCAL, 3].map(BrokerId).into_iter().collect();
+        partition.apply_metadata(&state, &deps.cache, deps.runtime.now());
+    };
+    assert!(!wakes(&flush), "nothing waits for a background flush");
+    assert!(!wakes(&|| configure(1, 3)));
+    assert!(wakes(&flush), "acks=1 waits for the fsync");
+    assert!(wakes(&|| configure(i64::MAX, 3)), "acks=1 no longer waits for an fsync");
+    assert!(wakes(&shrink_isr), "a marker fails below min ISR");
+    assert!(!wakes(&|| configure(i64::MAX, 2)));
+    assert!(wakes(&|| configure(i64::MAX, 3)), "a marker fails below a raised min ISR");
 }
 
 #[test]

@@ -117,8 +117,8 @@ metrics! {
         PRODUCE_REQUESTS: Counter "kafka_server_brokertopicmetrics_totalproducerequests_total" ["topic"]
             "Produce requests; by topic, one for each partition.";
         FETCH_REQUESTS: Counter "kafka_server_brokertopicmetrics_totalfetchrequests_total" ["topic"]
-            "Fetch requests; by topic, one for each partition. A fetch session counts an unchanged partition at \
-             most five times a second, and after a metadata change.";
+            "Fetch requests; by topic, one for each partition. A fetch session counts an unchanged partition \
+             only after a metadata change.";
         TOPICS_NOT_SHOWN: Gauge "ottla_topics_not_shown" []
             "Topics omitted from per-topic metrics by the series limit.";
         PARTITION_COUNT: Gauge "kafka_server_replicamanager_partitioncount" []

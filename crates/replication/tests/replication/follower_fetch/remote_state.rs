@@ -79,7 +79,8 @@ impl Tiered {
         let segments = Mutex::new(segments.iter().map(boundary).collect());
         let remote = Arc::new(FakeRemote { segments, downloads: Mutex::default() });
         let mut follower = Follower::new(1, settings);
-        follower.manager = follower.manager.with_remote_logs(Some(remote.clone()));
+        let manager = Arc::into_inner(follower.manager).unwrap();
+        follower.manager = Arc::new(manager.with_remote_logs(Some(remote.clone())));
         let leader = image(topic("orders", &[2, LOCAL], LEADER_EPOCH));
         follower.deps.publish(leader, &follower.partition(0));
         let own = [("remote.storage.enable".to_owned(), "true".to_owned())].into();
@@ -154,7 +155,7 @@ impl Tiered {
             ..Default::default()
         }];
         let response = ListOffsetsResponse { topics, ..Default::default() };
-        sent.respond::<ListOffsetsRequest, _>(&self.follower.manager, &response);
+        sent.respond::<ListOffsetsRequest, _>(&*self.follower.manager, &response);
     }
 
     fn end_of_epoch(&mut self, sent: SentRequest) {
@@ -167,7 +168,7 @@ impl Tiered {
         let topics =
             vec![OffsetForLeaderTopicResult { partitions: vec![found], ..Default::default() }];
         let response = OffsetForLeaderEpochResponse { topics, ..Default::default() };
-        sent.respond::<OffsetForLeaderEpochRequest, _>(&self.follower.manager, &response);
+        sent.respond::<OffsetForLeaderEpochRequest, _>(&*self.follower.manager, &response);
     }
 
     /// Completes the only download. Returns the end offset of its segment.

@@ -34,7 +34,7 @@ impl Follower {
                 ..Default::default()
             }];
             let response = ListOffsetsResponse { topics, ..Default::default() };
-            request.respond::<ListOffsetsRequest, _>(&self.manager, &response);
+            request.respond::<ListOffsetsRequest, _>(&*self.manager, &response);
             sent = self.deps.runtime.take_requests();
         }
         self.deps.runtime.take_jobs()
