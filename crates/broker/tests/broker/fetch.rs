@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::encode_request;
-use ottla_protocol::ids::Timestamp;
+use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -471,4 +471,73 @@ fn a_session_watches_a_topic_that_is_recreated_under_its_parked_request() {
     consumer.ask(&node, None);
     produce_to(&node, 0);
     assert_eq!(consumer.answer(&node), Some(vec![0]));
+}
+
+#[test]
+fn a_fetch_that_waits_for_min_bytes_reads_only_the_partition_that_changed() {
+    // A batch has 70 bytes, and the log caches the positions of 16.
+    const UNREAD: i32 = 20;
+    let min_bytes = 70 * PARTITIONS * (UNREAD + 1);
+    for session_epoch in [-1, 0] {
+        let disk = formatted();
+        let node = Node::start(&disk).unwrap();
+        let mut consumer = node.connect();
+        consumer.call(&node, 7, &create());
+        (0..UNREAD).for_each(|_| drop(consumer.call(&node, 9, &produce())));
+        let all = fetch(&[0; PARTITIONS as usize]);
+        consumer.ask(&node, 11, &FetchRequest { min_bytes, session_epoch, ..all });
+        for index in 1..PARTITIONS as usize {
+            let before = disk.count(OpKind::Read);
+            produce_to(&node, index);
+            consumer.settle(&node);
+            assert!(consumer.answer::<FetchRequest>(11).is_none(), "partition {index}");
+            let reads = disk.count(OpKind::Read) - before;
+            assert!(reads <= 2, "{reads} reads for partition {index} at epoch {session_epoch}");
+        }
+        produce_to(&node, 0);
+        consumer.settle(&node);
+        let response = consumer.answer::<FetchRequest>(11).unwrap();
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let bytes: usize = partitions.map(|data| data.records.as_ref().unwrap().len()).sum();
+        assert_eq!(bytes, min_bytes as usize, "session epoch {session_epoch}");
+    }
+}
+
+#[test]
+fn a_fetch_that_waits_for_min_bytes_returns_all_records_at_its_deadline_or_after_an_error() {
+    for (session_epoch, deletes) in [(-1, false), (0, false), (-1, true), (0, true)] {
+        let node = Node::start(&formatted()).unwrap();
+        let mut consumer = node.connect();
+        let id = consumer.call(&node, 7, &create()).topics[0].topic_id;
+        consumer.call(&node, 9, &produce());
+        consumer.ask(&node, 11, &FetchRequest { session_epoch, ..fetch(&[0, 0, 0]) });
+        produce_to(&node, 1);
+        consumer.settle(&node);
+        if deletes {
+            let partition = node.broker.partitions.get(id, 2).unwrap();
+            partition.update_log(|log, _| Ok(log.increase_log_start_offset(Offset(1)))).unwrap();
+        } else {
+            node.pass(1000);
+        }
+        consumer.settle(&node);
+        let response = consumer.answer::<FetchRequest>(11).unwrap();
+        let want = if deletes { (vec![0, 1], 1) } else { (vec![0, 1, 2], 0) };
+        let got = (found(&response), response.responses[0].partitions[2].error_code);
+        assert_eq!(got, want, "session epoch {session_epoch}");
+    }
+}
+
+#[test]
+fn retention_wakes_a_session_only_if_it_moves_an_offset() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut consumer = SessionConsumer::start(&node);
+    produce_to(&node, 0);
+    consumer.ask(&node, Some((0, 1)));
+    let partition = node.broker.partitions.all().remove(0);
+    for (log_start, wakes) in [(0, false), (1, true)] {
+        partition
+            .update_log(|log, _| Ok(log.increase_log_start_offset(Offset(log_start))))
+            .unwrap();
+        assert_eq!(consumer.client.flag.take(), wakes, "log start offset {log_start}");
+    }
 }

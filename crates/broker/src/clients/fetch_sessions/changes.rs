@@ -47,7 +47,7 @@ pub(super) struct Changes {
     request: u64,
     reader: Option<Reader>,
     time: Arc<SessionTime>,
-    /// Whether the last response had no records for the replica outside the ISR that has waited longest.
+    /// Whether the last response had no records for the backlog that has waited longest.
     has_skipped_catch_up: bool,
 }
 
@@ -55,7 +55,7 @@ struct Slot {
     /// The position in the read order. A partition moves to the back when it returns records.
     turn: u64,
     is_pending: bool,
-    /// Whether the follower is outside the partition's ISR.
+    /// Whether the follower copies a backlog that no producer waits for.
     is_catching_up: bool,
     waiter: StandingWaiter,
     /// `None` for a consumer.
@@ -106,7 +106,7 @@ pub(crate) struct Outcome {
     pub(crate) is_unreadable: bool,
     /// Whether nothing is left to report until the partition's waiter fires.
     pub(crate) is_settled: bool,
-    /// Whether the follower is outside the partition's ISR.
+    /// Whether the follower copies a backlog that no producer waits for.
     pub(crate) is_catching_up: bool,
 }
 
@@ -225,7 +225,7 @@ impl Session {
                 key: key.clone(),
                 partition: partition.clone(),
                 slot: index,
-                // Producers wait for ISR members, so those come first, unless they filled the previous response.
+                // The replicas that producers wait for come first, unless they filled the previous response.
                 rank: (slot.is_catching_up && !*has_skipped_catch_up, slot.turn),
                 waiter: slot.waiter.unregistered(),
                 idle_fetches: slot.idle_fetches.clone(),

@@ -140,6 +140,8 @@ struct DelayedFetch<R> {
     is_cold: bool,
     /// The number of loads from disk that this request started.
     cold_loads: usize,
+    /// Whether the next pass may be an estimate: the last one fell short of `min_bytes`.
+    may_estimate: bool,
 }
 
 impl<R: FetchRules> DelayedFetch<R> {
@@ -179,6 +181,7 @@ impl<R: FetchRules> DelayedFetch<R> {
             remote: RemoteWait::IDLE,
             is_cold: false,
             cold_loads: 0,
+            may_estimate: false,
         });
         sort(&mut fetch.targets);
         Ok(fetch)
@@ -216,8 +219,15 @@ impl<R: FetchRules> DelayedFetch<R> {
                 ctx.waiter.fire();
             }
             if self.is_cold || !R::is_interrupted(self, ctx) {
+                // Reading remote records twice would charge their quota twice.
+                self.may_estimate = !pass.remote.is_pending;
                 return None;
             }
+        }
+        if pass.is_estimate {
+            drop(pass);
+            let pass = self.read(ctx, Some(ctx.waiter));
+            return self.try_complete(ctx, pass, is_expired);
         }
         Some(R::respond(self, ctx, pass))
     }

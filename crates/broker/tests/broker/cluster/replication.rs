@@ -605,6 +605,35 @@ fn a_throttled_follower_below_the_log_start_gets_offset_out_of_range() {
 }
 
 #[test]
+fn a_follower_is_throttled_only_until_producers_wait_for_it() {
+    let mut cluster = Cluster::start(2);
+    // The test sends the follower's fetches itself.
+    cluster.holds = |_, call| call.line == ottla_broker::TrafficClass::Replicas;
+    cluster.create("t", &[1]);
+    for offset in 0..2 {
+        assert_eq!(cluster.produce(1, "t", &"x".repeat(100_000)), Some((0, offset)));
+    }
+    cluster.configure((2, "t"), &[("leader.replication.throttled.replicas", "*")]);
+    cluster.configure((4, "1"), &[("leader.replication.throttled.rate", "1000")]);
+    cluster.begin_reassignment("t", &[1, 2], true);
+    let gets_records = |cluster: &mut Cluster, offset| {
+        let mut request = FetchRequest { replica_id: 2, ..fetch_request() };
+        request.topics[0].partitions[0].fetch_offset = offset;
+        request.topics[0].partitions[0].partition_max_bytes = 1;
+        let data = cluster.ask(1, 12, &request).unwrap().responses.remove(0).partitions.remove(0);
+        assert_eq!(data.error_code, 0, "offset {offset}");
+        !data.records.unwrap().is_empty()
+    };
+    assert!(gets_records(&mut cluster, 0));
+    assert!(!gets_records(&mut cluster, 1), "the backlog waits for the quota");
+
+    assert_eq!(cluster.produce(1, "t", "late"), Some((0, 2)));
+    assert!(gets_records(&mut cluster, 2), "it has reached the log end of its previous fetch");
+    assert_eq!(cluster.isr("t"), [1]);
+    assert_eq!(cluster.produce(1, "t", "blocked"), None, "producers do wait for it");
+}
+
+#[test]
 fn past_traffic_of_in_sync_replicas_does_not_stall_a_throttled_replica() {
     for (side, broker) in [("leader", "1"), ("follower", "2")] {
         let mut cluster = Cluster::start(2);

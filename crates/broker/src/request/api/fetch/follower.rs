@@ -121,6 +121,7 @@ impl FetchRules for Follower {
                 locked.track_idle_fetches(self.id, target.idle_fetches.as_ref());
             }
             if target.is_outside_isr == Some(true) {
+                target.is_catching_up = !locked.waits_for(self.id);
                 if is_stalled {
                     return Ok(Fetched::Data(ReadOutcome::nothing(
                         locked.offsets(read.leader_epoch)?,
@@ -128,7 +129,10 @@ impl FetchRules for Follower {
                 }
                 // A throttled follower reads nothing, but its offset is still checked: Kafka's fetcher
                 // fails the partition on a successful response with a log start offset beyond its log.
-                if pass.is_quota_exceeded && ctx.replicas.is_throttled(Side::Leader, partition) {
+                if target.is_catching_up
+                    && pass.is_quota_exceeded
+                    && ctx.replicas.is_throttled(Side::Leader, partition)
+                {
                     (read.bytes_max, read.at_least_one_batch) = (0, false);
                 }
             }

@@ -1,6 +1,10 @@
 //! Reads every partition of a Fetch request once, within its size limits.
 //!
-//! Kafka's counterpart is `ReplicaManager.readFromLog`.
+//! While a request waits for `min_bytes`, a pass is only an *estimate*: it reads the partitions that have new records,
+//! and counts the others with their previous size. The request thus holds no file while it waits, and reads all
+//! partitions once more when it responds.
+//!
+//! Kafka's counterparts are `ReplicaManager.readFromLog` and `DelayedFetch.tryComplete`.
 
 use std::sync::Arc;
 
@@ -11,7 +15,7 @@ use ottla_runtime::wait::Waiter;
 use smallvec::SmallVec;
 
 use super::remote::RemotePass;
-use super::target::{Fetched, epoch};
+use super::target::{Fetched, Target, epoch};
 use super::{DelayedFetch, FetchRules, is_unreadable};
 use crate::log::LogJob;
 use crate::request::context::Context;
@@ -44,12 +48,25 @@ pub(super) struct ReadPass {
     /// See [`FetchRules::is_quota_exceeded`].
     pub(super) is_quota_exceeded: bool,
     pub(super) remote: RemotePass,
+    /// Whether `results` lacks the records of unchanged partitions, so that the pass cannot become a response.
+    pub(super) is_estimate: bool,
+}
+
+/// The size of the records that a read has found in a local log.
+#[derive(Clone, Copy)]
+pub(super) struct Available {
+    /// The offset up to which the client could read.
+    upper_bound: Offset,
+    bytes: u32,
+    /// See [`ReadPass::withheld_bytes`].
+    withheld_bytes: u32,
 }
 
 impl<R: FetchRules> DelayedFetch<R> {
     /// Reads the targets. The first batch is returned even if it exceeds the limits, so that the client always makes
     /// progress. Each read registers its partition's waiter if there is a session, and otherwise `waiter`.
     pub(super) fn read(&mut self, ctx: &Context<'_>, waiter: Option<&Arc<Waiter>>) -> ReadPass {
+        let may_estimate = std::mem::take(&mut self.may_estimate);
         let mut pass = self.begin_pass(ctx);
         let waiter = waiter.filter(|_| self.session.is_none());
         let cold_loads_max = self.targets.len().saturating_mul(COLD_LOADS_MAX);
@@ -64,7 +81,13 @@ impl<R: FetchRules> DelayedFetch<R> {
                 leader_only: true,
             };
             let own = target.waiter.take();
-            let result = self.rules.read(ctx, target, read, own.as_ref().or(waiter), &mut pass);
+            let mut waiter = own.as_ref().or(waiter);
+            if let Some(available) = target.available.take().filter(|_| may_estimate)
+                && pass.try_estimate(ctx, &self.rules, target, read, waiter.take(), available)
+            {
+                continue;
+            }
+            let result = self.rules.read(ctx, target, read, waiter, &mut pass);
             match (&result, &target.found) {
                 (Ok(Fetched::Data(outcome)), Ok(partition)) => {
                     if let Some(cold) =
@@ -75,7 +98,7 @@ impl<R: FetchRules> DelayedFetch<R> {
                             LogJob::ColdRead(Arc::clone(partition), cold.clone()).into(),
                         );
                     }
-                    pass.add_local(partition, &read, outcome);
+                    target.available = pass.add_local(partition, &read, outcome);
                 }
                 (Ok(Fetched::Remote(_, outcome)), _) => {
                     pass.bytes_left = pass.bytes_left.saturating_sub(outcome.bytes());
@@ -109,29 +132,73 @@ impl<R: FetchRules> DelayedFetch<R> {
             has_cold: false,
             is_quota_exceeded: R::is_quota_exceeded(ctx),
             remote: RemotePass::EMPTY,
+            is_estimate: false,
         }
     }
 }
 
 impl ReadPass {
-    fn add_local(&mut self, partition: &Partition, read: &Read, outcome: &ReadOutcome) {
-        let has_records = read.offset < read.isolation.upper_bound(&outcome.offsets);
+    /// Counts a partition with its previous size, unless it has changed. Registers `waiter` in either case.
+    fn try_estimate(
+        &mut self,
+        ctx: &Context<'_>,
+        rules: &impl FetchRules,
+        target: &mut Target,
+        read: Read,
+        waiter: Option<&Arc<Waiter>>,
+        available: Available,
+    ) -> bool {
+        // A read of no bytes makes all checks, but touches no file.
+        let check = Read { bytes_max: 0, at_least_one_batch: false, ..read };
+        let result = rules.read(ctx, target, check, waiter, self);
+        let is_unchanged = matches!(result, Ok(Fetched::Data(found))
+            if read.isolation.upper_bound(&found.offsets) == available.upper_bound);
+        if is_unchanged {
+            self.add_available(available);
+            self.is_estimate = true;
+            target.available = Some(available);
+        }
+        is_unchanged
+    }
+
+    /// Counts the result of a read. Returns its size, if it has looked at records.
+    fn add_local(
+        &mut self,
+        partition: &Partition,
+        read: &Read,
+        outcome: &ReadOutcome,
+    ) -> Option<Available> {
+        let upper_bound = read.isolation.upper_bound(&outcome.offsets);
         if let Some(slice) = &outcome.slice {
-            self.bytes += u64::from(slice.len);
-            self.withheld_bytes += u64::from(slice.trimmed_bytes());
-            self.bytes_left = self.bytes_left.saturating_sub(slice.len + slice.trimmed_bytes());
+            let available =
+                Available { upper_bound, bytes: slice.len, withheld_bytes: slice.trimmed_bytes() };
+            self.add_available(available);
             self.is_complete |= slice.continues();
+            Some(available)
+        } else if outcome.cold.is_some() {
+            self.has_cold = true;
+            None
+        } else if read.offset < upper_bound && self.bytes > 0 && !self.is_quota_exceeded {
+            // The next batch exceeds a size limit.
+            let available = Available { upper_bound, bytes: 0, withheld_bytes: read.bytes_max };
+            self.add_available(available);
+            self.is_complete |=
+                !self.is_enough() && partition.is_in_older_segment(read.offset, read.isolation);
+            Some(available)
+        } else {
+            None
+        }
+    }
+
+    fn add_available(&mut self, Available { bytes, withheld_bytes, .. }: Available) {
+        self.bytes += u64::from(bytes);
+        self.withheld_bytes += u64::from(withheld_bytes);
+        if bytes > 0 {
+            self.bytes_left = self.bytes_left.saturating_sub(bytes + withheld_bytes);
             self.files_left = self.files_left.saturating_sub(1);
             if self.files_left == 0 {
                 (self.bytes_left, self.is_urgent) = (0, true);
             }
-        } else if outcome.cold.is_some() {
-            self.has_cold = true;
-        } else if has_records && self.bytes > 0 && !self.is_quota_exceeded {
-            // The next batch exceeds a size limit.
-            self.withheld_bytes += u64::from(read.bytes_max);
-            self.is_complete |=
-                !self.is_enough() && partition.is_in_older_segment(read.offset, read.isolation);
         }
     }
 

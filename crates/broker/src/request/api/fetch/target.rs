@@ -9,6 +9,7 @@ use ottla_replication::IdleFetches;
 use ottla_replication::partition::{Offsets, Partition, PartitionError, ReadOutcome};
 use ottla_runtime::wait::Waiter;
 
+use super::pass::Available;
 use super::remote::RemoteOutcome;
 use super::session::is_by_id;
 use super::{FetchRules, is_unreadable};
@@ -26,6 +27,10 @@ pub(super) struct Target {
     /// Whether the follower is outside the ISR; `None` until its fetch is recorded. Once this is set, later
     /// polls of the request neither record the fetch nor check for divergence again.
     pub(super) is_outside_isr: Option<bool>,
+    /// Whether the follower copies a backlog that no producer waits for. Only then may a quota throttle it.
+    pub(super) is_catching_up: bool,
+    /// The size of the records that the last read found.
+    pub(super) available: Option<Available>,
     /// The error of a remote read, which the request does not repeat.
     pub(super) remote_error: Option<ErrorCode>,
     pub(super) has_records: bool,
@@ -60,6 +65,8 @@ impl Target {
             want: partition.want,
             reported: partition.told,
             is_outside_isr: None,
+            is_catching_up: false,
+            available: None,
             remote_error: None,
             has_records: false,
             is_settled: false,
@@ -86,7 +93,7 @@ impl Target {
             has_records: self.has_records,
             is_unreadable: is_unreadable(&self.found),
             is_settled: self.is_settled,
-            is_catching_up: self.is_outside_isr == Some(true),
+            is_catching_up: self.is_catching_up,
         }
     }
 
