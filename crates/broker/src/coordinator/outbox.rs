@@ -119,12 +119,14 @@ impl<B: Batch> Outbox<B> {
     ) {
         let mut leaders = Vec::new();
         for (target, item) in items {
-            if !leaders.contains(&target.leader) {
-                leaders.push(target.leader);
+            let leader = target.leader;
+            let queued = self.destinations.lock().entry(leader).or_default().push(target, item);
+            match queued {
+                // A flush visits the whole backlog, so it is left to the next response if the item must wait for one.
+                Ok(may_send) if may_send && !leaders.contains(&leader) => leaders.push(leader),
+                Ok(_) => {}
+                Err(item) => B::fail(coordinators, item),
             }
-            let queued =
-                self.destinations.lock().entry(target.leader).or_default().push(target, item);
-            queued.unwrap_or_else(|item| B::fail(coordinators, item));
         }
         leaders.into_iter().for_each(|to| self.flush(coordinators, to));
     }
@@ -156,14 +158,16 @@ impl<B: Batch> Default for Destination<B> {
 }
 
 impl<B: Batch> Destination<B> {
-    fn push(&mut self, target: Target, item: B::Item) -> Result<(), B::Item> {
+    /// Queues an item, and returns whether its partition and ISR may use another channel.
+    fn push(&mut self, target: Target, item: B::Item) -> Result<bool, B::Item> {
+        let may_send = self.may_send(&target);
         let queue = self.queues.entry(target).or_default();
         if queue.len() >= QUEUED_MAX {
             return Err(item);
         }
         self.sequence += 1;
         queue.push_back(Queued { sequence: self.sequence, item });
-        Ok(())
+        Ok(may_send)
     }
 
     fn may_send(&self, target: &Target) -> bool {

@@ -8,8 +8,7 @@
 //! Kafka's counterpart is `TransactionMarkerChannelManager`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use ottla_coordinator::{
     MarkerOutcome, MarkerResults, Markers, MarkersId, TopicPartition, TransactionCoordinatorShard,
@@ -37,10 +36,17 @@ const EPOCH_BUMP_VERSION: i16 = 2;
 /// Bounded by the partitions of the open transactions that this broker coordinates.
 #[derive(Default)]
 pub(super) struct UncommittedMarkers {
-    waiting: Mutex<Vec<UncommittedMarker>>,
-    /// Whether a [`CoordinatorJob::FinishMarkers`] is queued, so that further wake-ups do not queue another.
-    submitted: Arc<AtomicBool>,
+    state: Arc<Mutex<Waiting>>,
     failures: LogLimit,
+}
+
+/// The uncommitted markers. Each has its own waiter, so a commit polls only the markers of its partition.
+#[derive(Default)]
+struct Waiting {
+    by_number: BTreeMap<u64, Arc<UncommittedMarker>>,
+    next_number: u64,
+    /// The markers whose waiters have fired. The first one submits a [`CoordinatorJob::FinishMarkers`].
+    woken: Vec<Arc<UncommittedMarker>>,
 }
 
 /// A marker in the log of a partition that this broker leads.
@@ -52,7 +58,8 @@ pub(crate) struct AppendedMarker {
 }
 
 impl AppendedMarker {
-    /// Returns the result of the write, or `None` if it is pending; the next commit then wakes `waiter`.
+    /// Returns the result of the write, or `None` if it is pending. The next commit, a leader change or the loss of
+    /// min ISR then wakes `waiter`.
     pub(crate) fn poll(&self, waiter: &Arc<Waiter>) -> Option<ErrorCode> {
         // Register first, so that a commit during the check is not missed.
         self.partition.on_commit(waiter);
@@ -68,8 +75,8 @@ impl AppendedMarker {
 }
 
 struct UncommittedMarker {
+    number: u64,
     appended: AppendedMarker,
-    waiter: Arc<Waiter>,
     origin: MarkerOrigin,
 }
 
@@ -82,17 +89,33 @@ struct MarkerOrigin {
     topic_partition: TopicPartition,
 }
 
-/// Submits [`CoordinatorJob::FinishMarkers`] when a marker's partition advances its high watermark.
-struct FinishMarkers {
+/// Queues a marker for [`CoordinatorJob::FinishMarkers`] when its partition changes.
+struct MarkerWake {
     runtime: Arc<dyn Scheduler<CoordinatorJob>>,
-    submitted: Arc<AtomicBool>,
+    /// Weak, because the marker's partition holds this waiter.
+    waiting: Weak<Mutex<Waiting>>,
+    number: u64,
 }
 
-impl Wake for FinishMarkers {
+impl Wake for MarkerWake {
     fn wake(&self) {
-        if !self.submitted.swap(true, Ordering::AcqRel) {
+        let Some(waiting) = self.waiting.upgrade() else { return };
+        let mut waiting = waiting.lock();
+        let Some(marker) = waiting.by_number.get(&self.number).cloned() else { return };
+        waiting.woken.push(marker);
+        if waiting.woken.len() == 1 {
+            drop(waiting);
             self.runtime.submit(CoordinatorJob::FinishMarkers);
         }
+    }
+}
+
+impl Waiting {
+    fn add(&mut self, appended: AppendedMarker, origin: MarkerOrigin) -> Arc<UncommittedMarker> {
+        self.next_number += 1;
+        let marker = Arc::new(UncommittedMarker { number: self.next_number, appended, origin });
+        self.by_number.insert(marker.number, Arc::clone(&marker));
+        marker
     }
 }
 
@@ -143,8 +166,7 @@ impl Coordinators {
                             transactional_id: markers.transactional_id.clone(),
                             topic_partition: topic_partition.clone(),
                         };
-                        let waiter = self.marker_waiter();
-                        uncommitted.push(UncommittedMarker { appended, waiter, origin });
+                        uncommitted.push(self.markers.state.lock().add(appended, origin));
                         continue;
                     }
                 },
@@ -155,10 +177,7 @@ impl Coordinators {
             let (id, transactional_id) = (markers.id, markers.transactional_id.clone());
             self.report_markers(shard, MarkerResults { id, transactional_id, results });
         }
-        if !uncommitted.is_empty() {
-            self.markers.waiting.lock().extend(uncommitted);
-            self.finish_markers();
-        }
+        uncommitted.iter().for_each(|marker| self.poll_marker(marker));
         if !remote.is_empty() {
             transaction_rpc::send_markers(self, shard, markers, remote);
         }
@@ -216,35 +235,30 @@ impl Coordinators {
 
     /// Reports the results of the local markers that have been committed or have failed.
     pub(crate) fn finish_markers(&self) {
-        self.markers.submitted.store(false, Ordering::Release);
-        // Poll again if a marker was woken meanwhile: a concurrent job cannot see the markers being polled.
-        while self.poll_markers() {}
+        let woken = std::mem::take(&mut self.markers.state.lock().woken);
+        woken.iter().for_each(|marker| self.poll_marker(marker));
     }
 
-    /// Polls each uncommitted marker once. Returns whether a marker that still waits was woken meanwhile.
-    fn poll_markers(&self) -> bool {
-        let waiting = std::mem::take(&mut *self.markers.waiting.lock());
-        let mut remaining = Vec::new();
-        for mut marker in waiting {
-            if marker.waiter.has_fired() {
-                marker.waiter = self.marker_waiter();
-            }
-            let outcome = match marker.appended.poll(&marker.waiter) {
-                Some(ErrorCode::None) => MarkerOutcome::Written,
-                Some(error) => MarkerOutcome::Failed(error),
-                None => {
-                    remaining.push(marker);
-                    continue;
-                }
-            };
-            marker.waiter.spend();
-            let MarkerOrigin { shard, id, transactional_id, topic_partition } = marker.origin;
-            let results = vec![(topic_partition, outcome)];
-            self.report_markers(shard, MarkerResults { id, transactional_id, results });
+    /// Reports a marker's result, or else makes the next change of its partition wake it.
+    fn poll_marker(&self, marker: &UncommittedMarker) {
+        let waiter = Waiter::new(Arc::new(MarkerWake {
+            runtime: Arc::clone(&self.runtime),
+            waiting: Arc::downgrade(&self.markers.state),
+            number: marker.number,
+        }));
+        let outcome = match marker.appended.poll(&waiter) {
+            Some(ErrorCode::None) => MarkerOutcome::Written,
+            Some(error) => MarkerOutcome::Failed(error),
+            None => return,
+        };
+        waiter.spend();
+        // If the waiter fired during this poll, a job polls the marker too. Only one of them reports it.
+        if self.markers.state.lock().by_number.remove(&marker.number).is_none() {
+            return;
         }
-        let mut waiting = self.markers.waiting.lock();
-        waiting.extend(remaining);
-        waiting.iter().any(|marker| marker.waiter.has_fired())
+        let MarkerOrigin { shard, id, transactional_id, topic_partition } = marker.origin.clone();
+        let results = vec![(topic_partition, outcome)];
+        self.report_markers(shard, MarkerResults { id, transactional_id, results });
     }
 
     /// Passes the results of markers to their shard, which retries the failed ones.
@@ -267,11 +281,6 @@ impl Coordinators {
             shard,
             TransactionOperation::MarkerResults(results),
         ));
-    }
-
-    fn marker_waiter(&self) -> Arc<Waiter> {
-        let submitted = Arc::clone(&self.markers.submitted);
-        Waiter::new(Arc::new(FinishMarkers { runtime: Arc::clone(&self.runtime), submitted }))
     }
 }
 

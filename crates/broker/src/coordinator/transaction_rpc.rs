@@ -24,6 +24,10 @@ use crate::coordinator::outbox::{Batch, CHANNELS, Outbox, Outboxes, Slot, Target
 /// The AddPartitionsToTxn version used between brokers (KIP-890).
 const ADD_PARTITIONS_VERSION: i16 = 5;
 
+/// The error codes of a response by producer or transactional id, topic and partition. A batch has up to 1,000 items,
+/// so none may search the whole response.
+type ErrorCodes<'a, Id> = BTreeMap<(Id, &'a str, i32), i16>;
+
 /// Sends the markers of a transaction to the leaders of `targets`, and reports the results to its shard.
 pub(super) fn send_markers(
     coordinators: &Coordinators,
@@ -81,16 +85,10 @@ impl MarkerItem {
         }
     }
 
-    fn complete(self, coordinators: &Coordinators, response: Option<&WriteTxnMarkersResponse>) {
-        let all = response.into_iter().flat_map(|response| &response.markers);
-        let matching = all.filter(|marker| marker.producer_id == self.markers.producer_id.0);
+    fn complete(self, coordinators: &Coordinators, errors: &ErrorCodes<'_, i64>) {
         let results = self.partitions.into_iter().map(|requested| {
-            let topics = matching.clone().flat_map(|marker| &marker.topics);
-            let mut partitions =
-                topics.filter(|t| t.name == requested.topic).flat_map(|t| &t.partitions);
-            let found =
-                partitions.find(|partition| partition.partition_index == requested.partition);
-            match decode_error(found.map(|partition| partition.error_code)) {
+            let key = (self.markers.producer_id.0, &*requested.topic, requested.partition);
+            match decode_error(errors.get(&key).copied()) {
                 ErrorCode::None => (requested, MarkerOutcome::Written),
                 error => (requested, MarkerOutcome::Failed(error)),
             }
@@ -132,13 +130,14 @@ impl Batch for MarkerBatch {
         let timeout = coordinators.cache.duration(keys::REQUEST_TIMEOUT_MS);
         let on_response = move |coordinators: &Coordinators, response: Option<_>| {
             slot.release::<Self>(coordinators, response.is_some());
-            self.0.into_values().for_each(|item| item.complete(coordinators, response.as_ref()));
+            let errors = response.as_ref().map(marker_errors).unwrap_or_default();
+            self.0.into_values().for_each(|item| item.complete(coordinators, &errors));
         };
         coordinators.call_broker(slot.route(), slot.to, version, &request, timeout, on_response);
     }
 
     fn fail(coordinators: &Coordinators, item: MarkerItem) {
-        item.complete(coordinators, None);
+        item.complete(coordinators, &ErrorCodes::new());
     }
 }
 
@@ -164,16 +163,11 @@ impl VerificationItem {
         }
     }
 
-    fn complete(self, response: Option<&AddPartitionsToTxnResponse>) {
-        let top_level = response.map(|response| response.error_code).filter(|code| *code != 0);
-        let mut all = response.into_iter().flat_map(|response| &response.results_by_transaction);
-        let matching = all.find(|result| result.transactional_id == self.add.transactional_id);
+    /// `top_level` is the error of the whole response.
+    fn complete(self, top_level: Option<i16>, errors: &ErrorCodes<'_, &str>) {
         let results = self.add.partitions.into_iter().map(|requested| {
-            let topics = matching.into_iter().flat_map(|matching| &matching.topic_results);
-            let mut partitions =
-                topics.filter(|t| t.name == requested.topic).flat_map(|t| &t.results_by_partition);
-            let found = partitions.find(|result| result.partition_index == requested.partition);
-            let error = decode_error(top_level.or(found.map(|result| result.partition_error_code)));
+            let key = (&*self.add.transactional_id, &*requested.topic, requested.partition);
+            let error = decode_error(top_level.or(errors.get(&key).copied()));
             (requested, error)
         });
         self.promise.complete(TransactionResponse::VerifyPartitions(results.collect()));
@@ -205,16 +199,44 @@ impl Batch for VerificationBatch {
         let request = AddPartitionsToTxnRequest { transactions, ..Default::default() };
         let version = ADD_PARTITIONS_VERSION;
         let timeout = coordinators.cache.duration(keys::REQUEST_TIMEOUT_MS);
-        let on_response = move |coordinators: &Coordinators, response: Option<_>| {
-            slot.release::<Self>(coordinators, response.is_some());
-            self.0.into_values().for_each(|item| item.complete(response.as_ref()));
-        };
+        let on_response =
+            move |coordinators: &Coordinators, response: Option<AddPartitionsToTxnResponse>| {
+                slot.release::<Self>(coordinators, response.is_some());
+                let top_level = response.as_ref().map(|it| it.error_code).filter(|code| *code != 0);
+                let errors = response.as_ref().map(verification_errors).unwrap_or_default();
+                self.0.into_values().for_each(|item| item.complete(top_level, &errors));
+            };
         coordinators.call_broker(slot.route(), slot.to, version, &request, timeout, on_response);
     }
 
     fn fail(_: &Coordinators, item: VerificationItem) {
-        item.complete(None);
+        item.complete(None, &ErrorCodes::new());
     }
+}
+
+fn marker_errors(response: &WriteTxnMarkersResponse) -> ErrorCodes<'_, i64> {
+    let mut errors = ErrorCodes::new();
+    for marker in &response.markers {
+        for topic in &marker.topics {
+            errors.extend(topic.partitions.iter().map(|result| {
+                ((marker.producer_id, &*topic.name, result.partition_index), result.error_code)
+            }));
+        }
+    }
+    errors
+}
+
+fn verification_errors(response: &AddPartitionsToTxnResponse) -> ErrorCodes<'_, &str> {
+    let mut errors = ErrorCodes::new();
+    for transaction in &response.results_by_transaction {
+        for topic in &transaction.topic_results {
+            errors.extend(topic.results_by_partition.iter().map(|result| {
+                let key = (&*transaction.transactional_id, &*topic.name, result.partition_index);
+                (key, result.partition_error_code)
+            }));
+        }
+    }
+    errors
 }
 
 fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<ByteString, Vec<i32>> {

@@ -99,6 +99,9 @@ impl SharePartitionManager {
     /// Evicts a share partition if it is idle, nothing else refers to it, and no session depends
     /// on its unstored start offset.
     fn remove_idle(&self, shared: Arc<SharedPartition>, now: Monotonic) {
+        if !shared.is_idle(now) {
+            return;
+        }
         let mut partitions = self.shared.lock();
         // The map and the caller hold two references; a third means that the partition is still in use.
         if shared.is_idle(now)
@@ -146,24 +149,24 @@ impl SharePartitionManager {
         partition: &Arc<Partition>,
     ) -> Arc<SharedPartition> {
         let epoch = partition.leader_epoch();
-        let shared = {
-            let mut partitions = self.shared.lock();
-            let existing = partitions.get(key);
-            if let Some(existing) =
-                existing.filter(|existing| !existing.is_stale() && !existing.has_failed())
+        let shared = loop {
+            // These checks take the partition's locks, so they must not hold the node-wide one.
+            let existing = self.get(key);
+            if let Some(usable) = existing.as_ref().filter(|it| !it.is_stale() && !it.has_failed())
             {
-                let existing = Arc::clone(existing);
-                drop(partitions);
-                if existing.has_outlived_sessions.swap(false, Ordering::Relaxed) {
-                    self.check_state_epoch(Arc::clone(&existing));
+                if usable.has_outlived_sessions.swap(false, Ordering::Relaxed) {
+                    self.check_state_epoch(Arc::clone(usable));
                 }
-                return existing;
+                return Arc::clone(usable);
             }
-            let now = self.deps.runtime.monotonic();
-            let start = existing.and_then(|existing| existing.unstored_start());
-            let shared = Arc::new(SharedPartition::new(key, partition, epoch, start, now));
-            partitions.insert(key.clone(), Arc::clone(&shared));
-            shared
+            let start = existing.as_ref().and_then(|existing| existing.unstored_start());
+            let mut partitions = self.shared.lock();
+            if partitions.get(key).map(Arc::as_ptr) == existing.as_ref().map(Arc::as_ptr) {
+                let now = self.deps.runtime.monotonic();
+                let shared = Arc::new(SharedPartition::new(key, partition, epoch, start, now));
+                partitions.insert(key.clone(), Arc::clone(&shared));
+                break shared;
+            }
         };
         let operation = ShareStateOperation::Read { leader_epoch: epoch.0 };
         let (loading, limits) =

@@ -83,6 +83,15 @@ enum LoadState {
     Failed(ErrorCode),
 }
 
+impl LoadState {
+    fn next_offset(&self) -> Option<i64> {
+        match self {
+            Self::Ready(records) => records.next_offset(),
+            Self::Loading | Self::New | Self::OutOfRange | Self::Failed(_) => None,
+        }
+    }
+}
+
 /// The records that a member acquired from one partition.
 pub(crate) struct AcquiredBatches {
     /// The whole batches that contain the acquired records.
@@ -265,12 +274,25 @@ impl SharedPartition {
         })
     }
 
-    /// Changes the delivery state if it is loaded, then wakes the waiting fetches.
+    /// Like [`SharedPartition::update`], but wakes only if a fetch would start at another offset. Most
+    /// acknowledgements make no record available, and each woken fetch visits all its partitions.
+    fn update_delivery<R>(&self, change: impl FnOnce(&mut LoadState) -> R) -> R {
+        lock_and_wake(&self.state, |state, wakes| {
+            let before = state.load_state.next_offset();
+            let result = change(&mut state.load_state);
+            if state.load_state.next_offset() != before {
+                state.waiting.take_into(wakes);
+            }
+            result
+        })
+    }
+
+    /// Changes the delivery state if it is loaded, and wakes the waiting fetches if records have become available.
     pub(super) fn update_records(
         &self,
         change: impl FnOnce(&mut SharePartition) -> Option<ShareChange>,
     ) -> Option<ShareChange> {
-        self.update(|state| match &mut state.load_state {
+        self.update_delivery(|load_state| match load_state {
             LoadState::Ready(records) => change(records),
             _ => None,
         })
@@ -298,9 +320,11 @@ impl SharedPartition {
 
     /// Applies the group's current settings, as each fetch does.
     pub(crate) fn configure(&self, config: &GroupConfig) {
-        if let LoadState::Ready(records) = &mut self.state.lock().load_state {
-            records.set_limits(limits(config));
-        }
+        self.update_delivery(|load_state| {
+            if let LoadState::Ready(records) = load_state {
+                records.set_limits(limits(config));
+            }
+        });
     }
 
     /// Applies a member's acknowledgements.
@@ -314,7 +338,7 @@ impl SharedPartition {
         acknowledgements: &[Acknowledge],
         now: Now,
     ) -> Result<Option<ShareChange>, ErrorCode> {
-        self.update(|state| match &mut state.load_state {
+        self.update_delivery(|load_state| match load_state {
             LoadState::Ready(records) => {
                 records.acknowledge(member, acknowledgements, now.monotonic)
             }

@@ -377,6 +377,36 @@ fn a_member_that_acknowledges_between_its_fetches_starves_no_partition() {
 }
 
 #[test]
+fn an_acknowledgement_wakes_a_waiting_member_only_if_it_makes_records_available() {
+    use m::share_fetch_request::AcknowledgementBatch;
+    const ACCEPT: i8 = 1;
+    const RELEASE: i8 = 2;
+    let (node, mut request) = backlog(&formatted(), 2);
+    request.topics[0].partitions.truncate(1);
+    request.max_records = 2;
+    let (mut holder, mut waiting) = (node.connect(), node.connect());
+    assert_eq!(partitions_with_records(&holder.call(&node, 1, &request)), [0]);
+    let member_id = Some("other".into());
+    let other = m::ShareFetchRequest { member_id, max_wait_ms: 30_000, ..request.clone() };
+    waiting.ask(&node, 1, &other);
+    for (offset, kind, wakes) in [(0, ACCEPT, false), (1, RELEASE, true)] {
+        request.share_session_epoch += 1;
+        request.max_records = 0;
+        request.topics[0].partitions[0].acknowledgement_batches = vec![AcknowledgementBatch {
+            first_offset: offset,
+            last_offset: offset,
+            acknowledge_types: vec![kind],
+            ..Default::default()
+        }];
+        let response = holder.call(&node, 1, &request);
+        assert_eq!(response.responses[0].partitions[0].acknowledge_error_code, 0);
+        assert_eq!(waiting.flag.take(), wakes, "offset {offset}");
+    }
+    waiting.settle(&node);
+    assert_eq!(partitions_with_records(&waiting.answer::<m::ShareFetchRequest>(1).unwrap()), [0]);
+}
+
+#[test]
 fn only_the_first_batch_of_a_share_fetch_may_exceed_max_bytes() {
     for max_bytes in [1, 1000] {
         let (node, request) = backlog(&formatted(), 4);

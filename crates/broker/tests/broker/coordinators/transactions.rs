@@ -4,7 +4,7 @@ use ottla_broker::TrafficClass;
 use ottla_broker::coordinator::group::OFFSETS_TOPIC;
 use ottla_broker::coordinator::transaction::TRANSACTIONS_TOPIC;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::ids::{ProducerEpoch, ProducerId};
+use ottla_protocol::ids::{PartitionIndex, ProducerEpoch, ProducerId};
 use ottla_protocol::messages as m;
 use ottla_protocol::records::BatchOptions;
 
@@ -55,7 +55,9 @@ impl Producer {
         };
         let mut request = produce_request(topic, options);
         request.transactional_id = Some(self.name.clone().into());
-        cluster.send(3, 12, &request)
+        let image = cluster.node(2).broker.image();
+        let leader = image.topic(topic).unwrap().partition(PartitionIndex(0)).unwrap().leader;
+        cluster.send(leader.0, 12, &request)
     }
 
     fn commit(&self, cluster: &Cluster, node: i32) -> Sent<m::EndTxnRequest> {
@@ -129,6 +131,25 @@ fn markers_that_wait_for_replication_do_not_block_other_partitions() {
     cluster.pass(200);
     assert_eq!(completed(&cluster), 21);
     assert_eq!(cluster.log_end(3, "weak"), 40, "no marker was sent twice");
+}
+
+#[test]
+fn the_markers_of_the_coordinators_own_partitions_complete_with_their_own_commit() {
+    let mut cluster = Cluster::start();
+    cluster.create(TRANSACTIONS_TOPIC, &[2, 1, 3]);
+    cluster.create("healthy", &[2, 1]);
+    cluster.create("weak", &[2, 4]);
+    let topics = ["weak", "healthy"].repeat(5).into_iter().enumerate();
+    let producers: Vec<_> =
+        topics.map(|(n, topic)| Producer::begin(&mut cluster, n, topic)).collect();
+    cluster.stalled = |link| link.from == 4 && link.line == TrafficClass::Replicas;
+    let _commits: Vec<_> = producers.iter().map(|p| p.commit(&cluster, 2)).collect();
+    cluster.pass(200);
+    assert_eq!(completed(&cluster), 5);
+    cluster.stalled = |_| false;
+    cluster.pass(200);
+    assert_eq!(completed(&cluster), 10);
+    assert_eq!(cluster.log_end(2, "weak"), 10, "no marker was written twice");
 }
 
 #[test]
