@@ -16,6 +16,7 @@ At the end every record is accounted for, every partition has its preferred lead
 
 import argparse
 import itertools
+import os
 import random
 import time
 from collections.abc import Callable, Iterator
@@ -198,7 +199,10 @@ def main() -> int:
     parser.add_argument("--delay-ms", type=float, default=20, help="between two nodes, in each direction (default 20)")
     parser.add_argument("--sync-ms", type=float, default=20, help="added to each fsync (default 20)")
     parser.add_argument("--kind", choices=KINDS, default="ottla", help="what runs the nodes (default ottla)")
+    parser.add_argument("--threads", type=int, help="network threads of each Ottla node; job pools grow with them (default: the cores)")
     options = parser.parse_args()
+    if options.threads:
+        os.environ["TOKIO_WORKER_THREADS"] = str(options.threads)
     if unknown := set(options.faults.split(",")) - set(FAULTS):
         parser.error(f"unknown faults: {', '.join(unknown)}")
     rounds = schedule(options.seed, [FAULTS[name] for name in options.faults.split(",")])

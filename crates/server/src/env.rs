@@ -73,6 +73,8 @@ pub(crate) struct EnvParts {
     /// The controller listeners.
     pub(crate) controller: NetServer,
     pub(crate) connections_max: u32,
+    /// The number of network threads, with which the job pools grow.
+    pub(crate) network_threads: usize,
     pub(crate) keys: Arc<TlsKeys>,
     pub(crate) disk: Arc<RealDisk>,
     pub(crate) object_store: Option<OpenStore>,
@@ -89,6 +91,7 @@ impl RealEnv {
             net,
             controller,
             connections_max,
+            network_threads,
             keys,
             disk,
             object_store,
@@ -99,7 +102,7 @@ impl RealEnv {
         };
         Self {
             clock,
-            job_queues: JobQueues::new(&fail_stop),
+            job_queues: JobQueues::new(&fail_stop, network_threads),
             timer: timer("ottla-timer", Broker::tick_data),
             control_timers: [
                 timer("ottla-control", Broker::tick_quorum),

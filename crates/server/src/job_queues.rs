@@ -14,10 +14,8 @@ mod pool;
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
-use std::num::NonZero;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, OnceLock, Weak};
-use std::thread;
 use std::time::Duration;
 
 use ottla_broker::Broker;
@@ -41,8 +39,8 @@ const THREADS_MIN: usize = 4;
 /// so an idle node does not keep starting threads.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The largest fetch response that the replica fetcher thread appends itself. A larger one would delay the
-/// responses of other leaders.
+/// The largest fetch response that a replica fetcher's thread appends itself. A larger one would delay the fetchers
+/// that share the thread in a large cluster, and saves little.
 const INLINE_BYTES: usize = 256 << 10;
 
 thread_local! {
@@ -107,12 +105,13 @@ enum Group {
 }
 
 impl JobQueues {
-    pub(crate) fn new(fail_stop: &FailStop) -> Self {
+    /// Creates the queues of a node that uses `cores` cores.
+    pub(crate) fn new(fail_stop: &FailStop, cores: usize) -> Self {
         let pool = |name| Pool::new(name, IDLE_TIMEOUT, fail_stop.clone());
         Self {
             broker: OnceLock::new(),
             fail_stop: fail_stop.clone(),
-            cores: thread::available_parallelism().map_or(1, NonZero::get),
+            cores,
             quorum: pool("ottla-quorum"),
             metadata: pool("ottla-metadata"),
             data: pool("ottla-data"),

@@ -1,14 +1,14 @@
 //! The transport for requests to other nodes. Each combination of request class, address and channel has one
-//! connection, served by a task on its [`IoThread`].
+//! connection, served by a task on one of the [`IoThreads`].
 
 mod dns;
 mod oauth;
 mod probe;
 pub(crate) mod security;
+mod threads;
 mod timer;
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::io::ErrorKind;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
@@ -21,16 +21,15 @@ use ottla_config::{BrokerConfig, keys};
 use ottla_net::client::{Client, ClientError, ClientOptions};
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_raft::Address;
-use parking_lot::Mutex;
-use tokio::runtime::Runtime;
+use parking_lot::RwLock;
 use tokio::sync::mpsc;
 
 use self::dns::DnsCache;
 use self::probe::{Prober, is_silent, is_unreachable};
 use self::security::{AuthenticationError, CredentialCache, PeerSecurity};
+use self::threads::IoThreads;
 use self::timer::ConnectionTimer;
 use crate::fail_stop::FailStop;
-use crate::job_queues::enable_inline_replication;
 use crate::security::tls::TlsKeys;
 
 /// How long an idle connection stays open.
@@ -42,15 +41,6 @@ const TIMEOUT_MAX: Duration = Duration::from_hours(365 * 24);
 /// How often a connection in use checks that its host name still leads to its peer.
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a shutdown waits for a thread that appends to a log or looks up a name.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The limit on concurrent DNS lookups. Each blocks a thread for as long as the name server does not respond.
-const LOOKUPS_MAX: usize = 64;
-
-/// The limit on threads that receive replica fetch responses.
-const REPLICA_THREADS: u8 = 8;
-
 /// The connections to other nodes. Each thread starts with its first request, so a single node runs none.
 pub(crate) struct Peers {
     fail_stop: FailStop,
@@ -60,7 +50,7 @@ pub(crate) struct Peers {
     prober: Arc<Prober>,
     credentials: Arc<CredentialCache>,
     pub(crate) raft_traffic: Arc<RaftTraffic>,
-    state: Mutex<State>,
+    state: RwLock<State>,
 }
 
 /// The KRaft requests that this node has sent, and their responses. The sizes include the size prefix.
@@ -74,37 +64,9 @@ pub(crate) struct RaftTraffic {
 
 #[derive(Default)]
 struct State {
-    runtimes: BTreeMap<IoThread, Runtime>,
+    threads: IoThreads,
     connections: BTreeMap<(TrafficClass, Channel), BTreeMap<Address, CallQueue>>,
     is_stopped: bool,
-}
-
-/// The thread that drives a connection and handles its responses.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum IoThread {
-    /// Votes, heartbeats and metadata. Nothing here waits for a partition.
-    Control,
-    /// Replica fetches. This thread appends small responses to the log itself, so that replicating a record
-    /// wakes one thread, not three. The fetchers of a leader are spread over [`REPLICA_THREADS`] of these.
-    Replicas(u8),
-    /// All other requests. Their responses may append to logs.
-    Coordinators,
-}
-
-impl IoThread {
-    fn of(line: TrafficClass, channel: Channel) -> Self {
-        match line {
-            TrafficClass::Metadata
-            | TrafficClass::Quorum
-            | TrafficClass::Controller
-            | TrafficClass::Probe => Self::Control,
-            TrafficClass::Replicas => Self::Replicas(channel.0 % REPLICA_THREADS),
-            TrafficClass::Transactions
-            | TrafficClass::Console
-            | TrafficClass::DeadLetters
-            | TrafficClass::RemoteMetadata => Self::Coordinators,
-        }
-    }
 }
 
 type CallQueue = mpsc::UnboundedSender<Queued>;
@@ -126,7 +88,7 @@ impl Peers {
             prober: Arc::default(),
             credentials: Arc::default(),
             raft_traffic: Arc::default(),
-            state: Mutex::default(),
+            state: RwLock::default(),
         }
     }
 
@@ -137,41 +99,27 @@ impl Peers {
     /// Queues a request. A connection sends the next request only after the previous one has completed or
     /// timed out. The queue is unbounded because each caller bounds its outstanding requests, or they expire.
     pub(crate) fn send(&self, call: Call) {
-        let Some(broker) = self.broker.get() else { return };
-        let mut state = self.state.lock();
         // A halted node must send nothing: a fetch acknowledges records, and a heartbeat extends its session.
-        if state.is_stopped || self.fail_stop.has_ended() {
+        if self.fail_stop.has_ended() {
             return;
         }
-        let route @ (line, channel) = (call.line, call.channel);
-        let connection = state.connections.get(&route).and_then(|all| all.get(&call.to));
-        let call = Queued { call, since: Instant::now() };
-        let call = match connection {
-            Some(connection) => match connection.send(call) {
-                Ok(()) => return,
-                // The connection's task has ended after the idle timeout, so open a new connection.
-                Err(unsent) => unsent.0,
-            },
-            None => call,
-        };
-        let State { runtimes, connections, .. } = &mut *state;
-        let thread = IoThread::of(line, channel);
-        let has_other = !runtimes.is_empty();
-        if let Entry::Vacant(vacant) = runtimes.entry(thread) {
-            match start(thread) {
-                Ok(started) => _ = vacant.insert(started),
-                // A new runtime needs file descriptors, so run this connection on an existing thread.
-                Err(error) if has_other && ottla_storage::is_out_of_files(&error) => {}
-                Err(error) => {
-                    let reason = format!("failed to start a thread: {error}");
-                    return self.fail_stop.internal_error(&reason);
-                }
-            }
+        let unsent = self.state.read().enqueue(Queued { call, since: Instant::now() });
+        if let Some(call) = unsent {
+            self.open_connection(call);
         }
-        let Some(runtime) = runtimes.get(&thread).or_else(|| runtimes.values().next()) else {
+    }
+
+    fn open_connection(&self, call: Queued) {
+        let Some(broker) = self.broker.get() else { return };
+        let mut state = self.state.write();
+        if state.is_stopped {
             return;
-        };
+        }
+        // Another thread may have opened the connection.
+        let Some(call) = state.enqueue(call) else { return };
+        let State { threads, connections, .. } = &mut *state;
         connections.values_mut().for_each(|all| all.retain(|_, queue| !queue.is_closed()));
+        let route @ (line, channel) = (call.call.line, call.call.channel);
         let to = call.call.to.clone();
         let (sender, calls) = mpsc::unbounded_channel();
         let _ = sender.send(call);
@@ -191,7 +139,9 @@ impl Peers {
             logged_error: None,
             failed_connects: 0,
         };
-        runtime.spawn(connection.serve(calls, Weak::clone(broker)));
+        if let Err(error) = threads.spawn(line, connection.serve(calls, Weak::clone(broker))) {
+            return self.fail_stop.internal_error(&format!("failed to start a thread: {error}"));
+        }
         connections.entry(route).or_default().insert(to, sender);
     }
 
@@ -202,7 +152,7 @@ impl Peers {
         timeout: Duration,
     ) -> std::sync::mpsc::Receiver<bool> {
         let (sender, results) = std::sync::mpsc::channel();
-        if let Some(runtime) = self.state.lock().runtimes.get(&IoThread::Control) {
+        if let Some(runtime) = self.state.read().threads.control() {
             for to in all {
                 let (dns, to, sender) = (Arc::clone(&self.dns), to.clone(), sender.clone());
                 runtime.spawn(async move { sender.send(is_silent(&dns, &to, timeout).await) });
@@ -214,42 +164,25 @@ impl Peers {
     /// Closes all connections; pending calls never complete. Waits for a replica append in progress, because
     /// the logs are closed next. Unless the process is about to exit, also waits for the other threads.
     pub(crate) fn stop(&self) {
-        let runtimes = {
-            let mut state = self.state.lock();
+        let threads = {
+            let mut state = self.state.write();
             state.is_stopped = true;
             state.connections.clear();
-            std::mem::take(&mut state.runtimes)
+            std::mem::take(&mut state.threads)
         };
-        let joins_all = self.fail_stop.is_embedded() || self.fail_stop.has_ended();
-        for (thread, runtime) in runtimes {
-            if joins_all || matches!(thread, IoThread::Replicas(_)) {
-                runtime.shutdown_timeout(STOP_TIMEOUT);
-            } else {
-                runtime.shutdown_background();
-            }
-        }
+        threads.stop(self.fail_stop.is_embedded() || self.fail_stop.has_ended());
     }
 }
 
-fn start(thread: IoThread) -> std::io::Result<Runtime> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .thread_name(match thread {
-            IoThread::Control => "ottla-peers-ctl",
-            IoThread::Replicas(_) => "ottla-replicas",
-            IoThread::Coordinators => "ottla-peers",
-        })
-        .on_thread_start(move || {
-            ottla_platform::register_thread_heap();
-            if matches!(thread, IoThread::Replicas(_)) {
-                enable_inline_replication();
-            }
-        })
-        .thread_stack_size(1 << 20)
-        // Each DNS lookup in progress takes one blocking thread.
-        .max_blocking_threads(LOOKUPS_MAX)
-        .enable_all()
-        .build()
+impl State {
+    /// Queues a call on its connection. Returns the call if there is none, as after the idle timeout.
+    fn enqueue(&self, queued: Queued) -> Option<Queued> {
+        let Call { line, channel, to, .. } = &queued.call;
+        match self.connections.get(&(*line, *channel)).and_then(|all| all.get(to)) {
+            Some(connection) => connection.send(queued).err().map(|unsent| unsent.0),
+            None => Some(queued),
+        }
+    }
 }
 
 /// A connection to another node. It connects on demand, and reconnects after an error.

@@ -64,7 +64,7 @@ pub(super) fn start(
     fixture: Option<&Fixture>,
 ) -> Result<Node, StartError> {
     lifecycle::check_running(fail_stop)?;
-    let (supervisor, resources) = prepare(loaded, fail_stop, fixture)?;
+    let (supervisor, resources) = prepare(loaded, fail_stop, fixture, runtime)?;
     let all = resources.bound.broker.iter().chain(&resources.bound.controller);
     let addresses: Vec<(String, SocketAddr)> =
         all.map(|bound| (bound.listener.name.clone(), bound.socket.local_addr())).collect();
@@ -82,6 +82,7 @@ fn prepare(
     loaded: &Loaded,
     fail_stop: &FailStop,
     fixture: Option<&Fixture>,
+    runtime: &Runtime,
 ) -> Result<(Supervisor, Resources), StartError> {
     let config = Arc::new(loaded.config.clone());
     let clock = Clock::start();
@@ -110,6 +111,7 @@ fn prepare(
         net: net.clone(),
         controller: controller.clone(),
         connections_max: descriptors.connections(),
+        network_threads: runtime.metrics().num_workers(),
         keys: Arc::clone(&keys),
         disk: real_disk,
         object_store: object_store::open(loaded)?,
