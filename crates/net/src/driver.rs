@@ -479,7 +479,9 @@ impl Driver {
             }
         }
         let last_active = *self.last_active.get_or_insert(now);
-        let is_idle = self.ended || (waits == Waits::Bytes && self.deadline.is_none());
+        // `check_frame` limits the time of a client whose bytes stay unread.
+        let is_silent = waits == Waits::Bytes && !self.transport.is_awaiting_bytes();
+        let is_idle = self.ended || (is_silent && self.deadline.is_none());
         // An idle timeout that overflows the clock never expires.
         if let Some(idle) = settings.idle.filter(|_| is_idle || waits == Waits::Room)
             && let Some(at) = last_active.checked_add(idle)

@@ -141,8 +141,12 @@ impl Inbox {
         transport: &mut Transport,
     ) -> Poll<io::Result<usize>> {
         let read = self.poll_read(cx, transport);
-        if read.is_pending() && self.unfinished().is_none() {
-            self.release();
+        if read.is_pending() {
+            transport
+                .await_bytes(self.frame.map_or(0, |len| len.saturating_sub(self.buf.len())))?;
+            if self.unfinished().is_none() {
+                self.release();
+            }
         }
         read
     }

@@ -38,6 +38,7 @@ mod metrics;
 mod outbox;
 mod pending;
 mod rates;
+mod read_ahead;
 mod server;
 mod sync;
 mod task;

@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 use crate::connection::{CloseReason, FileSlice, FileSource, Part};
+use crate::read_ahead::{self, ReadAhead};
 use crate::tls::{Session, WRITE_BYTES};
 use crate::transport::Transport;
 
@@ -54,6 +55,8 @@ pub(crate) struct Outbox {
     resident_end: u64,
     /// The first part is a file that `sendfile` does not support.
     copying: bool,
+    /// Set while the connection reads files that are not in the page cache.
+    read_ahead: Option<Box<ReadAhead>>,
 }
 
 /// What a write did, besides draining the outbox or not.
@@ -82,6 +85,7 @@ impl Outbox {
     /// Appends the parts of a response. With `reads_small`, it reads small file slices into memory until it holds
     /// [`OUTBOX_BYTES`], so that they go out with the bytes around them. TLS reads all files itself.
     pub(crate) fn push(&mut self, parts: &mut VecDeque<Part>, reads_small: bool) {
+        self.read_ahead.take_if(|read_ahead| !read_ahead.on_response(parts));
         for part in parts.drain(..) {
             match &part {
                 Part::Bytes(bytes) if bytes.is_empty() => continue,
@@ -371,7 +375,8 @@ impl Outbox {
         self.resident_end = slice.position.saturating_add(step);
         written.cold_reads += 1;
         let slice = FileSlice { len: step, ..slice.clone() };
-        self.warming = Some(tokio::task::spawn_blocking(move || read_through(&slice)));
+        self.warming = Some(tokio::task::spawn_blocking(move || read_ahead::load(&slice)));
+        self.read_ahead.get_or_insert_default().on_miss(&self.parts);
     }
 
     /// Waits for the read that [`Outbox::warm`] started, if any.
@@ -480,23 +485,6 @@ fn read_now(slice: &FileSlice, buf: &mut [u8]) -> Option<io::Result<usize>> {
         Ok(_) if file.fd().is_none() => Some(file.read_at(buf, position)),
         Ok(read) => Some(Ok(read)),
     }
-}
-
-/// Reads the range, so that it is resident afterwards.
-fn read_through(slice: &FileSlice) -> io::Result<()> {
-    let mut buf = vec![0; slice.len.min(READ_STEP) as usize];
-    let end = slice.position.saturating_add(slice.len);
-    let mut position = slice.position;
-    while position < end {
-        let step = end.saturating_sub(position).min(READ_STEP) as usize;
-        match slice.file.read_at(buf.get_mut(..step).unwrap_or_default(), position) {
-            Ok(0) => return Ok(()), // `sendfile` reports it.
-            Ok(count) => position += count as u64,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
 }
 
 fn too_short(slice: &FileSlice) -> CloseReason {

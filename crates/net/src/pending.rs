@@ -62,8 +62,8 @@ impl PendingConnection {
         let connection = acceptor.accept(&info, waker.clone());
         info.certificate = None;
         add(&shared.metrics.accepted, 1);
-        let mut driver =
-            Driver::new(Transport::new(stream, tls), waker, connection, info, shared, slot);
+        let transport = Transport::new(stream, tls, &shared.settings);
+        let mut driver = Driver::new(transport, waker, connection, info, shared, slot);
         Task::new(
             move |cx, stopwatch| driver.poll(cx, stopwatch),
             tokio::runtime::Handle::current().id(),

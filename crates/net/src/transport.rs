@@ -1,6 +1,7 @@
 //! A socket, with or without TLS.
 
 use std::io::{self, IoSlice};
+use std::ops::RangeInclusive;
 use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,6 +11,7 @@ use rustix::net::{RecvFlags, Shutdown};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 
+use crate::listener::Settings;
 use crate::tls::Session;
 
 /// A connection's socket and its TLS session, if any.
@@ -20,7 +22,12 @@ pub(crate) struct Transport {
     defers_read: bool,
     /// The number of upcoming [`Transport::defer_read`] calls that decline to defer.
     eager_reads: u32,
+    /// The `SO_RCVLOWAT` of [`Transport::await_bytes`]: 1 while any byte wakes the task, and `None` if it is never raised.
+    awaited_bytes: Option<i32>,
 }
+
+/// The range of a useful [`Transport::awaited_bytes`]: at least two TLS records, and no more than stays in a core's cache.
+const AWAITED_BYTES: RangeInclusive<usize> = (32 << 10)..=(256 << 10);
 
 /// While reads are deferred, the socket becomes readable only with this many bytes.
 const DEFER_BYTES: i32 = 16 << 10;
@@ -29,8 +36,38 @@ const DEFER_BYTES: i32 = 16 << 10;
 const EAGER_READS: u32 = 16;
 
 impl Transport {
-    pub(crate) fn new(stream: TcpStream, tls: Option<Box<Session>>) -> Self {
-        Self { stream, tls, defers_read: false, eager_reads: 0 }
+    pub(crate) fn new(stream: TcpStream, tls: Option<Box<Session>>, settings: &Settings) -> Self {
+        // Unread bytes would shrink the TCP window of a receive buffer that the kernel may not enlarge.
+        let may_await = tls.is_some() && settings.receive_buffer_bytes.is_none();
+        Self {
+            stream,
+            tls,
+            defers_read: false,
+            eager_reads: 0,
+            awaited_bytes: may_await.then_some(1),
+        }
+    }
+
+    /// Suppresses wake-ups until half of a frame's `missing` bytes have arrived. A TLS client writes 16 KiB at a time,
+    /// and a wake-up for each costs more than its decryption. Halving keeps the work after the frame's last byte small.
+    pub(crate) fn await_bytes(&mut self, missing: usize) -> io::Result<()> {
+        let Some(current) = self.awaited_bytes else { return Ok(()) };
+        let half = (missing.saturating_sub(self.unfinished()) / 2).min(*AWAITED_BYTES.end());
+        let wanted = if AWAITED_BYTES.contains(&half) { half as i32 } else { 1 };
+        if wanted != current {
+            // The kernel reports at once if that many bytes have arrived, and always at the end of the stream.
+            match set_receive_low_mark(self.stream.as_fd(), wanted) {
+                Ok(()) => self.awaited_bytes = Some(wanted),
+                Err(_) if current == 1 => self.awaited_bytes = None,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the client may have sent bytes that [`Transport::await_bytes`] leaves unread.
+    pub(crate) fn is_awaiting_bytes(&self) -> bool {
+        self.awaited_bytes > Some(1)
     }
 
     /// Suppresses wake-ups for small frames until [`Transport::poll_read`] finds no data. Returns false if

@@ -317,6 +317,31 @@ async fn handshake(running: &Running, options: ClientOptions) -> TlsStream<TcpSt
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_frame_that_arrives_in_pieces_delays_neither_its_end_nor_the_next_frame() {
+    let authority = Authority::new();
+    let (running, _) = start_echo(settings(authority.server("server")).0);
+    let mut stream = handshake(&running, authority.client(NEW)).await;
+    let requests = [framed(&vec![7; 1 << 20]), framed(b"next")];
+    let (mut rest, mut sent) = (&requests[0][..], 0);
+    // The server waits for at most half of what is missing.
+    while !rest.is_empty() {
+        let piece = rest.split_off(..rest.len().div_ceil(2)).unwrap();
+        stream.write_all(piece).await.unwrap();
+        stream.flush().await.unwrap();
+        sent += piece.len() as u64;
+        until(|| running.metrics.read().bytes_in == sent).await;
+    }
+    for (request, is_sent) in requests.iter().zip([true, false]) {
+        if !is_sent {
+            stream.write_all(request).await.unwrap();
+        }
+        let mut response = vec![0; request.len()];
+        tokio::time::timeout(PATIENCE, stream.read_exact(&mut response)).await.unwrap().unwrap();
+        assert!(response == *request);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_notify_follows_the_responses_to_all_earlier_requests() {
     let authority = Authority::new();
     let (running, _) = start_echo(settings(authority.server("server")).0);
