@@ -90,7 +90,7 @@ impl<T> Mutex<T> {
     }
 
     fn statistics(&self) -> &'static Statistics {
-        self.statistics.get_or_init(|| Statistics::of::<T>(""))
+        self.statistics.get_or_init(|| Statistics::add_lock::<T>(""))
     }
 }
 
@@ -110,14 +110,14 @@ impl<T> RwLock<T> {
     /// See [`parking_lot::RwLock::read`].
     #[track_caller]
     pub fn read(&self) -> Guard<parking_lot::RwLockReadGuard<'_, T>> {
-        let statistics = self.reads.get_or_init(|| Statistics::of::<T>(" (read)"));
+        let statistics = self.reads.get_or_init(|| Statistics::add_lock::<T>(" (read)"));
         Guard::acquire(statistics, self.inner.try_read(), || self.inner.read())
     }
 
     /// See [`parking_lot::RwLock::write`].
     #[track_caller]
     pub fn write(&self) -> Guard<parking_lot::RwLockWriteGuard<'_, T>> {
-        let statistics = self.writes.get_or_init(|| Statistics::of::<T>(" (write)"));
+        let statistics = self.writes.get_or_init(|| Statistics::add_lock::<T>(" (write)"));
         Guard::acquire(statistics, self.inner.try_write(), || self.inner.write())
     }
 }

@@ -13,13 +13,19 @@ use parking_lot::Mutex;
 const SUB_BUCKETS: u64 = 8;
 const BUCKETS: usize = 64 * SUB_BUCKETS as usize;
 
+/// A longer hold has most likely been preempted, so the capped total counts only this much of it.
+const HOLD_CAP_NS: u64 = 100_000;
+
 type Name = (&'static str, &'static str);
 
 static ALL: Mutex<BTreeMap<Name, &'static Statistics>> = Mutex::new(BTreeMap::new());
 
 pub(crate) struct Statistics {
     holds: [AtomicU64; BUCKETS],
+    /// The number of locks that have been used.
+    locks: AtomicU64,
     held_ns: AtomicU64,
+    capped_ns: AtomicU64,
     longest_ns: AtomicU64,
     longest_site: Mutex<Option<&'static Location<'static>>>,
     waits: AtomicU64,
@@ -27,6 +33,13 @@ pub(crate) struct Statistics {
 }
 
 impl Statistics {
+    /// Counts a new lock around a `T`, and returns the statistics of all such locks.
+    pub(crate) fn add_lock<T>(mode: &'static str) -> &'static Self {
+        let statistics = Self::of::<T>(mode);
+        statistics.locks.fetch_add(1, Relaxed);
+        statistics
+    }
+
     /// The statistics of the locks around a `T`.
     pub(crate) fn of<T>(mode: &'static str) -> &'static Self {
         let mut all = ALL.lock();
@@ -38,7 +51,9 @@ impl Statistics {
         all.entry((std::any::type_name::<T>(), mode)).or_insert_with(|| {
             Box::leak(Box::new(Self {
                 holds: std::array::from_fn(|_| AtomicU64::new(0)),
+                locks: AtomicU64::new(0),
                 held_ns: AtomicU64::new(0),
+                capped_ns: AtomicU64::new(0),
                 longest_ns: AtomicU64::new(0),
                 longest_site: Mutex::new(None),
                 waits: AtomicU64::new(0),
@@ -53,6 +68,7 @@ impl Statistics {
             count.fetch_add(1, Relaxed);
         }
         self.held_ns.fetch_add(ns, Relaxed);
+        self.capped_ns.fetch_add(ns.min(HOLD_CAP_NS), Relaxed);
         if ns > self.longest_ns.load(Relaxed) {
             let mut longest_site = self.longest_site.lock();
             if ns > self.longest_ns.fetch_max(ns, Relaxed) {
@@ -84,12 +100,14 @@ impl Statistics {
         let us = |ns: u64| ns as f64 / 1e3;
         let site = *self.longest_site.lock();
         format!(
-            "| `{name}`{mode} | {} | {:.2} | {:.2} | {:.0} | {:.1} | {} | {:.1} | {} |\n",
+            "| `{name}`{mode} | {} | {} | {:.2} | {:.2} | {:.0} | {:.1} | {:.1} | {} | {:.1} | {} |\n",
+            self.locks.load(Relaxed),
             self.count(),
             us(self.percentile(50)),
             us(self.percentile(99)),
             us(self.longest_ns.load(Relaxed)),
             us(self.held_ns.load(Relaxed)) / 1e3,
+            us(self.capped_ns.load(Relaxed)) / 1e3,
             self.waits.load(Relaxed),
             us(self.waited_ns.load(Relaxed)) / 1e3,
             site.map_or_else(String::new, |site| format!("{}:{}", site.file(), site.line())),
@@ -117,9 +135,9 @@ fn table() -> String {
     all.sort_by_cached_key(|(_, one)| std::cmp::Reverse(one.held_ns.load(Relaxed)));
     let rows: String = all.into_iter().map(|(name, one)| one.row(name)).collect();
     format!(
-        "| Lock around | Holds | p50, µs | p99, µs | Longest, µs | Held, ms | Contended | \
-         Waited, ms | Longest at |\n| --- |{} --- |\n{rows}",
-        " ---: |".repeat(7)
+        "| Lock around | Locks | Holds | p50, µs | p99, µs | Longest, µs | Held, ms | Capped, ms | \
+         Contended | Waited, ms | Longest at |\n| --- |{} --- |\n{rows}",
+        " ---: |".repeat(9)
     )
 }
 

@@ -111,14 +111,27 @@ class Deployment(Cluster):
             for port in self.inter_node_ports:
                 link.add_port(port)
 
-    def add_tls_listener(self) -> None:
-        """Adds a listener with a self-signed certificate to the first node."""
-        node, key, keystore = self.nodes[0], self.directory / "key.pem", self.directory / "keystore.pem"
+    def tls_settings(self) -> dict[str, str]:
+        """Creates a self-signed certificate, and returns the settings with which a node presents and trusts it."""
+        key, keystore = self.directory / "key.pem", self.directory / "keystore.pem"
         subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=benchmark", "-addext",
-                        f"subjectAltName=IP:{node.host}", "-keyout", key, "-out", self.certificate], check=True, capture_output=True)
+                        f"subjectAltName=IP:{self.nodes[0].host}", "-addext", "basicConstraints=CA:FALSE",
+                        "-keyout", key, "-out", self.certificate], check=True, capture_output=True)
         keystore.write_text(key.read_text() + self.certificate.read_text())
+        return {"ssl.keystore.type": "PEM", "ssl.keystore.location": str(keystore),
+                "ssl.truststore.type": "PEM", "ssl.truststore.location": str(self.certificate)}
+
+    def add_tls_listener(self) -> None:
+        """Adds a TLS listener for clients to the first node."""
+        node = self.nodes[0]
         self.tls_address = f"{node.host}:{self.add_listener(node, 'SSL', 'SSL')}"
-        node.settings |= {"ssl.keystore.type": "PEM", "ssl.keystore.location": str(keystore)}
+        node.settings |= self.tls_settings()
+
+    def replicate_over_tls(self) -> None:
+        settings = self.tls_settings() | {"inter.broker.listener.name": "REPLICATION"}
+        for node in self.nodes:
+            self.add_listener(node, "REPLICATION", "SSL")
+            node.settings |= settings
 
     def start_all(self) -> None:
         self.start()
