@@ -194,14 +194,14 @@ fn tiered() -> Options {
 
 #[test]
 fn an_election_does_not_prolong_the_wait_of_an_empty_tiered_partition() {
-    for seed in [7_366_444_064, 698_905_215_856] {
+    for seed in [643_407_968_297, 701_042_165_149] {
         assert_passes_through("began under an earlier leader", seed, &tiered());
     }
 }
 
 #[test]
 fn an_interrupted_copy_outlives_a_replacement_that_went_to_another_store() {
-    let report = assert_passes_through("keeping a replaced copy", 256_804_641_797, &tiered());
+    let report = assert_passes_through("keeping a replaced copy", 672_851_334_241, &tiered());
     assert!(report.tiered.wrong_stores > 0, "no broker had another store");
 }
 
