@@ -1,8 +1,8 @@
 """Derives how many cores a node could use, from the share of its CPU time that each serial stage takes.
 
-A stage is a dedicated thread or a node-wide lock. One that takes a tenth of a node's CPU time is saturated when the node uses ten
-cores, so that is the stage's bound. The bound assumes that the mix of work stays the same on a larger machine. Each row is from the
-node on which the stage has its lowest bound. A hold counts for at most 100 µs, because a longer one has most likely been preempted.
+A stage is a dedicated thread or a node-wide lock, on the node where it takes longest. One that takes a tenth of the busiest node's CPU
+time is saturated when that node uses ten cores, so that is the stage's bound. The bound assumes that the mix of work stays the same on a
+larger machine. A hold counts for at most 100 µs, because a longer one has most likely been preempted.
 
   replication    six nodes, each of which follows the five others over TLS; 16 KiB batches with three replicas; also on Apache Kafka
   transactions   three nodes; 32 producers commit five records at a time, and a consumer reads them with read_committed
@@ -157,15 +157,14 @@ def measure(name: str, kind: str, options: argparse.Namespace, tables: Path) -> 
         records = run(options.seconds)
         after = read()
     generator.stop()
-    lowest: dict[stages.Stage, tuple[float, float]] = {}
-    for (cpu_before, stages_before), (cpu_after, stages_after) in zip(before, after, strict=True):
+    cpu = max(cpu_after - cpu_before for (cpu_before, _), (cpu_after, _) in zip(before, after, strict=True))
+    longest: stages.Seconds = {}
+    for (_, stages_before), (_, stages_after) in zip(before, after, strict=True):
         for stage, seconds in stages.busiest(stages_before, stages_after).items():
-            if seconds > 0:
-                found = (cpu_after - cpu_before) / seconds, seconds
-                lowest[stage] = min(lowest.get(stage, found), found)
-    ranked = sorted(lowest.items(), key=lambda item: item[1])[:options.rows]
+            longest[stage] = max(longest.get(stage, 0.0), seconds)
+    ranked = sorted(longest.items(), key=lambda item: -item[1])[:options.rows]
     return [[name, kind, f"{stage.kind} `{stage.name}`", f"{1e9 * seconds / (records * RECORD_BYTES):.3f}",
-             f"{1e6 * seconds / records:.2f}", f"{cores:.1f}"] for stage, (cores, seconds) in ranked]
+             f"{1e6 * seconds / records:.2f}", f"{cpu / seconds:.1f}"] for stage, seconds in ranked if seconds > 0]
 
 
 def main() -> None:

@@ -22,6 +22,9 @@ const LOOKUPS_MAX: usize = 64;
 /// The limit on threads that receive replica fetch responses. Further fetchers share them evenly.
 const REPLICA_THREADS_MAX: usize = 64;
 
+/// The limit on threads for the coordinators' requests. With small transactions, one would limit a node to 12 cores.
+const COORDINATOR_THREADS_MAX: usize = 4;
+
 /// The threads that have started, by their role.
 #[derive(Default)]
 pub(super) struct IoThreads(BTreeMap<Role, Vec<IoThread>>);
@@ -34,8 +37,10 @@ enum Role {
     /// Replica fetches. The thread appends small responses to the log itself, so that replicating a record wakes one
     /// thread, not three.
     Replicas,
-    /// All other requests. Their responses may append to logs.
+    /// Transaction verifications, markers and share state. Their responses may append to logs.
     Coordinators,
+    /// All other requests. Their responses may append to logs too.
+    Other,
 }
 
 struct IoThread {
@@ -105,17 +110,18 @@ impl Role {
             | TrafficClass::Controller
             | TrafficClass::Probe => Self::Control,
             TrafficClass::Replicas => Self::Replicas,
-            TrafficClass::Transactions
-            | TrafficClass::Console
-            | TrafficClass::DeadLetters
-            | TrafficClass::RemoteMetadata => Self::Coordinators,
+            TrafficClass::Transactions => Self::Coordinators,
+            TrafficClass::Console | TrafficClass::DeadLetters | TrafficClass::RemoteMetadata => {
+                Self::Other
+            }
         }
     }
 
     fn threads_max(self) -> usize {
         match self {
             Self::Replicas => REPLICA_THREADS_MAX,
-            Self::Control | Self::Coordinators => 1,
+            Self::Coordinators => COORDINATOR_THREADS_MAX,
+            Self::Control | Self::Other => 1,
         }
     }
 }
@@ -127,7 +133,8 @@ impl IoThread {
             .thread_name(match role {
                 Role::Control => "ottla-peers-ctl",
                 Role::Replicas => "ottla-replicas",
-                Role::Coordinators => "ottla-peers",
+                Role::Coordinators => "ottla-peers-txn",
+                Role::Other => "ottla-peers",
             })
             .on_thread_start(move || {
                 ottla_platform::register_thread_heap();
@@ -166,10 +173,11 @@ mod tests {
     }
 
     #[test]
-    fn each_replica_fetcher_gets_its_own_thread_up_to_the_limit() {
+    fn each_connection_gets_its_own_thread_up_to_the_limit_of_its_role() {
         for (class, connections, want) in [
             (TrafficClass::Replicas, 5, 5),
             (TrafficClass::Replicas, REPLICA_THREADS_MAX + 2, REPLICA_THREADS_MAX),
+            (TrafficClass::Transactions, 5, COORDINATOR_THREADS_MAX),
             (TrafficClass::Quorum, 5, 1),
         ] {
             let mut threads = IoThreads::default();

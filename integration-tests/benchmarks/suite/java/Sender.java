@@ -47,8 +47,8 @@ final class Sender {
                 if (error != null) ledger.fail(error);
             });
         }
-        if (transactional) producer.commitTransaction();
         producer.flush();
+        if (transactional) producer.commitTransaction();
     }
 
     /** Sends the whole schedule from one thread; the producers take turns. */
@@ -68,6 +68,8 @@ final class Sender {
         for (int first = index * size; awaitDue(first); first += options.producers() * size) {
             producer.beginTransaction();
             for (int number = first; number < first + size; number++) producer.send(record(number));
+            // On an overloaded machine, the client may otherwise send EndTxn before the records.
+            producer.flush();
             producer.commitTransaction();
             for (int number = first; number < first + size; number++) ledger.onAcknowledged(number);
         }
