@@ -5,7 +5,7 @@ import json
 import os
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Any
 from unittest.mock import patch
@@ -44,6 +44,20 @@ def moved(topic: Topic, nodes: Sequence[Broker], name: str = "") -> Topic:
     other = copy.copy(topic)
     other.nodes, other.address, other.name = nodes, ",".join(node.address for node in nodes), name or topic.name
     return other
+
+
+def owners(topic: Topic, nodes: Sequence[Broker], read_object: Callable[[str], bytes]) -> list[Broker]:
+    """The nodes that have the topic, and no fence for it in their identity."""
+    [topic_id] = [row["id"] for row in run(nodes[0], "list") if row["topic"] == topic.name]
+
+    def is_owner(node: Broker) -> bool:
+        tool = moved(topic, [node]).tool
+        if topic_id not in tool("kafka-topics", "--describe"):
+            return False
+        store_id = tool("kafka-configs", "--describe", "--broker-defaults").split("ottla.remote.storage.id=")[1].split()[0]
+        return topic_id not in json.loads(read_object(f"ottla-clusters/{store_id}/identity.json"))["transferred_topics"]
+
+    return list(filter(is_owner, nodes))
 
 
 def read(topic: Topic, start: int = 0) -> Records:

@@ -14,7 +14,7 @@ import pytest
 
 from harness import node_health, remote, rounds
 from harness.broker import CLUSTER_ID, Broker
-from harness.object_store import Directory, Minio
+from harness.object_store import PREFIX, Directory, Minio
 from harness.remote_source import OWN, await_catalog, located, ottla, plain, single, source, write_singly
 from harness.tiered_topic import LATEST, SECONDS, Topic
 from harness.waiting import eventually, until
@@ -119,17 +119,17 @@ def test_concurrent_takeovers_leave_one_owner(kind: str) -> None:
         settings = minio.settings() if kind == "s3" else {"ottla.remote.storage.url": root}
         with single("contested", settings) as old:
             for name in "abcd":
-                write_singly(Topic([old], name), 11)
+                write_singly(contested := Topic([old], name), 11)
             rounds.await_catalog_update(old)
         with single("winner", settings) as one, single("rival", settings) as other:
             runs = list(pool.map(lambda node, name: attempt(node, "restore", name, OWN, *FENCE), [one] * 4 + [other], "abcdd"))
             assert [run.stderr for run in runs[:3] if run.returncode] == [], "failures"
-            keys = [key for key in store.all_objects() if key.endswith("identity.json")]
-            identities = [minio.call("GET", key) if kind == "s3" else Path(root, key).read_bytes() for key in keys]
+            identities = [store.read(key) for key in store.all_objects() if key.endswith("identity.json")]
             fences = [json.loads(identity)["transferred_topics"] for identity in identities]
             assert max(map(len, fences)) == 4, "fences of the original cluster"
-            [contested] = [row["id"] for row in remote.run(one, "list") if row["topic"] == "d"]
-            assert sum(contested not in topics for topics in fences) <= 1, f"two clusters own {contested}: {fences}"
+            # A rival that loses before it creates the topic needs no fence, and its identity may appear after the winner's last listing.
+            owners = remote.owners(contested, [one, other], lambda key: store.read(f"{PREFIX}/{key}" if kind == "s3" else key))
+            assert len(owners) <= 1, f"two clusters own topic d: {fences}"
 
 
 def test_all_topics_come_from_one_cluster() -> None:

@@ -42,18 +42,7 @@ class Prefix:
         return {key: hash(self.server.read(key)) for key in self.server.all_objects() if key.startswith(f"{self.name}/")}
 
     def owners(self, topic: Topic, *nodes: Broker) -> list[Broker]:
-        """The nodes that have the topic, and no fence for it in their identity."""
-        [topic_id] = [row["id"] for row in remote.run(nodes[0], "list") if row["topic"] == topic.name]
-
-        def is_owner(node: Broker) -> bool:
-            tool = remote.moved(topic, [node]).tool
-            if topic_id not in tool("kafka-topics", "--describe"):
-                return False
-            store_id = tool("kafka-configs", "--describe", "--broker-defaults").split("ottla.remote.storage.id=")[1].split()[0]
-            identity = json.loads(self.server.read(f"{self.name}/ottla-clusters/{store_id}/identity.json"))
-            return topic_id not in identity["transferred_topics"]
-
-        return list(filter(is_owner, nodes))
+        return remote.owners(topic, nodes, lambda key: self.server.read(f"{self.name}/{key}"))
 
 
 @pytest.fixture(scope="module", params=[pytest.param(Minio, marks=pytest.mark.needs("minio"), id="minio"),
