@@ -152,7 +152,7 @@ impl IoThread {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
+    use std::collections::BTreeSet;
     use std::sync::mpsc;
     use std::thread::{self, ThreadId};
 
@@ -182,7 +182,7 @@ mod tests {
         ] {
             let mut threads = IoThreads::default();
             let open: Vec<_> = (0..connections).map(|_| connect(&mut threads, class)).collect();
-            let used: HashSet<_> = open.iter().map(|(thread_id, _)| *thread_id).collect();
+            let used: BTreeSet<_> = open.iter().map(|(id, _)| format!("{id:?}")).collect();
             assert_eq!(used.len(), want, "{connections} connections of {class:?}");
             threads.stop(true);
         }
