@@ -323,13 +323,18 @@ async fn a_large_frame_that_arrives_in_pieces_delays_neither_its_end_nor_the_nex
     let mut stream = handshake(&running, authority.client(NEW)).await;
     let requests = [framed(&vec![7; 1 << 20]), framed(b"next")];
     let (mut rest, mut sent) = (&requests[0][..], 0);
-    // The server waits for at most half of what is missing.
     while !rest.is_empty() {
         let piece = rest.split_off(..rest.len().div_ceil(2)).unwrap();
         stream.write_all(piece).await.unwrap();
         stream.flush().await.unwrap();
         sent += piece.len() as u64;
-        until(|| running.metrics.read().bytes_in == sent).await;
+        // The server may leave half of what it misses unread, and it cannot decrypt an incomplete record.
+        until(|| {
+            let received = running.metrics.read().bytes_in;
+            let missing = requests[0].len() as u64 - received;
+            sent - received <= if missing >= 64 << 10 { missing / 2 + (17 << 10) } else { 0 }
+        })
+        .await;
     }
     for (request, is_sent) in requests.iter().zip([true, false]) {
         if !is_sent {
