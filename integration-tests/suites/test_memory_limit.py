@@ -137,13 +137,12 @@ async def load(node, batch):
             assert struct.unpack_from(">h", response, 25)[0] == 0, "the error code of a batch"
         stream[1].close()
 
-    async def consume(number):
+    async def consume(number, stream):
         async def count(size):
             received[number] += size
             if received[number] >= CONSUMED_BYTES:
                 await asyncio.sleep(2)  # It stays a slow reader, and leaves this process's CPU to the other clients.
 
-        stream = await connect(node.tls_port, ssl=context)
         try:
             while True:
                 await exchange(stream, fetch("read", 1), count)
@@ -161,7 +160,9 @@ async def load(node, batch):
             outcomes.append(None)
 
     requests = list(oversized_requests())
-    consumers = [asyncio.create_task(consume(number)) for number in range(CONSUMERS)]
+    # The producers can occupy this event loop for longer than the node waits for a TLS handshake.
+    streams = await asyncio.gather(*(connect(node.tls_port, ssl=context) for _ in range(CONSUMERS)))
+    consumers = [asyncio.create_task(consume(number, stream)) for number, stream in enumerate(streams)]
     attacks = [attack(request, True) for request in requests] + [attack(request, False) for request in requests[:3]]
     await asyncio.gather(*(produce() for _ in range(PRODUCERS)), *attacks)
     while min(received) < CONSUMED_BYTES and not any(task.done() for task in consumers):
