@@ -491,7 +491,7 @@ impl Log {
         self.active.pending_abort = PendingAbortEntry::Maybe;
         let written = txn_index::append(&self.loc, segment.base, segment.txn_len, &aborted);
         self.offline_if_fatal(written)?;
-        self.active.pending_abort = PendingAbortEntry::Written(aborted);
+        self.active.pending_abort = PendingAbortEntry::Written(Box::new(aborted));
         Ok(())
     }
 
@@ -514,8 +514,8 @@ impl Log {
             return Ok(());
         }
         let aborted = self.producers.index_entry(txn);
-        let is_written =
-            std::mem::take(&mut self.active.pending_abort) == PendingAbortEntry::Written(aborted);
+        let pending = std::mem::take(&mut self.active.pending_abort);
+        let is_written = matches!(pending, PendingAbortEntry::Written(entry) if *entry == aborted);
         let at = self.segment_at(txn.last_offset);
         if let Some(segment) = self.segments.get_mut(at) {
             if segment.txn_len == 0 {

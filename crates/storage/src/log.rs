@@ -86,8 +86,8 @@ pub(crate) enum PendingAbortEntry {
     Nothing,
     /// The transaction index may end with a whole or partial entry whose marker was not appended.
     Maybe,
-    /// The transaction index ends with this entry, whose marker is not appended yet.
-    Written(AbortedTxn),
+    /// The transaction index ends with this entry, whose marker is not appended yet. The box keeps idle logs small.
+    Written(Box<AbortedTxn>),
 }
 
 /// Tracks which changes to the log are not durable yet.
