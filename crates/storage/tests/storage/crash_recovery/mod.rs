@@ -14,6 +14,8 @@ type DiskSetup<'a> = &'a dyn Fn(&MemDisk);
 
 /// The number of random workloads to run.
 const SEEDS: u64 = 60;
+/// The workloads in which to look for a crash that needs a sync. About one in 100 needs that of a producer snapshot.
+const SEARCHED_SEEDS: u64 = 500;
 /// The number of crash points to test in each workload.
 const CRASHES: u64 = 40;
 
@@ -106,7 +108,7 @@ fn a_crash_loses_nothing_that_was_durable() {
 fn assert_needed(rows: &[(&str, DiskSetup<'_>)]) {
     let mut unneeded = Vec::new();
     for (name, prepare) in rows {
-        if crash_workloads(0..2 * SEEDS, prepare).is_ok() {
+        if crash_workloads(0..SEARCHED_SEEDS, prepare).is_ok() {
             unneeded.push(name);
         }
     }
