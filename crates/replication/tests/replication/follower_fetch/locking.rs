@@ -1,4 +1,4 @@
-//! What other threads may do while a fetcher waits for a partition's lock.
+//! Tests that a fetcher does not hold the fetchers' lock while it takes a partition's lock.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
