@@ -1,11 +1,13 @@
 """Runs the same workloads on Ottla and on Apache Kafka, and saves the results as JSON under .build/bench/.
 
 Builds the release binaries unless OTTLA_BIN and OTTLA_BENCH_BIN name them; OTTLA_COMMIT then names their commit.
+With OTTLA_OLD_BIN, that binary also runs in each round, and a last table marks the figures in which Ottla is more than 5% worse.
 The brokers keep their data under TMPDIR.
 Exits with 1 if a section failed; the results of the other sections are kept.
 """
 
 import argparse
+import os
 import resource
 import subprocess
 import sys
@@ -16,8 +18,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.suite import (OUTPUT, BenchmarkError, bystanders, conditions, coordinators, floor, footprint, generator, kbench, load,
-                              machine, setup, sustained)
-from benchmarks.suite.results import KINDS, Results, Section
+                              machine, regressions, setup, sustained)
+from benchmarks.suite.results import KINDS, OLD, Results, Section
 from benchmarks.suite.schedule import Plan
 
 from harness import install
@@ -69,7 +71,10 @@ def parse_arguments() -> tuple[argparse.Namespace, Plan]:
     for substring in options.workload:
         if not any(substring.lower() in str(workload).lower() for name in options.only for workload in SECTIONS[name].workloads):
             parser.error(f"no workload in {', '.join(options.only)} contains {substring!r}; --list prints the names")
-    kinds = KINDS if options.brokers == "both" else [options.brokers]
+    kinds = list(KINDS) if options.brokers == "both" else [options.brokers]
+    if "OTTLA_OLD_BIN" in os.environ and "ottla" in kinds:
+        setup.require(os.environ["OTTLA_OLD_BIN"])
+        kinds.append(OLD)
     plan = Plan(options.rounds, options.smoke, kinds, options.workload, options.minutes, options.seconds)
     options.only = [name for name in SECTIONS if name in options.only and any(map(plan.selects, SECTIONS[name].workloads))]
     return options, plan
@@ -129,6 +134,8 @@ def main() -> int:
     machine.touch_memory(plan.mib(2048))
     for name in options.only:
         run_section(name, plan, results, path)
+    if OLD in plan.kinds:
+        print(regressions.table(results))
     for name, section in results.sections.items():
         print(f"{'FAIL' if section.errors else 'PASS'} {name} ({section.seconds:.0f} s)", *section.errors, sep="\n  ")
     print(f"results: {path}\nbroker logs: {OUTPUT / 'logs'}", flush=True)

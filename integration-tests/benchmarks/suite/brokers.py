@@ -14,6 +14,7 @@ from harness.cluster import Cluster, Node
 
 from benchmarks.suite import OUTPUT, BenchmarkError, machine, probe
 from benchmarks.suite.link import Link
+from benchmarks.suite.results import OLD
 
 # The flags of Kafka's kafka-server-start.sh and kafka-run-class.sh.
 JVM_FLAGS = ["-Xms1G", "-Xmx1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
@@ -66,15 +67,17 @@ class Deployment(Cluster):
     """Nodes of one kind, each of which is a broker and a controller."""
 
     def __init__(self, kind: str, size: int, overrides: Mapping[str, str]) -> None:
-        replicas = str(min(2, size))
-        settings = {**DEFAULTS, **PROMPT_DELETION[kind], "min.insync.replicas": replicas, "transaction.state.log.min.isr": replicas}
-        super().__init__([kind] * size, [], {**settings, **(PACKAGED | TUNED if kind == "kafka" else {}), **overrides})
+        replicas, system = str(min(2, size)), "ottla" if kind == OLD else kind
+        settings = {**DEFAULTS, **PROMPT_DELETION[system], "min.insync.replicas": replicas, "transaction.state.log.min.isr": replicas}
+        super().__init__([system] * size, [], {**settings, **(PACKAGED | TUNED if kind == "kafka" else {}), **overrides})
         self.kind, self.tls_address = kind, ""
         self.link: Link | None = None
         self.inter_node_ports: list[int] = []
         self.shared_topics: dict[str, str] = {}
         self.certificate = self.directory / "certificate.pem"
-        nodes = [ProductionNode(self, node.id, kind, node.roles, (node.port, node.controller_port)) for node in self.nodes]
+        nodes = [ProductionNode(self, node.id, system, node.roles, (node.port, node.controller_port)) for node in self.nodes]
+        for node in nodes:
+            node.binary = os.environ["OTTLA_OLD_BIN"] if kind == OLD else None
         self.nodes = self.brokers = self.controllers = list(nodes)
 
     @property
@@ -204,7 +207,7 @@ def deployment(kind: str, size: int, name: str, settings: Mapping[str, str] | No
     finally:
         try:
             (OUTPUT / "logs").mkdir(parents=True, exist_ok=True)
-            nodes.keep_logs(OUTPUT / "logs", name)
+            nodes.keep_logs(OUTPUT / "logs", f"{name}-{OLD}" if kind == OLD else name)
         finally:
             nodes.remove()
 

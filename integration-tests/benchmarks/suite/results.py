@@ -7,6 +7,8 @@ from pathlib import Path
 from statistics import median
 
 KINDS = ("ottla", "kafka")
+# The binary OTTLA_OLD_BIN. It runs like a third kind of broker, and does not affect the comparison with Kafka.
+OLD = "old"
 # The categories of metrics. Lower is better in all of them except THROUGHPUT.
 CPU, THROUGHPUT, LATENCY, RESOURCES = "Broker CPU", "Throughput", "Latency", "Memory, startup and recovery"
 # Ottla counts as ahead only if its median is better by this factor.
@@ -75,6 +77,8 @@ class Figure:
     compiler_cores: list[float] = field(default_factory=list)
     # The floor's CPU time in each round, if it can serve the workload.
     floor: list[float] = field(default_factory=list)
+    # The older binary's value in each round, if it ran.
+    old: list[float] = field(default_factory=list)
 
     def is_tie(self) -> bool:
         """Whether both brokers sustained the offered rate."""
@@ -139,7 +143,7 @@ class Section:
 
     def add_rounds(self, rounds: Mapping[str, Sequence[Round]]) -> None:
         """Adds all rounds of one workload, by the kind of broker, and decides whether they compare fairly."""
-        overloaded = [kind for kind, own in rounds.items() if 2 * sum(one.is_overloaded() for one in own) >= len(own)]
+        overloaded = [kind for kind, own in rounds.items() if kind != OLD and 2 * sum(one.is_overloaded() for one in own) >= len(own)]
         kafka = rounds.get("kafka", [])
         is_compiling = median([one.compiler_cores for one in kafka] or [0]) > COMPILER_CORES_MAX
         for kind, own in rounds.items():
@@ -159,8 +163,11 @@ class Section:
         if figure is None:
             figure = Figure(sample.workload, sample.metric, sample.category, offered=sample.offered)
             self.figures.append(figure)
-        figure.values[kind].append(sample.value)
-        figure.noise[kind].append(round(sample.noise, 3))
+        if kind == OLD:
+            figure.old.append(sample.value)
+        else:
+            figure.values[kind].append(sample.value)
+            figure.noise[kind].append(round(sample.noise, 3))
         return figure
 
 

@@ -8,14 +8,14 @@ from pathlib import Path
 from benchmarks.suite import BenchmarkError, brokers, generator, machine, probe, schedule
 from benchmarks.suite.brokers import Deployment
 from benchmarks.suite.generator import RECORD_BYTES, Phase, Traffic
-from benchmarks.suite.results import CPU, LATENCY, RESOURCES, Round, Sample, Section
+from benchmarks.suite.results import CPU, LATENCY, OLD, RESOURCES, Round, Sample, Section
 from benchmarks.suite.schedule import Plan
 
 NAME = "Sustained load"
 PARTITIONS = 3
 EXPIRING, COMPACTED = Traffic(1000), Traffic(100, keys=300)
 # Retention and compaction reach their steady state within a minute. The JIT compiler needs longer.
-WARM_UP_SECONDS, CHECK_SECONDS, SMOKE_SECONDS = {"ottla": 60, "kafka": 180}, 5, 5
+WARM_UP_SECONDS, CHECK_SECONDS, SMOKE_SECONDS = {"ottla": 60, OLD: 60, "kafka": 180}, 5, 5
 RETENTION = {"segment.bytes": 8 * machine.MIB, "retention.ms": 30_000}
 SMOKE_RETENTION = {"segment.ms": 2000, "retention.ms": 15_000}
 # The lag lets the consumer see every record before compaction removes it.
