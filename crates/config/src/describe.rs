@@ -73,7 +73,9 @@ pub fn describe_group(overrides: &Settings, broker: &BrokerConfig) -> Vec<Entry>
     let is_set = |row: &KeyDef| {
         overrides.contains_key(row.name) || row.synonyms.iter().any(|name| broker.is_set(name))
     };
-    let rows = Kind::Group.keys().filter(|row| !row.internal || is_set(row));
+    // A group that uses none of Ottla's own keys is described exactly as by Kafka.
+    let is_listed = |row: &KeyDef| !row.internal && !row.name.starts_with("ottla.");
+    let rows = Kind::Group.keys().filter(|row| is_listed(row) || is_set(row));
     rows.map(|row| {
         let value = group::effective(row, overrides, broker).text();
         let inherited = match row.synonyms.first() {

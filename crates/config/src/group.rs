@@ -237,6 +237,12 @@ pub fn validate_group(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
         });
     }
     validate_assignor(overrides, broker)?;
+    let ShareRetryConfig { initial_ms, max_ms } = ShareRetryConfig::new(overrides, broker);
+    if initial_ms > max_ms {
+        return Err(ConfigError::conflict(format!(
+            "{RETRY_BACKOFF}={initial_ms} must not exceed {RETRY_BACKOFF_MAX}={max_ms}"
+        )));
+    }
     for [session, heartbeat, _] in [CONSUMER, SHARE, STREAMS] {
         let value = |bounded: Bounded| bounded_value(bounded, overrides, broker);
         if value(heartbeat) >= value(session) {
@@ -276,6 +282,32 @@ impl StreamsClientConfig {
             acceptable_recovery_lag: lag
                 .unwrap_or(broker.get(keys::GROUP_STREAMS_ACCEPTABLE_RECOVERY_LAG)),
         }
+    }
+}
+
+const RETRY_BACKOFF: &str = "ottla.share.retry.backoff.ms";
+const RETRY_BACKOFF_MAX: &str = "ottla.share.retry.backoff.max.ms";
+
+/// The settings that delay the records which the members of a share group release.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct ShareRetryConfig {
+    /// `ottla.share.retry.backoff.ms`.
+    pub initial_ms: i64,
+    /// `ottla.share.retry.backoff.max.ms`.
+    pub max_ms: i64,
+}
+
+impl ShareRetryConfig {
+    /// Combines a group's overrides with the defaults.
+    pub fn new(overrides: &Settings, broker: &BrokerConfig) -> Self {
+        let millis =
+            |name| match Kind::Group.find(name).map(|row| effective(row, overrides, broker)) {
+                Some(Value::Integer(millis)) => millis,
+                _ => 0,
+            };
+        Self { initial_ms: millis(RETRY_BACKOFF), max_ms: millis(RETRY_BACKOFF_MAX) }
     }
 }
 
@@ -384,6 +416,20 @@ mod tests {
         let set = settings(&[("share.auto.offset.reset", "by_duration:PT5S")]);
         let got = GroupConfig::new(&set, &broker());
         assert_eq!(got.share_offset_reset, OffsetReset::ByDuration(5000));
+    }
+
+    #[test]
+    fn a_retry_backoff_is_at_most_its_maximum_and_15_minutes() {
+        for (initial, max, is_valid) in [
+            ("0", "1", true),
+            ("900000", "900000", true),
+            ("2000", "1999", false),
+            ("-1", "1000", false),
+            ("1000", "900001", false),
+        ] {
+            let set = settings(&[(RETRY_BACKOFF, initial), (RETRY_BACKOFF_MAX, max)]);
+            assert_eq!(validate_group(&set, &broker()).is_ok(), is_valid, "{initial}, {max}");
+        }
     }
 
     #[test]

@@ -54,7 +54,9 @@ pub use describe::{
 };
 pub use error::{AlterError, ConfigError, Warning};
 pub use field::{CompressionType, ThrottledReplicas, TimestampType};
-pub use group::{GroupConfig, GroupTimes, OffsetReset, StreamsClientConfig, validate_group};
+pub use group::{
+    GroupConfig, GroupTimes, OffsetReset, ShareRetryConfig, StreamsClientConfig, validate_group,
+};
 pub use key::{Key, KeyType};
 pub use keys::Kind;
 pub use listener::{Listener, SecurityProtocol, Server, Voter};

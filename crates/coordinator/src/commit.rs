@@ -15,6 +15,7 @@ use ottla_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
     TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
+use ottla_protocol::private_tags::{OFFSET_AGE, numbers, with_numbers};
 use ottla_protocol::{ErrorCode, Uuid};
 
 use crate::classic::{ClassicGroup, GroupState};
@@ -182,6 +183,7 @@ impl GroupCoordinatorShard {
         &self,
         group: &OffsetFetchRequestGroup,
         require_stable: bool,
+        now: Now,
     ) -> OffsetFetchResponseGroup {
         let id = &group.group_id;
         if let Err(error) = self.check_fetch(group) {
@@ -194,6 +196,7 @@ impl GroupCoordinatorShard {
         let offsets =
             if require_stable { self.offsets.latest(id) } else { self.offsets.replicated(id) };
         let exists = |found: &Committed| !self.topics.is_deleted(found.topic_id);
+        let wants_age = numbers::<0>(&group.unknown_tagged_fields, OFFSET_AGE).is_some();
         let fetch_partition = |topic: &ByteString, id: Uuid, partition: i32| {
             if require_stable
                 && offsets.is_pending(topic, partition)
@@ -203,7 +206,12 @@ impl GroupCoordinatorShard {
             }
             match offsets.get(topic, partition) {
                 Some(found) if same_topic(found.topic_id, id) && exists(found) => {
-                    known_offset(partition, found)
+                    let mut known = known_offset(partition, found);
+                    if wants_age {
+                        let age = now.wall.0.saturating_sub(found.changed_timestamp);
+                        known.unknown_tagged_fields = with_numbers(OFFSET_AGE, &[age]);
+                    }
+                    known
                 }
                 _ => unknown_offset(partition, ErrorCode::None),
             }
@@ -356,6 +364,7 @@ impl GroupCoordinatorShard {
             leader_epoch: commit.leader_epoch,
             metadata: commit.metadata.map(CommitMetadata::new).unwrap_or_default(),
             commit_timestamp: now.wall.0,
+            changed_timestamp: now.wall.0,
             // The record version with an expiry time has no tagged fields.
             expire_timestamp: if commit.is_mirrored { -1 } else { expire_timestamp },
             topic_id: commit.topic_id,

@@ -73,8 +73,8 @@ pub use crate::{
     },
     shard::GroupCoordinatorShard,
     share::{
-        ShareCoordinatorAction, ShareCoordinatorConfig, ShareCoordinatorShard, ShareStateOperation,
-        ShareStateRequest,
+        Delays, RetryBackoff, ShareCoordinatorAction, ShareCoordinatorConfig,
+        ShareCoordinatorShard, ShareStateOperation, ShareStateRequest, WaitingRecords,
     },
     transaction::{
         TransactionCoordinatorAction, TransactionCoordinatorConfig, TransactionCoordinatorShard,

@@ -3,6 +3,7 @@
 //! The store changes only when a record or a transaction marker is replayed.
 
 use std::borrow::Cow;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -32,6 +33,9 @@ pub(crate) struct Committed {
     pub(crate) leader_epoch: i32,
     pub(crate) metadata: CommitMetadata,
     pub(crate) commit_timestamp: i64,
+    /// The timestamp of the first commit in the latest run of commits with this offset. A stuck Java consumer repeats
+    /// its commit. The value is not stored, so it may be later after a load from a compacted log.
+    pub(crate) changed_timestamp: i64,
     /// The expiry time derived from `retention_time_ms` (OffsetCommit v2 to v4), or -1 if unset.
     pub(crate) expire_timestamp: i64,
     /// The id of the topic at the time of the commit, or zero if unknown.
@@ -93,10 +97,31 @@ impl Committed {
             leader_epoch: value.leader_epoch,
             metadata: CommitMetadata::new(&value.metadata),
             commit_timestamp: value.commit_timestamp,
+            changed_timestamp: value.commit_timestamp,
             expire_timestamp: value.expire_timestamp,
             topic_id: value.topic_id,
             is_mirrored: fields.iter().any(|field| field.tag == MIRRORED_TAG),
             at,
+        }
+    }
+
+    /// Stores this as a partition's offset, and returns the one that it replaces.
+    pub(crate) fn store(
+        mut self,
+        partitions: &mut BTreeMap<i32, Self>,
+        partition: i32,
+    ) -> Option<Self> {
+        match partitions.entry(partition) {
+            Entry::Vacant(entry) => {
+                entry.insert(self);
+                None
+            }
+            Entry::Occupied(mut entry) => {
+                if entry.get().offset == self.offset {
+                    self.changed_timestamp = entry.get().changed_timestamp;
+                }
+                Some(entry.insert(self))
+            }
         }
     }
 }
@@ -299,7 +324,7 @@ impl Offsets {
     fn commit(&mut self, key: OffsetKey, committed: Committed) {
         let group = self.groups.entry(key.group.clone()).or_default();
         let partitions = group.committed.entry(key.topic.clone()).or_default();
-        let old = partitions.insert(key.partition, committed);
+        let old = committed.store(partitions, key.partition);
         self.replaced.push((key, old));
     }
 

@@ -226,7 +226,7 @@ impl Machine for GroupCoordinatorShard {
                 GroupResponse::TxnOffsetCommit(self.txn_offset_commit(&request, ctx, &mut out))
             }
             GroupOperation::OffsetFetch { group, require_stable } => {
-                GroupResponse::OffsetFetch(self.offset_fetch(&group, require_stable))
+                GroupResponse::OffsetFetch(self.offset_fetch(&group, require_stable, ctx.now))
             }
             GroupOperation::OffsetDelete(request) => {
                 GroupResponse::OffsetDelete(self.offset_delete(&request, &mut out))
@@ -699,6 +699,30 @@ pub(crate) fn fail_parked_requests(
 mod tests {
     use super::*;
     use crate::offsets::CommitMetadata;
+
+    #[test]
+    fn a_repeated_commit_keeps_the_time_at_which_the_offset_changed() {
+        for is_loaded in [false, true] {
+            let mut shard = GroupCoordinatorShard::new(GroupCoordinatorConfig::default());
+            shard.is_loaded = is_loaded;
+            let key =
+                crate::offsets::OffsetKey { group: "g".into(), topic: "t".into(), partition: 0 };
+            let changed = [(5, 10), (5, 20), (6, 30), (6, 40)].map(|(offset, commit_timestamp)| {
+                let value = ottla_protocol::messages::OffsetCommitValue {
+                    offset,
+                    commit_timestamp,
+                    ..Default::default()
+                };
+                shard.replay_offset(
+                    &key,
+                    Committed::from_value(&value, Offset(commit_timestamp)),
+                    ProducerId::NONE,
+                );
+                shard.offsets.group("g").unwrap().get("t", 0).unwrap().changed_timestamp
+            });
+            assert_eq!(changed, [10, 10, 30, 30], "loaded: {is_loaded}");
+        }
+    }
 
     #[test]
     fn loading_keeps_the_last_offset_of_a_partition_and_none_of_the_records_bytes() {

@@ -2,6 +2,8 @@
 //!
 //! A tag has one meaning per API, and a released tag keeps it. Give a new field the next unused number.
 
+use crate::codec::{UnknownTaggedField, UnknownTaggedFields};
+
 macro_rules! private_tags {
     ($($(#[$doc:meta])+ $name:ident = $tag:literal in $($api:ident),+;)+) => {
         $($(#[$doc])+ pub const $name: u32 = $tag;)+
@@ -58,4 +60,27 @@ private_tags! {
     /// delegation tokens, then the comma-separated listeners of this node with a PLAIN password for the user. In the
     /// response itself: the 32-bit ids of all nodes that have a SASL listener.
     OTHER_CREDENTIALS = 20_314 in DescribeUserScramCredentials;
+    /// In a group's entry of the request. Each committed offset then carries, in 64 bits, the milliseconds for which it
+    /// has had its value.
+    OFFSET_AGE = 20_315 in OffsetFetch;
+    /// In a group's entry of the request and of the response: the broker responds as a partition leader, not as the
+    /// coordinator. A partition whose records wait for a retry carries four 64-bit integers: their number, the first
+    /// one's offset, the milliseconds until one is due, and 1 if they block the delivery of new records.
+    WAITING_RECORDS = 20_316 in DescribeShareGroupOffsets;
+}
+
+/// Returns a field of 64-bit integers.
+#[must_use]
+pub fn with_numbers(tag: u32, numbers: &[i64]) -> UnknownTaggedFields {
+    let data: Vec<u8> = numbers.iter().flat_map(|number| number.to_be_bytes()).collect();
+    let mut fields = UnknownTaggedFields::default();
+    fields.push(UnknownTaggedField { tag, data: data.into() });
+    fields
+}
+
+/// Reads the first `N` 64-bit integers of a field; `None` if it is missing or shorter.
+#[must_use]
+pub fn numbers<const N: usize>(fields: &UnknownTaggedFields, tag: u32) -> Option<[i64; N]> {
+    let field = fields.as_slice().iter().find(|field| field.tag == tag)?;
+    Some(field.data.as_chunks::<8>().0.first_chunk()?.map(i64::from_be_bytes))
 }

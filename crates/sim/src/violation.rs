@@ -85,6 +85,8 @@ pub enum ViolationKind {
     TieringStalled,
     /// An operation on healthy, busy nodes did not end in the time that their rates allow.
     DeadlineMissed,
+    /// A share group received a released record before its retry backoff had ended, without a change of leader.
+    RetryTooEarly,
 }
 
 /// The details of a violation.

@@ -13,6 +13,7 @@ use crate::clients::consumer::Consumer;
 use crate::clients::groups::classic_member::ClassicMember;
 use crate::clients::groups::member::{GroupMember, Protocol};
 use crate::clients::groups::offset_committer::OffsetCommitter;
+use crate::clients::groups::retrying_consumer::RetryingConsumer;
 use crate::clients::groups::share_consumer::ShareConsumer;
 use crate::clients::producer::{Library, Producer};
 use crate::clients::remote_consumer::RemoteConsumer;
@@ -50,6 +51,8 @@ pub(crate) enum Activity {
     ConsumerGroup,
     StreamsGroup,
     ShareGroup,
+    /// A second share group, with a retry backoff and offset resets.
+    RetryBackoff,
     /// Consumers that read tiered partitions from their log start offsets.
     RemoteReads,
     /// Changes of `remote.log.copy.disable` and `remote.storage.enable`.
@@ -124,6 +127,14 @@ impl Workload {
             transactions.scale_timeouts(TIMEOUT_FACTOR);
         }
         Self { activities, transactions, end: None }
+    }
+
+    /// Gives two in three runs with a share group a second one. This draws nothing, so the other runs stay as they are.
+    pub(crate) fn with_retries(mut self, seed: u64) -> Self {
+        if self.has(Activity::ShareGroup) && !seed.is_multiple_of(3) {
+            self.activities.push(Activity::RetryBackoff);
+        }
+        self
     }
 
     pub(crate) fn has(&self, activity: Activity) -> bool {
@@ -254,6 +265,9 @@ impl Workload {
             all.extend(
                 (0..topology.partitions).map(|index| Box::new(ShareConsumer::new(index)) as _),
             );
+        }
+        if self.has(Activity::RetryBackoff) {
+            all.push(Box::new(RetryingConsumer::new(rng)));
         }
         all
     }

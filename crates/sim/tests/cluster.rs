@@ -57,6 +57,8 @@ fn run_seeds(seeds: Range<u64>, options: &Options) -> (Outcome, BTreeSet<FaultKi
     assert!(have_clients_failed_over(&runs), "{runs:?}");
     assert!(options.is_3_9 || runs.iter().any(|run| run.recoveries > 0), "{runs:?}");
     assert!(runs.iter().any(|run| run.compacted_fetches > 0), "{runs:?}");
+    let has_retried = |run: &Coverage| run.delayed_retries > 0 && run.share_resets > 0;
+    assert!(options.is_3_9 || runs.iter().any(has_retried), "{runs:?}");
     (all, faults)
 }
 

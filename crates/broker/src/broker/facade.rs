@@ -183,6 +183,13 @@ impl Broker {
         self.coordinators.transactional_ids()
     }
 
+    /// Counts the records of share groups that wait for a retry on this broker, by group and topic.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiting_share_records(&self) -> BTreeMap<(String, String), i64> {
+        self.shares.waiting_records(self.env().monotonic())
+    }
+
     /// Returns the current health issues, the most severe first.
     #[must_use]
     pub fn health_issues(&self) -> Vec<HealthIssue> {

@@ -231,7 +231,7 @@ impl SharePartitionManager {
             drop(self.persist(&source.shared, change));
         }
         if source.remaining.is_empty() {
-            self.evict_group(&source.shared.key.group);
+            self.evict_group(&source.shared.key.group, self.deps.runtime.monotonic());
         }
         Some(source)
     }

@@ -19,9 +19,9 @@ use std::sync::atomic::Ordering;
 use bytestring::ByteString;
 pub use dead_letters::DeadLetterWork;
 use dead_letters::DeadLetterWriter;
-use ottla_config::GroupConfig;
+use ottla_config::{GroupConfig, ShareRetryConfig};
 use ottla_coordinator::{
-    ShareChange, ShareKey, ShareLimits, ShareStateOperation, ShareStateRequest,
+    RetryBackoff, ShareChange, ShareKey, ShareLimits, ShareStateOperation, ShareStateRequest,
 };
 use ottla_locks::Mutex;
 use ottla_metadata::ConfigResource;
@@ -96,6 +96,19 @@ impl SharePartitionManager {
         self.shared.lock().get(key).cloned()
     }
 
+    /// Counts the records that wait for a retry, by group and topic.
+    pub(crate) fn waiting_records(&self, now: Monotonic) -> BTreeMap<(String, String), i64> {
+        let all: Vec<_> = self.shared.lock().values().cloned().collect();
+        let mut counts = BTreeMap::new();
+        for shared in all {
+            if let Some(waiting) = shared.waiting_records(now) {
+                let key = (shared.key.group.to_string(), shared.partition.name.topic.to_string());
+                *counts.entry(key).or_default() += waiting.count;
+            }
+        }
+        counts
+    }
+
     /// Evicts a share partition if it is idle, nothing else refers to it, and no session depends
     /// on its unstored start offset.
     fn remove_idle(&self, shared: Arc<SharedPartition>, now: Monotonic) {
@@ -114,7 +127,7 @@ impl SharePartitionManager {
 
     /// If the group has no session on this broker, evicts its share partitions that have no pending dead
     /// letters. The next member then starts from the stored state, which an administrator may have changed.
-    fn evict_group(&self, group: &ByteString) {
+    fn evict_group(&self, group: &ByteString, now: Monotonic) {
         let mut partitions = self.shared.lock();
         if self.sessions.has_group(group) {
             return;
@@ -128,6 +141,9 @@ impl SharePartitionManager {
                 shared.has_outlived_sessions.store(true, Ordering::Relaxed);
             } else if is_connected && shared.unstored_start().is_some() {
                 // As in Kafka, an unstored start offset lasts while a former member stays connected.
+                shared.invalidate();
+            } else if shared.has_delays(now) {
+                // A restart of the group's only member must not end the retry backoff.
                 shared.invalidate();
             } else {
                 partitions.remove(&shared.key);
@@ -159,11 +175,11 @@ impl SharePartitionManager {
                 }
                 return Arc::clone(usable);
             }
-            let start = existing.as_ref().and_then(|existing| existing.unstored_start());
+            let unstored = existing.as_ref().map(|it| it.unstored()).unwrap_or_default();
             let mut partitions = self.shared.lock();
             if partitions.get(key).map(Arc::as_ptr) == existing.as_ref().map(Arc::as_ptr) {
                 let now = self.deps.runtime.monotonic();
-                let shared = Arc::new(SharedPartition::new(key, partition, epoch, start, now));
+                let shared = Arc::new(SharedPartition::new(key, partition, epoch, unstored, now));
                 partitions.insert(key.clone(), Arc::clone(&shared));
                 break shared;
             }
@@ -171,11 +187,12 @@ impl SharePartitionManager {
         let operation = ShareStateOperation::Read { leader_epoch: epoch.0 };
         let (loading, limits) =
             (Arc::clone(&shared), limits(&settings(&self.deps.cache, &key.group)));
+        let backoff = retry_backoff(&self.deps.cache, &key.group);
         let command = ShareStateRequest { key: key.clone(), operation };
         let runtime = Arc::clone(&self.deps.runtime);
         let coordinators = &self.deps.coordinators;
         coordinators.persister().submit(coordinators, command, move |response| {
-            loading.on_loaded(&response, limits);
+            loading.on_loaded(&response, limits, backoff);
             DeadLetterWork::submit(&*runtime, &loading, loading.dead_letters());
         });
         shared
@@ -259,7 +276,7 @@ impl SharePartitionManager {
                 drop(self.persist(&shared, change));
             }
         }
-        self.evict_group(&member.group);
+        self.evict_group(&member.group, now.monotonic);
     }
 
     /// Closes the sessions that a connection opened, and releases their records.
@@ -268,7 +285,7 @@ impl SharePartitionManager {
             self.release_session(&member, &session.lock(), now);
         }
         if let Some(group) = self.sessions.remove_former_member(peer) {
-            self.evict_group(&group);
+            self.evict_group(&group, now.monotonic);
         }
     }
 }
@@ -283,6 +300,16 @@ pub(crate) fn settings(cache: &MetadataCache, group: &str) -> GroupConfig {
         settings.share_dead_letter_topic.clear();
     }
     settings
+}
+
+/// Returns a group's current retry backoff.
+pub(crate) fn retry_backoff(cache: &MetadataCache, group: &str) -> RetryBackoff {
+    let image = cache.image();
+    let Some(own) = image.config(&ConfigResource::group(group)) else {
+        return RetryBackoff::default();
+    };
+    let config = ShareRetryConfig::new(own, &cache.config());
+    RetryBackoff { initial_ms: config.initial_ms, max_ms: config.max_ms }
 }
 
 fn limits(config: &GroupConfig) -> ShareLimits {

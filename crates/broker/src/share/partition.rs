@@ -10,8 +10,8 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_config::{GroupConfig, OffsetReset};
 use ottla_coordinator::{
-    Acknowledge, Acquire, Acquired, DeadLetters, ShareChange, ShareKey, ShareLimits,
-    SharePartition, ShareState,
+    Acknowledge, Acquire, Acquired, DeadLetters, Delays, RetryBackoff, ShareChange, ShareKey,
+    ShareLimits, SharePartition, ShareState, WaitingRecords,
 };
 use ottla_locks::Mutex;
 use ottla_protocol::ErrorCode;
@@ -23,7 +23,7 @@ use ottla_storage::{AbortedTxn, LogSlice};
 use ottla_tiered::reader::Poll;
 
 use super::dead_letters::NewDeadLetters;
-use super::{SharePartitionManager, limits, to_client_error};
+use super::{SharePartitionManager, limits, retry_backoff, to_client_error};
 use crate::log::time_search::{Searched, TimeQuery, TimeSearch};
 
 /// The idle time after which a share partition is evicted; the share coordinator still has its state.
@@ -60,6 +60,31 @@ struct State {
     /// target.
     reset_at: Option<Timestamp>,
     unstored_start: Option<UnstoredStart>,
+    /// The delays of the retry backoff while no state is loaded.
+    delays: Delays,
+}
+
+impl State {
+    fn unload(&mut self, error: ErrorCode) {
+        if let LoadState::Ready(records) = &self.load_state {
+            self.delays = records.delays();
+        }
+        self.load_state = LoadState::Failed(error);
+    }
+
+    fn has_delays(&self, now: Monotonic) -> bool {
+        match &self.load_state {
+            LoadState::Ready(records) => records.waiting(now).is_some(),
+            _ => self.delays.are_pending(now),
+        }
+    }
+}
+
+/// What a share partition takes over from the one that it replaces, because the share coordinator does not store it.
+#[derive(Default)]
+pub(super) struct Unstored {
+    start: Option<UnstoredStart>,
+    delays: Delays,
 }
 
 /// A start offset that `share.auto.offset.reset` chose and no write has stored yet. It must survive
@@ -84,11 +109,19 @@ enum LoadState {
 }
 
 impl LoadState {
-    fn next_offset(&self) -> Option<i64> {
+    fn records(&self) -> Option<&SharePartition> {
         match self {
-            Self::Ready(records) => records.next_offset(),
+            Self::Ready(records) => Some(records),
             Self::Loading | Self::New | Self::OutOfRange | Self::Failed(_) => None,
         }
+    }
+
+    fn next_offset(&self) -> Option<i64> {
+        self.records()?.next_offset()
+    }
+
+    fn next_due(&self) -> Monotonic {
+        self.records().and_then(SharePartition::next_due).unwrap_or(Monotonic::NEVER)
     }
 }
 
@@ -167,7 +200,7 @@ pub(crate) struct AcquireRequest<'a> {
     pub(crate) missing_bytes: Option<&'a Cell<u32>>,
     /// The configuration of the member's group.
     pub(crate) settings: &'a GroupConfig,
-    /// The earliest time at which to repeat a read that remote storage has put off. No waiter fires then.
+    /// The earliest time at which a waiting record is due, or remote storage allows a read. No waiter fires then.
     pub(crate) retry_at: &'a Cell<Monotonic>,
     /// Set if the fetch must respond at once, even without records.
     pub(crate) is_urgent: &'a Cell<bool>,
@@ -185,7 +218,7 @@ impl SharedPartition {
         key: &ShareKey,
         partition: &Arc<Partition>,
         epoch: LeaderEpoch,
-        unstored_start: Option<UnstoredStart>,
+        unstored: Unstored,
         now: Monotonic,
     ) -> Self {
         let state = State {
@@ -194,7 +227,8 @@ impl SharedPartition {
             waiting: WaitList::default(),
             last_fetch: now,
             reset_at: None,
-            unstored_start,
+            unstored_start: unstored.start,
+            delays: unstored.delays,
         };
         Self {
             key: key.clone(),
@@ -214,6 +248,21 @@ impl SharedPartition {
         self.state.lock().unstored_start
     }
 
+    pub(super) fn unstored(&self) -> Unstored {
+        let state = self.state.lock();
+        Unstored { start: state.unstored_start, delays: state.delays.clone() }
+    }
+
+    /// Whether a record waits for the retry backoff, even if the state is not loaded.
+    pub(super) fn has_delays(&self, now: Monotonic) -> bool {
+        self.state.lock().has_delays(now)
+    }
+
+    /// Summarizes the records that wait for the retry backoff.
+    pub(crate) fn waiting_records(&self, now: Monotonic) -> Option<WaitingRecords> {
+        self.state.lock().load_state.records()?.waiting(now)
+    }
+
     /// Records that a write succeeded; every write includes the start offset.
     pub(super) fn on_stored(&self) {
         self.state.lock().unstored_start = None;
@@ -228,7 +277,7 @@ impl SharedPartition {
         self.partition.offsets_if_led_since(self.epoch).is_err()
     }
 
-    /// Whether no records are acquired and no member has fetched for [`IDLE_MS`].
+    /// Whether no records are acquired or waiting, and no member has fetched for [`IDLE_MS`].
     pub(super) fn is_idle(&self, now: Monotonic) -> bool {
         let state = self.state.lock();
         let is_in_use = match &state.load_state {
@@ -236,10 +285,15 @@ impl SharedPartition {
             LoadState::Loading => true,
             LoadState::New | LoadState::OutOfRange | LoadState::Failed(_) => false,
         };
-        !is_in_use && state.last_fetch.plus_millis(IDLE_MS) <= now
+        !is_in_use && state.last_fetch.plus_millis(IDLE_MS) <= now && !state.has_delays(now)
     }
 
-    pub(super) fn on_loaded(&self, response: &ShareState, limits: ShareLimits) {
+    pub(super) fn on_loaded(
+        &self,
+        response: &ShareState,
+        limits: ShareLimits,
+        backoff: RetryBackoff,
+    ) {
         self.update(|state| {
             state.state_epoch = response.state_epoch;
             state.load_state = match response.error {
@@ -248,9 +302,11 @@ impl SharedPartition {
                 ErrorCode::None => {
                     state.unstored_start = None;
                     let start = response.start_offset;
-                    LoadState::Ready(SharePartition::new(limits, start, &response.batches))
+                    let mut records = SharePartition::new(limits, start, &response.batches);
+                    records.set_backoff(backoff);
+                    records.restore_delays(&std::mem::take(&mut state.delays));
+                    LoadState::Ready(records)
                 }
-
                 error => LoadState::Failed(to_client_error(error)),
             };
         });
@@ -258,11 +314,11 @@ impl SharedPartition {
 
     /// Makes the next fetch read the stored state again, without waking the waiting fetches.
     pub(super) fn invalidate(&self) {
-        self.state.lock().load_state = LoadState::Failed(ErrorCode::CoordinatorNotAvailable);
+        self.state.lock().unload(ErrorCode::CoordinatorNotAvailable);
     }
 
     pub(super) fn fail(&self, error: ErrorCode) {
-        self.update(|state| state.load_state = LoadState::Failed(error));
+        self.update(|state| state.unload(error));
     }
 
     /// Changes the state under its lock, then wakes the waiting fetches.
@@ -274,13 +330,14 @@ impl SharedPartition {
         })
     }
 
-    /// Like [`SharedPartition::update`], but wakes only if a fetch would start at another offset. Most
+    /// Like [`SharedPartition::update`], but wakes only if a fetch would start at another offset or time. Most
     /// acknowledgements make no record available, and each woken fetch visits all its partitions.
     fn update_delivery<R>(&self, change: impl FnOnce(&mut LoadState) -> R) -> R {
         lock_and_wake(&self.state, |state, wakes| {
-            let before = state.load_state.next_offset();
+            let offset = state.load_state.next_offset();
+            let due = state.load_state.next_due();
             let result = change(&mut state.load_state);
-            if state.load_state.next_offset() != before {
+            if state.load_state.next_offset() != offset || state.load_state.next_due() < due {
                 state.waiting.take_into(wakes);
             }
             result
@@ -319,10 +376,11 @@ impl SharedPartition {
     }
 
     /// Applies the group's current settings, as each fetch does.
-    pub(crate) fn configure(&self, config: &GroupConfig) {
+    pub(crate) fn configure(&self, config: &GroupConfig, backoff: RetryBackoff) {
         self.update_delivery(|load_state| {
             if let LoadState::Ready(records) = load_state {
                 records.set_limits(limits(config));
+                records.set_backoff(backoff);
             }
         });
     }
@@ -422,6 +480,12 @@ impl SharedPartition {
     ) -> Result<(Option<AcquiredBatches>, Option<ShareChange>), ErrorCode> {
         let offsets = self.partition.consumer_offsets().map_err(|error| ErrorCode::from(&error))?;
         records.log_starts_at(offsets.log_start.0);
+        if records.next_due().is_some() {
+            // A parked request's own settings may be older than the release.
+            records.set_backoff(retry_backoff(&shares.deps.cache, &self.key.group));
+            records.end_delays(now.monotonic);
+            request.retry(records.next_due().unwrap_or(Monotonic::NEVER));
+        }
         let Some(from) = records.next_offset() else { return Ok((None, None)) };
         let outcome = match self.read(shares, Offset(from), request, isolation, waiter) {
             // The group's start offset is beyond the log end offset, so there is nothing to deliver yet.

@@ -1,5 +1,7 @@
 //! Share groups on the leader of a partition, with requests as members send them.
 
+mod backoff;
+
 use ottla_broker::observability::health::Cause;
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages as m;

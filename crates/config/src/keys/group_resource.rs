@@ -1,7 +1,7 @@
 //! Keys of a group.
 
 use crate::def::Default::{Is, Null};
-use crate::def::Valid::{AtLeast, OffsetReset, OneOf};
+use crate::def::Valid::{AtLeast, Between, OffsetReset, OneOf};
 use crate::def::{KeyDef, per_resource};
 
 pub(super) const KEYS: &[KeyDef] = &per_resource([
@@ -50,6 +50,21 @@ pub(super) const KEYS: &[KeyDef] = &per_resource([
         Is(""),
         "Dead letter topic for the undeliverable records of this share group; empty for none.",
     )
+    .read(),
+    KeyDef::int(
+        "ottla.share.retry.backoff.ms",
+        Is("0"),
+        "How long a record waits after a member of this share group first releases it; 0 for no \
+         delay. The delay doubles with each further delivery.",
+    )
+    .valid(Between(0, 900_000))
+    .read(),
+    KeyDef::int(
+        "ottla.share.retry.backoff.max.ms",
+        Is("900000"),
+        "Upper limit of the delay that `ottla.share.retry.backoff.ms` starts.",
+    )
+    .valid(Between(1, 900_000))
     .read(),
     KeyDef::int(
         "share.assignment.interval.ms",

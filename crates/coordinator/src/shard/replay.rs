@@ -43,7 +43,7 @@ impl GroupCoordinatorShard {
             && producer == ProducerId::NONE
             && let Some(partitions) = self.offsets.loaded_topic(key)
         {
-            partitions.insert(key.partition, committed);
+            committed.store(partitions, key.partition);
             return;
         }
         let (group, topic) = (self.ensure_group(&key.group), detach(&key.topic));

@@ -15,8 +15,8 @@ pub use batch::{DeliveryState, StateBatch};
 pub use group::ShareGroupState;
 pub(crate) use group::{ShareGroup, ShareGroupChange, describe_error, share_group_change};
 pub use partition::{
-    Acknowledge, Acquire, AcquireMode, Acquired, DeadLetters, ShareChange, ShareLimits,
-    SharePartition,
+    Acknowledge, Acquire, AcquireMode, Acquired, DeadLetters, Delays, RetryBackoff, ShareChange,
+    ShareLimits, SharePartition, WaitingRecords,
 };
 pub use state::{
     ShareCoordinatorAction, ShareCoordinatorConfig, ShareCoordinatorShard, ShareKey, ShareState,

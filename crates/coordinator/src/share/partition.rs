@@ -5,12 +5,15 @@
 //! includes every later record that has been delivered. The window is stored as a sequence of
 //! offset ranges without gaps or overlaps.
 
+mod backoff;
+
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Monotonic;
 
+pub use self::backoff::{Delays, RetryBackoff, WaitingRecords};
 use super::batch::{DeliveryState, StateBatch};
 
 /// How a ShareFetch applies its record limit (`share.acquire.mode`).
@@ -106,6 +109,14 @@ struct Range {
     /// split. Each further redelivery acquires a smaller fraction of this length, to isolate the
     /// failing record.
     original_len: Option<i64>,
+    /// When a member released these records, while they wait for the retry backoff.
+    released_at: Option<Monotonic>,
+}
+
+impl Range {
+    fn is_deliverable(&self) -> bool {
+        self.state == DeliveryState::Available && self.released_at.is_none()
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,6 +130,7 @@ struct Lock {
 #[derive(Debug, Clone)]
 pub struct SharePartition {
     limits: ShareLimits,
+    backoff: RetryBackoff,
     start: i64,
     /// The exclusive end offset of the in-flight window.
     end: i64,
@@ -131,7 +143,10 @@ pub struct SharePartition {
 enum AckAction {
     Done(DeliveryState),
     Reject,
+    /// The member asks for another delivery.
     Release,
+    /// The lock has expired, or its member's session has closed.
+    Unlock,
     Renew,
 }
 
@@ -153,7 +168,13 @@ impl SharePartition {
     /// Restores a share partition from its persisted start offset and state batches.
     #[must_use]
     pub fn new(limits: ShareLimits, start: i64, batches: &[StateBatch]) -> Self {
-        let mut partition = Self { limits, start, end: start, ranges: BTreeMap::new() };
+        let mut partition = Self {
+            limits,
+            backoff: RetryBackoff::default(),
+            start,
+            end: start,
+            ranges: BTreeMap::new(),
+        };
         let mut batches: Vec<&StateBatch> = batches.iter().filter(|b| b.is_valid()).collect();
         batches.sort_unstable_by_key(|batch| batch.first);
         for batch in batches {
@@ -172,8 +193,10 @@ impl SharePartition {
 
     fn append(&mut self, last: i64, state: DeliveryState, count: i16) {
         if last >= self.end {
-            self.ranges
-                .insert(self.end, Range { last, state, count, lock: None, original_len: None });
+            self.ranges.insert(
+                self.end,
+                Range { last, state, count, lock: None, original_len: None, released_at: None },
+            );
             self.end = last + 1;
         }
     }
@@ -203,7 +226,7 @@ impl SharePartition {
     #[must_use]
     pub fn next_offset(&self) -> Option<i64> {
         let mut ranges = self.ranges.iter();
-        let released = ranges.find(|(_, range)| range.state == DeliveryState::Available);
+        let released = ranges.find(|(_, range)| range.is_deliverable());
         match released {
             Some((first, _)) => Some(*first),
             None => (self.end - self.start < self.limits.window).then_some(self.end),
@@ -249,7 +272,7 @@ impl SharePartition {
             while at <= last && total < request.records_max {
                 let Some((from, range)) = self.ranges.range(..=at).next_back() else { break };
                 let (key, from, mut until) = (*from, at.max(*from), range.last.min(last));
-                if range.state != DeliveryState::Available {
+                if !range.is_deliverable() {
                     at = until + 1;
                     continue;
                 }
@@ -402,9 +425,13 @@ impl SharePartition {
                     }
                     continue;
                 }
-                AckAction::Release if range.count >= limit => failed_state,
+                AckAction::Release | AckAction::Unlock if range.count >= limit => failed_state,
                 AckAction::Reject => failed_state,
-                AckAction::Release => DeliveryState::Available,
+                AckAction::Release => {
+                    range.released_at = self.backoff.is_enabled().then_some(now);
+                    DeliveryState::Available
+                }
+                AckAction::Unlock => DeliveryState::Available,
                 AckAction::Done(state) => state,
             };
             (range.state, range.lock) = (state, None);
@@ -472,6 +499,7 @@ impl SharePartition {
             for (first, range) in self.ranges.range_mut(first..=*last) {
                 if range.state == from {
                     range.state = DeliveryState::Archived;
+                    range.released_at = None;
                     let (last, count) = (range.last, range.count);
                     changed.batches.push(StateBatch {
                         first: *first,
@@ -501,7 +529,7 @@ impl SharePartition {
         let locked: Vec<(i64, i64)> = locked.map(|(first, range)| (*first, range.last)).collect();
         let mut changed = ShareChange::default();
         for range in locked {
-            self.apply_action(range, AckAction::Release, now, &mut changed);
+            self.apply_action(range, AckAction::Unlock, now, &mut changed);
         }
         self.change(changed)
     }
@@ -525,7 +553,7 @@ impl SharePartition {
     }
 
     /// Moves the start offset past acknowledged and archived records. Also merges adjacent offset
-    /// ranges that have the same state, delivery count and lock.
+    /// ranges that have the same state, delivery count, lock and delay.
     fn advance(&mut self) {
         while let Some(first) =
             self.ranges.first_entry().filter(|first| first.get().state.is_final())
@@ -537,8 +565,8 @@ impl SharePartition {
         for (first, range) in std::mem::take(&mut self.ranges) {
             match &mut before {
                 Some((_, last))
-                    if (last.state, last.count, &last.lock)
-                        == (range.state, range.count, &range.lock) =>
+                    if (last.state, last.count, &last.lock, last.released_at)
+                        == (range.state, range.count, &range.lock, range.released_at) =>
                 {
                     last.last = range.last;
                 }

@@ -21,6 +21,7 @@ mod memory;
 mod node;
 mod scripts;
 mod share;
+mod share_backoff;
 mod simulation;
 mod streams;
 mod transaction;

@@ -250,6 +250,9 @@ metrics! {
         FAILED_DEAD_LETTER_REQUESTS: Counter
             "kafka_server_sharegroupmetrics_deadletterqueuefailedproducerequests_total" []
             "Failed produce requests to dead-letter topics.";
+        SHARE_WAITING_RECORDS: Gauge "ottla_share_group_waiting_records" ["consumergroup", "topic"]
+            "Released records that wait for a share group's retry backoff, in the partitions that this broker leads; \
+             absent if there are none.";
         TRANSACTIONAL_IDS: Gauge "ottla_transactional_ids" ["state"]
             "Transactional ids that this broker coordinates, by state.";
         PRODUCER_IDS: Gauge "kafka_server_replicamanager_produceridcount" []

@@ -69,6 +69,11 @@ fn groups(page: &mut Page, broker: &Broker) {
         shard.into_iter().for_each(|(state, count)| *states.entry(state).or_default() += count);
     }
     page.family(declared::GROUPS).samples(states);
+    let waiting = broker.waiting_share_records();
+    let mut family = page.family(declared::SHARE_WAITING_RECORDS);
+    for ((group, topic), count) in waiting.iter().take(SERIES_MAX) {
+        family.sample([group.as_str(), topic.as_str()], *count);
+    }
 }
 
 fn cleaner(page: &mut Page, broker: &Broker) {

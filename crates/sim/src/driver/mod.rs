@@ -135,7 +135,7 @@ impl Simulation {
     ) -> Self {
         let is_single_node = profile.is_single_node();
         let (topology, mut rng) = Topology::of_seed(seed, profile);
-        let workload = Workload::new(profile, topology, &mut rng);
+        let workload = Workload::new(profile, topology, &mut rng).with_retries(seed);
         let machine = |id| {
             let storage = Storage::new(id, topology, mutation.common(), &mut rng);
             Machine::new(id, storage, topology, topology.config(profile, id))

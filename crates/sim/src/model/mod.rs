@@ -199,6 +199,10 @@ pub struct Coverage {
     pub compacted_aborts: u64,
     /// Retries that a copied replica rejected because compaction had removed their batch.
     pub compacted_retries: u64,
+    /// Released records of a share group that were delivered again after their retry backoff.
+    pub delayed_retries: u64,
+    /// Resets of a share group's offset while records waited for their retry backoff.
+    pub share_resets: u64,
 }
 
 impl std::ops::AddAssign for Counts {

@@ -92,6 +92,7 @@ mod share_group_describe;
 mod share_group_heartbeat;
 mod share_group_offsets;
 mod share_states;
+mod share_waiting;
 mod streams_group_describe;
 mod streams_group_heartbeat;
 mod streams_group_topology_description_update;

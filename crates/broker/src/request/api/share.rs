@@ -14,7 +14,7 @@ use ottla_security::Resource;
 
 use super::Operation;
 use crate::request::context::Context;
-use crate::share::Member;
+use crate::share::{Member, retry_backoff};
 
 /// The acknowledgement type that renews a record's acquisition lock.
 const RENEW: i8 = 4;
@@ -159,7 +159,7 @@ fn acknowledge(
     {
         return Err(ErrorCode::InvalidRecordState);
     }
-    shared.configure(settings);
+    shared.configure(settings, retry_backoff(ctx.cache, &member.group));
     let change = shared.acknowledge(&member.id, batches, ctx.now)?;
     Ok(change.map(|change| ctx.shares.persist(&shared, change)))
 }

@@ -95,7 +95,7 @@ struct ShareFetchWait {
     is_initial: bool,
     settings: GroupConfig,
     deadline: Monotonic,
-    /// When to retry a remote read that was throttled or deferred.
+    /// When a waiting record is due, or a remote read that was throttled or deferred may be retried.
     retry_at: Monotonic,
 }
 
