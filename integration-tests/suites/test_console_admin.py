@@ -20,6 +20,7 @@ from selenium.webdriver.support.select import Select
 from harness import install
 from harness.broker import Broker, free_ports
 from harness.browser import Browser
+from harness.share_queue import produce, read
 from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("browser")]
@@ -493,3 +494,34 @@ def test_nothing_leaked_and_no_script_failed(node, browser):
     # The browser also logs each denial as a failed request.
     assert [line for line in browser.complaints() if "the server responded with a status of 4" not in line] == []
     assert PASSWORD not in node.log.read_text() + node.audit.read_text(), "a password is in a log"
+
+
+def test_a_record_is_produced_again_with_its_bytes_and_the_users_permissions(node, browser):
+    for topic in ("failed", "repaired"):
+        node.cli("topic", "create", topic, "-p", "2")
+    produce(node.address, "failed", [{"partition": 1, "key": b"\xff\x00", "value": f"a\r\n{HOSTILE}".encode() + b"x" * 5000,
+                                      "headers": [("text", b"1"), ("binary", b"\xfe"), ("none", None)]}])
+    [original] = read(node.address, "failed")
+
+    def copies(topic):
+        return [(it["key"], it["value"], it["headers"]) for it in read(node.address, topic)]
+
+    def resend(user, **fields):
+        browser.visit(user, "topics/failed/messages?from=offset&at=0&partition=1").first(".record summary").click()
+        browser.submit("Produce again…", fields)
+        return browser.first("dialog[open] .notice.bad, #report .notice").text
+
+    node.cli("acl", "add", "nobody", "write", "topic", "repaired")
+    browser.visit("nobody", "")
+    script = """fetch("/api/v1/topics/repaired/messages", {method: "POST", headers: {"Content-Type": "application/json"},
+        body: JSON.stringify({original: {topic: "failed", partition: 1, offset: 0}})}).then((it) => it.text()).then(arguments[0])"""
+    assert "not authorized to READ the TOPIC failed" in browser.driver.execute_async_script(script)
+    node.cli("acl", "add", "viewer", "read", "topic", "failed")
+    assert "not authorized to WRITE the TOPIC failed" in resend("viewer")
+    browser.pictures("produce-again")
+    browser.press("Cancel")
+    assert resend("admin") == "Record produced to failed-1 at offset 1."
+    assert copies("failed") == 2 * [(original["key"], original["value"], original["headers"])]
+    assert "Record produced to repaired-" in resend("admin", topic="repaired", value="fixed", headers="by: admin")
+    assert copies("repaired") == [(original["key"], b"fixed", [("binary", b"\xfe"), ("none", None), ("by", b"admin")])]
+    assert browser.driver.title != "caught"

@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import AcknowledgeType, Producer
 from confluent_kafka.admin import (
     AclBinding,
     AclOperation,
@@ -32,6 +32,7 @@ from harness.broker import Broker, free_ports
 from harness.groups import SETTINGS as COMPACTION
 from harness.groups import Groups
 from harness.names import fresh
+from harness.share_queue import Queue, produce
 from harness.tools import run_in_jvm
 from harness.transactions import Transactions
 from harness.waiting import until
@@ -220,6 +221,23 @@ def test_transactions_go_there_and_back_after(ending, cleanup):
         back.check(trip.broker.address, prepared=ending != "SIGKILL")
         assert outward.seen(trip.broker.address, "done") == ["committed"], "committed records after both moves"
         trip.close()
+    finally:
+        trip.remove()
+
+
+def test_kafka_serves_a_share_group_that_has_a_retry_backoff():
+    trip = Traveller("SIGTERM")
+    try:
+        trip.open_with(None)
+        queue = Queue(trip.broker.address, "jobs", {"ottla.share.retry.backoff.ms": "60000", "ottla.share.retry.backoff.max.ms": "60000"})
+        produce(trip.broker.address, queue.topic, [{"value": b"task"}])
+        counts = []
+        queue.work(lambda message: counts.append(message.delivery_count()) or AcknowledgeType.RELEASE, lambda: counts)
+        trip.close()
+
+        trip.open_with("kafka")
+        queue.work(lambda message: counts.append(message.delivery_count()) or AcknowledgeType.ACCEPT, lambda: len(counts) > 1)
+        assert counts == [1, 2]
     finally:
         trip.remove()
 

@@ -203,3 +203,25 @@ def test_the_console_rejects_an_unknown_message_as_a_bad_request() -> None:
         status, response = client.call("POST", "/api/v1/topics/t/messages", {"value": "{}", "value_schema": "s#Other"})
         assert "has no message Other" in str(response)
         assert status == 400
+
+
+def test_data_without_a_prefix_is_decoded_with_a_subject_or_a_file(tmp_path) -> None:
+    common = 'syntax = "proto3"; package shop; message Money { int32 cents = 1; }'
+    order = 'syntax = "proto3"; package shop; import "shop/money.proto"; message Other {} message Order { Money total = 1; }'
+    (tmp_path / "shop").mkdir()
+    for name, text in {"shop/money.proto": common, "shop/order.proto": order, "key.avsc": json.dumps(record("id"))}.items():
+        (tmp_path / name).write_text("\ufeff" + text)
+    with RegistryBroker() as broker:
+        register(broker, "money", common, "PROTOBUF")
+        register(broker, "order", order, "PROTOBUF", **{"shop/money.proto": "money"})
+        key_id = register(broker, "key", record("id"))["id"]
+        write(broker, "plain", key=binary(b"\x0e"), value=binary(b"\n\x02\x08\x63"))
+        files = ["--key-schema-file", tmp_path / "key.avsc", "--value-schema-file", f"{tmp_path}/shop/order.proto#Order"]
+        consume, want = ["topic", "consume", "plain", "--format", "%k %v\\n"], '{"id":7} {"total":{"cents":99}}\n'
+        assert broker.cli(*consume, *files, "--registry", "http://127.0.0.1:1", "--where", "value.total.cents = 99") == want
+        assert broker.cli(*consume, "--key-schema", "key@1", "--value-schema", "order#shop.Order") == want
+        assert "shop.Other, shop.Order" in broker.cli(*consume, "--value-schema", "order", code=1)
+        assert "shop/money.proto was not found" in broker.cli(*consume, *files, "--proto-path", tmp_path / "shop", code=1)
+        broker.cli("topic", "produce", "plain", "-i", "json", stdin=json.dumps({"key": framed(key_id), "value": binary(b"\n\x02\x08\x63")}))
+        assert "pass --decode" in broker.cli(*consume, *files, code=1)
+        assert broker.cli(*consume, *files, "--decode") == 2 * want

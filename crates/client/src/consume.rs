@@ -1,6 +1,7 @@
 //! Fetches records of partitions from their leaders.
 
 mod pipeline;
+mod range;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,7 +17,7 @@ use ottla_protocol::records::{
 };
 
 #[doc(hidden)]
-pub use self::pipeline::Pipeline;
+pub use self::{pipeline::Pipeline, range::RangeReader};
 use crate::aborted::Aborted;
 use crate::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::failure::{Failure, Outcome, check};

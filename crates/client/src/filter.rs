@@ -67,6 +67,14 @@ impl RecordFilter {
         self.paths(part).any(|path| !path.is_empty())
     }
 
+    /// The names of the headers that the conditions need.
+    pub fn header_names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter_map(|condition| match &condition.subject {
+            Subject::Header(name) => Some(name.as_str()),
+            Subject::Data(..) => None,
+        })
+    }
+
     /// Whether a record with this decoded key and value meets all conditions.
     pub fn matches(&self, [key, value]: [Option<&[u8]>; 2], headers: &[RecordHeader<'_>]) -> bool {
         self.0.iter().all(|condition| {

@@ -54,6 +54,8 @@ pub use cluster::{Cluster, Coordinator, Target, topic_names, topic_not_found};
 #[doc(hidden)]
 pub use compat::root::*;
 pub use connection::{Address, CLIENT_ID, Connection};
+#[doc(hidden)]
+pub use murmur2::partition_of;
 pub use partition::{TopicPartition, by_topic};
 use retry::{RETRY_PAUSE, is_retriable_at_leader, is_retriable_leader_failure};
 pub use retry::{is_retriable, is_retriable_code, retry_until};

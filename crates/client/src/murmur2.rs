@@ -1,7 +1,7 @@
 //! The hash by which Kafka's producers choose a partition for a key.
 
 /// The partition for a key, out of `count` partitions.
-pub(super) fn partition_of(key: &[u8], count: usize) -> usize {
+pub fn partition_of(key: &[u8], count: usize) -> usize {
     (murmur2(key) & 0x7fff_ffff) as usize % count.max(1)
 }
 

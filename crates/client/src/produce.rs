@@ -18,7 +18,7 @@ use ottla_protocol::ids::{ProducerEpoch, ProducerId};
 use ottla_protocol::messages::InitProducerIdRequest;
 use ottla_protocol::records::{BatchOptions, Compression, Record};
 
-use self::batch::record_bytes;
+pub(crate) use self::batch::record_bytes;
 use self::leaders::Leaders;
 pub use self::partitioner::Partitioner;
 use self::partitioner::Partitions;

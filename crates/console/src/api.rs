@@ -515,10 +515,21 @@ pub(crate) struct GroupDetail {
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct LagCause {
-    /// `node`, `transaction`, `throttle`, `member`, `uncommitted`, `rebalance`, `nobody` or `pace`.
+    /// `node`, `transaction`, `throttle`, `member`, `uncommitted`, `backoff`, `rebalance`, `nobody` or `pace`.
     pub(crate) cause: &'static str,
     #[serde(rename = "sentence")]
     pub(crate) message: String,
+    /// The record that the cause concerns.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) record: Option<RecordAt>,
+}
+
+/// The place of a record.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct RecordAt {
+    pub(crate) topic: String,
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
 }
 
 #[derive(Serialize)]
@@ -544,6 +555,9 @@ pub(crate) struct GroupPartition {
     #[serde(rename = "seconds")]
     pub(crate) lag_seconds: Option<i64>,
     pub(crate) member: Option<String>,
+    /// The records that wait for a share group's retry backoff; absent for other groups, and if unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) waiting: Option<i64>,
 }
 
 /// `POST groups/{group}/offsets`.

@@ -47,7 +47,7 @@ async fn serve(
     let (client, _connected) = watch::channel(());
     let mut request = Request::new(peer, head, client);
     let (principal, body_space) = receive(&console, &mut request, body).await?;
-    let (queue, is_read) = (request.queue(&console), request.is_read());
+    let (queue, is_read) = (request.queue(), request.is_read());
     let slot = wait_for(console.budget.reserve_slot(&principal, queue)).await?;
     let shared = Arc::clone(&console);
     let work = move || {

@@ -1,4 +1,4 @@
-"""A work queue: more workers than partitions, each task tried again until its limit. example.py [HOST:PORT [TOPIC]]"""
+"""A work queue: more workers than partitions, each task tried again until its limit. example.py [--repaired] [HOST:PORT [TOPIC]]"""
 
 import sys
 import threading
@@ -7,9 +7,11 @@ import time
 from confluent_kafka import AcknowledgeType, Consumer, KafkaError, Producer, ShareConsumer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 
-broker, topic = (sys.argv[1:] + ["localhost:9092", "jobs"][len(sys.argv) - 1:])[:2]
+# With --repaired, the workers can do the broken task, and the program adds no tasks.
+is_repaired, arguments = "--repaired" in sys.argv, [word for word in sys.argv[1:] if word != "--repaired"]
+broker, topic = (arguments + ["localhost:9092", "jobs"][len(arguments):])[:2]
 group, dead_letters = f"{topic}-workers", f"dlq.{topic}"
-TASKS = ["resize 1", "resize 2", "flaky 3", "broken 4", "nonsense", "resize 5"]
+TASKS = [] if is_repaired else ["resize 1", "resize 2", "flaky 3", "broken 4", "nonsense", "resize 5"]
 WORKERS = 3
 lock, attempts, finished = threading.Lock(), {}, []
 
@@ -18,7 +20,7 @@ def handle(task, attempt):
     """What a task leads to: done, tried again by whoever is free, or given up at once."""
     if task == "nonsense":
         return AcknowledgeType.REJECT
-    if task.startswith("broken") or (task.startswith("flaky") and attempt < 3):
+    if (task.startswith("broken") and not is_repaired) or (task.startswith("flaky") and attempt < 3):
         return AcknowledgeType.RELEASE
     return AcknowledgeType.ACCEPT
 
@@ -46,6 +48,7 @@ for created in admin.create_topics([NewTopic(topic, 1), NewTopic(dead_letters, 1
     if error and error.args[0].code() != KafkaError.TOPIC_ALREADY_EXISTS:
         raise error
 rules = {"share.auto.offset.reset": "earliest", "share.delivery.count.limit": "4",
+         "ottla.share.retry.backoff.ms": "200", "ottla.share.retry.backoff.max.ms": "5000",
          "errors.deadletterqueue.topic.name": dead_letters, "errors.deadletterqueue.copy.record.enable": "true"}
 rules = [ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET) for name, value in rules.items()]
 for altered in admin.incremental_alter_configs([ConfigResource(ResourceType.GROUP, group, incremental_configs=rules)]).values():
@@ -63,7 +66,7 @@ workers = [threading.Thread(target=work, args=[stop]) for _ in range(WORKERS)]
 for worker in workers:
     worker.start()
 letters = {}
-while len(letters) < 2 or len(finished) < 4:
+while not finished if is_repaired else len(letters) < 2 or len(finished) < 4:
     message = given_up.poll(0.2)
     if message is not None and message.error() is None:
         letters[message.value().decode()] = dict(message.headers())["__dlq.errors.message"].decode()

@@ -31,7 +31,7 @@ public final class Client {
             case "produce" -> produce(broker);
             case "read" -> read(broker, List.of(args).subList(2, args.length));
             case "member" -> Member.run(broker, args[2], args[3], args[4], args[5]);
-            case "share" -> ShareMember.run(broker, args[2], args[3], args.length > 4 && args[4].equals("reject"));
+            case "share" -> ShareMember.run(broker, args[2], args[3], args.length > 4 ? args[4] : "");
             case "abort-after-commit" -> AbortAfterCommit.run(broker, args[2], Integer.parseInt(args[3]));
             case "keys" -> Keys.run(broker, args[2], Long.parseLong(args[3]));
             case "create" -> create(broker, args[2]);

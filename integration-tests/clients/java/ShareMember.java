@@ -7,21 +7,29 @@ import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.common.errors.TimeoutException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
-/** The mode "share": a member of a share group that accepts or rejects every record until it is killed, see README.md. */
+/** The mode "share": a member of a share group that acknowledges every record until it is killed, see README.md. */
 final class ShareMember {
-    static void run(String broker, String group, String topic, boolean rejects) {
+    private static final String OUTAGE = "outage=";
+
+    static void run(String broker, String group, String topic, String behavior) {
+        boolean rejects = behavior.equals("reject");
+        long outageMs = behavior.startsWith(OUTAGE) ? 1000 * Long.parseLong(behavior.substring(OUTAGE.length())) : 0;
+        long firstRecordMs = 0;
         Properties properties = Client.connecting(broker);
         properties.put("group.id", group);
-        if (rejects) properties.put("share.acknowledgement.mode", "explicit");
+        if (!behavior.isEmpty()) properties.put("share.acknowledgement.mode", "explicit");
         try (var consumer = new KafkaShareConsumer<>(properties, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
             consumer.subscribe(List.of(topic));
             while (true) {
                 var records = consumer.poll(Duration.ofMillis(500));
                 if (records.isEmpty()) continue;
-                if (rejects) records.forEach(record -> consumer.acknowledge(record, AcknowledgeType.REJECT));
+                if (firstRecordMs == 0) firstRecordMs = System.currentTimeMillis();
+                boolean isDown = System.currentTimeMillis() < firstRecordMs + outageMs;
+                var type = rejects ? AcknowledgeType.REJECT : isDown ? AcknowledgeType.RELEASE : AcknowledgeType.ACCEPT;
+                if (!behavior.isEmpty()) records.forEach(record -> consumer.acknowledge(record, type));
                 boolean acknowledged = commit(consumer, records.partitions().size(), rejects);
-                records.forEach(record -> Client.emit("{\"partition\":%d,\"offset\":%d,\"acknowledged\":%b}"
-                    .formatted(record.partition(), record.offset(), acknowledged)));
+                records.forEach(record -> Client.emit("{\"partition\":%d,\"offset\":%d,\"type\":\"%s\",\"acknowledged\":%b}"
+                    .formatted(record.partition(), record.offset(), type, acknowledged)));
             }
         }
     }

@@ -190,3 +190,20 @@ fn a_property_selects_the_partitioner() {
     ok(&format!("topic produce {topic} -k same a a --property partitioner.class={class}"));
     assert_eq!(ok(&format!("topic consume {topic} --format %o")), "00");
 }
+
+#[test]
+fn a_timestamp_beyond_the_retention_gets_one_warning() {
+    for (retention, age, warnings) in
+        [("86400000", "-3d", 1), ("86400000", "-1h", 0), ("-1", "-3d", 0)]
+    {
+        let topic = fresh("replayed");
+        ok(&format!("topic create {topic} -c retention.ms={retention}"));
+        let input = format!("{{\"value\":\"v\",\"timestamp\":\"{age}\"}}\n").repeat(2);
+        let done = run(&["topic", "produce", &topic, "-i", "json"], input.as_bytes());
+        assert_eq!(
+            (done.code, done.err.matches("older than the retention").count()),
+            (0, warnings),
+            "{retention}, {age}"
+        );
+    }
+}

@@ -30,6 +30,10 @@ pub mod reset;
 pub mod share_and_streams;
 pub mod share_offsets;
 pub mod share_state;
+#[doc(hidden)]
+pub mod share_waiting;
+#[doc(hidden)]
+pub mod stuck;
 pub mod throttles;
 pub mod tiering;
 pub mod topics;

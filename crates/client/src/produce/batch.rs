@@ -56,7 +56,7 @@ impl Batch {
 }
 
 /// The approximate encoded size of a record.
-pub(super) fn record_bytes(record: &Record<'_>) -> usize {
+pub(crate) fn record_bytes(record: &Record<'_>) -> usize {
     /// The usual size of a record's lengths, attributes and deltas.
     const OVERHEAD: usize = 10;
     let size = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);

@@ -65,12 +65,12 @@ impl Request {
         }
     }
 
-    pub(crate) fn queue(&self, console: &Console) -> Queue {
+    pub(crate) fn queue(&self) -> Queue {
         match self.kind() {
             Kind::Session if self.head.method == "POST" => Queue::Login,
             Kind::Scan { .. } => Queue::Heavy,
-            // Encoding parses a schema.
-            Kind::Produce { .. } if console.registry.is_some() => Queue::Heavy,
+            // Encoding parses a schema, and a copy decompresses the original's batch.
+            Kind::Produce { .. } => Queue::Heavy,
             _ if self.path.first().is_some_and(|first| first == "schemas") => Queue::Heavy,
             _ if self.body.len() > SMALL_BYTES => Queue::Heavy,
             _ => Queue::Light,

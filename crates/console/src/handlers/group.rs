@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_broker::coordinator::lag::lag;
 use ottla_client::admin::lag::PartitionLag;
+use ottla_client::admin::share_waiting::WaitingByPartition;
 use ottla_protocol::ids::Timestamp;
 use ottla_security::{Operation, Resource};
 
@@ -55,7 +56,7 @@ impl Position {
         Some((now.0 - self.state?.timestamp?).max(0) / 1000)
     }
 
-    fn describe(&self, now: Timestamp) -> GroupPartition {
+    fn describe(&self, now: Timestamp, waiting: &WaitingByPartition) -> GroupPartition {
         let row = &self.row;
         GroupPartition {
             topic: row.partition.topic.clone(),
@@ -65,6 +66,7 @@ impl Position {
             lag: self.known_lag(),
             lag_seconds: self.lag_seconds(now),
             member: row.member.as_ref().map(|member| member.id.clone()),
+            waiting: waiting.get(&row.partition).map(|waiting| waiting.count),
         }
     }
 }
@@ -101,7 +103,10 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         .map(|(row, state)| Position { is_uncommitted: is_uncommitted(&row), row, state })
         .collect();
     let now = cluster.broker.env().now().wall;
-    let lag_causes = lag_causes::find(ctx, &mut kafka, &group, &partitions).await;
+    let rows: Vec<_> = partitions.iter().map(|entry| &entry.row).collect();
+    let mut waiting = WaitingByPartition::new();
+    lag_causes::optional(kafka.find_waiting_records(&group, &rows, &mut waiting)).await;
+    let lag_causes = lag_causes::find(ctx, &mut kafka, &group, &partitions, &waiting).await;
     let mut lags: BTreeMap<&str, (i64, usize)> = BTreeMap::new();
     for entry in &partitions {
         if let Some(member) = &entry.row.member {
@@ -130,7 +135,7 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         lag_seconds: partitions.iter().filter_map(|entry| entry.lag_seconds(now)).max(),
         lag_causes,
         members: members.collect(),
-        partitions: partitions.iter().map(|entry| entry.describe(now)).collect(),
+        partitions: partitions.iter().map(|entry| entry.describe(now, &waiting)).collect(),
         may_reset: ctx.may(Operation::Read, Resource::Group(id)),
     })
 }

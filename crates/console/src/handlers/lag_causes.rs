@@ -1,17 +1,21 @@
 //! Diagnoses why a group has consumer lag.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use ottla_broker::observability::names::shortened;
 use ottla_client::admin::groups::{Group, GroupMember};
+use ottla_client::admin::share_waiting::{WaitingByPartition, backoff_finding};
+use ottla_client::admin::stuck::{Finding, RecordPosition};
 use ottla_client::admin::transactions::ActiveProducer;
+use ottla_client::failure::Outcome;
 use ottla_client::{Cluster as Kafka, TopicPartition};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 
 use super::Context;
 use super::group::Position;
 use super::health::{Degraded, degradation, describe_replicas};
-use crate::api::LagCause;
+use crate::api::{LagCause, RecordAt};
 use crate::cluster::ByNode;
 use crate::reports::clients::ClientReport;
 use crate::reports::groups::{Commit, GroupReport};
@@ -26,12 +30,40 @@ const THROTTLED_MS: i64 = 10_000;
 const FREQUENT_REBALANCES: i32 = 3;
 /// A member with at least this share of the group's lag counts as slower than the others.
 const SLOW_SHARE: f64 = 0.8;
+/// The time limit of a lookup that only adds detail.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl LagCause {
+    const fn new(cause: &'static str, message: String) -> Self {
+        Self { cause, message, record: None }
+    }
+
+    fn about(cause: &'static str, finding: Finding) -> Self {
+        Self::new(cause, finding.message).at(Some(finding.record))
+    }
+
+    fn at(self, record: Option<RecordPosition>) -> Self {
+        let record = record.map(|RecordPosition { partition, offset }| RecordAt {
+            topic: partition.topic,
+            partition: partition.partition,
+            offset,
+        });
+        Self { record, ..self }
+    }
+}
+
+/// Returns `None` if a lookup fails or takes too long, so that the page still shows the rest.
+pub(super) async fn optional<T>(lookup: impl Future<Output = Outcome<T>>) -> Option<T> {
+    tokio::time::timeout(OPTIONAL_TIMEOUT, lookup).await.ok()?.ok()
+}
 
 /// The data that the diagnosis of a group is based on.
 struct Evidence<'a> {
     group: &'a Group,
     partitions: &'a [Position],
     now: i64,
+    stuck: Vec<Finding>,
+    backoff: Option<Finding>,
     transactions: Vec<ActiveProducer>,
     clients: Vec<ClientReport>,
     commits: Vec<Commit>,
@@ -47,6 +79,7 @@ pub(super) async fn find(
     kafka: &mut Kafka,
     group: &Group,
     partitions: &[Position],
+    waiting: &WaitingByPartition,
 ) -> Vec<LagCause> {
     let cluster = &ctx.console.cluster;
     let mut causes = offline_partitions(ctx, partitions);
@@ -71,7 +104,10 @@ pub(super) async fn find(
     };
     let before = samples.before.as_ref().and_then(|(old, seconds)| Some((lag_in(old)?, *seconds)));
     let growth = lag_in(&samples.latest).zip(before);
+    let rows: Vec<_> = partitions.iter().map(|entry| &entry.row).collect();
     let evidence = Evidence {
+        stuck: optional(kafka.find_stuck(group, &rows)).await.unwrap_or_default(),
+        backoff: backoff_finding(waiting),
         group,
         partitions,
         now: cluster.broker.env().now().wall.0,
@@ -100,7 +136,7 @@ fn offline_partitions(ctx: Context<'_>, partitions: &[Position]) -> Vec<LagCause
     let causes = by_replicas.iter().map(|(nodes, names)| {
         let reason = describe_replicas(nodes, |id| image.is_alive(id));
         let message = format!("{} cannot be read: {reason}", abbreviate(names));
-        LagCause { cause: "node", message }
+        LagCause::new("node", message)
     });
     causes.collect()
 }
@@ -120,6 +156,8 @@ impl Evidence<'_> {
         if lag == 0 {
             return causes;
         }
+        causes.extend(self.stuck.iter().map(|found| LagCause::about("member", found.clone())));
+        causes.extend(self.backoff.clone().map(|found| LagCause::about("backoff", found)));
         causes.extend(self.transactions.iter().map(|found| self.transaction(found)));
         let members = &self.group.members;
         causes.extend(members.iter().filter_map(|member| self.throttle(member)));
@@ -132,15 +170,18 @@ impl Evidence<'_> {
                  (max.poll.interval.ms, session.timeout.ms)",
                 format_duration(seconds * 1000)
             );
-            causes.push(LagCause { cause: "rebalance", message });
+            causes.push(LagCause::new("rebalance", message));
         } else if changing.contains(&&*self.group.state) {
             let message =
                 "the group is rebalancing: its members are waiting for each other".to_owned();
-            causes.push(LagCause { cause: "rebalance", message });
+            causes.push(LagCause::new("rebalance", message));
         }
         if members.is_empty() {
             let message = "the group has no active members".to_owned();
-            causes.push(LagCause { cause: "nobody", message });
+            let rows: Vec<_> = self.partitions.iter().map(|entry| &entry.row).collect();
+            // A share group's stored start offset trails its acknowledgements.
+            let next = RecordPosition::most_lagging(&rows).filter(|_| self.group.kind != "share");
+            causes.push(LagCause::new("nobody", message).at(next));
         }
         if causes.is_empty() {
             causes.extend(members.iter().filter_map(|member| self.member(member, lag)));
@@ -154,7 +195,7 @@ impl Evidence<'_> {
                  consumers, up to one per partition",
                 format_duration((seconds * 1000.0) as i64)
             );
-            causes.push(LagCause { cause: "pace", message });
+            causes.push(LagCause::new("pace", message));
         }
         causes
     }
@@ -184,7 +225,7 @@ impl Evidence<'_> {
         let message = format!(
             "an open transaction of {owner} has blocked {partition} at offset {start} for {age}. {end}"
         );
-        LagCause { cause: "transaction", message }
+        LagCause::new("transaction", message)
     }
 
     fn throttle(&self, member: &GroupMember) -> Option<LagCause> {
@@ -198,7 +239,7 @@ impl Evidence<'_> {
         clients.find(|client| client.throttled_until > self.now - THROTTLED_MS)?;
         let name = name(member);
         let message = format!("a quota throttles {name}; run `ottla quota list` to see the quotas");
-        Some(LagCause { cause: "throttle", message })
+        Some(LagCause::new("throttle", message))
     }
 
     /// Reports a member whose partitions have records but no committed offset.
@@ -207,17 +248,18 @@ impl Evidence<'_> {
             self.partitions.iter().filter(|entry| entry.is_uncommitted && entry.lag() > 0);
         let assigned = lagging
             .filter(|entry| entry.row.member.as_ref().is_some_and(|owner| owner.id == member.id));
-        let names: Vec<_> = assigned.map(|entry| entry.row.partition.to_string()).collect();
-        if names.is_empty() {
-            return None;
-        }
+        let names: Vec<_> = assigned.clone().map(|entry| entry.row.partition.to_string()).collect();
+        let worst = assigned.max_by_key(|entry| entry.lag())?;
+        let partition = worst.row.partition.clone();
+        let first =
+            worst.state.map(|state| RecordPosition { partition, offset: state.log_start_offset });
         let message = format!(
             "{} has no committed offset in {}, so the lag counts from the log start: the member is \
              stuck before its first commit, does not commit, or started at the log end",
             name(member),
             abbreviate(&names)
         );
-        Some(LagCause { cause: "uncommitted", message })
+        Some(LagCause::new("uncommitted", message).at(first))
     }
 
     /// Reports a member that is stuck, or that has most of the group's lag.
@@ -251,7 +293,7 @@ impl Evidence<'_> {
             }
             None => return None,
         };
-        Some(LagCause { cause: "member", message })
+        Some(LagCause::new("member", message))
     }
 }
 
@@ -332,6 +374,8 @@ mod tests {
             group: &group,
             partitions: &partitions,
             now: NOW,
+            stuck: Vec::new(),
+            backoff: None,
             transactions: Vec::new(),
             clients: Vec::new(),
             commits: Vec::new(),

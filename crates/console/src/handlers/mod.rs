@@ -12,6 +12,7 @@ mod input;
 mod lag_causes;
 mod messages;
 mod nodes;
+mod original;
 mod overview;
 mod produce;
 mod record_count;

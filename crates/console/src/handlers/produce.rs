@@ -12,6 +12,7 @@ use ottla_security::{Operation, Resource};
 use serde::Deserialize;
 
 use super::encode::Field;
+use super::original::Original;
 use super::{Context, Handled};
 use crate::api::Produced;
 use crate::audit::Action;
@@ -29,6 +30,7 @@ struct Draft {
     /// See [`Field::schema`].
     key_schema: Option<String>,
     value_schema: Option<String>,
+    original: Option<Original>,
 }
 
 pub(super) async fn write(ctx: Context<'_>, topic: &str) -> Handled<Produced> {
@@ -75,6 +77,10 @@ async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled<Produce
         key: key.bytes.map(Cow::Owned),
         value: value.bytes.map(Cow::Owned),
         headers: draft.headers.iter().map(header).collect(),
+    };
+    let record = match &draft.original {
+        Some(original) => original.merge(ctx, &mut kafka, record).await?,
+        None => record,
     };
     let config = ProducerConfig { compression: Compression::None, acks: -1 };
     let mut settings = ProducerSettings::default();

@@ -4,7 +4,7 @@ import { get, part, remove } from "./api.js";
 import { openForm, rowButton } from "./dialog.js";
 import { h, patch } from "./dom.js";
 import { resetDialog } from "./reset.js";
-import { count, exact, figures, lag, link, listing, missingGroups, sign, span, table } from "./show.js";
+import { count, exact, figures, lag, link, listing, missingGroups, recordLink, sign, span, table } from "./show.js";
 
 /** @type {import("./main.js").View} */
 export async function groups(place) {
@@ -57,7 +57,8 @@ export async function oneGroup(place, session, id) {
       ["Lag", lag(data)], ["Time lag", data.lag + data.unknown === 0 ? "none" : span(data.seconds == null || data.unknown > 0 ? null : data.seconds * 1000)],
       ["Coordinator", `node ${data.coordinator}`]]),
     h("h2", null, "Causes of lag"), h("ul", { class: "marks" }, data.holds.length > 0
-      ? data.holds.map((/** @type {any} */ hold) => h("li", null, h("span", { class: "sign warn" }, "▲"), h("span", null, hold.sentence)))
+      ? data.holds.map((/** @type {any} */ hold) => h("li", null, h("span", { class: "sign warn" }, "▲"), h("span", null, hold.sentence,
+        hold.record && [". ", recordLink(hold.record, `Show offset ${hold.record.offset} of ${hold.record.topic}-${hold.record.partition}`)])))
       : h("li", null, verdict(data))));
     patch(rest, h("h2", null, "Members"), table([
       { name: "Client ID", show: (row) => [row.client_id, row.instance && h("span", { class: "soft" }, ` ${row.instance}`)] },
@@ -67,9 +68,11 @@ export async function oneGroup(place, session, id) {
       { name: "Member ID", wide: true, show: (row) => h("code", { class: "soft" }, row.id) },
     ], data.members, { empty: "No active members." }), h("h2", null, "Partitions"), table([
       { name: "Partition", show: (row) => h("span", null, link(`topics/${part(row.topic)}`, row.topic), `-${row.partition}`) },
-      { name: "Committed offset", number: true, show: (row) => (row.committed == null ? "none" : count(row.committed)) },
+      { name: "Committed offset", number: true, show: (row) => (row.committed == null ? "none"
+        : row.lag > 0 && data.kind !== "share" ? recordLink({ ...row, offset: row.committed }, count(row.committed)) : count(row.committed)) },
       { name: "Log end offset", number: true, wide: true, show: (row) => count(row.end) },
       { name: "Lag", number: true, show: (row) => (row.lag == null ? sign("warn", "unknown") : count(row.lag)) },
+      ...data.kind === "share" ? [{ name: "Waiting for retry", number: true, show: (/** @type {any} */ row) => count(row.waiting) }] : [],
       { name: "Time lag", number: true, wide: true, show: (row) => span(row.seconds ? row.seconds * 1000 : null) },
       { name: "", number: true, show: ({ topic, partition }) => data.may_reset
         && rowButton("Reset…", `${topic}-${partition}`, () => reset.open(`${topic}:${partition}`)) },

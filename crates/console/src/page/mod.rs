@@ -35,6 +35,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/console/record.js", "text/javascript; charset=utf-8", include_str!("record.js")),
     ("/console/groups.js", "text/javascript; charset=utf-8", include_str!("groups.js")),
     ("/console/produce.js", "text/javascript; charset=utf-8", include_str!("produce.js")),
+    ("/console/resend.js", "text/javascript; charset=utf-8", include_str!("resend.js")),
     ("/console/reset.js", "text/javascript; charset=utf-8", include_str!("reset.js")),
     ("/console/nodes.js", "text/javascript; charset=utf-8", include_str!("nodes.js")),
     ("/console/schemas.js", "text/javascript; charset=utf-8", include_str!("schemas.js")),

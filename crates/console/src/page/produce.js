@@ -3,7 +3,7 @@
 import { ApiError, errorMessage, get, part, post } from "./api.js";
 import { checkbox, choice, field, numberOf, parsePairs, textOf } from "./dialog.js";
 import { fill, h } from "./dom.js";
-import { link, notice } from "./show.js";
+import { notice, recordLink } from "./show.js";
 
 /** The controls that select the schema of the key or the value. @param {string} topic @param {string} label */
 function schemaChoice(topic, label) {
@@ -27,8 +27,7 @@ const schemaOf = (form, name) => (form.get(`${name}_format`) === "plain" ? "" : 
 
 /** @param {string} topic @param {any} result */
 const produced = (topic, result) => notice(["Record produced.", result.offset != null && [" It is at ",
-  link(`topics/${part(topic)}/messages?from=offset&at=${result.offset}&partition=${result.partition}`,
-    `partition ${result.partition}, offset ${result.offset}`), "."],
+  recordLink({ ...result, topic }, `partition ${result.partition}, offset ${result.offset}`), "."],
 ["key", "value"].map((name) => result[`${name}_schema`] && ` The ${name} is encoded with ${result[`${name}_schema`]}.`),
 result.unchecked && ` Some checks were skipped, so the record may not match its schema (${result.unchecked.join("; ")}).`]);
 

@@ -1,6 +1,7 @@
 // One record in the list of a topic's messages: its row, and its details when expanded.
 
 import { add, fill, h } from "./dom.js";
+import { resendForm } from "./resend.js";
 import { bytes, moment, notice, table } from "./show.js";
 
 /** The bytes that a hex dump shows at most. */
@@ -106,6 +107,9 @@ function details(place, record, search, isWhole) {
   const parts = [record.key, record.value, ...record.headers.flatMap((/** @type {any} */ row) => [row.key, row.value])];
   const showWhole = () => search.whole(record)
     .then((whole) => details(place, whole, search, true), (error) => add(place, notice(error.message, true)));
+  const isTruncated = !isWhole && parts.some((data) => data?.truncated);
+  const resend = () => (isTruncated ? search.whole(record) : Promise.resolve(record))
+    .then((whole) => resendForm(search.topic, whole), (error) => add(place, notice(error.message, true)));
   fill(place, record.too_large_until != null
     ? h("p", null, "The batch decompresses to more than 32 MiB, so the console neither shows nor searches these records.")
     : [field("Value", record.value, search.query.value_decoder !== "string"),
@@ -117,7 +121,8 @@ function details(place, record, search, isWhole) {
   record.headers_omitted > 0 && h("p", { class: "soft" }, `${record.headers_omitted} more headers are not shown.`),
   h("p", { class: "caption" }, h("b", null, record.by_broker ? "Log append time" : "Create time"), ` ${time(record)} UTC`),
   h("div", { class: "bar" },
-    !isWhole && parts.some((data) => data?.truncated) && h("button", { click: showWhole }, "Show up to 4 MiB"),
+    record.too_large_until == null && h("button", { click: resend }, "Produce again…"),
+    isTruncated && h("button", { click: showWhole }, "Show up to 4 MiB"),
     h("button", { title: command, click: copy }, "Copy consume command"), copied));
 }
 

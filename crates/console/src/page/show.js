@@ -152,3 +152,7 @@ export const lag = ({ lag, unknown }) => (unknown > 0
 /** A warning above a list of groups that is incomplete. @param {{unavailable_coordinators: number}} data */
 export const missingGroups = ({ unavailable_coordinators: missing }) => missing > 0 && h("p", null,
   sign("warn", `Groups and their lag may be missing: no coordinator reported on ${count(missing)} of the partitions of __consumer_offsets.`));
+
+/** A link to a topic's records from one offset on. @param {{topic: string, partition: number, offset: number}} record @param {string} text */
+export const recordLink = ({ topic, partition, offset }, text) =>
+  link(`topics/${encodeURIComponent(topic)}/messages?from=offset&at=${offset}&partition=${partition}`, text);

@@ -135,6 +135,16 @@ impl Schema {
     }
 }
 
+/// The paths that a file imports.
+pub(crate) fn import_paths(text: &str, budget: &Budget<'_>) -> Result<Vec<String>> {
+    Ok(parse::parse(text, budget)?.imports.into_iter().map(|import| import.path).collect())
+}
+
+/// Whether a schema can import this path without a reference.
+pub(crate) fn is_built_in(path: &str) -> bool {
+    compile::built_in().is_ok_and(|pool| pool.get_file_by_name(path).is_some())
+}
+
 /// Parsing the printed descriptor validates its names.
 fn from_descriptor(bytes: &[u8], pool: &DescriptorPool, budget: &Budget<'_>) -> Result<File> {
     parse::parse(&print::print(&descriptor::decode(bytes, pool, budget)?), budget)

@@ -6,7 +6,7 @@ use prost_reflect::MessageDescriptor;
 
 use super::client::{LookupError, SchemaResponse, Source, encode_subject};
 use super::load::{Loaded, context_of, load};
-use super::protobuf_input;
+use super::{UnframedDecoder, protobuf_input};
 use crate::budget::{Budget, exceed};
 use crate::json_schema::PatternEngine;
 use crate::{Error, IsLate, avro, json_schema};
@@ -64,6 +64,11 @@ impl SchemaVersion {
     /// The subjects that the version references, directly or not.
     pub fn referenced(&self) -> impl Iterator<Item = &str> {
         self.referenced.iter().map(String::as_str)
+    }
+
+    /// Returns a decoder for data without a prefix. Fails unless the Protobuf message is named, or is the only one.
+    pub fn unframed_decoder(self, message: Option<&str>) -> Result<UnframedDecoder, String> {
+        UnframedDecoder::new(self.schema, message)
     }
 
     /// Fails if the schema lacks the Protobuf message, which is by default the first.

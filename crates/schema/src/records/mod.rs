@@ -18,6 +18,7 @@ pub(crate) mod protobuf_limits;
 mod registry;
 #[doc(hidden)]
 pub mod samples;
+mod unframed;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -33,6 +34,7 @@ pub use encoder::{Encoded, Encoder, SchemaVersion};
 use load::Loaded;
 pub use load::{REFERENCE_DEPTH_MAX, REFERENCES_MAX};
 pub use registry::Registry;
+pub use unframed::{ReadImport, UnframedDecoder};
 
 use crate::IsLate;
 pub use crate::json_schema::PatternEngine;

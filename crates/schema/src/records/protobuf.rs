@@ -29,6 +29,12 @@ impl Schema {
         self.0.descriptors.get_message_by_name(self.0.messages.get(&indexes)?)
     }
 
+    /// The full names of the messages that are not nested.
+    pub(super) fn top_level_messages(&self) -> Vec<&str> {
+        let messages = self.0.messages.iter().filter(|(indexes, _)| indexes.len() == 1);
+        messages.map(|(_, name)| name.trim_start_matches('.')).collect()
+    }
+
     /// Finds a message by its name, by default the first one, and appends its indexes to `prefix`.
     pub(super) fn select(
         &self,

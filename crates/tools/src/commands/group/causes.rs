@@ -9,6 +9,8 @@ use crate::client::Cluster;
 use crate::client::admin::groups::Group;
 use crate::client::admin::lag::PartitionLag;
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
+use crate::client::admin::share_waiting::{WaitingByPartition, backoff_finding};
+use crate::client::admin::stuck::{Finding, RecordPosition};
 use crate::commands::optional;
 
 const REBALANCING: [&str; 4] =
@@ -16,10 +18,36 @@ const REBALANCING: [&str; 4] =
 /// A member with at least this percentage of the group's lag counts as slower than the others.
 const SLOW_PERCENT: i128 = 80;
 
-/// Returns objects with `cause` and `message`.
+/// A cause of lag, and the record that it concerns.
+struct Cause {
+    name: &'static str,
+    message: String,
+    record: Option<RecordPosition>,
+}
+
+impl Cause {
+    fn about(name: &'static str, finding: Finding) -> Self {
+        Self { name, message: finding.message, record: Some(finding.record) }
+    }
+
+    fn value(self) -> Value {
+        let mut value = json!({"cause": self.name, "message": self.message});
+        if let (Some(record), Some(fields)) = (self.record, value.as_object_mut()) {
+            let record = json!({
+                "topic": record.partition.topic, "partition": record.partition.partition,
+                "offset": record.offset, "command": record.command(),
+            });
+            fields.insert("record".to_owned(), record);
+        }
+        value
+    }
+}
+
+/// Returns objects with `cause`, `message`, and possibly `record`.
 pub(super) async fn find(
     group: &Group,
     rows: &[PartitionLag],
+    waiting: &WaitingByPartition,
     cluster: &mut Cluster,
 ) -> Vec<Value> {
     let lagging: Vec<_> = rows.iter().filter(|row| row.lag() > Some(0)).collect();
@@ -27,17 +55,25 @@ pub(super) async fn find(
     // A rebalance hides the assignments, so a group without commits has no rows.
     let is_rebalancing =
         REBALANCING.contains(&group.state.as_str()) && (rows.is_empty() || !lagging.is_empty());
-    let mut causes = vec![
-        ("transaction", open_transaction(&lagging, cluster).await),
-        ("uncommitted", uncommitted(&lagging)),
-        ("rebalance", is_rebalancing.then(|| "the group is rebalancing".to_owned())),
-        ("nobody", is_abandoned.then(|| "the group has no active members".to_owned())),
-    ];
-    if causes.iter().all(|(_, message)| message.is_none()) {
-        causes.push(("member", slow_member(group, &lagging)));
+    let stuck = optional::fetch(cluster, async |c| c.find_stuck(group, &lagging).await).await;
+    let mut causes: Vec<_> =
+        stuck.into_iter().flatten().map(|it| Cause::about("member", it)).collect();
+    causes.extend(backoff_finding(waiting).map(|it| Cause::about("backoff", it)));
+    let plain = |name, message| Cause { name, message, record: None };
+    causes.extend(open_transaction(&lagging, cluster).await.map(|it| plain("transaction", it)));
+    causes.extend(uncommitted(&lagging));
+    causes
+        .extend(is_rebalancing.then(|| plain("rebalance", "the group is rebalancing".to_owned())));
+    causes.extend(is_abandoned.then(|| Cause {
+        name: "nobody",
+        message: "the group has no active members".to_owned(),
+        // A share group's stored start offset trails its acknowledgements.
+        record: RecordPosition::most_lagging(&lagging).filter(|_| group.kind != "share"),
+    }));
+    if causes.is_empty() {
+        causes.extend(slow_member(group, &lagging).map(|it| plain("member", it)));
     }
-    let found = causes.into_iter().filter(|(_, message)| message.is_some());
-    found.map(|(cause, message)| json!({"cause": cause, "message": message})).collect()
+    causes.into_iter().map(Cause::value).collect()
 }
 
 /// Reports the partitions in which the group has committed up to the last stable offset.
@@ -63,14 +99,15 @@ async fn open_transaction(lagging: &[&PartitionLag], cluster: &mut Cluster) -> O
     ))
 }
 
-fn uncommitted(lagging: &[&PartitionLag]) -> Option<String> {
-    let mut rows = lagging.iter().filter(|row| row.committed.is_none());
-    let first = &rows.next()?.partition;
-    Some(format!(
-        "no committed offset in {} assigned partition(s), such as {first}, so all their records \
+fn uncommitted(lagging: &[&PartitionLag]) -> Option<Cause> {
+    let rows: Vec<_> = lagging.iter().copied().filter(|row| row.committed.is_none()).collect();
+    let message = format!(
+        "no committed offset in {} assigned partition(s), such as {}, so all their records \
          count as lag; a member is stuck, does not commit, or started at the end",
-        rows.count() + 1
-    ))
+        rows.len(),
+        rows.first()?.partition
+    );
+    Some(Cause { name: "uncommitted", message, record: RecordPosition::most_lagging(&rows) })
 }
 
 fn slow_member(group: &Group, lagging: &[&PartitionLag]) -> Option<String> {

@@ -10,7 +10,8 @@ use crate::client::Cluster;
 use crate::client::admin::groups::Group;
 use crate::client::admin::lag::{GroupLag, PartitionLag};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
-use crate::commands::first_failure;
+use crate::client::admin::share_waiting::WaitingByPartition;
+use crate::commands::{first_failure, optional};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::{CLEAR_SCREEN, Format, Out, array, cell, table};
 use crate::runtime::until_signal;
@@ -187,7 +188,10 @@ pub(super) fn unknown_part(group: &str, lag: &GroupLag) -> Option<Failure> {
 
 /// If a part of the lag is unknown, `lag` is null, and `known_lag` is the sum of the rest.
 pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) -> Value {
-    let causes = causes::find(group, &lag.partitions, cluster).await;
+    let (rows, mut waiting) = (Vec::from_iter(&lag.partitions), WaitingByPartition::new());
+    optional::fetch(cluster, async |c| c.find_waiting_records(group, &rows, &mut waiting).await)
+        .await;
+    let causes = causes::find(group, &lag.partitions, &waiting, cluster).await;
     let partitions = lag.partitions.iter().map(|row| {
         let mut value = json!({
             "topic": row.partition.topic,
@@ -201,6 +205,12 @@ pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) 
         if let (Some(why), Some(fields)) = (lag.unknown.get(&row.partition), value.as_object_mut())
         {
             fields.insert("error".to_owned(), why.as_str().into());
+        }
+        if let ("share", Some(fields)) = (group.kind, value.as_object_mut()) {
+            fields.insert(
+                "waiting".to_owned(),
+                waiting.get(&row.partition).map(|it| it.count).into(),
+            );
         }
         value
     });
@@ -244,15 +254,24 @@ pub(super) fn total_text(group: &Value) -> String {
 /// The lag of each partition, followed by its causes.
 pub(super) fn details(group: &Value) -> String {
     let mut text = partition_table(group);
-    text.extend(
-        array(group, "causes").iter().map(|it| format!("\nCause: {}\n", cell(it.get("message")))),
-    );
+    for cause in array(group, "causes") {
+        text += &format!("\nCause: {}\n", cell(cause.get("message")));
+        if let Some(record) = cause.get("record") {
+            let [topic, partition, offset, command] =
+                ["topic", "partition", "offset", "command"].map(|name| cell(record.get(name)));
+            text += &format!(
+                "  Show the record at offset {offset} of {topic}-{partition}: {command}\n"
+            );
+        }
+    }
     text
 }
 
 /// A blank line and the lag of each partition; empty if the group has none.
 fn partition_table(group: &Value) -> String {
     let mut columns = vec!["topic", "partition", "committed", "end", "lag", "client_id", "host"];
+    let has_waiting = |row: &Value| row.get("waiting").and_then(Value::as_i64) > Some(0);
+    columns.extend(array(group, "partitions").iter().any(has_waiting).then_some("waiting"));
     columns.extend(group.get("known_lag").map(|_| "error"));
     match array(group, "partitions") {
         [] => String::new(),

@@ -26,7 +26,7 @@ pub(super) struct SchemaFile {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Format {
+pub(super) enum Format {
     Avro,
     Protobuf,
     Json,
@@ -34,26 +34,40 @@ enum Format {
 
 impl SchemaFile {
     pub(super) fn body(&self) -> Outcome<Value> {
-        let extension = self.file.extension().unwrap_or_default().to_string_lossy().to_lowercase();
-        let format = match (self.format, &*extension) {
-            (Some(Format::Avro), _) | (None, "avsc" | "avro") => "AVRO",
-            (Some(Format::Protobuf), _) | (None, "proto") => "PROTOBUF",
-            (Some(Format::Json), _) | (None, "json") => "JSON",
-            _ => {
-                return Err(Failure::Usage(format!(
-                    "the format of {} is unknown; pass --type",
-                    self.file.display()
-                )));
-            }
+        let unknown = || {
+            Failure::Usage(format!("the format of {} is unknown; pass --type", self.file.display()))
         };
+        let format =
+            self.format.or_else(|| Format::of_extension(&self.file)).ok_or_else(unknown)?;
         let path = if self.file == Path::new("-") { Path::new("/dev/stdin") } else { &self.file };
         let text = text_file::read(path).map_err(|error| file_error(path, &error))?;
-        let is_avro_record = || {
-            serde_json::from_str::<Value>(&text)
-                .is_ok_and(|json| json.get("type") == Some(&json!("record")))
+        let format = match if self.format.is_none() { format.for_text(&text) } else { format } {
+            Format::Avro => "AVRO",
+            Format::Protobuf => "PROTOBUF",
+            Format::Json => "JSON",
         };
-        let format = if self.format.is_none() && is_avro_record() { "AVRO" } else { format };
         Ok(json!({"schemaType": format, "schema": text, "references": self.references}))
+    }
+}
+
+impl Format {
+    pub(super) fn of_extension(path: &Path) -> Option<Self> {
+        match &*path.extension()?.to_string_lossy().to_lowercase() {
+            "avsc" | "avro" => Some(Self::Avro),
+            "proto" => Some(Self::Protobuf),
+            "json" => Some(Self::Json),
+            _ => None,
+        }
+    }
+
+    /// Recognizes an Avro record in a file with another extension.
+    pub(super) fn for_text(self, text: &str) -> Self {
+        let json = serde_json::from_str::<Value>(text);
+        if json.is_ok_and(|json| json.get("type") == Some(&json!("record"))) {
+            Self::Avro
+        } else {
+            self
+        }
     }
 }
 

@@ -8,6 +8,7 @@ pub(super) mod records;
 mod rest;
 mod source;
 mod takeover;
+mod unframed;
 
 use ottla_schema::records::{Client, encode_subject};
 use serde_json::{Map, Value, json};

@@ -7,10 +7,13 @@ use std::time::{Duration, Instant};
 use fancy_regex::Regex;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::records::Record;
-use ottla_schema::records::{Encoder, LookupError, PatternEngine, Reader, Registry, SchemaVersion};
+use ottla_schema::records::{
+    Client, Encoder, LookupError, PatternEngine, Reader, Registry, SchemaVersion, UnframedDecoder,
+};
 
 use super::connection::RegistryArgs;
 use super::file::split_version;
+use super::unframed::UnframedArgs;
 use crate::client::filter::Part;
 use crate::client::{Target, TopicPartition};
 use crate::failure::{Failure, Outcome, failed, print_error};
@@ -19,7 +22,8 @@ use crate::time::now_millis;
 
 const PARTS: [&str; 2] = ["key", "value"];
 const ID_HEADERS: [&[u8]; 2] = [b"__key_schema_id", b"__value_schema_id"];
-const ENCODING_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time limit for encoding or decoding one key or value.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each reference of a schema takes a request.
 const LOOKUP_TIME_MAX_MS: i64 = 60_000;
 const COMPILED_PATTERNS_MAX: usize = 8;
@@ -41,9 +45,18 @@ pub(crate) struct EncodeArgs {
 pub(crate) struct DecodeArgs {
     /// Print the keys and values that name a schema as JSON
     #[arg(long)]
-    pub(crate) decode: bool,
+    decode: bool,
+    #[command(flatten)]
+    unframed: UnframedArgs,
     #[command(flatten)]
     registry: RegistryArgs,
+}
+
+/// The schemas that the options of [`DecodeArgs`] select.
+pub(crate) struct Schemas {
+    /// Set with `--decode`.
+    registry: Option<Registry>,
+    unframed: [Option<UnframedDecoder>; 2],
 }
 
 /// The encoders of the keys and the values.
@@ -55,8 +68,13 @@ pub(crate) struct Encoders([Option<Encoder>; 2]);
 struct CompiledPatterns(RefCell<BTreeMap<String, Regex>>);
 
 pub(crate) struct Decoder<'a> {
-    readers: [Reader<'a>; 2],
+    parts: [PartDecoder<'a>; 2],
     failures: u64,
+}
+
+struct PartDecoder<'a> {
+    framed: Option<Reader<'a>>,
+    unframed: Option<&'a UnframedDecoder>,
 }
 
 impl EncodeArgs {
@@ -73,26 +91,33 @@ impl EncodeArgs {
             return Ok(Encoders::default());
         }
         let client = self.registry.connect(settings, target).await?;
-        let load = |text: &str| {
-            let (rest, message) = text.rsplit_once('#').unwrap_or((text, ""));
-            let (subject, version) = split_version(rest);
-            let message = Some(message).filter(|name| !name.is_empty());
-            SchemaVersion::fetch(&client, subject, version, &|| false)
-                .and_then(|schema| schema.encoder(message).map_err(LookupError::Invalid))
-                .map_err(|error| {
-                    let failure = if matches!(error, LookupError::Unknown(_)) {
-                        Failure::NotFound
-                    } else {
-                        Failure::Failed
-                    };
-                    failure(format!("failed to load the schema {text}: {}", error.into_message()))
-                })
-        };
+        let load = |text: &str| load_subject(&client, text, SchemaVersion::encoder);
         Ok(Encoders([
             self.key_schema.as_deref().map(load).transpose()?,
             self.value_schema.as_deref().map(load).transpose()?,
         ]))
     }
+}
+
+/// Fetches `SUBJECT[@VERSION][#MESSAGE]`, and passes the schema and the message to `build`.
+pub(super) fn load_subject<T>(
+    client: &Client,
+    text: &str,
+    build: impl FnOnce(SchemaVersion, Option<&str>) -> Result<T, String>,
+) -> Outcome<T> {
+    let (rest, message) = text.rsplit_once('#').unwrap_or((text, ""));
+    let (subject, version) = split_version(rest);
+    let message = Some(message).filter(|name| !name.is_empty());
+    SchemaVersion::fetch(client, subject, version, &|| false)
+        .and_then(|schema| build(schema, message).map_err(LookupError::Invalid))
+        .map_err(|error| {
+            let failure = if matches!(error, LookupError::Unknown(_)) {
+                Failure::NotFound
+            } else {
+                Failure::Failed
+            };
+            failure(format!("failed to load the schema {text}: {}", error.into_message()))
+        })
 }
 
 impl Encoders {
@@ -109,7 +134,7 @@ impl Encoders {
                 str::from_utf8(data).map_err(|_| format!("the {part} is not in UTF-8"))?,
                 Instant::now(),
             );
-            let is_late = || begun.elapsed() > ENCODING_TIMEOUT;
+            let is_late = || begun.elapsed() > RECORD_TIMEOUT;
             let encoded = encoder.encode_unlimited(json, &CompiledPatterns::default(), &is_late);
             let encoded =
                 encoded.map_err(|error| format!("failed to encode the {part}: {error}"))?;
@@ -137,64 +162,116 @@ impl PatternEngine for CompiledPatterns {
 }
 
 impl DecodeArgs {
-    pub(crate) async fn connect(
-        &self,
-        settings: &Properties,
-        target: &Target,
-    ) -> Outcome<Option<Registry>> {
-        Ok(if self.decode {
-            let client = self.registry.connect(settings, target).await?;
-            Some(Registry::new(Box::new(client)).with_lookup_time_max_ms(LOOKUP_TIME_MAX_MS))
-        } else {
-            None
-        })
+    pub(crate) const fn needs_registry(&self) -> bool {
+        self.decode || self.unframed.needs_registry()
+    }
+
+    /// The options as a text that differs if they may decode a record differently.
+    pub(crate) fn summary(&self) -> String {
+        let [key, value] = self.unframed.names().map(Option::unwrap_or_default);
+        format!("{}\n{key}\n{value}", self.decode)
+    }
+
+    pub(crate) async fn load(&self, settings: &Properties, target: &Target) -> Outcome<Schemas> {
+        let client = match self.needs_registry() {
+            true => Some(self.registry.connect(settings, target).await?),
+            false => None,
+        };
+        let unframed = self.unframed.load(client.as_ref())?;
+        let registry = client.filter(|_| self.decode).map(|client| {
+            Registry::new(Box::new(client)).with_lookup_time_max_ms(LOOKUP_TIME_MAX_MS)
+        });
+        Ok(Schemas { registry, unframed })
     }
 }
 
-impl<'a> Decoder<'a> {
-    pub(crate) fn new(registry: &'a Registry) -> Self {
-        // Keys are often numbers, which may look like the prefix with an id.
+impl Schemas {
+    /// Returns `None` if the options decode nothing.
+    pub(crate) fn decoder(&self) -> Option<Decoder<'_>> {
+        let [key, value] = self.unframed.each_ref().map(Option::as_ref);
         let reader = |is_guessing| {
-            Reader::new(registry, &|| Monotonic(0).plus_millis(now_millis()), is_guessing)
-                .naming_branches()
+            let reader = Reader::new(
+                self.registry.as_ref()?,
+                &|| Monotonic(0).plus_millis(now_millis()),
+                is_guessing,
+            );
+            Some(reader.naming_branches())
         };
-        Self { readers: [reader(true), reader(false)], failures: 0 }
+        // Keys are often numbers, which may look like the prefix with an id.
+        let parts = [
+            PartDecoder { framed: reader(true), unframed: key },
+            PartDecoder { framed: reader(false), unframed: value },
+        ];
+        (self.registry.is_some() || key.or(value).is_some())
+            .then_some(Decoder { parts, failures: 0 })
+    }
+}
+
+impl PartDecoder<'_> {
+    /// Returns the data as JSON; `None` if it has no schema. A schema that the data names takes precedence.
+    fn decode(&mut self, data: &[u8], header: Option<&[u8]>) -> Option<Result<String, String>> {
+        let framed = self.framed.as_mut().and_then(|reader| reader.describe(data, header));
+        let framed = framed.map(|described| described.value.map(|(_, json)| json));
+        let Some(decoder) = self.unframed.filter(|_| !matches!(framed, Some(Ok(_)))) else {
+            return framed;
+        };
+        let begun = Instant::now();
+        Some(decoder.decode(data, &|| begun.elapsed() > RECORD_TIMEOUT).map_err(|reason| {
+            match self.framed.is_none() && has_prefix(data) {
+                true => format!("{reason}; it seems to name a schema, so pass --decode"),
+                false => reason,
+            }
+        }))
+    }
+}
+
+impl Decoder<'_> {
+    /// Whether the options apply to this part of a record.
+    pub(crate) fn decodes(&self, part: Part) -> bool {
+        let [key, value] = &self.parts;
+        let decoder = if part == Part::Key { key } else { value };
+        decoder.framed.is_some() || decoder.unframed.is_some()
+    }
+
+    /// Decodes a record, and returns the reason for each part that stays as it is.
+    pub(crate) fn try_decode<'r>(
+        &mut self,
+        topic: &str,
+        mut record: Record<'r>,
+    ) -> (Record<'r>, Vec<(Part, String)>) {
+        let mut failures = Vec::new();
+        let parts = [(Part::Key, &mut record.key), (Part::Value, &mut record.value)];
+        for ((decoder, (part, data)), (label, name)) in
+            self.parts.iter_mut().zip(parts).zip(PARTS.iter().zip(ID_HEADERS))
+        {
+            if let Some(reader) = &mut decoder.framed {
+                reader.set_topic(topic, label);
+            }
+            let header = record.headers.iter().rfind(|header| *header.key == *name);
+            let header = header.and_then(|header| header.value.as_deref());
+            match data.as_deref().and_then(|data| decoder.decode(data, header)) {
+                Some(Ok(json)) => *data = Some(json.into_bytes().into()),
+                Some(Err(reason)) => failures.push((
+                    part,
+                    format!("failed to decode the {label} at offset {}: {reason}", record.offset),
+                )),
+                None => {}
+            }
+        }
+        (record, failures)
     }
 
     /// Data that fails to decode stays as it is.
     pub(crate) fn decode<'r>(
         &mut self,
         partition: &TopicPartition,
-        mut record: Record<'r>,
+        record: Record<'r>,
     ) -> Record<'r> {
-        for ((reader, data), (part, name)) in self
-            .readers
-            .iter_mut()
-            .zip([&mut record.key, &mut record.value])
-            .zip(PARTS.iter().zip(ID_HEADERS))
-        {
-            reader.set_topic(&partition.topic, part);
-            let header = record
-                .headers
-                .iter()
-                .rfind(|header| *header.key == *name)
-                .and_then(|header| header.value.as_deref());
-            match data
-                .as_deref()
-                .and_then(|data| reader.describe(data, header))
-                .map(|described| described.value)
-            {
-                Some(Ok((_, json))) => *data = Some(json.into_bytes().into()),
-                Some(Err(reason)) => {
-                    self.failures += 1;
-                    if self.failures <= WARNINGS_MAX {
-                        print_error(format_args!(
-                            "ottla: {partition}: failed to decode the {part} at offset {}: {reason}",
-                            record.offset
-                        ));
-                    }
-                }
-                None => {}
+        let (record, failures) = self.try_decode(&partition.topic, record);
+        for (_, failure) in failures {
+            self.failures += 1;
+            if self.failures <= WARNINGS_MAX {
+                print_error(format_args!("ottla: {partition}: {failure}"));
             }
         }
         record
@@ -215,10 +292,13 @@ pub(crate) fn encoded_parts(record: &Record<'_>) -> impl Iterator<Item = Part> {
     let parts = [(Part::Key, record.key.as_deref()), (Part::Value, record.value.as_deref())];
     parts.into_iter().zip(ID_HEADERS).filter_map(|((part, data), name)| {
         let data = data?;
-        let has_prefix =
-            matches!(data, [0, 0, high, middle, low, _, ..] if (high | middle | low) != 0);
         let may_be_long = part == Part::Key && data.len() == 8;
-        ((has_prefix && !may_be_long) || record.headers.iter().any(|header| *header.key == *name))
-            .then_some(part)
+        ((has_prefix(data) && !may_be_long)
+            || record.headers.iter().any(|header| *header.key == *name))
+        .then_some(part)
     })
+}
+
+fn has_prefix(data: &[u8]) -> bool {
+    matches!(data, [0, 0, high, middle, low, _, ..] if (high | middle | low) != 0)
 }

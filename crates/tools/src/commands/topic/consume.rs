@@ -24,6 +24,7 @@ pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic consume orders --from 2026-01-31T12:00 -n 1
   ottla topic consume orders payments --from -2h --until -1h
   ottla topic consume orders --where 'key = alice and value.amount >= 10'
+  ottla topic consume orders --value-schema-file shop.proto#Order
   ottla topic consume orders --property print.key=true
   ottla topic consume --matching 'orders-.*'
   ottla topic consume orders -o json > orders.jsonl
@@ -130,7 +131,8 @@ pub(crate) async fn run(
     let mut given = PropertyArgs::new(Client::Consumer, &args.output.properties)?;
     let layout = Layout::new(&args.output, &mut given, out.format)?;
     let reading = settings::read_options(&args, &mut given, properties)?;
-    let properties = given.finish(properties, args.output.decoding.decode, cluster).await?;
+    let properties =
+        given.finish(properties, args.output.decoding.needs_registry(), cluster).await?;
     if args.count == Some(0) {
         // A sink cannot decline a record, so only check that the topics exist.
         return match &reading.subscription {
@@ -139,9 +141,9 @@ pub(crate) async fn run(
         };
     }
     settings::check_start(&args, &reading, cluster).await?;
-    let registry = args.output.decoding.connect(&properties, &cluster.target).await?;
+    let schemas = args.output.decoding.load(&properties, &cluster.target).await?;
     let mut printer = Printer {
-        decoder: registry.as_ref().map(Decoder::new),
+        decoder: schemas.decoder(),
         out,
         layout,
         filter: args.output.filter,

@@ -10,6 +10,7 @@ mod list;
 mod moves;
 mod produce;
 mod properties;
+mod redrive;
 mod replicas;
 mod restore;
 mod tiering;
@@ -65,6 +66,9 @@ enum Command {
     Consume(consume::Args),
     /// Print the latest records and wait for new ones
     Tail(consume::TailArgs),
+    /// Write dead letters back to their origin, or to another topic
+    #[command(after_help = redrive::EXAMPLES)]
+    Redrive(redrive::Args),
     /// Back up topics, their settings and committed group offsets to a directory
     #[command(after_help = backup::EXAMPLES)]
     Backup(backup::Args),
@@ -113,6 +117,7 @@ pub(crate) fn run(args: TopicArgs) -> Outcome {
         Command::Produce(args) => produce::run(&args, &properties, cluster, out).await,
         Command::Consume(args) => consume::run(args, &properties, cluster, out).await,
         Command::Tail(args) => consume::tail(args, &properties, cluster, out).await,
+        Command::Redrive(args) => redrive::run(&args, &properties, cluster, out).await,
         Command::Backup(args) => backup::run(&args, cluster, out).await,
         Command::Restore(args) => restore::run(&args, cluster, out).await,
     })

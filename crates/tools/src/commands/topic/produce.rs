@@ -1,5 +1,6 @@
 //! `ottla topic produce`.
 
+mod expiry;
 mod settings;
 
 use std::borrow::Cow;
@@ -10,6 +11,7 @@ use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Compression, Record, RecordHeader};
 use serde_json::json;
 
+use self::expiry::ExpiryCheck;
 use super::properties::PropertyArgs;
 use crate::client::produce::Producer;
 use crate::client::{Cluster, TopicPartition};
@@ -158,6 +160,7 @@ pub(crate) async fn run(
         out,
         printed: 0,
         has_warned_of_time: false,
+        expiry: ExpiryCheck::Unknown,
     };
     let added = writer.write_input().await;
     // Flush even after an invalid line, so that the records before it are sent.
@@ -187,6 +190,7 @@ struct Writer<'a> {
     /// The number of offsets printed.
     printed: u64,
     has_warned_of_time: bool,
+    expiry: ExpiryCheck,
 }
 
 impl Writer<'_> {
@@ -253,6 +257,9 @@ impl Writer<'_> {
     ) -> Outcome {
         let Line { partition, mut record, .. } = parsed.map_err(&invalid)?;
         self.check_timestamp(record.timestamp);
+        if !self.has_warned_of_time {
+            self.expiry.check(&self.args.topic, record.timestamp, self.cluster).await;
+        }
         record.value.take_if(|value| self.args.tombstone && value.is_empty());
         let record = self.encoders.encode(record).map_err(invalid)?;
         self.producer.append(self.cluster, &self.args.topic, partition, record).await

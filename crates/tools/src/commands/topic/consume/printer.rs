@@ -68,6 +68,9 @@ impl Printer<'_> {
     /// Suggests `--decode` once for data that seems to have a schema. Fails if the filter needs its fields.
     fn check_encoding(&mut self, partition: &TopicPartition, record: &Record<'_>) -> Outcome {
         for part in encoded_parts(record) {
+            if self.decoder.as_ref().is_some_and(|decoder| decoder.decodes(part)) {
+                continue;
+            }
             let advice = || {
                 let name = if part == Part::Key { "key" } else { "value" };
                 format!(
@@ -139,9 +142,7 @@ impl Sink for Printer<'_> {
     ) -> Outcome<Next> {
         let decoded =
             self.decoder.as_mut().map(|decoder| decoder.decode(partition, record.clone()));
-        if decoded.is_none() {
-            self.check_encoding(partition, record)?;
-        }
+        self.check_encoding(partition, record)?;
         let record = decoded.as_ref().unwrap_or(record);
         let data = [record.key.as_deref(), record.value.as_deref()];
         if self.filter.as_ref().is_none_or(|filter| filter.matches(data, &record.headers)) {

@@ -1,0 +1,119 @@
+//! `ottla topic redrive`: writes dead letters back, at least once.
+//!
+//! A first pass ([`survey`]) finds the topics that the headers name, so that the user can confirm them ([`topics`]). The
+//! second pass ([`transfer`]) writes the records, and commits its [`progress`] after each acknowledged part.
+
+mod letter;
+mod originals;
+mod progress;
+mod readers;
+mod report;
+mod selection;
+mod survey;
+mod topics;
+mod transfer;
+mod writer;
+
+use ottla_security::Operation;
+
+use self::progress::Progress;
+use self::report::Report;
+use self::selection::{Condition, Selection, Skip};
+use self::topics::Topics;
+use self::transfer::Transfer;
+use self::writer::Writer;
+use crate::client::Cluster;
+use crate::commands::dry_run;
+use crate::commands::schema::records::DecodeArgs;
+use crate::failure::Outcome;
+use crate::io::output::Out;
+use crate::properties::Properties;
+
+pub(super) const EXAMPLES: &str = "Examples:
+  ottla topic redrive dlq.jobs --dry-run            # show what would be written, and where
+  ottla topic redrive dlq.jobs                      # asks you to confirm the origin
+  ottla topic redrive dlq.jobs --confirm jobs --rate 100
+  ottla topic redrive dlq.jobs --confirm jobs --where 'key = alice' -n 1
+  ottla topic redrive dlq.jobs --confirm jobs --skip 0:17
+  ottla topic redrive payments.dead --to payments   # for dead letters that name no origin
+
+The origin comes from the headers that share groups, Kafka Connect, Kafka Streams and Spring write.
+Anyone who may write to the dead-letter topic can forge them, so you confirm each origin by name.
+
+A run ends at the end offsets that it finds at its start, and the next run continues there. Each
+combination of --to, --where and decoding options has its own progress. A record that fails stops its
+partition. After a crash, the next run can write up to 100 records a second time.";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The topic with the dead letters
+    #[arg(value_name = "DEAD_LETTER_TOPIC")]
+    topic: String,
+    /// Write all records to this topic [default: each record's origin]
+    #[arg(long, value_name = "TOPIC")]
+    to: Option<String>,
+    /// Origin topics that the headers may name; may be repeated [default: ask on a terminal]
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',')]
+    confirm: Vec<String>,
+    /// Only show what would be written
+    #[arg(long)]
+    dry_run: bool,
+    /// Maximum number of records to write
+    #[arg(short = 'n', long, visible_alias = "count", value_name = "COUNT")]
+    limit: Option<u64>,
+    /// Maximum records per second
+    #[arg(long, value_name = "RECORDS", value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
+    /// Write only matching records, as `topic consume --where` selects them
+    #[arg(long = "where", visible_alias = "filter", value_name = "CONDITIONS")]
+    filter: Option<Condition>,
+    /// Dead letters to pass over without writing them; may be repeated
+    #[arg(long, value_name = "PARTITION:OFFSET[-LAST]", value_delimiter = ',')]
+    skip: Vec<Skip>,
+    /// Write to a compacted topic, where an old record replaces the newer value of its key
+    #[arg(long)]
+    allow_compacted: bool,
+    /// Use an original record even if its timestamp is later than its dead letter's
+    #[arg(long)]
+    trust_offsets: bool,
+    /// Prefix of the consumer group that stores the progress
+    #[arg(long, value_name = "PREFIX", default_value = "ottla-redrive-")]
+    group_prefix: String,
+    #[command(flatten, next_help_heading = "Decoding for --where")]
+    decoding: DecodeArgs,
+}
+
+pub(crate) async fn run(
+    args: &Args,
+    properties: &Properties,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
+    let schemas = args.decoding.load(properties, &cluster.target).await?;
+    let mut selection = Selection::new(args, schemas.decoder())?;
+    let mut progress = Progress::load(args, cluster).await?;
+    let mut topics = Topics::new(args, cluster).await?;
+    let routes = survey::routes(args, &progress, &mut selection, cluster).await?;
+    let mut report = Report::new(args, &progress.group);
+    report.plan(&routes, &topics, cluster, out).await;
+    let writer = if args.dry_run {
+        dry_run::check_group(cluster, &progress.group, Operation::Read).await?;
+        None
+    } else {
+        topics.prompt(&routes)?;
+        // A user who may not commit would write the same records in every run.
+        progress.commit_all(cluster).await?;
+        Some(Writer::new(args.rate, cluster).await?)
+    };
+    let transfer = Transfer {
+        args,
+        selection,
+        topics,
+        writer,
+        progress: &mut progress,
+        report: &mut report,
+        cluster,
+    };
+    let transferred = transfer.run().await;
+    report.finish(progress.remaining(), transferred, out)
+}

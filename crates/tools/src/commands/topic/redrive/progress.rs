@@ -1,0 +1,118 @@
+//! The offsets that a redrive has yet to handle. A consumer group without members stores where they start.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use ring::digest::{SHA256, digest};
+
+use super::Args;
+use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
+use crate::client::consume::RangeReader;
+use crate::client::text::shell_word;
+use crate::client::{Cluster, TopicPartition};
+use crate::commands::cluster::messages::warn;
+use crate::failure::{Failure, Outcome, failed};
+
+/// An aborted dead letter was never written, as far as its producer knows.
+const ISOLATION: IsolationLevel = IsolationLevel::ReadCommitted;
+
+pub(super) struct Progress {
+    pub(super) group: String,
+    pub(super) pending: BTreeMap<TopicPartition, Range<i64>>,
+}
+
+impl Progress {
+    /// Looks up the committed offsets, and the end offsets at which this run stops.
+    pub(super) async fn load(args: &Args, cluster: &mut Cluster) -> Outcome<Self> {
+        let partitions = cluster.partitions_of(std::slice::from_ref(&args.topic)).await?;
+        if let Some(skip) =
+            args.skip.iter().find(|skip| partitions.iter().all(|it| it.partition != skip.partition))
+        {
+            return Err(Failure::Usage(format!(
+                "--skip names partition {}, which topic {} does not have",
+                skip.partition, args.topic
+            )));
+        }
+        let group = group_name(args);
+        let committed = match cluster.list_consumer_group_offsets(&group).await {
+            Err(failure) if failure.is_not_found() => BTreeMap::new(),
+            committed => committed?,
+        };
+        let starts = cluster.list_offsets_at(&partitions, OffsetSpec::Earliest).await?;
+        let latest: Vec<_> = partitions.iter().map(|it| (it.clone(), OffsetSpec::Latest)).collect();
+        let ends = cluster.list_offsets(&latest, ISOLATION).await?;
+        let mut pending = BTreeMap::new();
+        for partition in partitions {
+            let bounds =
+                starts.get(&partition).copied().zip(ends.get(&partition).copied().flatten());
+            let (start, end) = bounds.ok_or_else(|| {
+                failed(format_args!("the leader of {partition} returned no offsets"))
+            })?;
+            let next = committed.get(&partition).map_or(start, |committed| committed.offset);
+            if next > end {
+                return Err(failed(format_args!(
+                    "the progress in {partition} is at offset {next}, beyond its end offset {end}; move it back with \
+                     `ottla group reset {}`",
+                    shell_word(&group)
+                )));
+            }
+            warn_of_deleted(&partition, start - next);
+            pending.insert(partition, next.max(start)..end);
+        }
+        Ok(Self { group, pending })
+    }
+
+    pub(super) fn reader(partition: &TopicPartition, offsets: &Range<i64>) -> RangeReader {
+        RangeReader::new(partition, offsets.clone(), ISOLATION)
+    }
+
+    /// The number of offsets before the end offsets.
+    pub(super) fn remaining(&self) -> i64 {
+        self.pending.values().map(|offsets| offsets.end - offsets.start).sum()
+    }
+
+    /// Notes that the dead letters before `offset` are handled.
+    pub(super) fn advance(&mut self, partition: &TopicPartition, offset: i64) {
+        if let Some(offsets) = self.pending.get_mut(partition) {
+            offsets.start = offset;
+        }
+    }
+
+    pub(super) async fn commit(
+        &self,
+        partition: &TopicPartition,
+        cluster: &mut Cluster,
+    ) -> Outcome {
+        let offsets = self.pending.get(partition).map(|offsets| (partition.clone(), offsets.start));
+        cluster.alter_consumer_group_offsets(&self.group, &offsets.into_iter().collect()).await
+    }
+
+    pub(super) async fn commit_all(&self, cluster: &mut Cluster) -> Outcome {
+        let offsets =
+            self.pending.iter().map(|(partition, offsets)| (partition.clone(), offsets.start));
+        cluster.alter_consumer_group_offsets(&self.group, &offsets.collect()).await
+    }
+}
+
+pub(super) fn warn_of_deleted(partition: &TopicPartition, offsets: i64) {
+    if offsets > 0 {
+        warn(&format!(
+            "warning: {offsets} offset(s) of {partition} were deleted before a redrive reached them"
+        ));
+    }
+}
+
+/// The name must stay the same in later releases, or their first run would write all records again.
+fn group_name(args: &Args) -> String {
+    let filter =
+        args.filter.as_ref().map(|filter| format!("{}\n{}", args.decoding.summary(), filter.text));
+    let identity =
+        format!("{}\n{}", args.to.as_deref().unwrap_or_default(), filter.unwrap_or_default());
+    let hash: String = digest(&SHA256, identity.as_bytes())
+        .as_ref()
+        .iter()
+        .take(6)
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
+    format!("{}{}-{hash}", args.group_prefix, args.topic)
+}

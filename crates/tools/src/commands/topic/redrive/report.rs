@@ -1,0 +1,157 @@
+//! What a redrive prints: its plan, the records that fail, and a summary.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::Args;
+use super::readers::Readers;
+use super::survey::{Route, Routes};
+use super::topics::Topics;
+use super::transfer::Fate;
+use crate::client::admin::stuck::RecordPosition;
+use crate::client::{Cluster, TopicPartition};
+use crate::commands::cluster::messages::{list, say, warn};
+use crate::failure::{Failure, Outcome, failed};
+use crate::io::output::{Out, table};
+
+/// The most records without their headers that warnings name.
+const WARNINGS_MAX: u64 = 10;
+
+#[derive(Default)]
+pub(super) struct Report {
+    topic: String,
+    group: String,
+    is_dry_run: bool,
+    limit: u64,
+    routes: Vec<Value>,
+    readers: Readers,
+    pub(super) written: u64,
+    without_headers: u64,
+    unconfirmed: u64,
+    unmatched: u64,
+    skipped: u64,
+    failures: Vec<Value>,
+}
+
+impl Report {
+    pub(super) fn new(args: &Args, group: &str) -> Self {
+        let limit = args.limit.unwrap_or(u64::MAX);
+        Self {
+            topic: args.topic.clone(),
+            group: group.to_owned(),
+            is_dry_run: args.dry_run,
+            limit,
+            ..Self::default()
+        }
+    }
+
+    /// Shows where the records go, and who will receive them.
+    pub(super) async fn plan(
+        &mut self,
+        routes: &Routes,
+        topics: &Topics<'_>,
+        cluster: &mut Cluster,
+        out: &mut Out,
+    ) {
+        if routes.is_empty() {
+            return;
+        }
+        let state = |route: &Route| match &route.origin {
+            Some(origin) if topics.is_internal(origin) => "internal",
+            Some(origin) if topics.is_unconfirmed(origin) => "unconfirmed",
+            _ => "confirmed",
+        };
+        let row = |(route, count): (&Route, &u64)| json!({"origin": route.origin, "target": route.target, "dead_letters": count, "state": state(route)});
+        self.routes = routes.iter().map(row).collect();
+        say(out, table(&["origin", "target", "dead_letters", "state"], &self.routes).trim_end());
+        let targets: BTreeSet<_> = routes.keys().map(|route| route.target.as_str()).collect();
+        self.readers = Readers::find(&targets, cluster).await;
+        for (topic, groups) in &self.readers.by_topic {
+            say(
+                out,
+                &format!(
+                    "These groups read {topic}, and will see the records again: {}.",
+                    list(groups)
+                ),
+            );
+        }
+        if !self.readers.is_complete {
+            say(
+                out,
+                "Groups that you may not describe, or that are unavailable, may see the records too.",
+            );
+        }
+    }
+
+    /// How many more records the limit allows.
+    pub(super) const fn left(&self) -> u64 {
+        self.limit.saturating_sub(self.written + self.unconfirmed)
+    }
+
+    pub(super) fn count(&mut self, partition: &TopicPartition, offset: i64, fate: &Fate) {
+        *match fate {
+            Fate::Skipped => &mut self.skipped,
+            Fate::Unmatched => &mut self.unmatched,
+            Fate::Unconfirmed => &mut self.unconfirmed,
+            Fate::Written { .. } => &mut self.written,
+        } += 1;
+        if matches!(fate, Fate::Written { lacks_headers: true }) {
+            self.without_headers += 1;
+            if self.without_headers <= WARNINGS_MAX {
+                warn(&format!(
+                    "warning: the original of offset {offset} of {partition} is gone, so the record lacks the application's headers"
+                ));
+            }
+        }
+    }
+
+    /// Reports the record at which a partition stops.
+    pub(super) fn stop(&mut self, partition: &TopicPartition, offset: i64, failure: &Failure) {
+        let (index, reason) = (partition.partition, failure.to_string());
+        let command = RecordPosition { partition: partition.clone(), offset }.command();
+        warn(&format!(
+            "{partition} stops at offset {offset}: {reason}. `{command}` shows the record, and --skip {index}:{offset} passes over it"
+        ));
+        self.failures.push(json!({"partition": index, "offset": offset, "reason": reason}));
+    }
+
+    /// Prints the summary, also after the cluster has failed. Fails unless the run did all that it should.
+    pub(super) fn finish(self, remaining: i64, transferred: Outcome, out: &mut Out) -> Outcome {
+        let value = json!({
+            "topic": self.topic, "group": self.group, "dry_run": self.is_dry_run, "routes": self.routes,
+            "groups": self.readers.by_topic, "groups_complete": self.readers.is_complete || self.routes.is_empty(),
+            "written": self.written, "without_headers": self.without_headers, "unconfirmed": self.unconfirmed,
+            "unmatched": self.unmatched, "skipped": self.skipped, "remaining": remaining, "failures": self.failures,
+        });
+        let printed = out.report(&value, || self.summary(remaining));
+        transferred?;
+        match self.failures.len() {
+            0 => printed,
+            count => Err(failed(format_args!(
+                "{count} partition(s) stopped at a record; resolve the cause, and run the command again"
+            ))),
+        }
+    }
+
+    fn summary(&self, remaining: i64) -> String {
+        let mut text = format!(
+            "{} record(s) {}",
+            self.written,
+            if self.is_dry_run { "would be written" } else { "written" }
+        );
+        for (count, what) in [
+            (self.without_headers, "of them without the application's headers"),
+            (self.unconfirmed, "not checked, because their origin needs --confirm"),
+            (self.unmatched, "not matched"),
+            (self.skipped, "skipped"),
+            (remaining.unsigned_abs(), "offset(s) left"),
+        ] {
+            text.extend((count > 0).then(|| format!(", {count} {what}")));
+        }
+        match self.is_dry_run {
+            true => format!("{text}. Nothing was changed."),
+            false => format!("{text}. Group {} has the progress.", self.group),
+        }
+    }
+}

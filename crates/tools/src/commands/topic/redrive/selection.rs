@@ -1,0 +1,150 @@
+//! Decides which dead letters a run writes: `--where` and `--skip`.
+
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+use ottla_protocol::records::Record;
+
+use super::Args;
+use super::letter::{self, Origin, SHARE_PREFIX};
+use crate::client::filter::{Part, RecordFilter};
+use crate::commands::schema::records::{Decoder, encoded_parts};
+use crate::failure::{Failure, Outcome};
+
+/// The value of `--where`.
+#[derive(Debug, Clone)]
+pub(super) struct Condition {
+    pub(super) text: String,
+    filter: RecordFilter,
+}
+
+/// A value of `--skip`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Skip {
+    pub(super) partition: i32,
+    offsets: RangeInclusive<i64>,
+}
+
+/// What a run does with a dead letter.
+pub(super) enum Choice {
+    Skipped,
+    Unmatched,
+    Selected(Option<Origin>),
+    /// The filter needs a part that only the original has.
+    Undecided(Origin),
+}
+
+pub(super) struct Selection<'a> {
+    args: &'a Args,
+    decoder: Option<Decoder<'a>>,
+}
+
+impl FromStr for Condition {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Ok(Self { text: text.trim().to_owned(), filter: text.parse()? })
+    }
+}
+
+impl FromStr for Skip {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parse = || {
+            let (partition, offsets) = text.split_once(':')?;
+            let (first, last) = offsets.split_once('-').unwrap_or((offsets, offsets));
+            Some(Self {
+                partition: partition.parse().ok()?,
+                offsets: first.parse().ok()?..=last.parse().ok()?,
+            })
+        };
+        let skip = parse().filter(|skip| skip.partition >= 0 && !skip.offsets.is_empty());
+        skip.ok_or("expected PARTITION:OFFSET or PARTITION:FIRST-LAST, such as 0:17")
+    }
+}
+
+impl<'a> Selection<'a> {
+    pub(super) fn new(args: &'a Args, decoder: Option<Decoder<'a>>) -> Outcome<Self> {
+        if decoder.is_some() && args.filter.is_none() {
+            let reason =
+                "the decoding options only apply to --where; a redrive writes the bytes unchanged";
+            return Err(Failure::Usage(reason.to_owned()));
+        }
+        Ok(Self { args, decoder })
+    }
+
+    /// Judges a dead letter without reading its original. An error fails the record.
+    pub(super) fn choose(&mut self, partition: i32, letter: &Record<'_>) -> Result<Choice, String> {
+        if self
+            .args
+            .skip
+            .iter()
+            .any(|skip| skip.partition == partition && skip.offsets.contains(&letter.offset.0))
+        {
+            return Ok(Choice::Skipped);
+        }
+        let origin = letter::origin(letter);
+        let known = origin.as_ref().ok().and_then(Option::as_ref);
+        if let Some(origin) =
+            known.filter(|origin| origin.offset.is_some() && self.needs_original(letter))
+        {
+            return Ok(Choice::Undecided(origin.clone()));
+        }
+        match self.matches(known, letter)? {
+            true => origin.map(Choice::Selected),
+            false => Ok(Choice::Unmatched),
+        }
+    }
+
+    /// Whether the filter needs more than a share group's dead letter has. A header may name the schema.
+    fn needs_original(&self, letter: &Record<'_>) -> bool {
+        self.args.filter.as_ref().is_some_and(|Condition { filter, .. }| {
+            let reads_content = filter.reads(Part::Key) || filter.reads(Part::Value);
+            filter.header_names().any(|name| !name.starts_with(SHARE_PREFIX))
+                || (reads_content && (letter.value.is_none() || self.decoder.is_some()))
+        })
+    }
+
+    /// Fails if the filter needs a part that cannot be decoded: the progress must not pass a record that may match.
+    pub(super) fn matches(
+        &mut self,
+        origin: Option<&Origin>,
+        record: &Record<'_>,
+    ) -> Result<bool, String> {
+        let Some(Condition { filter, .. }) = &self.args.filter else { return Ok(true) };
+        let is_decoded = |part| self.decoder.as_ref().is_some_and(|decoder| decoder.decodes(part));
+        if encoded_parts(record).any(|part| filter.reads_fields(part) && !is_decoded(part)) {
+            return Err("it seems to be encoded with a schema, and the filter needs its fields; pass --decode".to_owned());
+        }
+        let topic = origin
+            .map(|origin| &origin.topic)
+            .or(self.args.to.as_ref())
+            .unwrap_or(&self.args.topic);
+        let (record, failures) = match &mut self.decoder {
+            Some(decoder) => decoder.try_decode(topic, record.clone()),
+            None => (record.clone(), Vec::new()),
+        };
+        match failures.into_iter().find(|(part, _)| filter.reads(*part)) {
+            Some((_, reason)) => Err(reason),
+            None => {
+                Ok(filter
+                    .matches([record.key.as_deref(), record.value.as_deref()], &record.headers))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_skip_is_an_offset_or_a_range_in_one_partition() {
+        assert_eq!("2:17".parse(), Ok(Skip { partition: 2, offsets: 17..=17 }));
+        assert_eq!("0:3-9".parse(), Ok(Skip { partition: 0, offsets: 3..=9 }));
+        for text in ["17", "0:", "0:9-3", "-1:3", "0:-3", "a:1"] {
+            assert!(text.parse::<Skip>().is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,117 @@
+"""The CLI and the console lead from a stuck group to its record. The groups share one minute of waiting."""
+
+import shlex
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from threading import Event
+
+import pytest
+from confluent_kafka import AcknowledgeType, Consumer, Producer, TopicPartition
+
+from harness import install
+from harness.admin import create_topic
+from harness.browser import Browser
+from harness.share_queue import Queue, ottla, produce
+from harness.waiting import eventually
+
+pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("browser"), pytest.mark.ottla_only("Ottla's console and tagged fields")]
+
+PICTURES = install.HOME.parent / ".build" / "console"
+
+
+def consume(node, topic, stop, interval=0.0):
+    """Commits each record, and stays at a poison record. Like the Java consumer, it repeats its commits."""
+    with closing(Consumer({"bootstrap.servers": node.address, "group.id": topic, "auto.offset.reset": "earliest",
+                           "enable.auto.commit": False})) as consumer:
+        consumer.subscribe([topic])
+        positions = {}
+        while not stop.wait(interval):
+            if (message := consumer.poll(0.5)) is not None and message.error() is None:
+                is_poison = message.value() == b"poison"
+                positions[message.partition()] = TopicPartition(topic, message.partition(), message.offset() + (not is_poison))
+                if is_poison:
+                    consumer.pause([positions[message.partition()]])
+            if positions:
+                consumer.commit(offsets=list(positions.values()), asynchronous=False)
+
+
+def causes(node, group):
+    return ottla(node.address, "group", "lag", group)[0][0]["causes"]
+
+
+@pytest.fixture(scope="module")
+def groups(node):
+    """Each group has its topic's name. Returns when the group `poisoned` has been stuck for a minute."""
+    topics = {name: create_topic(node.address, name, 2) for name in ("slow", "marked", "idle", "poisoned")}
+    produce(node.address, topics["slow"], [{"value": b"ok", "partition": 0}] * 1000)
+    produce(node.address, topics["idle"], [{"value": b"ok", "partition": 0}])
+    producer = Producer({"bootstrap.servers": node.address, "transactional.id": "marker"})
+    producer.init_transactions(30)
+    for end in (producer.commit_transaction, producer.abort_transaction):
+        producer.begin_transaction()
+        producer.produce(topics["marked"], b"ok", partition=0)
+        producer.flush(30)
+        end(30)
+    stop = Event()
+    with ThreadPoolExecutor(len(topics)) as pool:
+        members = [pool.submit(consume, node, topic, stop, name == "slow") for name, topic in topics.items()]
+        try:
+            for name in ("marked", "idle"):
+                eventually(f"a commit of {name}", lambda name=name: [row["committed"] for group in ottla(node.address, "group", "lag")[0]
+                           if group["group"] == topics[name] for row in group["partitions"]], [1, None])
+            produce(node.address, topics["poisoned"], [{"value": value, "partition": 1} for value in (b"ok", b"ok", b"poison", b"ok")])
+            started = time.monotonic()
+            eventually("a stuck member", lambda: [it["cause"] for it in causes(node, topics["poisoned"])], ["member"], 120, 2)
+            assert time.monotonic() - started > 55
+            yield topics
+        finally:
+            stop.set()
+        for member in members:
+            member.result()
+
+
+@pytest.fixture(scope="module")
+def browser():
+    PICTURES.mkdir(parents=True, exist_ok=True)
+    with closing(Browser()) as browser:
+        yield browser
+
+
+def test_the_cli_prints_the_command_that_shows_the_record(node, groups):
+    [cause] = causes(node, groups["poisoned"])
+    assert f"stuck at offset 2 of {groups['poisoned']}-1" in cause["message"]
+    assert ottla(node.address, *shlex.split(cause["record"]["command"])[1:])[0]["value"] == "poison"
+
+
+def test_progress_transaction_markers_and_a_new_record_are_not_a_stuck_group(node, groups):
+    produce(node.address, groups["idle"], [{"value": b"poison", "partition": 0}])
+    for name in ("slow", "marked", "idle"):
+        [group], _ = ottla(node.address, "group", "lag", groups[name])
+        assert (group["lag"] > 0, group["causes"]) == (True, []), name
+
+
+def test_the_groups_page_links_the_record(node, groups, browser):
+    topic = groups["poisoned"]
+    browser.open(f"127.0.0.1:{node.admin_port}", f"groups/{topic}").wait_for(f"stuck at offset 2 of {topic}-1")
+    browser.picture(PICTURES / "stuck-group.png")
+    browser.click(f"Show offset 2 of {topic}-1")
+    assert browser.first(".record summary").text.split()[::4] == ["1:2", "poison"]
+    assert browser.complaints() == []
+
+
+def test_a_share_groups_page_shows_the_record_that_holds_its_window(node, browser):
+    queue = Queue(node.address, "held", {"ottla.share.retry.backoff.ms": "900000", "share.partition.max.record.locks": "100"})
+    produce(node.address, queue.topic, [{"value": b"poison" if n == 3 else b"ok"} for n in range(150)])
+    seen = []
+    with ThreadPoolExecutor() as pool:
+        stop = Event()
+        member = pool.submit(queue.work, lambda it: seen.append(it) or (AcknowledgeType.RELEASE if it.offset() == 3 else AcknowledgeType.ACCEPT), stop.is_set)
+        try:
+            eventually("the deliveries", lambda: len(seen), lambda count: count >= 103)
+            browser.open(f"127.0.0.1:{node.admin_port}", f"groups/{queue.group}").wait_for("is at offset 3, and blocks new records")
+            assert browser.row(f"{queue.topic}-0")[4] == "1"
+            browser.picture(PICTURES / "waiting-records.png")
+        finally:
+            stop.set()
+        member.result()
