@@ -28,7 +28,8 @@ def read(bootstrap: str, topic: str) -> list[dict[str, Any]]:
         return None if text is None else bytes.fromhex(text)
 
     return [{**record, "key": decode(record["key"]), "value": decode(record["value"]),
-             "headers": [(name, decode(value)) for name, value in record["headers"]]} for record in clients.read("confluent", bootstrap, [topic])]
+             "headers": [(name, decode(value)) for name, value in record["headers"]]}
+            for record in clients.read("confluent", bootstrap, [topic])]
 
 
 def ottla(bootstrap: str, *words: object, code: int = 0) -> tuple[Any, str]:

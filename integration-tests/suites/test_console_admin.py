@@ -525,3 +525,15 @@ def test_a_record_is_produced_again_with_its_bytes_and_the_users_permissions(nod
     assert "Record produced to repaired-" in resend("admin", topic="repaired", value="fixed", headers="by: admin")
     assert copies("repaired") == [(original["key"], b"fixed", [("binary", b"\xfe"), ("none", None), ("by", b"admin")])]
     assert browser.driver.title != "caught"
+
+
+def test_a_share_groups_dead_letter_leads_to_its_original(node, browser):
+    node.cli("topic", "create", "dlq.orders")
+    headers = {"__dlq.errors.topic": "orders", "__dlq.errors.partition": "0", "__dlq.errors.offset": "2"}
+    produce(node.address, "dlq.orders", [{"headers": headers}])
+    browser.visit("admin", "topics/dlq.orders/messages").first(".record summary").click()
+    browser.press("Produce again…")
+    assert "produce the original again instead" in browser.first("dialog[open] .notice.bad").text
+    browser.press("Cancel")
+    browser.click("Show the original, offset 2 of orders-0")
+    assert browser.driver.current_url.endswith("#/topics/orders/messages?from=offset&at=2&partition=0")

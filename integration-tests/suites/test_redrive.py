@@ -39,6 +39,10 @@ def redrive(bootstrap, *words, code=0):
     return ottla(bootstrap, "topic", "redrive", *words, code=code)
 
 
+def command(bootstrap, *words):
+    return [install.ottla(), "topic", "redrive", *words, "-b", bootstrap]
+
+
 def values(bootstrap, topic):
     return [record["value"] for record in read(bootstrap, topic)]
 
@@ -70,6 +74,8 @@ def test_without_the_original_a_copy_lacks_its_headers_and_a_reference_fails(boo
         produce(bootstrap, queue.topic, [{"key": b"k", "value": value, "headers": HEADERS} for value in (b"old", b"new")])
         queue.reject(2)
         ottla(bootstrap, "topic", "trim-prefix", queue.topic, "--offset", 1, "--execute")
+    _, errors = redrive(bootstrap, copies.dead_letters, "--confirm", copies.topic, "--where", "header.a != b", code=1)
+    assert "needs the application's headers" in errors
     report, errors = redrive(bootstrap, copies.dead_letters, "--confirm", copies.topic)
     assert (report["written"], report["without_headers"], "lacks the application's headers" in errors) == (2, 1, True)
     assert [(it["value"], len(it["headers"])) for it in read(bootstrap, copies.topic)] == [(b"new", 3), (b"old", 1), (b"new", 4)]
@@ -91,6 +97,15 @@ def test_a_record_of_a_recreated_topic_is_not_taken_for_the_original(bootstrap):
     assert values(bootstrap, origin) == [b"unrelated", b"copied", b"unrelated"]
 
 
+def test_a_streams_dead_letter_is_completed_and_a_filter_needs_no_excluded_origin(bootstrap):
+    origin, letters = create_topic(bootstrap, "streams"), create_topic(bootstrap, "streams.dead")
+    produce(bootstrap, origin, [{"key": b"k", "value": b"v", "headers": HEADERS}])
+    position = {"__streams.errors.partition": "0", "__streams.errors.offset": "0"}
+    produce(bootstrap, letters, [{"headers": {"__streams.errors.topic": topic, **position}} for topic in ("unconfirmed", origin)])
+    redrive(bootstrap, letters, "--confirm", origin, "--where", f"value = v and header.__streams.errors.topic = {origin}")
+    assert [content(it) for it in read(bootstrap, origin)][1:] == [(0, b"k", b"v", [*HEADERS, (COUNT, b"1")])]
+
+
 def test_a_filter_sees_the_original_and_has_its_own_progress(bootstrap):
     queue = Queue(bootstrap, "filtered", {})
     produce(bootstrap, queue.topic, [{"value": b'{"n":%d}' % n, "headers": {"tenant": "ab"[n % 2]}} for n in range(6)])
@@ -105,7 +120,8 @@ def test_a_filter_sees_the_original_and_has_its_own_progress(bootstrap):
 def test_springs_records_keep_their_partition_in_the_origin_and_follow_their_key_elsewhere(bootstrap):
     origin, other, control = (create_topic(bootstrap, name, 5) for name in ("spring", "elsewhere", "control"))
     letters, keys = create_topic(bootstrap, "spring-dlt"), [b"key %d" % n for n in range(20)]
-    headers = [("kafka_dlt-original-topic", origin), ("kafka_dlt-original-partition", struct.pack(">i", 4)), ("kafka_dlt-exception-message", "x")]
+    headers = [("kafka_dlt-original-topic", origin), ("kafka_dlt-original-partition", struct.pack(">i", 4)),
+               ("kafka_dlt-exception-message", "x")]
     produce(bootstrap, letters, [{"key": key, "value": b"v", "headers": [*headers, *HEADERS]} for key in keys])
     redrive(bootstrap, letters, "--confirm", origin)
     assert [content(it) for it in read(bootstrap, origin)] == [(4, key, b"v", [*HEADERS, (COUNT, b"1")]) for key in keys]
@@ -125,11 +141,13 @@ def test_a_forged_origin_stops_only_its_partition(bootstrap, forgery):
                       "internal": (connect_letter("__consumer_offsets", b"x"), "internal topic"),
                       "partition": (connect_letter(origin, b"x", 7), "partition 7"),
                       "none": ({"value": b"x", "partition": 0}, "no origin")}[forgery]
-    produce(bootstrap, letters, [connect_letter(origin, b"a"), forged, connect_letter(origin, b"c"), {**connect_letter(origin, b"b"), "partition": 1}])
+    produce(bootstrap, letters, [connect_letter(origin, b"a"), forged, connect_letter(origin, b"c"),
+                                 {**connect_letter(origin, b"b"), "partition": 1}])
     run = [letters, "--confirm", f"{origin},__consumer_offsets"]
     for words, written in (["--dry-run"], 2), ([], 2), ([], 0):
         report, _ = redrive(bootstrap, *run, *words, code=1)
-        assert (report["written"], [(it["partition"], it["offset"], reason in it["reason"]) for it in report["failures"]]) == (written, [(0, 1, True)])
+        failures = [(it["partition"], it["offset"], reason in it["reason"]) for it in report["failures"]]
+        assert (report["written"], failures) == (written, [(0, 1, True)])
     redrive(bootstrap, *run, "--skip", "0:1")
     assert (values(bootstrap, origin), values(bootstrap, victim)) == ([b"a", b"b", b"c"], [])
 
@@ -140,7 +158,7 @@ def test_the_prompt_confirms_only_the_names_that_the_user_types(bootstrap):
     for typed, written in [("yes", []), (origin, [b"a"])]:
         keyboard, terminal = pty.openpty()
         os.write(keyboard, f"{typed}\n".encode())
-        done = subprocess.run([install.ottla(), "topic", "redrive", letters, "-b", bootstrap], stdin=terminal, capture_output=True, timeout=60)
+        done = subprocess.run(command(bootstrap, letters), stdin=terminal, capture_output=True, timeout=60)
         os.close(keyboard)
         os.close(terminal)
         assert (done.returncode, values(bootstrap, origin), values(bootstrap, victim)) == (1, written, []), done.stderr
@@ -149,9 +167,11 @@ def test_the_prompt_confirms_only_the_names_that_the_user_types(bootstrap):
 def test_a_rejected_record_has_no_written_successor_and_a_compacted_target_needs_its_option(bootstrap):
     origin = create_topic(bootstrap, "strict", 2, {"cleanup.policy": "compact", "max.message.bytes": "2000"})
     letters, sent = create_topic(bootstrap, "strict.dead"), [b"%d" % n for n in range(12)]
-    sent[3] = b"x" * 3000
+    sent[3] = random.Random(0).randbytes(3000)
+    sent[9] = b"compressible" * 200
     produce(bootstrap, letters, [connect_letter(origin, value, n // 10, key=None if n == 7 else b"%d" % n) for n, value in enumerate(sent)])
-    assert "--allow-compacted" in redrive(bootstrap, letters, "--confirm", origin, code=1)[1]
+    _, errors = redrive(bootstrap, letters, "--confirm", origin, code=1)
+    assert ("--allow-compacted" in errors, "--skip" in errors, "\\n" in errors) == (True, False, False)
     run = [letters, "--confirm", origin, "--allow-compacted"]
     for words, failed in ([], 3), ([], 3), (["--skip", "0:3"], 7):
         assert [it["offset"] for it in redrive(bootstrap, *run, *words, code=1)[0]["failures"]] == [failed]
@@ -160,7 +180,7 @@ def test_a_rejected_record_has_no_written_successor_and_a_compacted_target_needs
     assert values(bootstrap, origin) == sent[:3] + sent[4:7] + sent[8:]
 
 
-def test_aborted_dead_letters_are_not_written(bootstrap):
+def test_aborted_dead_letters_are_not_written_and_open_ones_are_reported(bootstrap):
     target, letters = create_topic(bootstrap, "committed"), create_topic(bootstrap, "committed.dead")
     producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": letters})
     producer.init_transactions(60)
@@ -168,6 +188,8 @@ def test_aborted_dead_letters_are_not_written(bootstrap):
         producer.begin_transaction()
         producer.produce(letters, value)
         producer.flush(30)
+        report, errors = redrive(bootstrap, letters, "--to", target)
+        assert (report["written"], report["remaining"] > 0, "open transaction" in errors) == (0, True, True)
         end(30)
     until("the commit marker", lambda: redrive(bootstrap, letters, "--to", target)[0]["written"])
     assert values(bootstrap, target) == [b"committed"]
@@ -177,7 +199,7 @@ def test_a_run_keeps_its_rate_and_ends_while_dead_letters_arrive(bootstrap):
     target, letters = create_topic(bootstrap, "paced"), create_topic(bootstrap, "paced.dead")
     produce(bootstrap, letters, [{"value": b"%d" % n} for n in range(40)])
     sent = 40
-    with subprocess.Popen([install.ottla(), "topic", "redrive", letters, "--to", target, "--rate", "20", "-b", bootstrap]) as process:
+    with subprocess.Popen(command(bootstrap, letters, "--to", target, "--rate", "20")) as process:
         while process.poll() is None:
             produce(bootstrap, letters, [{"value": b"%d" % n} for n in range(sent, sent + 5)])
             sent += 5
@@ -187,6 +209,19 @@ def test_a_run_keeps_its_rate_and_ends_while_dead_letters_arrive(bootstrap):
     assert written[39]["timestamp"] - written[0]["timestamp"] >= 1800
     redrive(bootstrap, letters, "--to", target)
     assert values(bootstrap, target) == [b"%d" % n for n in range(sent)]
+
+
+def test_an_interrupted_run_reports_and_commits_what_it_wrote(bootstrap):
+    target, letters = create_topic(bootstrap, "interrupted"), create_topic(bootstrap, "interrupted.dead")
+    sent = [b"%d" % n for n in range(1000)]
+    produce(bootstrap, letters, [{"value": value} for value in sent])
+    with subprocess.Popen(command(bootstrap, letters, "--to", target, "--rate", "20"), stdout=subprocess.PIPE, text=True) as process:
+        until("a write", lambda: values(bootstrap, target))
+        process.terminate()
+        output, _ = process.communicate(timeout=60)
+    assert (process.returncode, f"{len(values(bootstrap, target))} record(s) written" in output) == (143, True)
+    redrive(bootstrap, letters, "--to", target)
+    assert values(bootstrap, target) == sent
 
 
 def test_runs_that_are_killed_lose_nothing_and_repeat_at_most_100_records_each(bootstrap):
@@ -200,7 +235,7 @@ def test_runs_that_are_killed_lose_nothing_and_repeat_at_most_100_records_each(b
     kills = 0
     while kills < 12:
         before = size()
-        with subprocess.Popen([install.ottla(), "topic", "redrive", letters, "--confirm", origin, "--rate", "3000", "-b", bootstrap]) as process:
+        with subprocess.Popen(command(bootstrap, letters, "--confirm", origin, "--rate", "3000")) as process:
             until("a write", lambda before=before, process=process: size() > before or process.poll() is not None)
             time.sleep(rng.random() / 20)
             process.kill()

@@ -104,9 +104,14 @@ def test_a_share_groups_page_shows_the_record_that_holds_its_window(node, browse
     queue = Queue(node.address, "held", {"ottla.share.retry.backoff.ms": "900000", "share.partition.max.record.locks": "100"})
     produce(node.address, queue.topic, [{"value": b"poison" if n == 3 else b"ok"} for n in range(150)])
     seen = []
+
+    def verdict(message):
+        seen.append(message)
+        return AcknowledgeType.RELEASE if message.value() == b"poison" else AcknowledgeType.ACCEPT
+
     with ThreadPoolExecutor() as pool:
         stop = Event()
-        member = pool.submit(queue.work, lambda it: seen.append(it) or (AcknowledgeType.RELEASE if it.offset() == 3 else AcknowledgeType.ACCEPT), stop.is_set)
+        member = pool.submit(queue.work, verdict, stop.is_set)
         try:
             eventually("the deliveries", lambda: len(seen), lambda count: count >= 103)
             browser.open(f"127.0.0.1:{node.admin_port}", f"groups/{queue.group}").wait_for("is at offset 3, and blocks new records")

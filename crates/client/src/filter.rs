@@ -75,6 +75,16 @@ impl RecordFilter {
         })
     }
 
+    /// Whether a condition on one of the headers that `is_known` selects fails, whatever the rest of the record is.
+    pub fn excludes(&self, headers: &[RecordHeader<'_>], is_known: impl Fn(&str) -> bool) -> bool {
+        self.0.iter().any(|condition| match &condition.subject {
+            Subject::Header(name) => {
+                is_known(name) && condition.holds_for_header(headers, name) == condition.is_negated
+            }
+            Subject::Data(..) => false,
+        })
+    }
+
     /// Whether a record with this decoded key and value meets all conditions.
     pub fn matches(&self, [key, value]: [Option<&[u8]>; 2], headers: &[RecordHeader<'_>]) -> bool {
         self.0.iter().all(|condition| {

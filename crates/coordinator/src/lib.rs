@@ -73,8 +73,8 @@ pub use crate::{
     },
     shard::GroupCoordinatorShard,
     share::{
-        Delays, RetryBackoff, ShareCoordinatorAction, ShareCoordinatorConfig,
-        ShareCoordinatorShard, ShareStateOperation, ShareStateRequest, WaitingRecords,
+        RetryBackoff, ShareCoordinatorAction, ShareCoordinatorConfig, ShareCoordinatorShard,
+        ShareStateOperation, ShareStateRequest, WaitingRecords,
     },
     transaction::{
         TransactionCoordinatorAction, TransactionCoordinatorConfig, TransactionCoordinatorShard,

@@ -142,7 +142,7 @@ impl SharePartitionManager {
             } else if is_connected && shared.unstored_start().is_some() {
                 // As in Kafka, an unstored start offset lasts while a former member stays connected.
                 shared.invalidate();
-            } else if shared.has_delays(now) {
+            } else if shared.waiting_records(now).is_some() {
                 // A restart of the group's only member must not end the retry backoff.
                 shared.invalidate();
             } else {

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_config::{GroupConfig, OffsetReset};
 use ottla_coordinator::{
-    Acknowledge, Acquire, Acquired, DeadLetters, Delays, RetryBackoff, ShareChange, ShareKey,
-    ShareLimits, SharePartition, ShareState, WaitingRecords,
+    Acknowledge, Acquire, Acquired, DeadLetters, RetryBackoff, ShareChange, ShareKey, ShareLimits,
+    SharePartition, ShareState, WaitingRecords,
 };
 use ottla_locks::Mutex;
 use ottla_protocol::ErrorCode;
@@ -60,23 +60,21 @@ struct State {
     /// target.
     reset_at: Option<Timestamp>,
     unstored_start: Option<UnstoredStart>,
-    /// The delays of the retry backoff while no state is loaded.
-    delays: Delays,
+    /// While no state is loaded, the last one if it has delays of the retry backoff.
+    delayed: Option<SharePartition>,
 }
 
 impl State {
     fn unload(&mut self, error: ErrorCode) {
-        if let LoadState::Ready(records) = &self.load_state {
-            self.delays = records.delays();
+        if let LoadState::Ready(records) =
+            std::mem::replace(&mut self.load_state, LoadState::Failed(error))
+        {
+            self.delayed = records.next_due().is_some().then_some(records);
         }
-        self.load_state = LoadState::Failed(error);
     }
 
-    fn has_delays(&self, now: Monotonic) -> bool {
-        match &self.load_state {
-            LoadState::Ready(records) => records.waiting(now).is_some(),
-            _ => self.delays.are_pending(now),
-        }
+    fn waiting_records(&self, now: Monotonic) -> Option<WaitingRecords> {
+        self.load_state.records().or(self.delayed.as_ref())?.waiting(now)
     }
 }
 
@@ -84,7 +82,7 @@ impl State {
 #[derive(Default)]
 pub(super) struct Unstored {
     start: Option<UnstoredStart>,
-    delays: Delays,
+    delayed: Option<SharePartition>,
 }
 
 /// A start offset that `share.auto.offset.reset` chose and no write has stored yet. It must survive
@@ -228,7 +226,7 @@ impl SharedPartition {
             last_fetch: now,
             reset_at: None,
             unstored_start: unstored.start,
-            delays: unstored.delays,
+            delayed: unstored.delayed,
         };
         Self {
             key: key.clone(),
@@ -250,17 +248,12 @@ impl SharedPartition {
 
     pub(super) fn unstored(&self) -> Unstored {
         let state = self.state.lock();
-        Unstored { start: state.unstored_start, delays: state.delays.clone() }
+        Unstored { start: state.unstored_start, delayed: state.delayed.clone() }
     }
 
-    /// Whether a record waits for the retry backoff, even if the state is not loaded.
-    pub(super) fn has_delays(&self, now: Monotonic) -> bool {
-        self.state.lock().has_delays(now)
-    }
-
-    /// Summarizes the records that wait for the retry backoff.
+    /// Summarizes the records that wait for the retry backoff, even while the group has no session.
     pub(crate) fn waiting_records(&self, now: Monotonic) -> Option<WaitingRecords> {
-        self.state.lock().load_state.records()?.waiting(now)
+        self.state.lock().waiting_records(now)
     }
 
     /// Records that a write succeeded; every write includes the start offset.
@@ -285,7 +278,9 @@ impl SharedPartition {
             LoadState::Loading => true,
             LoadState::New | LoadState::OutOfRange | LoadState::Failed(_) => false,
         };
-        !is_in_use && state.last_fetch.plus_millis(IDLE_MS) <= now && !state.has_delays(now)
+        !is_in_use
+            && state.last_fetch.plus_millis(IDLE_MS) <= now
+            && state.waiting_records(now).is_none()
     }
 
     pub(super) fn on_loaded(
@@ -296,6 +291,7 @@ impl SharedPartition {
     ) {
         self.update(|state| {
             state.state_epoch = response.state_epoch;
+            let delayed = state.delayed.take_if(|_| response.error == ErrorCode::None);
             state.load_state = match response.error {
                 ErrorCode::None if response.start_offset == Offset::NONE.0 => LoadState::New,
                 ErrorCode::None if response.start_offset < 0 => LoadState::OutOfRange,
@@ -304,7 +300,9 @@ impl SharedPartition {
                     let start = response.start_offset;
                     let mut records = SharePartition::new(limits, start, &response.batches);
                     records.set_backoff(backoff);
-                    records.restore_delays(&std::mem::take(&mut state.delays));
+                    if let Some(earlier) = delayed {
+                        records.restore_delays(&earlier);
+                    }
                     LoadState::Ready(records)
                 }
                 error => LoadState::Failed(to_client_error(error)),

@@ -1,8 +1,8 @@
 //! Finds the records at which a consumer group is stuck, for the CLI and the console.
 //!
 //! A partition is stuck if it is assigned, its committed offset has not changed for a minute, and its next record is
-//! at least that old. A consumer that takes longer for one batch, or commits less often, looks the same, and the
-//! message says so.
+//! at least that old. A member that has just started counts too, because a poison record often restarts its consumer.
+//! `docs/reference/cli-behavior.md` lists what else looks the same.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -92,8 +92,9 @@ impl Cluster {
                 continue;
             };
             let message = format!(
-                "member {:?} at {} is stuck at offset {offset} of {}, or takes long to process it: the \
-                 committed offset has not changed for {}, with a lag of {}",
+                "member {:?} at {} seems stuck at offset {offset} of {}: the committed offset has not \
+                 changed for {}, with a lag of {}. If the member has just started, check again after its \
+                 first commit",
                 member.client_id,
                 member.host.trim_start_matches('/'),
                 row.partition,

@@ -1,7 +1,7 @@
 // One record in the list of a topic's messages: its row, and its details when expanded.
 
 import { add, fill, h } from "./dom.js";
-import { resendForm } from "./resend.js";
+import { originalLink, resendForm } from "./resend.js";
 import { bytes, moment, notice, table } from "./show.js";
 
 /** The bytes that a hex dump shows at most. */
@@ -123,7 +123,7 @@ function details(place, record, search, isWhole) {
   h("div", { class: "bar" },
     record.too_large_until == null && h("button", { click: resend }, "Produce again…"),
     isTruncated && h("button", { click: showWhole }, "Show up to 4 MiB"),
-    h("button", { title: command, click: copy }, "Copy consume command"), copied));
+    h("button", { title: command, click: copy }, "Copy consume command"), originalLink(record), copied));
 }
 
 /** The column headings above the rows. */

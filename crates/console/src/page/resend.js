@@ -3,6 +3,7 @@
 import { ApiError, part, post } from "./api.js";
 import { field, numberOf, openForm, parsePairs, textOf } from "./dialog.js";
 import { h, plain } from "./dom.js";
+import { notice, recordLink } from "./show.js";
 
 /** The encodings whose text can be turned into bytes again. */
 const EDITABLE = ["string", "json", "avro", "protobuf", "json-schema"];
@@ -36,6 +37,22 @@ function partEditor(label, data, topic) {
   return { controls: [h("label", null, label, text.element), hasSchema && schema], isChanged: text.isChanged, fields };
 }
 
+/** The record that an incomplete dead letter of a share group or of Kafka Streams names, if it is one. @param {any} record */
+function originalOf(record) {
+  for (const prefix of ["__dlq.errors.", "__streams.errors."]) {
+    const [topic, partition, offset] = ["topic", "partition", "offset"]
+      .map((name) => record.headers.findLast((/** @type {any} */ header) => header.key.text === prefix + name)?.value?.text);
+    if (topic != null && [partition, offset].every((text) => /^\d+$/.test(text))) return { topic, partition, offset };
+  }
+  return null;
+}
+
+/** A link from such a dead letter to its original. @param {any} record */
+export function originalLink(record) {
+  const original = originalOf(record);
+  return original && recordLink(original, `Show the original, offset ${original.offset} of ${original.topic}-${original.partition}`);
+}
+
 /** @param {string} topic @param {any} record */
 export function resendForm(topic, record) {
   const [key, value] = [partEditor("Key", record.key, topic), partEditor("Value", record.value, topic)];
@@ -53,7 +70,9 @@ export function resendForm(topic, record) {
   key.controls[0].addEventListener("input", followKey);
   openForm({
     title: `Produce offset ${record.offset} of ${topic}-${record.partition} again`,
-    content: [h("p", null, "The copy gets a new offset and timestamp, and every group of the topic receives it. "
+    content: [originalOf(record) && notice("This dead letter lacks the application’s headers, and possibly the key and the value. "
+      + "To retry its task, produce the original again instead.", true),
+    h("p", null, "The copy gets a new offset and timestamp, and every group of the topic receives it. "
       + "In a compacted topic, it replaces the key’s newer value."),
     h("div", { class: "pair" }, field("Topic", { name: "topic", required: true, value: topic, input: followKey }), partition),
     key.controls, value.controls,

@@ -15,7 +15,7 @@ pub use batch::{DeliveryState, StateBatch};
 pub use group::ShareGroupState;
 pub(crate) use group::{ShareGroup, ShareGroupChange, describe_error, share_group_change};
 pub use partition::{
-    Acknowledge, Acquire, AcquireMode, Acquired, DeadLetters, Delays, RetryBackoff, ShareChange,
+    Acknowledge, Acquire, AcquireMode, Acquired, DeadLetters, RetryBackoff, ShareChange,
     ShareLimits, SharePartition, WaitingRecords,
 };
 pub use state::{

@@ -13,7 +13,7 @@ use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Monotonic;
 
-pub use self::backoff::{Delays, RetryBackoff, WaitingRecords};
+pub use self::backoff::{RetryBackoff, WaitingRecords};
 use super::batch::{DeliveryState, StateBatch};
 
 /// How a ShareFetch applies its record limit (`share.acquire.mode`).

@@ -101,7 +101,7 @@ fn a_reload_restores_only_the_delays_whose_delivery_count_is_unchanged() {
         count,
     };
     let mut reloaded = load(&[stored(1, 1), stored(2, 2)]);
-    reloaded.restore_delays(&partition.delays());
+    reloaded.restore_delays(&partition);
     assert_eq!(fetch(&mut reloaded, 3, 1), [0, 2]);
     assert_eq!(fetch(&mut reloaded, 3, 100), [1]);
 }

@@ -52,6 +52,9 @@ impl UnframedDecoder {
             (Loaded::Protobuf(schema), _) => {
                 // Protobuf decodes almost any data as any message, so a guess would print wrong values.
                 let names = schema.top_level_messages();
+                if names.is_empty() {
+                    return Err("it defines no message".to_owned());
+                }
                 let found = schema
                     .select(message, &mut Vec::new())
                     .filter(|_| message.is_some() || names.len() == 1);
@@ -111,8 +114,14 @@ mod tests {
     fn decode(text: &str, message: Option<&str>, data: &[u8]) -> Result<String, String> {
         let read = |path: &str| {
             Ok(match path {
-                "a/person.proto" => Some("syntax = 'proto3'; package a; import 'a/name.proto'; message Person { Name name = 1; }".to_owned()),
-                "a/name.proto" => Some("syntax = 'proto3'; package a; message Name { string first = 1; }".to_owned()),
+                "a/person.proto" => Some(
+                    "syntax = 'proto3'; package a; import 'a/name.proto';
+                    message Person { Name name = 1; }"
+                        .to_owned(),
+                ),
+                "a/name.proto" => Some(
+                    "syntax = 'proto3'; package a; message Name { string first = 1; }".to_owned(),
+                ),
                 _ => None,
             })
         };

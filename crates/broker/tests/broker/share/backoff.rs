@@ -81,6 +81,7 @@ fn a_delay_outlasts_the_last_session_and_the_idle_timeout() {
     let mut holder = Holder::start();
     holder.release(-1);
     holder.node.pass(11 * MINUTE);
+    assert_eq!(holder.waiting(), 1);
     assert!(!holder.is_available());
     holder.node.pass(MINUTE);
     assert!(holder.is_available());

@@ -30,13 +30,6 @@ pub struct WaitingRecords {
     pub holds_window: bool,
 }
 
-/// The waiting ranges of a share partition that has been unloaded, by first offset.
-#[derive(Debug, Clone, Default)]
-pub struct Delays {
-    ranges: Vec<(i64, Range)>,
-    last_due: Monotonic,
-}
-
 impl RetryBackoff {
     pub(super) const fn is_enabled(self) -> bool {
         self.initial_ms > 0
@@ -47,14 +40,6 @@ impl RetryBackoff {
         let doublings = range.count.saturating_sub(1).clamp(0, 62);
         let delay_ms = self.initial_ms.saturating_mul(1 << doublings).min(self.max_ms);
         Some(range.released_at?.plus_millis(delay_ms))
-    }
-}
-
-impl Delays {
-    /// Whether a record still waits at `now`.
-    #[must_use]
-    pub fn are_pending(&self, now: Monotonic) -> bool {
-        self.last_due > now
     }
 }
 
@@ -104,21 +89,12 @@ impl SharePartition {
         })
     }
 
-    /// Copies the delays, for [`Self::restore_delays`].
-    #[must_use]
-    pub fn delays(&self) -> Delays {
-        let ranges = self.ranges.iter().filter(|(_, range)| range.released_at.is_some());
-        let last_due = self.ranges.values().filter_map(|range| self.backoff.due(range)).max();
-        Delays {
-            ranges: ranges.map(|(first, range)| (*first, range.clone())).collect(),
-            last_due: last_due.unwrap_or_default(),
-        }
-    }
-
-    /// Applies earlier delays to a state that has just been loaded. A record waits only if its delivery count is
+    /// Copies the delays of an earlier state to one that has just been loaded. A record waits only if its delivery count is
     /// unchanged, so a reset of the group's offsets ends all delays.
-    pub fn restore_delays(&mut self, delays: &Delays) {
-        for (first, earlier) in &delays.ranges {
+    pub fn restore_delays(&mut self, earlier: &Self) {
+        for (first, earlier) in
+            earlier.ranges.iter().filter(|(_, range)| range.released_at.is_some())
+        {
             self.split(*first);
             self.split(earlier.last + 1);
             for (_, range) in self.ranges.range_mut(*first..=earlier.last) {

@@ -8,14 +8,14 @@ use ottla_protocol::records::{Record, RecordHeader};
 /// Counts how often a record has been written back, in decimal digits.
 const COUNT_HEADER: &str = "ottla.redrive.count";
 
-/// The prefix of all headers of a share group's dead letter (KIP-1191).
-pub(super) const SHARE_PREFIX: &str = "__dlq.errors.";
+/// The prefixes of all headers in the dead letters of share groups (KIP-1191) and of Kafka Streams (KIP-1034).
+const INCOMPLETE_PREFIXES: [&str; 2] = ["__dlq.errors.", "__streams.errors."];
 
 /// The prefixes of the headers `topic` and `partition`.
 const CONVENTIONS: [(&str, Convention); 5] = [
-    (SHARE_PREFIX, Convention::ShareGroup),
-    ("__connect.errors.", Convention::Text),
-    ("__streams.errors.", Convention::Text),
+    (INCOMPLETE_PREFIXES[0], Convention::Incomplete),
+    (INCOMPLETE_PREFIXES[1], Convention::Incomplete),
+    ("__connect.errors.", Convention::Connect),
     ("kafka_dlt-original-", Convention::Spring),
     // Spring's retry topics use these names.
     ("kafka_original-", Convention::Spring),
@@ -30,9 +30,9 @@ const TOPIC_LENGTH_MAX: usize = 249;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Convention {
     /// Decimal numbers. The dead letter lacks the application's headers, and may lack the key and the value.
-    ShareGroup,
+    Incomplete,
     /// Decimal numbers.
-    Text,
+    Connect,
     /// Big-endian numbers.
     Spring,
 }
@@ -52,11 +52,13 @@ pub(super) fn origin(letter: &Record<'_>) -> Result<Option<Origin>, String> {
         let prefix = header.key.strip_suffix(b"topic")?;
         CONVENTIONS.into_iter().find(|(known, _)| known.as_bytes() == prefix)
     };
-    let has_share_header =
-        || letter.headers.iter().any(|it| it.key.starts_with(SHARE_PREFIX.as_bytes()));
-    let found = letter.headers.iter().rev().find_map(convention_of);
+    let without_topic = || {
+        let is_used =
+            |prefix: &&str| letter.headers.iter().any(|it| it.key.starts_with(prefix.as_bytes()));
+        Some((INCOMPLETE_PREFIXES.into_iter().find(is_used)?, Convention::Incomplete))
+    };
     let Some((prefix, convention)) =
-        found.or_else(|| has_share_header().then_some((SHARE_PREFIX, Convention::ShareGroup)))
+        letter.headers.iter().rev().find_map(convention_of).or_else(without_topic)
     else {
         return Ok(None);
     };
@@ -66,16 +68,21 @@ pub(super) fn origin(letter: &Record<'_>) -> Result<Option<Origin>, String> {
     let topic = topic.ok_or_else(|| invalid("topic"))?;
     let partition = value("partition").and_then(|bytes| match convention {
         Convention::Spring => bytes.try_into().ok().map(i32::from_be_bytes),
-        Convention::ShareGroup | Convention::Text => parse(bytes),
+        Convention::Incomplete | Convention::Connect => parse(bytes),
     });
-    let is_required = convention == Convention::ShareGroup || value("partition").is_some();
+    let is_required = convention == Convention::Incomplete || value("partition").is_some();
     if is_required && partition < Some(0) {
         return Err(invalid("partition"));
     }
     let offset = value("offset").and_then(parse).filter(|offset| *offset >= 0);
     let offset =
-        (convention == Convention::ShareGroup).then(|| offset.ok_or_else(|| invalid("offset")));
+        (convention == Convention::Incomplete).then(|| offset.ok_or_else(|| invalid("offset")));
     Ok(Some(Origin { topic, partition, offset: offset.transpose()? }))
+}
+
+/// Whether an incomplete dead letter has this header itself.
+pub(super) fn is_own_header(name: &str) -> bool {
+    INCOMPLETE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Removes the headers that describe a dead letter's origin and failure.

@@ -28,6 +28,7 @@ use crate::commands::schema::records::DecodeArgs;
 use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::properties::Properties;
+use crate::runtime::until_signal;
 
 pub(super) const EXAMPLES: &str = "Examples:
   ottla topic redrive dlq.jobs --dry-run            # show what would be written, and where
@@ -103,7 +104,7 @@ pub(crate) async fn run(
         topics.prompt(&routes)?;
         // A user who may not commit would write the same records in every run.
         progress.commit_all(cluster).await?;
-        Some(Writer::new(args.rate, cluster).await?)
+        Some(Writer::new(args.rate))
     };
     let transfer = Transfer {
         args,
@@ -113,6 +114,7 @@ pub(crate) async fn run(
         progress: &mut progress,
         report: &mut report,
         cluster,
+        signal: Box::pin(until_signal(std::future::pending())),
     };
     let transferred = transfer.run().await;
     report.finish(progress.remaining(), transferred, out)

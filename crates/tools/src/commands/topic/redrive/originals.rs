@@ -1,4 +1,4 @@
-//! Completes the dead letters of share groups from their original records.
+//! Completes the dead letters of share groups and of Kafka Streams from their original records.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -19,6 +19,8 @@ const ISOLATION: IsolationLevel = IsolationLevel::ReadCommitted;
 pub(super) struct Progress {
     pub(super) group: String,
     pub(super) pending: BTreeMap<TopicPartition, Range<i64>>,
+    /// The number of offsets from the first open transactions on.
+    unstable: i64,
 }
 
 impl Progress {
@@ -40,8 +42,10 @@ impl Progress {
         };
         let starts = cluster.list_offsets_at(&partitions, OffsetSpec::Earliest).await?;
         let latest: Vec<_> = partitions.iter().map(|it| (it.clone(), OffsetSpec::Latest)).collect();
+        let high_watermarks = cluster.list_offsets_at(&partitions, OffsetSpec::Latest).await?;
         let ends = cluster.list_offsets(&latest, ISOLATION).await?;
         let mut pending = BTreeMap::new();
+        let mut unstable = 0;
         for partition in partitions {
             let bounds =
                 starts.get(&partition).copied().zip(ends.get(&partition).copied().flatten());
@@ -57,18 +61,28 @@ impl Progress {
                 )));
             }
             warn_of_deleted(&partition, start - next);
+            if let Some(hidden) =
+                high_watermarks.get(&partition).map(|it| it - end).filter(|it| *it > 0)
+            {
+                warn(&format!(
+                    "warning: this run ends at offset {end} of {partition}, where an open transaction \
+                     holds back {hidden} offset(s); run `ottla txn list`"
+                ));
+                unstable += hidden;
+            }
             pending.insert(partition, next.max(start)..end);
         }
-        Ok(Self { group, pending })
+        Ok(Self { group, pending, unstable })
     }
 
     pub(super) fn reader(partition: &TopicPartition, offsets: &Range<i64>) -> RangeReader {
         RangeReader::new(partition, offsets.clone(), ISOLATION)
     }
 
-    /// The number of offsets before the end offsets.
+    /// The number of offsets that existed at the start, and are not handled.
     pub(super) fn remaining(&self) -> i64 {
-        self.pending.values().map(|offsets| offsets.end - offsets.start).sum()
+        self.pending.values().map(|offsets| offsets.end - offsets.start).sum::<i64>()
+            + self.unstable
     }
 
     /// Notes that the dead letters before `offset` are handled.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::Args;
 use super::readers::Readers;
-use super::survey::{Route, Routes};
+use super::survey::{ROUTES_MAX, Route, Routes};
 use super::topics::Topics;
 use super::transfer::Fate;
 use crate::client::admin::stuck::RecordPosition;
@@ -17,6 +17,19 @@ use crate::io::output::{Out, table};
 
 /// The most records without their headers that warnings name.
 const WARNINGS_MAX: u64 = 10;
+
+/// Why a partition stops.
+pub(super) enum Problem {
+    Record(Failure),
+    /// Every record for the target would fail, so skipping one does not help.
+    Target(Failure),
+}
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Self {
+        Self::Record(failure)
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Report {
@@ -62,11 +75,20 @@ impl Report {
             Some(origin) if topics.is_unconfirmed(origin) => "unconfirmed",
             _ => "confirmed",
         };
-        let row = |(route, count): (&Route, &u64)| json!({"origin": route.origin, "target": route.target, "dead_letters": count, "state": state(route)});
+        let row = |(route, count): (&Route, &u64)| {
+            let records = self.limit.min(*count);
+            json!({"origin": route.origin, "target": route.target, "at_most": records, "state": state(route)})
+        };
         self.routes = routes.iter().map(row).collect();
-        say(out, table(&["origin", "target", "dead_letters", "state"], &self.routes).trim_end());
+        table(&["origin", "target", "at_most", "state"], &self.routes)
+            .lines()
+            .for_each(|line| say(out, line));
         let targets: BTreeSet<_> = routes.keys().map(|route| route.target.as_str()).collect();
         self.readers = Readers::find(&targets, cluster).await;
+        if routes.len() >= ROUTES_MAX {
+            say(out, &format!("Only the first {ROUTES_MAX} origins are shown."));
+            self.readers.is_complete = false;
+        }
         for (topic, groups) in &self.readers.by_topic {
             say(
                 out,
@@ -100,19 +122,27 @@ impl Report {
             self.without_headers += 1;
             if self.without_headers <= WARNINGS_MAX {
                 warn(&format!(
-                    "warning: the original of offset {offset} of {partition} is gone, so the record lacks the application's headers"
+                    "warning: the original of offset {offset} of {partition} is gone, so the record \
+                     lacks the application's headers"
                 ));
             }
         }
     }
 
     /// Reports the record at which a partition stops.
-    pub(super) fn stop(&mut self, partition: &TopicPartition, offset: i64, failure: &Failure) {
-        let (index, reason) = (partition.partition, failure.to_string());
+    pub(super) fn stop(&mut self, partition: &TopicPartition, offset: i64, problem: &Problem) {
+        let index = partition.partition;
         let command = RecordPosition { partition: partition.clone(), offset }.command();
-        warn(&format!(
-            "{partition} stops at offset {offset}: {reason}. `{command}` shows the record, and --skip {index}:{offset} passes over it"
-        ));
+        let (reason, hint) = match problem {
+            Problem::Record(failure) => (
+                failure.to_string(),
+                format!(
+                    ". `{command}` shows the record, and --skip {index}:{offset} passes over it"
+                ),
+            ),
+            Problem::Target(failure) => (failure.to_string(), String::new()),
+        };
+        warn(&format!("{partition} stops at offset {offset}: {reason}{hint}"));
         self.failures.push(json!({"partition": index, "offset": offset, "reason": reason}));
     }
 

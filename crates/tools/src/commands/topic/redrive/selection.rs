@@ -6,7 +6,8 @@ use std::str::FromStr;
 use ottla_protocol::records::Record;
 
 use super::Args;
-use super::letter::{self, Origin, SHARE_PREFIX};
+use super::letter::{self, Origin, is_own_header};
+use super::originals::Restored;
 use crate::client::filter::{Part, RecordFilter};
 use crate::commands::schema::records::{Decoder, encoded_parts};
 use crate::failure::{Failure, Outcome};
@@ -89,7 +90,13 @@ impl<'a> Selection<'a> {
         if let Some(origin) =
             known.filter(|origin| origin.offset.is_some() && self.needs_original(letter))
         {
-            return Ok(Choice::Undecided(origin.clone()));
+            let is_excluded =
+                self.filter().is_some_and(|filter| filter.excludes(&letter.headers, is_own_header));
+            return Ok(if is_excluded {
+                Choice::Unmatched
+            } else {
+                Choice::Undecided(origin.clone())
+            });
         }
         match self.matches(known, letter)? {
             true => origin.map(Choice::Selected),
@@ -97,22 +104,42 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// Whether the filter needs more than a share group's dead letter has. A header may name the schema.
+    /// Decides on a dead letter for which [`Self::choose`] needed the original.
+    pub(super) fn decide(
+        &mut self,
+        letter: &Record<'static>,
+        origin: Option<&Origin>,
+        restored: &Restored,
+    ) -> Result<bool, String> {
+        if restored.lacks_headers && self.reads_application_headers() {
+            return Err(
+                "the filter needs the application's headers, but the original is gone".to_owned()
+            );
+        }
+        let headers = [&restored.record.headers[..], &letter.headers].concat();
+        self.matches(origin, &Record { offset: letter.offset, headers, ..restored.record.clone() })
+    }
+
+    fn filter(&self) -> Option<&'a RecordFilter> {
+        self.args.filter.as_ref().map(|condition| &condition.filter)
+    }
+
+    fn reads_application_headers(&self) -> bool {
+        self.filter().is_some_and(|filter| !filter.header_names().all(is_own_header))
+    }
+
+    /// Whether the filter needs more than an incomplete dead letter has. A header may name the schema.
     fn needs_original(&self, letter: &Record<'_>) -> bool {
-        self.args.filter.as_ref().is_some_and(|Condition { filter, .. }| {
-            let reads_content = filter.reads(Part::Key) || filter.reads(Part::Value);
-            filter.header_names().any(|name| !name.starts_with(SHARE_PREFIX))
-                || (reads_content && (letter.value.is_none() || self.decoder.is_some()))
-        })
+        let reads_content = self
+            .filter()
+            .is_some_and(|filter| filter.reads(Part::Key) || filter.reads(Part::Value));
+        self.reads_application_headers()
+            || (reads_content && (letter.value.is_none() || self.decoder.is_some()))
     }
 
     /// Fails if the filter needs a part that cannot be decoded: the progress must not pass a record that may match.
-    pub(super) fn matches(
-        &mut self,
-        origin: Option<&Origin>,
-        record: &Record<'_>,
-    ) -> Result<bool, String> {
-        let Some(Condition { filter, .. }) = &self.args.filter else { return Ok(true) };
+    fn matches(&mut self, origin: Option<&Origin>, record: &Record<'_>) -> Result<bool, String> {
+        let Some(filter) = self.filter() else { return Ok(true) };
         let is_decoded = |part| self.decoder.as_ref().is_some_and(|decoder| decoder.decodes(part));
         if encoded_parts(record).any(|part| filter.reads_fields(part) && !is_decoded(part)) {
             return Err("it seems to be encoded with a schema, and the filter needs its fields; pass --decode".to_owned());

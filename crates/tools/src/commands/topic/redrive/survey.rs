@@ -9,7 +9,7 @@ use crate::client::Cluster;
 use crate::failure::Outcome;
 
 /// The most origins that are shown and offered at the prompt. `--confirm` accepts any number.
-const ROUTES_MAX: usize = 100;
+pub(super) const ROUTES_MAX: usize = 100;
 
 /// An origin, if the dead letters name one, and their target.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,8 +28,9 @@ pub(super) async fn routes(
     cluster: &mut Cluster,
 ) -> Outcome<Routes> {
     let mut routes = Routes::new();
-    let mut left = args.limit.unwrap_or(u64::MAX);
     for (partition, offsets) in &progress.pending {
+        // Any partition may get the whole limit, because the earlier ones may stop.
+        let mut left = args.limit.unwrap_or(u64::MAX);
         let mut reader = Progress::reader(partition, offsets);
         while left > 0
             && let Some(letters) = reader.next(cluster).await?

@@ -30,7 +30,7 @@ impl<'a> Topics<'a> {
         let registries = cluster.registry_topics().await?;
         let mut topics = Self { args, confirmed, registries, targets: BTreeMap::new() };
         if let Some(target) = &args.to {
-            topics.partition_count(target, cluster).await?;
+            topics.check_target(target, cluster).await?;
         }
         Ok(topics)
     }
@@ -73,25 +73,26 @@ impl<'a> Topics<'a> {
         Ok(())
     }
 
-    /// Checks a dead letter's origin and target, and returns the target's name.
-    pub(super) async fn check(
-        &mut self,
-        origin: Option<&Origin>,
-        cluster: &mut Cluster,
-    ) -> Outcome<String> {
-        let origin = origin.map(|origin| &origin.topic);
-        if let Some(origin) = origin.filter(|origin| self.is_internal(origin)) {
-            return Err(failed(format_args!("its headers name the internal topic {origin}")));
+    /// Fails unless the user has confirmed the origin that a dead letter names.
+    pub(super) fn check_origin(&self, origin: Option<&Origin>) -> Outcome {
+        match origin.map(|origin| &origin.topic) {
+            Some(origin) if self.is_internal(origin) => {
+                Err(failed(format_args!("its headers name the internal topic {origin}")))
+            }
+            Some(origin) if self.is_unconfirmed(origin) => Err(failed(format_args!(
+                "its headers name the origin {origin}, which is not confirmed; if you expect that \
+                 origin, add --confirm={origin}"
+            ))),
+            _ => Ok(()),
         }
-        if let Some(origin) = origin.filter(|origin| self.is_unconfirmed(origin)) {
-            return Err(failed(format_args!(
-                "its headers name the origin {origin}, which is not confirmed; if you expect that origin, add --confirm={origin}"
-            )));
-        }
-        let target = self.args.to.as_ref().or(origin);
-        let target = target
-            .ok_or_else(|| failed("its headers name no origin; choose a target with --to"))?;
-        self.partition_count(target, cluster).await.map(|_| target.clone())
+    }
+
+    /// Returns the name of a dead letter's target, which has yet to pass [`Self::check_target`].
+    pub(super) fn target(&self, origin: Option<&Origin>) -> Outcome<String> {
+        let target = self.args.to.as_ref().or(origin.map(|origin| &origin.topic));
+        target
+            .cloned()
+            .ok_or_else(|| failed("its headers name no origin; choose a target with --to"))
     }
 
     /// Chooses the partition of a checked target: the original one in the origin, and otherwise by key. Records
@@ -121,9 +122,10 @@ impl<'a> Topics<'a> {
         Ok(TopicPartition { partition: partition.ok_or_else(missing)?, topic: target })
     }
 
-    async fn partition_count(&mut self, target: &str, cluster: &mut Cluster) -> Outcome<usize> {
-        if let Some(count) = self.targets.get(target) {
-            return Ok(*count);
+    /// Fails if no record may be written to a topic.
+    pub(super) async fn check_target(&mut self, target: &str, cluster: &mut Cluster) -> Outcome {
+        if self.targets.contains_key(target) {
+            return Ok(());
         }
         if self.is_internal(target) {
             return Err(Failure::Usage(format!("the target {target} is an internal topic")));
@@ -140,7 +142,7 @@ impl<'a> Topics<'a> {
             check_not_compacted(target, cluster).await?;
         }
         self.targets.insert(target.to_owned(), count);
-        Ok(count)
+        Ok(())
     }
 }
 

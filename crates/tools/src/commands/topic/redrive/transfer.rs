@@ -2,14 +2,16 @@
 
 use std::ops::Range;
 
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::records::Record;
 
 use super::Args;
 use super::letter;
-use super::originals::{Originals, Restored};
+use super::originals::Originals;
 use super::progress::{Progress, warn_of_deleted};
-use super::report::Report;
+use super::report::{Problem, Report};
 use super::selection::{Choice, Selection};
 use super::topics::Topics;
 use super::writer::{Outgoing, Writer};
@@ -30,6 +32,8 @@ pub(super) struct Transfer<'a> {
     pub(super) progress: &'a mut Progress,
     pub(super) report: &'a mut Report,
     pub(super) cluster: &'a mut Cluster,
+    /// Fails after SIGINT or SIGTERM. It is polled between chunks, so that an interrupted run duplicates nothing.
+    pub(super) signal: LocalBoxFuture<'static, Outcome>,
 }
 
 /// What becomes of a dead letter that does not fail.
@@ -43,14 +47,14 @@ pub(super) enum Fate {
     },
 }
 
-/// The first dead letter of a chunk that is not handled, and the failure unless the limit is reached.
+/// The first dead letter of a chunk that is not handled, and the problem unless the limit is reached.
 struct Stop {
     offset: i64,
-    failure: Option<Failure>,
+    problem: Option<Problem>,
 }
 
 impl Transfer<'_> {
-    /// Fails only if the cluster does. The report has the records that failed.
+    /// Fails only if the cluster does, or after a signal. The report has the records that failed.
     pub(super) async fn run(mut self) -> Outcome {
         for (partition, offsets) in self.progress.pending.clone() {
             self.transfer_partition(&partition, &offsets).await?;
@@ -73,13 +77,18 @@ impl Transfer<'_> {
         {
             warn_of_deleted(partition, std::mem::take(&mut reader.deleted));
             for chunk in letters.chunks(chunk_len) {
+                (&mut self.signal).now_or_never().transpose()?;
                 let written = self.report.written;
-                if let Some(Stop { offset, failure }) = self.transfer_chunk(partition, chunk).await
+                if let Some(Stop { offset, problem }) = self.transfer_chunk(partition, chunk).await
                 {
                     let committed = self.commit(partition, offset).await;
-                    match failure {
-                        Some(failure) if is_transient(&failure) => return Err(failure),
-                        Some(failure) => self.report.stop(partition, offset, &failure),
+                    match problem {
+                        Some(Problem::Record(failure) | Problem::Target(failure))
+                            if is_transient(&failure) =>
+                        {
+                            return Err(failure);
+                        }
+                        Some(problem) => self.report.stop(partition, offset, &problem),
                         None => {}
                     }
                     return committed;
@@ -122,7 +131,7 @@ impl Transfer<'_> {
         for (letter, choice) in letters.iter().zip(choices) {
             let offset = letter.offset.0;
             if left == 0 {
-                stop = Some(Stop { offset, failure: None });
+                stop = Some(Stop { offset, problem: None });
                 break;
             }
             match self.prepare(partition, letter, choice, &mut originals, &mut outgoing).await {
@@ -130,8 +139,8 @@ impl Transfer<'_> {
                     left -= u64::from(matches!(fate, Fate::Written { .. } | Fate::Unconfirmed));
                     fates.push((offset, fate));
                 }
-                Err(failure) => {
-                    stop = Some(Stop { offset, failure: Some(failure) });
+                Err(problem) => {
+                    stop = Some(Stop { offset, problem: Some(problem) });
                     break;
                 }
             }
@@ -140,7 +149,10 @@ impl Transfer<'_> {
             && let (count, Err(failure)) = writer.write(&outgoing, self.cluster).await
             && let Some(unwritten) = outgoing.get(count)
         {
-            stop = Some(Stop { offset: unwritten.source_offset, failure: Some(failure) });
+            stop = Some(Stop {
+                offset: unwritten.source_offset,
+                problem: Some(Problem::Record(failure)),
+            });
         }
         let end = stop.as_ref().map_or(i64::MAX, |stop| stop.offset);
         for (offset, fate) in fates.into_iter().filter(|(offset, _)| *offset < end) {
@@ -157,7 +169,7 @@ impl Transfer<'_> {
         choice: Result<Choice, String>,
         originals: &mut Originals,
         outgoing: &mut Vec<Outgoing>,
-    ) -> Outcome<Fate> {
+    ) -> Result<Fate, Problem> {
         let (origin, is_undecided) = match choice.map_err(Failure::Failed)? {
             Choice::Skipped => return Ok(Fate::Skipped),
             Choice::Unmatched => return Ok(Fate::Unmatched),
@@ -171,20 +183,21 @@ impl Transfer<'_> {
         {
             return Ok(Fate::Unconfirmed);
         }
-        let target = self.topics.check(origin, self.cluster).await?;
-        let Restored { mut record, lacks_headers } =
+        self.topics.check_origin(origin)?;
+        let restored =
             originals.restore(letter, origin, self.args.trust_offsets, self.cluster).await?;
-        if is_undecided {
-            let headers = [&record.headers[..], &letter.headers].concat();
-            let whole = Record { offset: letter.offset, headers, ..record.clone() };
-            if !self.selection.matches(origin, &whole).map_err(Failure::Failed)? {
-                return Ok(Fate::Unmatched);
-            }
+        if is_undecided
+            && !self.selection.decide(letter, origin, &restored).map_err(Failure::Failed)?
+        {
+            return Ok(Fate::Unmatched);
         }
+        let target = self.topics.target(origin)?;
+        self.topics.check_target(&target, self.cluster).await.map_err(Problem::Target)?;
+        let mut record = restored.record;
         let target = self.topics.partition(target, origin, &record, source.partition)?;
         letter::count_redrive(&mut record);
         outgoing.push(Outgoing { source_offset: letter.offset.0, target, record });
-        Ok(Fate::Written { lacks_headers })
+        Ok(Fate::Written { lacks_headers: restored.lacks_headers })
     }
 }
 

@@ -20,20 +20,18 @@ pub(super) struct Outgoing {
 }
 
 pub(super) struct Writer {
-    producer: Producer,
+    /// The plain and the compressing producer, once they are needed.
+    producers: [Option<Producer>; 2],
     /// The time that the rate allows for one record.
     interval: Duration,
     next_write: Instant,
 }
 
 impl Writer {
-    pub(super) async fn new(rate: Option<u32>, cluster: &mut Cluster) -> Outcome<Self> {
-        let producer =
-            Producer::new(cluster, ProducerConfig { compression: Compression::None, acks: -1 })
-                .await?;
+    pub(super) fn new(rate: Option<u32>) -> Self {
         let interval =
             rate.and_then(|rate| Duration::from_secs(1).checked_div(rate)).unwrap_or_default();
-        Ok(Self { producer, interval, next_write: Instant::now() })
+        Self { producers: [None, None], interval, next_write: Instant::now() }
     }
 
     /// Returns how many of the first records are acknowledged, and why the next one is not.
@@ -51,20 +49,8 @@ impl Writer {
         let mut written = 0;
         // Only one partition has records in flight: another one's could be written after a rejected record.
         for run in records.chunk_by(|a, b| a.target == b.target) {
-            let (count, mut result) = self.send(run, cluster).await;
+            let (count, result) = self.write_run(run, cluster).await;
             written += count;
-            let rest = run.get(count..).unwrap_or_default();
-            if rest.len() > 1 && result.as_ref().is_err_and(is_about_a_record) {
-                // The broker rejects a whole batch for one record.
-                for record in rest {
-                    let (count, sent) = self.send(std::slice::from_ref(record), cluster).await;
-                    written += count;
-                    result = sent;
-                    if result.is_err() {
-                        break;
-                    }
-                }
-            }
             if result.is_err() {
                 return (written, result);
             }
@@ -72,27 +58,63 @@ impl Writer {
         (written, Ok(()))
     }
 
-    async fn send(&mut self, run: &[Outgoing], cluster: &mut Cluster) -> (usize, Outcome) {
-        let before = self.producer.sent;
+    /// Writes records of one partition.
+    async fn write_run(&mut self, run: &[Outgoing], cluster: &mut Cluster) -> (usize, Outcome) {
+        let (count, result) = self.send(run, Compression::None, cluster).await;
+        if !result.as_ref().is_err_and(is_about_a_record) {
+            return (count, result);
+        }
+        // The broker rejects a whole batch for one record.
+        for (written, record) in run.iter().enumerate().skip(count) {
+            let record = std::slice::from_ref(record);
+            let (_, mut result) = self.send(record, Compression::None, cluster).await;
+            if result.as_ref().is_err_and(is_too_large) {
+                // The original may have fit because its producer compressed it. Every client reads gzip.
+                (_, result) = self.send(record, Compression::Gzip, cluster).await;
+            }
+            if result.is_err() {
+                return (written, result);
+            }
+        }
+        (run.len(), Ok(()))
+    }
+
+    async fn send(
+        &mut self,
+        run: &[Outgoing],
+        compression: Compression,
+        cluster: &mut Cluster,
+    ) -> (usize, Outcome) {
+        let [plain, compressing] = &mut self.producers;
+        let producer = match if compression == Compression::None { plain } else { compressing } {
+            Some(producer) => producer,
+            missing => match Producer::new(cluster, ProducerConfig { compression, acks: -1 }).await
+            {
+                Ok(producer) => missing.insert(producer),
+                Err(failure) => return (0, Err(failure)),
+            },
+        };
+        let before = producer.sent;
         let mut appended = Ok(());
         for Outgoing { target, record, .. } in run {
             // Retention counts from the timestamp, and could delete an old record at once.
             let record = Record { timestamp: Timestamp(now_millis()), ..record.clone() };
             appended =
-                self.producer.append(cluster, &target.topic, Some(target.partition), record).await;
+                producer.append(cluster, &target.topic, Some(target.partition), record).await;
             if appended.is_err() {
                 break;
             }
         }
-        let result = self.producer.flush(cluster).await.and(appended);
-        (usize::try_from(self.producer.sent - before).unwrap_or(run.len()), result)
+        let result = producer.flush(cluster).await.and(appended);
+        (usize::try_from(producer.sent - before).unwrap_or(run.len()), result)
     }
 }
 
+fn is_too_large(failure: &Failure) -> bool {
+    matches!(failure.code(), Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
+}
+
 fn is_about_a_record(failure: &Failure) -> bool {
-    use ErrorCode::{CorruptMessage, InvalidRecord, MessageTooLarge, RecordListTooLarge};
-    matches!(
-        failure.code(),
-        Some(CorruptMessage | InvalidRecord | MessageTooLarge | RecordListTooLarge)
-    )
+    is_too_large(failure)
+        || matches!(failure.code(), Some(ErrorCode::CorruptMessage | ErrorCode::InvalidRecord))
 }
