@@ -10,6 +10,7 @@
 
 mod support;
 
+mod alter;
 mod backup;
 mod cluster;
 mod commands;

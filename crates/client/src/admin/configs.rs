@@ -264,6 +264,21 @@ impl Cluster {
         resource: &ConfigResource,
         ops: &[AlterConfigOp],
     ) -> Outcome {
+        self.send_config_changes(resource, ops, false).await
+    }
+
+    /// Fails as [`Self::incremental_alter_configs`] would, but changes nothing.
+    #[doc(hidden)]
+    pub async fn validate_config_changes(&mut self, resource: &ConfigResource, ops: &[AlterConfigOp]) -> Outcome {
+        self.send_config_changes(resource, ops, true).await
+    }
+
+    async fn send_config_changes(
+        &mut self,
+        resource: &ConfigResource,
+        ops: &[AlterConfigOp],
+        validate_only: bool,
+    ) -> Outcome {
         let config = |op: &AlterConfigOp| {
             let (config_operation, name, value) = match op {
                 AlterConfigOp::Set(name, value) => (0, name, Some(value.as_str().into())),
@@ -279,6 +294,7 @@ impl Cluster {
                 configs: ops.iter().map(config).collect(),
                 ..Default::default()
             }],
+            validate_only,
             ..Default::default()
         };
         // When connected to controllers, send configuration changes to the active controller. Logger changes

@@ -44,6 +44,24 @@ impl Cluster {
         count: i32,
         assignment: Option<&[Vec<i32>]>,
     ) -> Outcome {
+        self.send_partitions(topic, count, assignment, false).await?;
+        self.await_propagation(topic, count).await;
+        Ok(())
+    }
+
+    /// Fails as [`Self::create_partitions`] would, but changes nothing.
+    #[doc(hidden)]
+    pub async fn validate_partitions(&mut self, topic: &str, count: i32) -> Outcome {
+        self.send_partitions(topic, count, None, true).await
+    }
+
+    async fn send_partitions(
+        &mut self,
+        topic: &str,
+        count: i32,
+        assignment: Option<&[Vec<i32>]>,
+        validate_only: bool,
+    ) -> Outcome {
         let replicas = |broker_ids| CreatePartitionsAssignment { broker_ids, ..Default::default() };
         let request = CreatePartitionsRequest {
             topics: vec![CreatePartitionsTopic {
@@ -53,13 +71,13 @@ impl Cluster {
                 ..Default::default()
             }],
             timeout_ms: self.timeout_ms(),
+            validate_only,
             ..Default::default()
         };
         for result in self.call_controller(&request, i16::MAX).await?.results {
             let message = result.error_message.as_deref();
             check(format_args!("topic {topic}"), result.error_code, message)?;
         }
-        self.await_propagation(topic, count).await;
         Ok(())
     }
 

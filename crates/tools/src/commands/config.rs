@@ -9,7 +9,6 @@ use super::{Common, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
 use crate::failure::{Failure, Outcome};
-use crate::io::input::key_value;
 use crate::io::output::Out;
 
 const EXAMPLES: &str = "Examples:
@@ -17,7 +16,7 @@ const EXAMPLES: &str = "Examples:
   ottla config list topic orders --all        # including defaults
   ottla config list broker 1
   ottla config get topic orders retention.ms
-  ottla config set topic orders retention.ms=86400000 cleanup.policy=compact,delete
+  ottla config set topic orders retention.ms=7d retention.bytes=10GB cleanup.policy=compact,delete
   ottla config set broker default log.cleaner.threads=2
   ottla config unset topic orders retention.ms
   ottla config list client-metrics            # resource names";
@@ -66,7 +65,7 @@ enum Command {
         /// Resource name
         name: String,
         /// Settings to apply
-        #[arg(required = true, value_name = "KEY=VALUE", value_parser = key_value)]
+        #[arg(required = true, value_name = "KEY=VALUE", value_parser = super::units::setting)]
         settings: Vec<(String, String)>,
         /// Raise min.insync.replicas even if partitions have fewer replicas in sync
         #[arg(long)]
@@ -161,7 +160,7 @@ async fn execute(command: Command, cluster: &mut Cluster, out: &mut Out) -> Outc
             change(kind, &name, &changes, cluster, out).await
         }
         Command::Unset { kind, name, keys, allow_below_min_isr } => {
-            check_known(kind, &name, &keys, cluster).await?;
+            check_known(&kind.resource(&name), &keys, cluster).await?;
             let changes: Vec<_> = keys.into_iter().map(AlterConfigOp::Delete).collect();
             if !allow_below_min_isr {
                 super::min_isr::check(cluster, &kind.resource(&name), &changes).await?;
@@ -196,18 +195,17 @@ async fn get(
 
 /// Fails if a key is neither a known setting nor one that the resource has. Brokers accept the deletion of any
 /// key, so a misspelled one would leave the intended setting in place.
-async fn check_known(kind: TypeArg, name: &str, keys: &[String], cluster: &mut Cluster) -> Outcome {
-    let is_known = |key: &str| match kind {
-        TypeArg::Topic => Kind::Topic.find(key).is_some(),
-        TypeArg::Broker => find_broker(key).is_some(),
-        TypeArg::ClientMetrics => Kind::ClientMetrics.find(key).is_some(),
-        TypeArg::Group => Kind::Group.find(key).is_some(),
+pub(super) async fn check_known(resource: &ConfigResource, keys: &[String], cluster: &mut Cluster) -> Outcome {
+    let is_known = |key: &str| match resource.kind {
+        ConfigType::Topic => Kind::Topic.find(key).is_some(),
+        ConfigType::Broker => find_broker(key).is_some(),
+        ConfigType::ClientMetrics => Kind::ClientMetrics.find(key).is_some(),
+        ConfigType::Group => Kind::Group.find(key).is_some(),
         // The broker rejects an unknown logger.
-        TypeArg::BrokerLogger => true,
+        ConfigType::BrokerLogger => true,
     };
-    let resource = kind.resource(name);
     for key in keys.iter().filter(|key| !is_known(key)) {
-        let entries = cluster.describe_config(&resource, false).await?;
+        let entries = cluster.describe_config(resource, false).await?;
         if !entries.iter().any(|entry| entry.name == *key) {
             return Err(Failure::NotFound(format!(
                 "{resource} has no setting {key}, so nothing was changed; run `ottla config list` \

@@ -25,6 +25,7 @@ pub(crate) mod storage;
 pub(crate) mod top;
 pub(crate) mod topic;
 pub(crate) mod txn;
+mod units;
 pub(crate) mod user;
 
 use std::time::{Duration, Instant};

@@ -7,7 +7,6 @@ use crate::client::Cluster;
 use crate::client::admin::quotas::Component;
 use crate::client::admin::validate;
 use crate::failure::{Failure, Outcome};
-use crate::io::input::key_value;
 use crate::io::output::Out;
 
 const EXAMPLES: &str =
@@ -20,7 +19,7 @@ The name \"default\" applies to every entity that has no quota of its own.
 Examples:
   ottla quota list
   ottla quota list --user alice
-  ottla quota set --user alice producer_byte_rate=1048576
+  ottla quota set --user alice producer_byte_rate=1MiB
   ottla quota set --user default --client-id batch request_percentage=50
   ottla quota unset --user alice producer_byte_rate";
 
@@ -42,7 +41,7 @@ enum Command {
         #[command(flatten)]
         entity: EntityArgs,
         /// Quotas to set
-        #[arg(required = true, value_name = "KEY=VALUE", value_parser = key_value)]
+        #[arg(required = true, value_name = "KEY=VALUE", value_parser = super::units::setting)]
         quotas: Vec<(String, String)>,
     },
     /// Remove quotas

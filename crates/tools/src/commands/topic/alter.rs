@@ -6,20 +6,22 @@ use super::properties::agreed;
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
 use crate::client_properties::invalid_value;
-use crate::commands::min_isr;
-use crate::failure::{Failure, Outcome};
+use crate::commands::{config, min_isr};
+use crate::failure::{Failure, Outcome, print_error};
 use crate::io::input::key_value;
 use crate::io::output::Out;
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic alter orders -p 24
-  ottla topic alter orders -c retention.ms=86400000 --unset cleanup.policy";
+  ottla topic alter orders -c retention.ms=7d --unset cleanup.policy --dry-run
+
+The command validates all changes before it applies one, and can be repeated.";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Topic name
     topic: String,
-    /// New partition count; must be greater than the current count
+    /// New partition count; cannot be lower than the current count
     ///
     /// Adding partitions can change the partition that a key maps to.
     #[arg(short, long, value_name = "COUNT")]
@@ -33,10 +35,13 @@ pub(crate) struct Args {
     /// Raise min.insync.replicas even if partitions have fewer replicas in sync
     #[arg(long)]
     allow_below_min_isr: bool,
+    /// Validate the changes without applying them
+    #[arg(long)]
+    dry_run: bool,
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let (mut configs, mut partitions) = (super::split_configs(&args.configs), args.partitions);
+    let (mut configs, mut partitions) = (super::split_configs(&args.configs)?, args.partitions);
     // Confluent's CLI takes the partition count as a setting.
     for (key, value) in configs.extract_if(.., |(key, _)| key == "num.partitions") {
         let count = value.parse().map_err(|_| invalid_value(&key, &value, "an integer"))?;
@@ -50,20 +55,53 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             "nothing to change; specify --partitions, --config or --unset".into(),
         ));
     }
-    cluster.topic_without_waiting(&args.topic).await?;
+    let current = cluster.topic_without_waiting(&args.topic).await?.partitions.len();
+    let growth = partitions.filter(|count| usize::try_from(*count) != Ok(current));
+    let resource = ConfigResource::topic(&args.topic);
+    config::check_known(&resource, &args.unset, cluster).await?;
     if !args.allow_below_min_isr {
-        min_isr::check(cluster, &ConfigResource::topic(&args.topic), &changes).await?;
+        min_isr::check(cluster, &resource, &changes).await?;
     }
-    if !changes.is_empty() {
-        cluster.incremental_alter_configs(&ConfigResource::topic(&args.topic), &changes).await?;
+    if !changes.is_empty() && (args.dry_run || growth.is_some()) {
+        cluster.validate_config_changes(&resource, &changes).await?;
     }
-    if let Some(count) = partitions {
-        cluster.create_partitions(&args.topic, count, None).await?;
+    match growth {
+        Some(count) if args.dry_run => cluster.validate_partitions(&args.topic, count).await?,
+        // The settings come last, because a lower retention deletes records.
+        Some(count) => cluster.create_partitions(&args.topic, count, None).await?,
+        None => {}
+    }
+    if !changes.is_empty() && !args.dry_run {
+        cluster.incremental_alter_configs(&resource, &changes).await.inspect_err(|_| {
+            if let Some(count) = growth {
+                print_error(format_args!(
+                    "ottla: {resource} now has {count} partitions; repeat the command to apply the settings"
+                ));
+            }
+        })?;
     }
     let value = json!({
         "topic": args.topic,
         "partitions": partitions,
         "settings": changes.len(),
+        "dry_run": args.dry_run,
     });
-    out.report(&value, || format!("Topic {} altered.", args.topic))
+    out.report(&value, || match args.dry_run {
+        true => {
+            let growth = growth.map(|count| format!("  partitions: {current} -> {count}\n"));
+            let lines: String = growth.into_iter().chain(changes.iter().map(describe)).collect();
+            match lines.is_empty() {
+                true => format!("Topic {} would not change.", args.topic),
+                false => format!("Topic {} would be altered:\n{lines}", args.topic),
+            }
+        }
+        false => format!("Topic {} altered.", args.topic),
+    })
+}
+
+fn describe(change: &AlterConfigOp) -> String {
+    match change {
+        AlterConfigOp::Set(key, value) => format!("  set {key}={value}\n"),
+        AlterConfigOp::Delete(key) => format!("  unset {key}\n"),
+    }
 }

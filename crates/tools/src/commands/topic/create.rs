@@ -12,7 +12,7 @@ use crate::io::output::{Out, cell};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic create orders payments
-  ottla topic create orders -p 12 -c retention.ms=604800000 -c cleanup.policy=compact";
+  ottla topic create orders -p 12 -c retention.ms=7d -c cleanup.policy=compact";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -38,8 +38,9 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let (mut results, mut failures) = (Vec::new(), Vec::new());
+    let configs = super::split_configs(&args.configs)?;
     for topic in &args.topics {
-        match create(args, topic, cluster).await {
+        match create(args, &configs, topic, cluster).await {
             Ok(result) => results.push(result),
             Err(failure) => failures.push(failure),
         }
@@ -52,12 +53,12 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     first_failure(failures)
 }
 
-async fn create(args: &Args, topic: &str, cluster: &mut Cluster) -> Outcome<Value> {
+async fn create(args: &Args, configs: &[(String, String)], topic: &str, cluster: &mut Cluster) -> Outcome<Value> {
     let new = NewTopic {
         name: topic,
         partitions: args.partitions,
         replicas: args.replicas,
-        configs: &super::split_configs(&args.configs),
+        configs,
         validate_only: args.dry_run,
         ..NewTopic::default()
     };

@@ -20,9 +20,10 @@ use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 
 use super::Common;
+use super::units::plain_value;
 use crate::client::TopicPartition;
 use crate::client::admin::extents::{Extent, Extents};
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::runtime::with_connection;
 
@@ -123,20 +124,21 @@ pub(crate) fn run(args: TopicArgs) -> Outcome {
     })
 }
 
-/// Splits `--config a=1,b=2`, as Confluent's CLI does. A comma that no `KEY=` follows belongs to a list.
-fn split_configs(configs: &[(String, String)]) -> Vec<(String, String)> {
+/// Splits `--config a=1,b=2`, as Confluent's CLI does, and converts units. A comma that no `KEY=` follows belongs to a list.
+fn split_configs(configs: &[(String, String)]) -> Outcome<Vec<(String, String)>> {
     let mut all = Vec::new();
     for (key, text) in configs {
         let (mut key, mut rest) = (key.as_str(), text.as_str());
         while let Some((before, after)) = rest.split_once('=')
             && let Some((value, next)) = before.rsplit_once(',')
         {
-            all.push((key.to_owned(), value.to_owned()));
+            all.push((key, value));
             (key, rest) = (next.trim(), after);
         }
-        all.push((key.to_owned(), rest.to_owned()));
+        all.push((key, rest));
     }
-    all
+    let convert = |(key, value): (&str, &str)| Ok((key.to_owned(), plain_value(key, value).map_err(Failure::Usage)?));
+    all.into_iter().map(convert).collect()
 }
 
 /// Sums a value over a topic's partitions; `None` unless it is known for all.

@@ -102,7 +102,7 @@ pub(super) struct Args {
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
     /// Override a topic setting; may be repeated
-    #[arg(long = "topic-config", value_name = "KEY=VALUE", value_parser = crate::io::input::key_value)]
+    #[arg(long = "topic-config", value_name = "KEY=VALUE", value_parser = crate::commands::units::setting)]
     topic_configs: Vec<(String, String)>,
     /// Download all segments and indexes, and verify them
     #[arg(long)]

@@ -55,7 +55,7 @@ pub(crate) struct Args {
     #[arg(short, long, value_name = "COUNT")]
     replicas: Option<i16>,
     /// Override a topic setting from the backup; may be repeated
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = crate::io::input::key_value)]
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = crate::commands::units::setting)]
     configs: Vec<(String, String)>,
     /// Verify the backup without restoring it; needs no cluster
     #[arg(long, conflicts_with_all = ["name", "replicas", "configs", "only_groups", "allow_incomplete"])]

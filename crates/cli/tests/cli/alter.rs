@@ -1,0 +1,42 @@
+//! `topic alter` changes all or nothing, and settings take units.
+
+use serde_json::{Value, json};
+
+use crate::support::{fails, fresh, json, ok};
+
+fn state(topic: &str) -> Value {
+    let described = &json(&format!("topic describe {topic}"))[0];
+    json!([described["partitions"].as_array().unwrap().len(), described["settings"]])
+}
+
+#[test]
+fn a_rejected_change_or_a_dry_run_changes_nothing() {
+    let topic = fresh("altered");
+    ok(&format!("topic create {topic} -p 3 -c retention.ms=7d,retention.bytes=10GB"));
+    let before = state(&topic);
+    assert_eq!(before, json!([3, {"retention.ms": "604800000", "retention.bytes": "10000000000"}]));
+    for changes in [
+        "-p 2 -c retention.ms=1",
+        "-p 4 -c cleanup.policy=other",
+        "-p 4 -c retention.ms=1x",
+        "-p 4 --unset retention.sm",
+    ] {
+        for mode in ["", "--dry-run"] {
+            fails(&format!("topic alter {topic} {changes} {mode}"));
+        }
+    }
+    let alter = format!("topic alter {topic} -p 4 -c retention.ms=1h --unset retention.bytes");
+    let plan = ok(&format!("{alter} --dry-run"));
+    assert!(plan.contains("partitions: 3 -> 4\n  set retention.ms=3600000\n"), "{plan}");
+    assert_eq!(state(&topic), before);
+    ok(&alter);
+    ok(&alter);
+    assert_eq!(state(&topic), json!([4, {"retention.ms": "3600000"}]));
+}
+
+#[test]
+fn a_quota_takes_a_unit() {
+    let user = fresh("limited");
+    ok(&format!("quota set --user {user} producer_byte_rate=1MiB"));
+    assert_eq!(json(&format!("quota list --user {user}"))[0]["quotas"]["producer_byte_rate"], 1_048_576.0);
+}
