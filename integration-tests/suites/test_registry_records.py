@@ -3,6 +3,7 @@
 import base64
 import json
 import re
+import subprocess
 import uuid
 from contextlib import closing
 from http.client import HTTPConnection
@@ -10,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from harness import install
 from harness.registry import Client, RegistryBroker, schema_record
 from harness.waiting import until
 from harness.web import Service, serving
@@ -225,3 +227,18 @@ def test_data_without_a_prefix_is_decoded_with_a_subject_or_a_file(tmp_path) -> 
         broker.cli("topic", "produce", "plain", "-i", "json", stdin=json.dumps({"key": framed(key_id), "value": binary(b"\n\x02\x08\x63")}))
         assert "pass --decode" in broker.cli(*consume, *files, code=1)
         assert broker.cli(*consume, *files, "--decode") == 2 * want
+
+
+def test_plain_values_in_a_topic_with_a_schema_and_a_mistyped_subject_are_named() -> None:
+    with RegistryBroker() as broker:
+        def errors(*words: str) -> str:
+            command = [install.ottla(), "topic", *words, "-b", broker.address, "--registry", broker.url]
+            return subprocess.run(command, capture_output=True, text=True, timeout=60).stderr
+
+        register(broker, "orders-value", record("id"))
+        broker.cli("topic", "create", "orders", "plain", "-p", 1)
+        assert errors("produce", "orders", "--value-schema", "orders-value", '{"id":7}') == ""
+        assert "--value-schema=orders-value" in errors("produce", "orders", '{"id":8}')
+        assert re.findall(r"offset \d+ names no schema", errors("consume", "orders", "--decode")) == ["offset 1 names no schema"]
+        assert errors("produce", "plain", '{"id":8}') + errors("consume", "plain", "--decode") == ""
+        assert "Subject 'orders' not found" in errors("produce", "orders", "--value-schema", "orders", '{"id":7}')

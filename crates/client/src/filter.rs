@@ -10,6 +10,7 @@ mod tests;
 
 use std::cmp::Ordering;
 
+use chrono::{DateTime, FixedOffset};
 use ottla_protocol::records::RecordHeader;
 
 use self::number::Number;
@@ -54,6 +55,18 @@ enum Operand {
     Null,
     Number(Number),
     Text(String),
+    /// Text in RFC 3339, which is compared as a time with data in that format.
+    Time(DateTime<FixedOffset>, String),
+}
+
+/// The text of a member of a JSON object, without parsing it.
+#[doc(hidden)]
+pub fn json_member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    json::find(object, &[name.to_owned()])
+}
+
+fn parse_time(text: &[u8]) -> Option<DateTime<FixedOffset>> {
+    DateTime::parse_from_rfc3339(str::from_utf8(text).ok()?).ok()
 }
 
 impl RecordFilter {
@@ -134,6 +147,8 @@ impl Condition {
             (Some(data), Operator::Compares(results), Operand::Text(text)) => {
                 results.contains(&data.cmp(text.as_bytes()))
             }
+            (Some(data), Operator::Compares(results), Operand::Time(time, text)) => results
+                .contains(&parse_time(data).map_or_else(|| data.cmp(text.as_bytes()), |own| own.cmp(time))),
             (Some(data), Operator::Compares(results), Operand::Number(number)) => {
                 Number::parse(data).is_some_and(|own| results.contains(&own.compare(number)))
             }

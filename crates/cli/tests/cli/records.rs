@@ -207,3 +207,14 @@ fn a_timestamp_beyond_the_retention_gets_one_warning() {
         );
     }
 }
+
+#[test]
+fn json_arguments_are_all_parsed_before_one_is_written() {
+    let topic = fresh("arguments");
+    ok(&format!("topic create {topic} -p 1"));
+    let tombstone = format!(r#"topic produce {topic} -i json {{"key":"alice","value":null}}"#);
+    assert!(fails(&format!(r#"{tombstone} {{"id":1}}"#)).1.contains("unknown record field id"));
+    ok(&tombstone);
+    let record = json(&format!("topic consume {topic}"));
+    assert_eq!((record["key"].as_str(), &record["value"]), (Some("alice"), &Value::Null));
+}

@@ -3,7 +3,7 @@
 use std::cmp::Ordering::{Equal, Greater, Less};
 use std::str::FromStr;
 
-use super::{Condition, Number, Operand, Operator, Part, RecordFilter, Subject};
+use super::{Condition, Number, Operand, Operator, Part, RecordFilter, Subject, parse_time};
 
 const BYTES_MAX: usize = 4096;
 const CONDITIONS_MAX: usize = 16;
@@ -31,7 +31,11 @@ impl FromStr for RecordFilter {
             if start.0.is_empty() {
                 return Ok(Self(conditions));
             }
-            if !parser.take_while(|c| !c.is_whitespace()).eq_ignore_ascii_case("and") {
+            let word = parser.take_while(|c| !c.is_whitespace());
+            if word.eq_ignore_ascii_case("or") {
+                return Err(start.expected("`and`") + "; a filter has no `or`, so search once for each alternative");
+            }
+            if !word.eq_ignore_ascii_case("and") {
                 return Err(start.expected("`and`") + "; quote text that contains spaces");
             }
         }
@@ -96,6 +100,9 @@ impl<'a> Parser<'a> {
     fn operand(&mut self, operator: Operator) -> Result<Operand, String> {
         let start = self.skip_spaces();
         let text = self.text("text or a number", |_| false)?;
+        if let Some(time) = parse_time(text.as_bytes()).filter(|_| operator != Operator::Contains) {
+            return Ok(Operand::Time(time, text));
+        }
         match text.as_str() {
             _ if start.0.starts_with(QUOTES) => Ok(Operand::Text(text)),
             // As text, `key=a&&value=b` would silently match nothing.

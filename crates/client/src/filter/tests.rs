@@ -37,6 +37,19 @@ fn conditions_compare_text_numbers_and_null() {
 }
 
 #[test]
+fn two_times_are_compared_as_times() {
+    for (filter, want) in [
+        ("value.at > 2026-01-02T10:00:00Z and value.at < 2026-01-02T10:00:01Z", true),
+        ("value.at = '2026-01-02T12:00:00.5+02:00'", true),
+        ("value.at >= 2026-01-02T09:30:00-01:00", false),
+        ("value.at ~ 2026-01-02T10:00:00.5Z", false),
+        ("value.day < 2026-01-02T10:00:00Z", true),
+    ] {
+        assert_eq!(matches(filter, br#"{"at":"2026-01-02T10:00:00.500Z","day":"2026-01-01"}"#), want, "{filter}");
+    }
+}
+
+#[test]
 fn an_invalid_filter_is_rejected_with_its_position() {
     for (filter, want) in [
         ("amount > 1", "at `amount > 1`"),

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::client::TopicPartition;
 use crate::client::admin::validate;
+use crate::client::filter::json_member;
 use crate::time::show_millis;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -46,6 +47,8 @@ pub(crate) fn to_json(partition: &TopicPartition, record: &Record<'_>) -> Value 
 pub(crate) fn with_embedded_json(line: &Value) -> String {
     let is_json = |text: &&str| {
         text.trim_start().starts_with(['{', '['])
+            // Such an object would be read back as binary data.
+            && json_member(text.as_bytes(), BASE64).is_none()
             && serde_json::from_str::<IgnoredAny>(text).is_ok()
     };
     let member = |(name, value): (&String, &Value)| match value.as_str().filter(is_json) {
@@ -92,8 +95,8 @@ pub(crate) fn from_json(line: &str) -> Result<Line, String> {
     for (name, value) in members {
         let wrong = |what: &str| format!("{name}: expected {what}, got {value}");
         match name.as_str() {
-            "key" => parsed.record.key = read_bytes(&name, &value)?.map(Cow::Owned),
-            "value" => parsed.record.value = read_bytes(&name, &value)?.map(Cow::Owned),
+            "key" => parsed.record.key = read_data(line, &name, &value)?.map(Cow::Owned),
+            "value" => parsed.record.value = read_data(line, &name, &value)?.map(Cow::Owned),
             "headers" => parsed.record.headers = read_headers(&value)?,
             "partition" | "timestamp" if value.is_null() => {}
             "partition" => {
@@ -120,6 +123,15 @@ pub(crate) fn from_json(line: &str) -> Result<Line, String> {
         }
     }
     Ok(parsed)
+}
+
+/// Copies an embedded object or array from the line, because parsing rounds numbers.
+fn read_data(line: &str, name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
+    let is_embedded = (value.is_object() || value.is_array()) && value.get(BASE64).is_none();
+    match json_member(line.as_bytes(), name).filter(|_| is_embedded) {
+        Some(text) => Ok(Some(text.to_vec())),
+        None => read_bytes(name, value),
+    }
 }
 
 fn read_bytes(name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
@@ -223,6 +235,15 @@ mod tests {
             let line = from_json(&to_json(&partition, &want).to_string()).unwrap();
             assert_eq!((line.partition, line.timed), (Some(3), true));
             assert_eq!(line.record, Record { offset: Offset::ZERO, ..want });
+        }
+    }
+
+    #[test]
+    fn embedded_json_is_read_back_with_its_digits() {
+        for value in [r#"{"sum": 0.10000000000000000001,"a":"}"}"#, "[1,{}]", r#"{"base64":"eA=="}"#] {
+            let want = record(None, Some(value.as_bytes()));
+            let line = with_embedded_json(&to_json(&TopicPartition::new("t", 3), &want));
+            assert_eq!(from_json(&line).unwrap().record.value, want.value, "{line}");
         }
     }
 

@@ -1,5 +1,7 @@
 //! Finds the schema registry, and the credentials and TLS settings for it.
 
+use std::time::Duration;
+
 use ottla_schema::records::Client;
 use serde_json::Value;
 use ureq::http::Uri;
@@ -9,6 +11,8 @@ use crate::failure::{Failure, Outcome};
 use crate::properties::Properties;
 
 const DEFAULT_PORT: u16 = 8081;
+/// The time limit of a request that only a warning needs.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const PREFIX: &str = "schema.registry.";
 pub(super) const USER_INFO: &str = "basic.auth.user.info";
 pub(super) const TOKEN: &str = "bearer.auth.token";
@@ -35,6 +39,19 @@ pub(crate) fn is_registry_property(name: &str) -> bool {
 }
 
 impl RegistryArgs {
+    /// The registry for a check that the user did not request: the configured one, or that of a local broker without
+    /// credentials. No other address is contacted.
+    pub(super) async fn connect_if_known(&self, settings: &Properties, target: &Target) -> Option<Client> {
+        if self.registry.is_some() || settings.first(&["schema.registry.url"]).is_some() {
+            let mut target = target.clone();
+            target.timeout = OPTIONAL_TIMEOUT;
+            return self.connect(settings, &target).await.ok();
+        }
+        let local = target.brokers.iter().find(|it| is_same_host(&it.host, "localhost"))?;
+        let url = format!("http://{}", Address { port: DEFAULT_PORT, ..local.clone() });
+        Some(Client::with_agent(&url, None, http::agent(OPTIONAL_TIMEOUT)))
+    }
+
     /// Without `SASL_INHERIT`, the Kafka credentials go only to the bootstrap servers' hosts, and never with less protection.
     pub(crate) async fn connect(&self, settings: &Properties, target: &Target) -> Outcome<Client> {
         let configured = settings.first(&["schema.registry.url"]);

@@ -4,6 +4,7 @@ mod connection;
 mod file;
 mod import;
 mod inventory;
+pub(super) mod plain;
 pub(super) mod records;
 mod rest;
 mod source;

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use fancy_regex::Regex;
-use ottla_protocol::ids::Monotonic;
+use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_protocol::records::Record;
 use ottla_schema::records::{
-    Client, Encoder, LookupError, PatternEngine, Reader, Registry, SchemaVersion, UnframedDecoder,
+    Client, Encoder, LookupError, PatternEngine, Reader, Registry, SchemaVersion, UnframedDecoder, encode_subject,
 };
 
-use super::connection::RegistryArgs;
+use super::connection::{RegistryArgs, call};
 use super::file::split_version;
+use super::plain::{SubjectCheck, has_plain_value, has_value_subject};
 use super::unframed::UnframedArgs;
 use crate::client::filter::Part;
 use crate::client::{Target, TopicPartition};
@@ -70,6 +71,11 @@ struct CompiledPatterns(RefCell<BTreeMap<String, Regex>>);
 pub(crate) struct Decoder<'a> {
     parts: [PartDecoder<'a>; 2],
     failures: u64,
+    /// The registry, unless the user has named a schema for plain values.
+    subjects: Option<&'a Registry>,
+    /// Whether each topic with a plain value has a subject for its values.
+    has_subject: BTreeMap<String, bool>,
+    plain_values: u64,
 }
 
 struct PartDecoder<'a> {
@@ -84,6 +90,13 @@ impl EncodeArgs {
 
     pub(crate) const fn encodes_values(&self) -> bool {
         self.value_schema.is_some()
+    }
+
+    pub(crate) async fn subject_check(&self, settings: &Properties, target: &Target) -> SubjectCheck {
+        match self.encodes_values() {
+            true => SubjectCheck(None),
+            false => SubjectCheck(self.registry.connect_if_known(settings, target).await),
+        }
     }
 
     pub(crate) async fn load(&self, settings: &Properties, target: &Target) -> Outcome<Encoders> {
@@ -111,13 +124,25 @@ pub(super) fn load_subject<T>(
     SchemaVersion::fetch(client, subject, version, &|| false)
         .and_then(|schema| build(schema, message).map_err(LookupError::Invalid))
         .map_err(|error| {
-            let failure = if matches!(error, LookupError::Unknown(_)) {
-                Failure::NotFound
-            } else {
-                Failure::Failed
-            };
-            failure(format!("failed to load the schema {text}: {}", error.into_message()))
+            let message = |why: String| format!("failed to load the schema {text}: {why}");
+            match error {
+                LookupError::Unknown(why) => {
+                    Failure::NotFound(message(why_unknown(client, subject, version).unwrap_or(why)))
+                }
+                other => Failure::Failed(message(other.into_message())),
+            }
         })
+}
+
+/// The registry's own reason for not serving a version.
+fn why_unknown(client: &Client, subject: &str, version: Option<i32>) -> Option<String> {
+    let version = version.map_or_else(|| "latest".to_owned(), |number| number.to_string());
+    let path = format!("subjects/{}/versions/{version}", encode_subject(subject));
+    match call(client, "GET", &path, &serde_json::Value::Null) {
+        Err(Failure::NotFound(why)) => Some(format!("{}; run `ottla schema list`", why.trim_end_matches('.'))),
+        Err(Failure::Access(why)) => Some(why),
+        _ => None,
+    }
 }
 
 impl Encoders {
@@ -203,7 +228,13 @@ impl Schemas {
             PartDecoder { framed: reader(false), unframed: value },
         ];
         (self.registry.is_some() || key.or(value).is_some())
-            .then_some(Decoder { parts, failures: 0 })
+            .then_some(Decoder {
+            parts,
+            failures: 0,
+            subjects: self.registry.as_ref().filter(|_| value.is_none()),
+            has_subject: BTreeMap::new(),
+            plain_values: 0,
+        })
     }
 }
 
@@ -267,6 +298,10 @@ impl Decoder<'_> {
         partition: &TopicPartition,
         record: Record<'r>,
     ) -> Record<'r> {
+        let is_plain = has_plain_value(&record) && record.value.as_deref().is_some_and(|it| !matches!(it, [0 | 1, ..]));
+        if is_plain {
+            self.report_plain_value(partition, record.offset);
+        }
         let (record, failures) = self.try_decode(&partition.topic, record);
         for (_, failure) in failures {
             self.failures += 1;
@@ -275,6 +310,20 @@ impl Decoder<'_> {
             }
         }
         record
+    }
+
+    /// Plain JSON is printed exactly like a decoded value, so the user cannot tell them apart.
+    fn report_plain_value(&mut self, partition: &TopicPartition, offset: Offset) {
+        let Some(registry) = self.subjects.filter(|_| self.plain_values < WARNINGS_MAX) else { return };
+        let topic = &partition.topic;
+        if *self.has_subject.entry(topic.clone()).or_insert_with(|| has_value_subject(registry.source(), topic)) {
+            self.plain_values += 1;
+            let rest = if self.plain_values == WARNINGS_MAX { "; further ones are not reported" } else { "" };
+            print_error(format_args!(
+                "ottla: warning: {partition}: the value at offset {offset} names no schema, although the \
+                 subject {topic}-value exists{rest}"
+            ));
+        }
     }
 
     pub(crate) fn finish(self) -> Outcome {

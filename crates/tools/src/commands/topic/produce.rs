@@ -17,6 +17,7 @@ use crate::client::produce::Producer;
 use crate::client::{Cluster, TopicPartition};
 use crate::client_properties::Client;
 use crate::commands::schema::records::{EncodeArgs, Encoders};
+use crate::commands::schema::plain::SubjectCheck;
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::input::{Lines, find_bytes, key_value};
 use crate::io::line_reader::Reader;
@@ -36,7 +37,7 @@ pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic consume a -o json | ottla topic produce b -i json --partition-by-key
 
 Each JSON line is an object with the optional fields key, value, headers, timestamp and partition.
-Write binary data as {\"base64\": \"...\"}.";
+Write binary data as {\"base64\": \"...\"}. Any other object or array is written as its JSON text.";
 
 /// How much of an invalid line an error message quotes.
 const QUOTED_BYTES_MAX: usize = 80;
@@ -48,7 +49,7 @@ pub(crate) struct Args {
     /// Record values; read from standard input if omitted
     #[arg(value_name = "VALUE")]
     values: Vec<String>,
-    /// Format of standard input
+    /// Format of the values, or of standard input
     #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
     input: Input,
     /// Key for every record
@@ -150,11 +151,13 @@ pub(crate) async fn run(
         other => other,
     })?;
     let encoders = args.encoding.load(&properties, &cluster.target).await?;
+    let subject_check = args.encoding.subject_check(&properties, &cluster.target).await;
     let producer = Producer::with_settings(cluster, config, settings).await?;
     let mut writer = Writer {
         args,
         reader,
         encoders,
+        subject_check,
         producer,
         cluster,
         out,
@@ -184,6 +187,7 @@ struct Writer<'a> {
     args: &'a Args,
     reader: Option<Reader>,
     encoders: Encoders,
+    subject_check: SubjectCheck,
     producer: Producer,
     cluster: &'a mut Cluster,
     out: &'a mut Out,
@@ -202,8 +206,15 @@ impl Writer<'_> {
         if args.values.is_empty() {
             return self.write_lines().await;
         }
+        let mut parsed = Vec::new();
         for (number, value) in (1..).zip(&args.values) {
-            self.append(self.parse_text(number, value.as_bytes()), Failure::Failed).await?;
+            parsed.push(match args.input {
+                Input::Text => self.parse_text(number, value.as_bytes()),
+                Input::Json => from_json(value).map(|line| args.apply(line)),
+            }.map_err(Failure::Failed)?);
+        }
+        for line in parsed {
+            self.append(Ok(line), Failure::Failed).await?;
         }
         Ok(())
     }
@@ -261,6 +272,7 @@ impl Writer<'_> {
             self.expiry.check(&self.args.topic, record.timestamp, self.cluster).await;
         }
         record.value.take_if(|value| self.args.tombstone && value.is_empty());
+        self.subject_check.check(&self.args.topic, &record);
         let record = self.encoders.encode(record).map_err(invalid)?;
         self.producer.append(self.cluster, &self.args.topic, partition, record).await
     }
