@@ -223,3 +223,16 @@ fn a_move_and_a_cordon_are_visible_and_healthy() {
     let count = report["findings"].as_array().unwrap().len();
     assert_eq!(health.err, format!("ottla: {count} health issue(s)\n"));
 }
+
+#[test]
+fn doctor_connects_to_the_listener_of_its_configuration_file() {
+    let node = crate::support::node();
+    let config = crate::support::scratch("doctor").join("server.properties");
+    for (protocol, want) in [("PLAINTEXT", node.address.as_str()), ("SSL", "no PLAINTEXT broker listener")] {
+        let listeners = format!("listeners={protocol}://{},CONTROLLER://127.0.0.1:0", node.address);
+        let text = format!("{listeners}\nlog.dirs={}\nottla.admin.listener={}", node.dir.display(), node.admin);
+        std::fs::write(&config, text).unwrap();
+        let done = crate::support::ottla(&["doctor", "--config", config.to_str().unwrap()]);
+        assert!(done.out.contains(want) && !done.out.contains("localhost:9092"), "{}{}", done.out, done.err);
+    }
+}

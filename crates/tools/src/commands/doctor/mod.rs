@@ -10,10 +10,11 @@ mod node;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use ottla_config::{BrokerConfig, keys};
+use ottla_config::{BrokerConfig, SecurityProtocol, keys};
 use serde_json::{Value, json};
 
 use super::Common;
+use super::servers::Selection;
 use crate::args::ConfigArgs;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out, table};
@@ -25,6 +26,7 @@ open file limit, the clock and the log directories (from --config, --data-dir or
 write access, free disk space and fsync latency, for which it writes and removes a few small files.
 With --config, runs the checks of `ottla start`, also beside a running node: settings, key stores,
 login modules, listener addresses, log directories and stored metadata. Run it as the node's user.
+Unless you select a cluster, it connects to that file's PLAINTEXT listener.
 With tiered storage, it uploads, reads and deletes a small object in the store.
 Also reports the cluster's health issues, as `ottla cluster health` does, and the node's own from
 its admin listener (--admin or ottla.admin.listener). With several bootstrap servers, checks that
@@ -132,15 +134,22 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
     let mut findings = Vec::new();
     let config = args.config.load()?;
     let options = args.config.options();
-    if !args.local {
-        let target = args.common.target()?;
-        let is_local = target.brokers.iter().any(network::is_loopback);
+    let mut selection = if args.local { Selection::default() } else { args.common.servers.select()? };
+    let is_own_node = options.config.is_some() && selection.address.is_none() && selection.file.is_none();
+    if is_own_node {
+        selection.address = plaintext_address(&config);
+    }
+    if is_own_node && selection.address.is_none() && !args.local {
+        let found = "not checked: the node has no PLAINTEXT broker listener".to_owned();
+        findings.push(Finding::warning("connection", found, "pass --client-config, or --local to skip this check"));
+    } else if !args.local {
+        let target = selection.target(args.common.timeout())?;
+        let is_local = is_own_node || target.brokers.iter().any(network::is_loopback);
         findings.extend(block_on(network::check(target.clone()))?);
         let is_connected = findings.iter().any(|one| one.check == "advertised");
         let assessed = is_connected.then(|| block_on(cluster::check(target))).transpose()?;
         let configured = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
         let is_named = args.admin.is_some() || config.is_set("ottla.admin.listener");
-        let selection = args.common.servers.select()?;
         // Check the default admin address only if a broker is local: the address points at this machine.
         let local = if is_named || is_local { configured } else { "" };
         let admin = selection.admin_listener(args.admin.as_deref(), local).ok();
@@ -161,6 +170,15 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
         0 => Ok(()),
         count => Err(Failure::Failed(format!("{count} check(s) failed"))),
     }
+}
+
+/// The address at which the node of a configuration file serves this machine without credentials.
+fn plaintext_address(config: &BrokerConfig) -> Option<String> {
+    let listener = config.broker_listeners().iter().find(|it| it.protocol == SecurityProtocol::Plaintext)?;
+    Some(match listener.server.host.as_str() {
+        "" | "0.0.0.0" | "::" => format!("localhost:{}", listener.server.port),
+        _ => listener.server.to_string(),
+    })
 }
 
 /// The data directories to check. A default directory is included only if it exists.
