@@ -84,6 +84,10 @@ pub struct HealthFinding {
     /// The affected nodes.
     pub nodes: Vec<i32>,
     pub remedy: String,
+    /// The index of the issue that explains this one.
+    pub effect_of: Option<usize>,
+    /// Whether the issue is a client's mistake or quota.
+    pub about_client: bool,
 }
 
 /// A voter of the controller quorum.

@@ -47,8 +47,8 @@ causes! {
         "Restore the replica; see docs/DISASTER-RECOVERY.md#corrupt-log";
     /// A broker is fenced or not registered.
     BROKER_DOWN = "broker-down", Degraded,
-        "Start the broker and check its log; if it is lost, follow \
-         docs/OPERATIONS.md#decommission-a-broker";
+        "Start the broker and check its log; if its disk or machine is lost, follow \
+         docs/OPERATIONS.md#replace-a-disk";
     /// An unfenced broker does not respond to the observer.
     NODE_UNRESPONSIVE = "node-unresponsive", Degraded,
         "Check the process, the network and advertised.listeners; see \

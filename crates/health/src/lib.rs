@@ -7,6 +7,7 @@ mod assess;
 pub mod cause;
 mod evidence;
 mod finding;
+mod grouping;
 mod partition;
 mod quorum;
 mod report;

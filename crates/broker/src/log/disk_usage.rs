@@ -10,7 +10,7 @@ use super::context::LogContext;
 use super::storage_report::StorageReporter;
 use super::tasks::DirectoryState;
 use super::{DirectoryWork, Retention, space_advice};
-use crate::observability::health::{GENERAL_SPACE_ADVICE, HEALTH_CHECK_INTERVAL_MS, NodeCause};
+use crate::observability::health::{HEALTH_CHECK_INTERVAL_MS, NodeCause};
 
 /// Disk space is low when the free space is below both this percentage and [`LOW_BYTES`]. The health issue
 /// resolves once the free space is one percentage point above this, or reaches [`LOW_BYTES`].
@@ -145,14 +145,13 @@ impl DiskMonitor {
         let is_below = |percent| *available < LOW_BYTES && *available < total / 100 * percent;
         let path = path.display().to_string();
         if is_below(LOW_PERCENT) {
-            self.ctx.health.raise(NodeCause::DiskLow, &path, now, || {
-                format!(
-                    "low disk space: {path} has {} MiB free of {} MiB, and produce requests are \
-                     rejected when it is full. {GENERAL_SPACE_ADVICE}",
-                    available >> 20,
-                    total >> 20
-                )
-            });
+            let finding = format!(
+                "low disk space: {path} has {} MiB free of {} MiB, and produce requests are \
+                 rejected when it is full. ",
+                available >> 20,
+                total >> 20
+            );
+            self.ctx.health.on_disk_low(&path, &finding, now);
         } else if !is_below(LOW_PERCENT + 1) {
             self.ctx
                 .health

@@ -97,8 +97,8 @@ pub(super) fn assess(mut state: ClusterState, is_visible: impl Fn(&str) -> bool)
     ottla_health::assess(&state)
 }
 
-pub(super) fn issue(finding: &Finding) -> HealthFinding {
-    HealthFinding {
+pub(super) fn issues(assessment: &Assessment) -> Vec<HealthFinding> {
+    let issue = |finding: &Finding| HealthFinding {
         critical: finding.severity == Severity::Critical,
         message: finding.message_with_remedy(),
         node: finding.local_node(),
@@ -107,7 +107,10 @@ pub(super) fn issue(finding: &Finding) -> HealthFinding {
         severity: finding.severity.name().to_owned(),
         nodes: finding.nodes.clone(),
         remedy: finding.remedy.to_owned(),
-    }
+        effect_of: assessment.explanation(finding),
+        about_client: finding.is_about_client(),
+    };
+    assessment.findings.iter().map(issue).collect()
 }
 
 /// Lists the voters with their states.

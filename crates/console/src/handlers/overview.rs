@@ -46,7 +46,7 @@ pub(super) async fn get(ctx: Context<'_>) -> Handled<ClusterOverview> {
         node: cluster.broker.node_id().0,
         version: ottla_health::version::full(),
         may_see_nodes,
-        health_issues: assessment.iter().flat_map(|all| &all.findings).map(health::issue).collect(),
+        health_issues: assessment.as_ref().map(health::issues).unwrap_or_default(),
         status: assessment.as_ref().map_or("unknown", Assessment::status).to_owned(),
         nodes,
         controllers,

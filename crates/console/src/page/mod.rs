@@ -34,6 +34,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/console/messages.js", "text/javascript; charset=utf-8", include_str!("messages.js")),
     ("/console/record.js", "text/javascript; charset=utf-8", include_str!("record.js")),
     ("/console/groups.js", "text/javascript; charset=utf-8", include_str!("groups.js")),
+    ("/console/health.js", "text/javascript; charset=utf-8", include_str!("health.js")),
     ("/console/produce.js", "text/javascript; charset=utf-8", include_str!("produce.js")),
     ("/console/resend.js", "text/javascript; charset=utf-8", include_str!("resend.js")),
     ("/console/reset.js", "text/javascript; charset=utf-8", include_str!("reset.js")),

@@ -14,11 +14,17 @@ const state = (node) => {
 const disks = (node) => (node.directories ?? []).map((/** @type {any} */ directory) => {
   if (directory.offline) return h("div", null, sign("bad", `${directory.path}: ${directory.offline}`));
   const used = directory.size > 0 ? 1 - directory.free / directory.size : 0;
-  const bar = h("i");
+  const bar = h("i", { class: used >= 0.95 ? "bad" : used >= 0.85 ? "warn" : null });
   bar.style.width = `${100 * used}%`;
   return h("div", { title: directory.path }, `${bytes(directory.free)} free of ${bytes(directory.size)}`,
     h("div", { class: "fill", "aria-hidden": "true" }, bar));
 });
+
+/** @param {number} days The whole days that are left. */
+function expiry(days) {
+  if (days < 0) return sign("bad", "expired");
+  return days === 0 ? sign("warn", "within a day") : `in ${count(days)} ${days === 1 ? "day" : "days"}`;
+}
 
 /** @type {import("./show.js").Column[]} */
 export const nodeColumns = [
@@ -53,8 +59,8 @@ export async function nodes(place) {
       { name: "Version", wide: true, show: (row) => row.version ?? "–" },
       { name: "Uptime", number: true, wide: true,
         show: (row) => (row.process?.started ? span(Date.now() - row.process.started) : "–") },
-      { name: "Certificate expiry", wide: true, show: (row) => (row.certificates ?? []).map((/** @type {any} */ [name, end]) =>
-        h("div", null, `${name}: ${end > Date.now() ? `in ${span(end - Date.now())}` : "expired"}`)) },
+      { name: "Certificate expiry", wide: true, show: (row) => (row.certificates ?? []).map((/** @type {any} */ [name, days]) =>
+        h("div", null, `${name}: `, expiry(days))) },
     ], rows));
   };
   await refresh();

@@ -3,25 +3,9 @@
 import { get, part } from "./api.js";
 import { charts } from "./charts.js";
 import { h, patch } from "./dom.js";
-import { withManualLinks } from "./manual.js";
+import { clientIssues, isFailedMove, problems } from "./health.js";
 import { controllers, nodeColumns } from "./nodes.js";
-import { ago, bytes, count, figures, lag, link, missingGroups, notice, rate, sign, table } from "./show.js";
-
-/** @param {any} mark */
-const isFailedMove = (mark) => mark.cause === "reassignment" && mark.severity !== "warning";
-
-/** @param {any} data */
-function marks({ marks: all, may_see_nodes: maySee, reassigning_partitions: moving }) {
-  if (!maySee) return null;
-  // The notice replaces a healthy move's finding, unless the user may describe none of the moving topics.
-  const marks = all.filter((/** @type {any} */ mark) => mark.cause !== "reassignment" || isFailedMove(mark) || moving === 0);
-  if (marks.length === 0) return h("ul", { class: "marks" }, h("li", null, sign("good", "No health issues.")));
-  return h("ul", { class: "marks", id: "marks" }, marks.map((/** @type {any} */ mark) =>
-    h("li", null, h("span", { class: `sign ${mark.grave ? "bad" : "warn"}`, title: mark.severity },
-      mark.grave ? "✕" : mark.severity === "unknown" ? "?" : "▲"),
-    h("span", null, withManualLinks(mark.sentence), " ", h("span", { class: "tag" }, mark.cause), " ", h("span", { class: "soft" },
-      mark.node != null && `Node ${mark.node}`, mark.since && `, ${ago(mark.since)}`)))));
-}
+import { bytes, count, figures, lag, link, missingGroups, notice, rate, table } from "./show.js";
 
 /** Planned work, which is not a health issue. @param {any} data */
 const maintenance = ({ marks: all, cordoned_brokers: cordoned, reassigning_partitions: moving }) => [
@@ -53,7 +37,7 @@ export async function overview(place) {
     const nodes = data.nodes.map((/** @type {any} */ node) => ({ ...node, cordoned: data.cordoned_brokers.includes(node.id) }));
     const isFirst = traffic.records_in == null;
     patch(place, h("h1", null, "Cluster ", h("small", null, data.cluster)),
-      marks(data), maintenance(data),
+      data.may_see_nodes && problems(data), maintenance(data),
       figures([["Brokers", brokers(data)], ["Topics", withInternal(data.topics, data.internal_topics)],
         ["Partitions", withInternal(data.partitions, data.internal_partitions)],
         ["Consumer groups", count(data.groups)], ["Records in", rate(traffic.records_in)],
@@ -71,7 +55,7 @@ export async function overview(place) {
           { name: "State", show: (row) => row.state },
           { name: "Lag", number: true, show: lag },
         ], behind, { empty: data.unavailable_coordinators > 0 ? "No lag is known." : "No consumer group has lag." }))),
-      data.may_see_nodes && [h("h2", null, "Nodes"), table(nodeColumns, nodes), controllers(data.controllers)]);
+      data.may_see_nodes && [h("h2", null, "Nodes"), table(nodeColumns, nodes), controllers(data.controllers)], clientIssues(data));
   };
   await refresh();
   return refresh;

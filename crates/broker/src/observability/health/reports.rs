@@ -80,6 +80,16 @@ impl HealthIssues {
         });
     }
 
+    /// Raises the issue of a directory that is low on space, or replaces the `finding` that precedes its advice.
+    pub(crate) fn on_disk_low(&self, path: &str, finding: &str, now: Now) {
+        self.raise(NodeCause::DiskLow, path, now, || format!("{finding}{GENERAL_SPACE_ADVICE}"));
+        if let Some(issue) = self.current.lock().0.get_mut(&(NodeCause::DiskLow, path.to_owned()))
+            && let Some(advice) = issue.message.rfind(SPACE_ADVICE_START)
+        {
+            issue.message.replace_range(..advice, finding);
+        }
+    }
+
     /// Replaces the advice in the issues about a directory's space. `advice` runs only if there is one, without a lock.
     pub(crate) fn update_space_advice(&self, path: &str, advice: impl FnOnce() -> String) {
         let causes = [NodeCause::DiskFull, NodeCause::DiskLow];

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::requests::probe;
 use crate::client::Cluster;
+use crate::commands::optional;
 use crate::failure::{Outcome, check, failed, print_error};
 use crate::io::output::{Out, array, cell, show_bytes, table};
 
@@ -11,6 +12,8 @@ use crate::io::output::{Out, array, cell, show_bytes, table};
 struct Stored {
     directories: usize,
     bytes: i64,
+    /// The free space of the fullest directory.
+    free_bytes: Option<i64>,
     cordoned: Vec<String>,
 }
 
@@ -34,13 +37,16 @@ pub(super) async fn run(cluster: &mut Cluster, out: &mut Out) -> Outcome {
             "rack": broker.rack.as_deref(),
             "directories": stored.as_ref().map_or(0, |it| it.directories),
             "bytes": stored.as_ref().map(|it| it.bytes),
+            "free_bytes": stored.as_ref().and_then(|it| it.free_bytes),
             "cordoned_directories": stored.map(|it| it.cordoned),
         }));
     }
+    let fenced = optional::fetch(cluster, async |c| c.list_fenced_brokers().await).await;
     let value = json!({
         "cluster_id": metadata.cluster_id.as_deref(),
         "controller": controller.unwrap_or_else(|| metadata.controller_id.into()),
         "brokers": brokers,
+        "fenced_brokers": fenced,
         "quorum": quorum,
         "features": features,
     });
@@ -50,11 +56,14 @@ pub(super) async fn run(cluster: &mut Cluster, out: &mut Out) -> Outcome {
 fn text(value: &Value) -> String {
     let mut brokers = array(value, "brokers").to_vec();
     for broker in &mut brokers {
-        if let Some(bytes) = broker["bytes"].as_u64() {
-            broker["data"] = show_bytes(bytes).into();
+        for (field, column) in [("bytes", "data"), ("free_bytes", "free")] {
+            broker[column] = broker[field].as_u64().map(show_bytes).into();
         }
+        broker["state"] = if broker["bytes"].is_null() { "unknown" } else { "up" }.into();
     }
-    let mut columns = vec!["broker", "host", "port", "rack", "directories", "data"];
+    brokers.extend(array(value, "fenced_brokers").iter().map(|id| json!({"broker": id, "state": "down"})));
+    brokers.sort_by_key(|broker| broker["broker"].as_i64());
+    let mut columns = vec!["broker", "host", "port", "rack", "directories", "data", "free", "state"];
     if brokers.iter().any(|broker| !array(broker, "cordoned_directories").is_empty()) {
         columns.push("cordoned_directories");
     }
@@ -109,6 +118,7 @@ async fn stored(cluster: &mut Cluster, broker: i32) -> Outcome<Stored> {
     Ok(Stored {
         directories: response.results.len(),
         bytes: partitions.map(|part| part.partition_size).sum(),
+        free_bytes: response.results.iter().map(|it| it.usable_bytes).filter(|free| *free >= 0).min(),
         cordoned: cordoned.map(|directory| directory.log_dir.to_string()).collect(),
     })
 }

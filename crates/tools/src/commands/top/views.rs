@@ -39,8 +39,8 @@ impl View {
     pub(super) const fn headings(self) -> (&'static [&'static str], usize) {
         match self {
             Self::Nodes => (
-                &["NODE", "STATE", "LEADERS", "CPU", "REQUESTS/S", "MEMORY", "CONNECTIONS", "RACK"],
-                6,
+                &["NODE", "STATE", "LEADERS", "CPU", "REQUESTS/S", "MEMORY", "DISK-FREE", "CONNECTIONS", "RACK"],
+                7,
             ),
             Self::Topics => {
                 (&["TOPIC", "RECORDS/S", "IN", "OUT", "SIZE", "PARTITIONS", "OFFLINE"], 4)
@@ -157,16 +157,27 @@ pub(super) fn totals(snapshot: &Snapshot) -> [String; 2] {
     ]
 }
 
-/// The health issues, critical ones first, and what the sample lacks.
+/// The health issues, and what the sample lacks. Critical issues come first, each with its effects, and those of clients last.
 pub(super) fn issues(snapshot: &Snapshot) -> Vec<String> {
-    let is_critical = |issue: &Value| issue.get("grave") == Some(&Value::Bool(true));
-    let mut issues: Vec<_> = array(&snapshot.overview, "marks").iter().collect();
-    issues.sort_by_key(|issue| !is_critical(issue));
-    let line = |issue: &Value| {
-        let sign = if is_critical(issue) { 'X' } else { '!' };
+    let is = |issue: &Value, field| issue.get(field) == Some(&Value::Bool(true));
+    let all = array(&snapshot.overview, "marks");
+    let cause_of = |issue: &Value| usize::try_from(issue.get("effect_of")?.as_u64()?).ok();
+    let mut issues: Vec<_> = all.iter().enumerate().collect();
+    issues.sort_by_key(|(at, issue)| {
+        let cause = cause_of(issue).unwrap_or(*at);
+        let is_critical = all.get(cause).is_some_and(|cause| is(cause, "grave"));
+        (is(issue, "about_client"), !is_critical, cause, cause != *at)
+    });
+    let line = |(_, issue): (usize, &Value)| {
+        let sign = match (is(issue, "about_client"), is(issue, "grave")) {
+            (true, _) => "- client:",
+            (_, true) => "X",
+            _ => "!",
+        };
+        let indent = if cause_of(issue).is_some() { "  " } else { "" };
         // The sentence includes the remedy, but not the node of a node-local issue.
         let node = number(issue, "node").map(|id| format!("node {id:.0}: ")).unwrap_or_default();
-        format!("{sign} {node}{}", escape(text(issue, "sentence").unwrap_or_default()))
+        format!("{indent}{sign} {node}{}", escape(text(issue, "sentence").unwrap_or_default()))
     };
     let mut lines: Vec<_> = issues.into_iter().map(line).collect();
     let cordoned = array(&snapshot.overview, "cordoned_brokers").iter();
@@ -213,6 +224,7 @@ fn node_state<'a>(node: &'a Value, snapshot: &Snapshot) -> Option<&'a str> {
 fn node_row(node: &Value, snapshot: &Snapshot) -> Vec<Cell> {
     // A node reports 0 if it cannot read its memory usage.
     let memory = node.get("process").and_then(|process| number(process, "resident_bytes"));
+    let measured = array(node, "directories").iter().filter(|it| number(it, "size") > Some(0.0));
     vec![
         Cell::number(number(node, "id"), whole),
         Cell::text(node_state(node, snapshot)),
@@ -220,6 +232,7 @@ fn node_row(node: &Value, snapshot: &Snapshot) -> Vec<Cell> {
         Cell::number(number(node, "cpu"), |cores| format!("{:.1} %", cores * 100.0)),
         Cell::number(number(node, "requests"), whole),
         Cell::number(memory.filter(|bytes| *bytes > 0.0), size),
+        Cell::number(measured.filter_map(|directory| number(directory, "free")).reduce(f64::min), size),
         Cell::number(number(node, "connections"), whole),
         Cell::text(text(node, "rack")),
     ]

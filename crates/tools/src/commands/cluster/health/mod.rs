@@ -1,6 +1,7 @@
 //! `ottla cluster health`: checks the cluster once, or polls until it is healthy or a node is safe to stop.
 
 mod diagnose;
+mod findings;
 mod maintenance;
 mod report;
 mod snapshot;

@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_health::{
-    Assessment, Broker, ClusterState, Finding, MissingReplica, Partition, PartitionName,
+    Broker, ClusterState, Finding, MissingReplica, Partition, PartitionName,
     PartitionState as State, Quorum, QuorumLoss, Reason, Severity, StopImpact, stop_impact,
 };
 use serde_json::{Value, json};
 
 use super::snapshot::Snapshot;
-use super::versions;
-use crate::client::text::escape;
+use super::{findings, versions};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Out, show_bytes, table};
 
@@ -67,7 +66,7 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
         "topics": cluster.topics,
         "mirror_topics": snapshot.mirror_topics,
         "partitions": cluster.partitions.len(),
-        "findings": assessment.findings.iter().map(finding_value).collect::<Vec<_>>(),
+        "findings": findings::values(&assessment),
         "problems": problems,
         "faults": faults(cluster).map(fault_value).collect::<Vec<_>>(),
         "nodes": nodes.collect::<Vec<_>>(),
@@ -80,7 +79,7 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
         if let count @ 1.. = snapshot.mirror_topics {
             text.push_str(&format!("{count} mirror topic(s); see `ottla mirror status`\n"));
         }
-        text.push_str(&findings_text(&assessment));
+        text.push_str(&findings::text(&assessment));
         text.push_str(&versions::text(&snapshot.versions, cluster.nodes.keys().copied()));
         if faults(cluster).next().is_some() {
             text.push_str(&faults_text(cluster));
@@ -91,37 +90,6 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
         true => Ok(()),
         false => Err(Failure::Failed(format!("{} health issue(s)", assessment.findings.len()))),
     }
-}
-
-/// One line for each finding. The remedy follows the last finding of its cause.
-fn findings_text(assessment: &Assessment) -> String {
-    let mut text = match (assessment.is_healthy(), assessment.findings.len()) {
-        (true, 0) => "The cluster is healthy.\n".to_owned(),
-        (true, count) => format!("The cluster is healthy, with {count} warning(s).\n"),
-        (false, _) => String::new(),
-    };
-    for group in assessment.findings.chunk_by(|a, b| a.cause == b.cause) {
-        for one in group {
-            let line =
-                format!("{} [{}] {}", one.severity.name().to_uppercase(), one.cause, one.summary());
-            text.push_str(&format!("{}\n", escape(&line)));
-        }
-        let remedy = group.first().filter(|one| !one.message.ends_with(one.remedy));
-        text.extend(remedy.map(|one| format!("  {}\n", one.remedy)));
-    }
-    text
-}
-
-fn finding_value(finding: &Finding) -> Value {
-    json!({
-        "cause": finding.cause,
-        "severity": finding.severity.name(),
-        "nodes": finding.nodes,
-        "partitions": finding.partitions.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "partition_count": finding.partition_count,
-        "message": finding.summary(),
-        "remedy": finding.remedy,
-    })
 }
 
 /// The unhealthy partitions and their states.

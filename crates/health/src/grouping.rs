@@ -1,0 +1,81 @@
+//! Relates findings to each other, so that a report can lead with the causes.
+
+use crate::cause::{self, Cause};
+use crate::{Assessment, Finding, Severity};
+
+/// The causes that a client's request or configuration brings about, on a node that works.
+const CLIENT_CAUSES: [&str; 8] =
+    ["denied", "group-protocol", "log-in", "old-client", "other-protocol", "quota", "request-size", "wrong-listener"];
+/// The failures that take a node's replicas out of sync.
+const NODE_FAILURES: [Cause; 4] =
+    [cause::BROKER_DOWN, cause::NODE_UNRESPONSIVE, cause::DIRECTORY_OFFLINE, cause::DISK_FULL];
+
+impl Finding {
+    /// Whether the finding is a client's mistake or quota, and no problem of the cluster.
+    #[must_use]
+    pub fn is_about_client(&self) -> bool {
+        self.severity == Severity::Warning && CLIENT_CAUSES.contains(&self.cause.as_str())
+    }
+
+    fn is(&self, causes: &[Cause]) -> bool {
+        causes.iter().any(|cause| cause.name == self.cause)
+    }
+
+    fn subject(&self) -> Option<&str> {
+        self.issue.as_ref().map(|issue| issue.subject.as_str())
+    }
+}
+
+impl Assessment {
+    /// The index of the finding that explains this one. That finding has no explanation itself.
+    #[must_use]
+    pub fn explanation(&self, effect: &Finding) -> Option<usize> {
+        let find = |explains: &dyn Fn(&Finding) -> bool| self.findings.iter().position(explains);
+        let failure_of = |node: &i32| find(&|it| it.is(&NODE_FAILURES) && it.nodes == [*node]);
+        if effect.is(&[cause::METADATA_STALE]) {
+            find(&|it| it.is(&[cause::NO_ACTIVE_CONTROLLER]))
+        } else if effect.is(&[cause::VOTER_DOWN, cause::VOTER_LAGGING]) {
+            find(&|it| it.is(&[cause::BROKER_DOWN, cause::NODE_UNRESPONSIVE]) && it.nodes == effect.nodes)
+        } else if effect.is(&[cause::DISK_LOW]) {
+            find(&|it| it.is(&[cause::DISK_FULL]) && it.nodes == effect.nodes && it.subject() == effect.subject())
+        } else if effect.is(&[cause::PARTITION_OFFLINE, cause::UNDER_MIN_ISR, cause::UNDER_REPLICATED]) {
+            // A replica that lags on a working node has a cause of its own.
+            effect.nodes.iter().map(failure_of).min().flatten()
+        } else if effect.cause == "in-sync-replicas" {
+            let below = find(&|it| it.is(&[cause::UNDER_MIN_ISR]))?;
+            Some(self.explanation(self.findings.get(below)?).unwrap_or(below))
+        } else {
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_effect_is_explained_only_by_a_failure_of_its_own_nodes() {
+        let rows = [
+            ("disk-full", &[1][..], None),
+            ("broker-down", &[3], None),
+            ("voter-down", &[3], Some(1)),
+            ("voter-down", &[1], None),
+            ("under-min-isr", &[1, 3], Some(0)),
+            ("under-replicated", &[2, 3], None),
+            ("partition-offline", &[], None),
+            ("in-sync-replicas", &[2], Some(0)),
+            ("disk-low", &[1], Some(0)),
+            ("disk-low", &[2], None),
+            ("metadata-stale", &[], None),
+        ];
+        let finding = |(name, nodes, _): (&str, &[i32], _)| Finding {
+            cause: name.to_owned(),
+            ..Finding::new(cause::DISK_LOW, nodes.to_vec(), String::new())
+        };
+        let all = Assessment { findings: rows.map(finding).to_vec() };
+        for (finding, (.., want)) in all.findings.iter().zip(rows) {
+            assert_eq!(all.explanation(finding), want, "{finding:?}");
+        }
+    }
+}
