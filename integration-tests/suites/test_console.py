@@ -50,10 +50,11 @@ def create(node, topic, partitions=1, replicas=1):
     create_topics(node.address, [NewTopic(topic, partitions, replicas)])
 
 
-def write(node, topic, count, partitions=1, **settings):
+def write(node, topic, count, partitions=1, age_ms=0, **settings):
     producer = Producer({"bootstrap.servers": node.address, **settings})
     for number in range(count):
-        producer.produce(topic, key=f"k{number}", value=json.dumps({"number": number}), partition=number % partitions)
+        producer.produce(topic, key=f"k{number}", value=json.dumps({"number": number}), partition=number % partitions,
+                         timestamp=int(time.time() * 1000) - age_ms)
     producer.flush(30)
 
 
@@ -215,7 +216,7 @@ def test_a_group_is_told_what_holds_it_back(node, browser):
         member.subscribe(["work"])
     until("both have a partition", lambda: [member.poll(0.1) for member in members]
           and all(len(member.assignment()) == 1 for member in members))
-    write(node, "work", 400, 2)
+    write(node, "work", 400, 2, age_ms=60_000)
     for member in members:
         [part] = member.assignment()
         done = 200 if member is members[0] else 1

@@ -12,6 +12,7 @@ from confluent_kafka import AcknowledgeType, Consumer, Producer, TopicPartition
 from harness import install
 from harness.admin import create_topic
 from harness.browser import Browser
+from harness.registry import Client
 from harness.share_queue import Queue, ottla, produce
 from harness.waiting import eventually
 
@@ -36,6 +37,14 @@ def consume(node, topic, stop, interval=0.0):
                 consumer.commit(offsets=list(positions.values()), asynchronous=False)
 
 
+def write_steadily(node, topics, stop):
+    producer = Producer({"bootstrap.servers": node.address})
+    while not stop.wait(0.1):
+        for topic in topics:
+            producer.produce(topic, b"ok", partition=0)
+    producer.flush(30)
+
+
 def causes(node, group):
     return ottla(node.address, "group", "lag", group)[0][0]["causes"]
 
@@ -43,7 +52,7 @@ def causes(node, group):
 @pytest.fixture(scope="module")
 def groups(node):
     """Each group has its topic's name. Returns when the group `poisoned` has been stuck for a minute."""
-    topics = {name: create_topic(node.address, name, 2) for name in ("slow", "marked", "idle", "poisoned")}
+    topics = {name: create_topic(node.address, name, 2) for name in ("slow", "marked", "idle", "poisoned", "outpaced", "busy")}
     produce(node.address, topics["slow"], [{"value": b"ok", "partition": 0}] * 1000)
     produce(node.address, topics["idle"], [{"value": b"ok", "partition": 0}])
     producer = Producer({"bootstrap.servers": node.address, "transactional.id": "marker"})
@@ -54,8 +63,9 @@ def groups(node):
         producer.flush(30)
         end(30)
     stop = Event()
-    with ThreadPoolExecutor(len(topics)) as pool:
-        members = [pool.submit(consume, node, topic, stop, name == "slow") for name, topic in topics.items()]
+    with ThreadPoolExecutor(len(topics) + 1) as pool:
+        members = [pool.submit(consume, node, topic, stop, name in ("slow", "outpaced")) for name, topic in topics.items()]
+        members.append(pool.submit(write_steadily, node, [topics[name] for name in ("poisoned", "outpaced", "busy")], stop))
         try:
             for name in ("marked", "idle"):
                 eventually(f"a commit of {name}", lambda name=name: [row["committed"] for group in ottla(node.address, "group", "lag")[0]
@@ -86,9 +96,16 @@ def test_the_cli_prints_the_command_that_shows_the_record(node, groups):
 
 def test_progress_transaction_markers_and_a_new_record_are_not_a_stuck_group(node, groups):
     produce(node.address, groups["idle"], [{"value": b"poison", "partition": 0}])
-    for name in ("slow", "marked", "idle"):
+    for name, want in (("slow", ["backlog"]), ("marked", []), ("idle", [])):
         [group], _ = ottla(node.address, "group", "lag", groups[name])
-        assert (group["lag"] > 0, group["causes"]) == (True, []), name
+        assert (group["lag"] > 0, [cause["cause"] for cause in group["causes"]]) == (True, want), name
+
+
+def test_the_cli_and_the_console_blame_the_pace_only_where_the_consumer_falls_behind(node, groups):
+    console = Client(f"127.0.0.1:{node.admin_port}")
+    for name, want in (("outpaced", ["pace"]), ("busy", []), ("poisoned", ["member"])):
+        shown = console.ok("GET", f"/api/v1/groups/{groups[name]}")["holds"]
+        assert [[cause["cause"] for cause in found] for found in (causes(node, groups[name]), shown)] == [want, want], name
 
 
 def test_the_groups_page_links_the_record(node, groups, browser):

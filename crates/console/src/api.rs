@@ -519,7 +519,7 @@ pub(crate) struct GroupDetail {
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct LagCause {
-    /// `node`, `transaction`, `throttle`, `member`, `uncommitted`, `backoff`, `rebalance`, `nobody` or `pace`.
+    /// One of the names in `docs/reference/cli-behavior.md`.
     pub(crate) cause: &'static str,
     #[serde(rename = "sentence")]
     pub(crate) message: String,

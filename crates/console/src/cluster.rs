@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use crate::reports::clients::ClientReport;
-use crate::reports::groups::{Commit, GroupReport};
+use crate::reports::groups::GroupReport;
 use crate::reports::node::NodeReport;
 use crate::reports::positions::{PartitionOffset, PartitionState};
 use crate::reports::topics::Topics;
@@ -171,11 +171,6 @@ impl Cluster {
             }
             None => (0, 0),
         }
-    }
-
-    /// The commit times of a group's offsets; empty if the coordinator sends no report.
-    pub(crate) async fn commits(&self, coordinator: BrokerId, group: &str) -> Vec<Commit> {
-        self.query(coordinator, &Query::Commits(group.to_owned())).await.unwrap_or_default()
     }
 
     /// The open connections of each broker. They are not cached.

@@ -60,8 +60,8 @@ private_tags! {
     /// delegation tokens, then the comma-separated listeners of this node with a PLAIN password for the user. In the
     /// response itself: the 32-bit ids of all nodes that have a SASL listener.
     OTHER_CREDENTIALS = 20_314 in DescribeUserScramCredentials;
-    /// In a group's entry of the request. Each committed offset then carries, in 64 bits, the milliseconds for which it
-    /// has had its value.
+    /// In a group's entry of the request. Each committed offset then carries two 64-bit integers: the milliseconds for
+    /// which it has had its value, and its recent progress in thousandths of an offset per second.
     OFFSET_AGE = 20_315 in OffsetFetch;
     /// In a group's entry of the request and of the response: the broker responds as a partition leader, not as the
     /// coordinator. A partition whose records wait for a retry carries four 64-bit integers: their number, the first

@@ -19,6 +19,8 @@ pub mod group_listing;
 pub mod groups;
 pub mod health;
 pub mod lag;
+#[doc(hidden)]
+pub mod lag_causes;
 pub mod log_dirs;
 pub mod offsets;
 pub mod partitions;
@@ -32,8 +34,6 @@ pub mod share_offsets;
 pub mod share_state;
 #[doc(hidden)]
 pub mod share_waiting;
-#[doc(hidden)]
-pub mod stuck;
 pub mod throttles;
 pub mod tiering;
 pub mod topics;

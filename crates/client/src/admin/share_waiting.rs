@@ -10,7 +10,7 @@ use ottla_protocol::private_tags::{WAITING_RECORDS, numbers, with_numbers};
 
 use super::groups::Group;
 use super::lag::PartitionLag;
-use super::stuck::{Finding, RecordPosition};
+use super::lag_causes::{LagCause, RecordPosition};
 use crate::failure::{Outcome, check, failed};
 use crate::partition::index_entries;
 use crate::time::show_duration;
@@ -102,7 +102,7 @@ impl Cluster {
 }
 
 /// Describes the waiting records as a cause of lag, if there are any.
-pub fn backoff_finding(found: &WaitingByPartition) -> Option<Finding> {
+pub(super) fn backoff_cause(found: &WaitingByPartition) -> Option<LagCause> {
     let waiting = found.iter().filter(|(_, waiting)| waiting.count > 0);
     let (partition, worst) = waiting.clone().max_by_key(|(_, it)| (it.holds_window, it.count))?;
     let total = waiting.clone().fold(0, |sum: i64, (_, it)| sum.saturating_add(it.count));
@@ -114,11 +114,12 @@ pub fn backoff_finding(found: &WaitingByPartition) -> Option<Finding> {
         false => "",
     };
     let offset = worst.first_offset;
-    Some(Finding {
+    Some(LagCause {
+        name: "backoff",
         message: format!(
             "{total} released record(s) wait for the retry backoff, and the next is due in {due}; the \
              oldest in {partition} is at offset {offset}{blocked}"
         ),
-        record: RecordPosition { partition: partition.clone(), offset },
+        record: Some(RecordPosition { partition: partition.clone(), offset }),
     })
 }

@@ -15,11 +15,11 @@ use crate::reports::positions::{PartitionOffset, PartitionState};
 
 /// A group's position in one partition, with the state that the partition's leader reports.
 #[derive(Debug, Clone)]
-pub(super) struct Position {
-    pub(super) row: PartitionLag,
-    pub(super) state: Option<PartitionState>,
+struct Position {
+    row: PartitionLag,
+    state: Option<PartitionState>,
     /// Whether a member has the partition but the group has no offset in it. The lag then counts from the log start.
-    pub(super) is_uncommitted: bool,
+    is_uncommitted: bool,
 }
 
 impl Position {
@@ -35,6 +35,12 @@ impl Position {
         })
     }
 
+    /// The row, completed with the leader's report.
+    fn measured(&self) -> PartitionLag {
+        let end = self.row.end.or(self.state.map(|state| state.high_watermark));
+        PartitionLag { end, told_lag: self.known_lag(), ..self.row.clone() }
+    }
+
     fn offset(&self) -> Option<i64> {
         self.row.committed.as_ref().map(|committed| committed.offset).filter(|offset| *offset >= 0)
     }
@@ -44,7 +50,7 @@ impl Position {
     }
 
     /// The partition's share of a sum, which must also count [`Self::is_unknown`].
-    pub(super) fn lag(&self) -> i64 {
+    fn lag(&self) -> i64 {
         self.known_lag().unwrap_or(0)
     }
 
@@ -69,6 +75,12 @@ impl Position {
             waiting: waiting.get(&row.partition).map(|waiting| waiting.count),
         }
     }
+}
+
+/// The age of the oldest unconsumed record; `None` if that of a lagging partition is unknown.
+fn time_lag(partitions: &[Position], now: Timestamp) -> Option<i64> {
+    let measured = partitions.iter().filter(|entry| entry.known_lag().is_some());
+    measured.map(|entry| entry.lag_seconds(now)).reduce(|a, b| Some(a?.max(b?)))?
 }
 
 pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
@@ -103,10 +115,9 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         .map(|(row, state)| Position { is_uncommitted: is_uncommitted(&row), row, state })
         .collect();
     let now = cluster.broker.env().now().wall;
-    let rows: Vec<_> = partitions.iter().map(|entry| &entry.row).collect();
-    let mut waiting = WaitingByPartition::new();
-    lag_causes::optional(kafka.find_waiting_records(&group, &rows, &mut waiting)).await;
-    let lag_causes = lag_causes::find(ctx, &mut kafka, &group, &partitions, &waiting).await;
+    let rows: Vec<_> = partitions.iter().map(Position::measured).collect();
+    let observed = lag_causes::observe(ctx, &mut kafka, &group, &rows).await;
+    let lag_causes = lag_causes::find(&mut kafka, &group, &rows, &observed).await;
     let mut lags: BTreeMap<&str, (i64, usize)> = BTreeMap::new();
     for entry in &partitions {
         if let Some(member) = &entry.row.member {
@@ -132,10 +143,10 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         coordinator: group.coordinator,
         lag: partitions.iter().map(Position::lag).sum(),
         unknown_lag_partitions: partitions.iter().filter(|entry| entry.is_unknown()).count(),
-        lag_seconds: partitions.iter().filter_map(|entry| entry.lag_seconds(now)).max(),
+        lag_seconds: time_lag(&partitions, now),
         lag_causes,
         members: members.collect(),
-        partitions: partitions.iter().map(|entry| entry.describe(now, &waiting)).collect(),
+        partitions: partitions.iter().map(|entry| entry.describe(now, &observed.waiting)).collect(),
         may_reset: ctx.may(Operation::Read, Resource::Group(id)),
     })
 }

@@ -31,7 +31,7 @@ export async function groups(place) {
 /** The state of a group for which no cause of lag was found. @param {any} data */
 function verdict(data) {
   if (data.unknown > 0) return sign("warn", "A partition leader did not respond.");
-  if (data.lag > 0) return "No cause detected: the group is consuming.";
+  if (data.lag > 0) return "No cause detected: the lag is recent or small.";
   const hasOffsets = data.partitions.some((/** @type {any} */ row) => row.committed != null);
   return hasOffsets ? sign("good", "No lag.") : "The group has no committed offsets.";
 }

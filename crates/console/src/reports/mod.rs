@@ -82,7 +82,7 @@ pub(crate) enum Query {
     Groups,
     /// The partitions of `__consumer_offsets` whose groups the node has loaded.
     GroupShards,
-    /// The commit times of the offsets of a group that the node coordinates.
+    /// The commit times of the offsets of a group that the node coordinates. Only older releases send it.
     Commits(String),
     /// The node's open connections.
     Clients,

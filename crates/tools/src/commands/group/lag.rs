@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{causes, group_not_found};
+use super::group_not_found;
 use crate::client::Cluster;
 use crate::client::admin::groups::Group;
 use crate::client::admin::lag::{GroupLag, PartitionLag};
+use crate::client::admin::lag_causes::{LagCause, Observed};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
-use crate::client::admin::share_waiting::WaitingByPartition;
 use crate::commands::{first_failure, optional};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::{CLEAR_SCREEN, Format, Out, array, cell, table};
@@ -188,10 +188,10 @@ pub(super) fn unknown_part(group: &str, lag: &GroupLag) -> Option<Failure> {
 
 /// If a part of the lag is unknown, `lag` is null, and `known_lag` is the sum of the rest.
 pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) -> Value {
-    let (rows, mut waiting) = (Vec::from_iter(&lag.partitions), WaitingByPartition::new());
-    optional::fetch(cluster, async |c| c.find_waiting_records(group, &rows, &mut waiting).await)
-        .await;
-    let causes = causes::find(group, &lag.partitions, &waiting, cluster).await;
+    let (rows, mut observed) = (Vec::from_iter(&lag.partitions), Observed::default());
+    optional::fetch(cluster, async |c| c.find_waiting_records(group, &rows, &mut observed.waiting).await).await;
+    let limit = optional::limit(cluster);
+    let causes = cluster.find_lag_causes(group, &lag.partitions, &observed, limit).await;
     let partitions = lag.partitions.iter().map(|row| {
         let mut value = json!({
             "topic": row.partition.topic,
@@ -209,7 +209,7 @@ pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) 
         if let ("share", Some(fields)) = (group.kind, value.as_object_mut()) {
             fields.insert(
                 "waiting".to_owned(),
-                waiting.get(&row.partition).map(|it| it.count).into(),
+                observed.waiting.get(&row.partition).map(|it| it.count).into(),
             );
         }
         value
@@ -220,10 +220,22 @@ pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) 
         "state": group.state,
         "lag": lag.unknown.is_empty().then_some(known),
         "partitions": partitions.collect::<Vec<_>>(),
-        "causes": causes,
+        "causes": causes.into_iter().map(cause_value).collect::<Vec<_>>(),
     });
     if let (false, Some(fields)) = (lag.unknown.is_empty(), value.as_object_mut()) {
         fields.insert("known_lag".to_owned(), known.into());
+    }
+    value
+}
+
+fn cause_value(cause: LagCause) -> Value {
+    let mut value = json!({"cause": cause.name, "message": cause.message});
+    if let (Some(record), Some(fields)) = (cause.record, value.as_object_mut()) {
+        let record = json!({
+            "topic": record.partition.topic, "partition": record.partition.partition,
+            "offset": record.offset, "command": record.command(),
+        });
+        fields.insert("record".to_owned(), record);
     }
     value
 }

@@ -1,6 +1,5 @@
 //! `ottla group`: inspects, resets and deletes groups.
 
-mod causes;
 mod delete;
 mod describe;
 mod lag;

@@ -1,0 +1,196 @@
+//! Looks up the evidence about a group's lagging partitions.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use ottla_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+use ottla_protocol::private_tags::{OFFSET_AGE, numbers, with_numbers};
+use ottla_security::Operation;
+
+use crate::admin::groups::Group;
+use crate::admin::lag::PartitionLag;
+use crate::admin::offsets::{IsolationLevel, OffsetSpec};
+use crate::admin::transactions::ActiveProducer;
+use crate::consume::RangeReader;
+use crate::failure::Outcome;
+use crate::{Cluster, Coordinator, TopicPartition, now_millis};
+
+/// A record is recent for this long after its timestamp.
+pub(super) const RECENT_MS: i64 = 30_000;
+pub(super) const STUCK_MS: i64 = 60_000;
+/// The most partitions, in the order of their lag, whose next record is read, or whose open transaction is described.
+const EXAMINED_MAX: usize = 10;
+const INFLATED_BYTES_MAX: u64 = 4 << 20;
+/// The last version of OffsetFetch that names topics instead of using ids.
+const OFFSET_FETCH_MAX: i16 = 9;
+
+/// What is known of one partition with lag.
+#[derive(Debug)]
+pub(super) struct Lagging<'a> {
+    pub(super) row: &'a PartitionLag,
+    pub(super) last_stable_offset: Option<i64>,
+    /// The offset at which the recent records begin; the end offset if there are none.
+    pub(super) recent_start: Option<i64>,
+    pub(super) commits: Option<Commits>,
+    pub(super) next: NextRecord,
+    /// The transaction that is open at the committed offset.
+    pub(super) transaction: Option<ActiveProducer>,
+}
+
+/// The history of a committed offset.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Commits {
+    /// The time since the offset changed.
+    pub(super) age_ms: i64,
+    /// The offsets per second by which it has advanced recently.
+    pub(super) rate: f64,
+}
+
+/// The first record behind a committed offset that has not changed for [`STUCK_MS`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NextRecord {
+    NotExamined,
+    /// The record at this offset is at least as old.
+    Overdue(i64),
+    /// It is younger, or the lag consists of markers and aborted records, which a consumer need not commit.
+    NotDue,
+}
+
+impl<'a> Lagging<'a> {
+    pub(super) const fn new(row: &'a PartitionLag) -> Self {
+        Self {
+            row,
+            last_stable_offset: None,
+            recent_start: None,
+            commits: None,
+            next: NextRecord::NotExamined,
+            transaction: None,
+        }
+    }
+
+    pub(super) fn committed(&self) -> Option<i64> {
+        self.row.committed.as_ref().map(|it| it.offset)
+    }
+
+    /// Whether the group has committed up to an open transaction.
+    pub(super) fn is_at_transaction(&self) -> bool {
+        self.last_stable_offset.is_some_and(|stable| Some(stable) == self.committed() && Some(stable) < self.row.end)
+    }
+
+    pub(super) fn is_unchanged(&self) -> bool {
+        self.row.member.is_some() && self.commits.is_some_and(|it| it.age_ms >= STUCK_MS)
+    }
+}
+
+/// Returns the partitions with lag, the highest first.
+pub(super) async fn collect<'a>(
+    cluster: &mut Cluster,
+    group: &Group,
+    rows: &'a [PartitionLag],
+    limit: Duration,
+) -> Vec<Lagging<'a>> {
+    let mut all: Vec<_> = rows.iter().filter(|row| row.lag() > Some(0)).map(Lagging::new).collect();
+    all.sort_by_key(|it| Reverse(it.row.lag()));
+    if all.iter().any(|it| it.committed().is_some() && it.row.end.is_some()) {
+        let _ = tokio::time::timeout(limit, add_offsets(cluster, &mut all)).await;
+        let _ = tokio::time::timeout(limit, add_transactions(cluster, &mut all)).await;
+        if group.kind != "share" && !group.members.is_empty() {
+            let _ = tokio::time::timeout(limit, add_commits(cluster, &group.id, &mut all)).await;
+        }
+    }
+    all
+}
+
+async fn add_offsets(cluster: &mut Cluster, all: &mut [Lagging<'_>]) -> Outcome {
+    let wanted = |spec| -> Vec<_> {
+        all.iter().filter(|it| it.row.end.is_some()).map(|it| (it.row.partition.clone(), spec)).collect()
+    };
+    let (latest, recent) = (wanted(OffsetSpec::Latest), wanted(OffsetSpec::Time(now_millis() - RECENT_MS)));
+    let (stable, _) = cluster.list_offsets_partial(&latest, IsolationLevel::ReadCommitted).await?;
+    for one in &mut *all {
+        one.last_stable_offset = stable.get(&one.row.partition).copied().flatten();
+    }
+    let (starts, _) = cluster.list_offsets_partial(&recent, IsolationLevel::default()).await?;
+    for one in all {
+        one.recent_start = starts.get(&one.row.partition).and_then(|start| start.or(one.row.end));
+    }
+    Ok(())
+}
+
+async fn add_transactions(cluster: &mut Cluster, all: &mut [Lagging<'_>]) -> Outcome {
+    for one in all.iter_mut().filter(|it| it.is_at_transaction()).take(EXAMINED_MAX) {
+        if may_read(cluster, &one.row.partition).await? {
+            let open = cluster.describe_producers(std::slice::from_ref(&one.row.partition), None, true).await?;
+            one.transaction = open.into_iter().min_by_key(|it| it.producer.current_txn_start_offset);
+        }
+    }
+    Ok(())
+}
+
+async fn add_commits(cluster: &mut Cluster, group: &str, all: &mut [Lagging<'_>]) -> Outcome {
+    let history = commit_history(cluster, group).await?;
+    for one in &mut *all {
+        one.commits = one.committed().and_then(|at| history.get(&(one.row.partition.clone(), at))).copied();
+    }
+    for one in all.iter_mut().filter(|it| it.is_unchanged() && !it.is_at_transaction()).take(EXAMINED_MAX) {
+        one.next = next_record(cluster, one).await?;
+    }
+    Ok(())
+}
+
+/// A denied request would raise a health issue, so the permission is checked first.
+async fn may_read(cluster: &mut Cluster, partition: &TopicPartition) -> Outcome<bool> {
+    Ok(cluster.denied_topics(std::slice::from_ref(&partition.topic), Operation::Read).await?.is_empty())
+}
+
+    /// Returns nothing if the coordinator is Apache Kafka or an older release.
+    async fn commit_history(cluster: &mut Cluster, group: &str) -> Outcome<BTreeMap<(TopicPartition, i64), Commits>> {
+        let groups = vec![OffsetFetchRequestGroup {
+            group_id: group.into(),
+            topics: None,
+            unknown_tagged_fields: with_numbers(OFFSET_AGE, &[]),
+            ..Default::default()
+        }];
+        let request = OffsetFetchRequest { groups, ..Default::default() };
+        let code =
+            |response: &OffsetFetchResponse| response.groups.first().map_or(0, |it| it.error_code);
+        let response = cluster
+            .call_coordinator(Coordinator::Group, group, &request, OFFSET_FETCH_MAX, code)
+            .await?;
+        let topics = response.groups.iter().flat_map(|group| &group.topics);
+        let ages = topics.flat_map(|topic| {
+            topic.partitions.iter().filter_map(|part| {
+                let [age_ms, rate] = numbers(&part.unknown_tagged_fields, OFFSET_AGE)?;
+                Some((
+                    (
+                        TopicPartition::new(&*topic.name, part.partition_index),
+                        part.committed_offset,
+                    ),
+                    Commits { age_ms, rate: rate as f64 / 1000.0 },
+                ))
+            })
+        });
+        Ok(ages.collect())
+    }
+
+async fn next_record(cluster: &mut Cluster, one: &Lagging<'_>) -> Outcome<NextRecord> {
+    let (Some(committed), Some(stable)) = (one.committed(), one.last_stable_offset) else {
+        return Ok(NextRecord::NotExamined);
+    };
+    let (partition, due) = (&one.row.partition, now_millis() - STUCK_MS);
+    let isolation = IsolationLevel::ReadCommitted;
+    if may_read(cluster, partition).await? {
+        let mut reader = RangeReader::new(partition, committed..stable, isolation);
+        reader.inflated_bytes_max = INFLATED_BYTES_MAX;
+        if let Ok(next) = reader.first(cluster).await {
+            let overdue = next.filter(|it| it.timestamp.0 < due);
+            return Ok(overdue.map_or(NextRecord::NotDue, |it| NextRecord::Overdue(it.offset.0)));
+        }
+    }
+    // Without the records, require two old offsets: the first may be the marker that ends a transaction.
+    let found = cluster.list_offsets(&[(partition.clone(), OffsetSpec::Time(due))], isolation).await?;
+    let old_end = found.into_values().flatten().fold(stable, i64::min);
+    Ok(if old_end - committed > 1 { NextRecord::Overdue(committed) } else { NextRecord::NotDue })
+}
