@@ -237,20 +237,20 @@ pub struct Connection {
     pub requests: u64,
 }
 
-/// `GET clients`.
+/// `GET clients` and `GET clients/rates`.
 #[derive(Serialize)]
-pub(crate) struct Clients {
+pub(crate) struct Clients<T> {
     #[serde(flatten)]
-    pub(crate) page: Page<ClientRow>,
+    pub(crate) page: Page<ClientRow<T>>,
     /// The nodes that sent no report, and whose connections are therefore missing.
     #[serde(rename = "silent")]
     pub(crate) missing_nodes: Vec<i32>,
 }
 
 #[derive(Serialize)]
-pub(crate) struct ClientRow {
+pub(crate) struct ClientRow<T> {
     #[serde(flatten)]
-    pub(crate) client: Client,
+    pub(crate) client: T,
     /// The node that opened the connection; `None` for an application.
     pub(crate) peer: Option<i32>,
 }

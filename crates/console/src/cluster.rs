@@ -14,6 +14,7 @@ use ottla_protocol::ids::{BrokerId, Monotonic};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
+use crate::reports::client_rates::ClientRate;
 use crate::reports::clients::ClientReport;
 use crate::reports::groups::GroupReport;
 use crate::reports::node::NodeReport;
@@ -176,6 +177,11 @@ impl Cluster {
     /// The open connections of each broker. They are not cached.
     pub(crate) async fn clients(&self) -> ByNode<Vec<ClientReport>> {
         self.query_all(&Query::Clients).await
+    }
+
+    /// The current traffic of each broker's clients. It is not cached.
+    pub(crate) async fn client_rates(&self) -> ByNode<Vec<ClientRate>> {
+        self.query_all(&Query::ClientRates).await
     }
 
     /// The last hour of each broker. It is not cached.

@@ -3,13 +3,16 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU64, Ordering};
 
 use bytestring::ByteString;
 use ottla_locks::Mutex;
-use ottla_protocol::ids::{Now, Timestamp};
+use ottla_protocol::ids::{Monotonic, Now, Timestamp};
+use ottla_replication::partition::PartitionName;
 
+use super::activity::{ClientActivity, ClientIdentity, ClosedClients, Counts, Window, slot_at};
 use crate::clients::{ConnectionInfo, Software};
 use crate::observability::health::printable;
 use crate::observability::names::shortened;
@@ -29,12 +32,18 @@ pub struct ConnectionStats {
     /// The number of consecutive Fetch responses whose records a quota removed.
     pub(crate) throttled_fetches: AtomicU8,
     error: Mutex<Option<(Timestamp, String)>>,
+    /// The slot of the last request.
+    slot: AtomicU64,
+    /// One bit for each hash of a topic that `recent` has for that slot.
+    noted_topics: AtomicU64,
+    recent: Mutex<Recent>,
 }
 
-#[derive(Debug, Clone, Default)]
-struct ClientIdentity {
-    user: ByteString,
-    client_id: ByteString,
+#[derive(Debug, Default)]
+struct Recent {
+    window: Window,
+    /// The totals that `window` includes.
+    counted: Counts,
 }
 
 /// A snapshot of one open connection. A name above 256 bytes is shortened.
@@ -75,9 +84,35 @@ impl ConnectionStats {
     }
 
     pub(crate) fn record_request(&self, bytes: usize, now: Now) {
+        let slot = slot_at(now.monotonic);
+        if slot != self.slot.load(Ordering::Relaxed) {
+            let _recent = self.settle();
+            self.slot.store(slot, Ordering::Relaxed);
+            self.noted_topics.store(0, Ordering::Relaxed);
+        }
         self.received.fetch_add(bytes as u64, Ordering::Relaxed);
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.last.store(now.wall.0, Ordering::Relaxed);
+    }
+
+    /// Records that the client has produced or consumed records in a topic.
+    pub(crate) fn record_topic(&self, name: &PartitionName) {
+        let slot = self.slot.load(Ordering::Relaxed);
+        // Each slot uses another byte of the random id, so a collision hides a topic for only one slot.
+        let bit = 1 << (name.topic_id.0.get(slot as usize % 4).copied().unwrap_or(0) % 64);
+        if self.noted_topics.load(Ordering::Relaxed) & bit == 0 {
+            self.noted_topics.fetch_or(bit, Ordering::Relaxed);
+            self.recent.lock().window.add_topic(slot, &name.topic);
+        }
+    }
+
+    /// Adds the increase of the totals to the slot of the last request.
+    fn settle(&self) -> impl Deref<Target = Recent> {
+        let mut recent = self.recent.lock();
+        let totals = [&self.received, &self.sent, &self.requests].map(|it| it.load(Ordering::Relaxed));
+        let ([a, b, c], [x, y, z]) = (totals, std::mem::replace(&mut recent.counted, totals));
+        recent.window.add(self.slot.load(Ordering::Relaxed), [a - x, b - y, c - z]);
+        recent
     }
 
     pub(crate) fn record_response(&self, bytes: u64) {
@@ -105,7 +140,13 @@ impl ConnectionStats {
 
 /// The registry of open connections.
 #[derive(Debug, Default)]
-pub struct Clients([Mutex<BTreeMap<u64, OpenConnection>>; STRIPES]);
+pub struct Clients([Mutex<Stripe>; STRIPES]);
+
+#[derive(Debug, Default)]
+struct Stripe {
+    open: BTreeMap<u64, OpenConnection>,
+    closed: ClosedClients,
+}
 
 #[derive(Debug)]
 struct OpenConnection {
@@ -127,12 +168,33 @@ impl Clients {
             since,
             stats: Arc::clone(&info.trail),
         };
-        self.stripe(info.id).lock().insert(info.id, open);
+        self.stripe(info.id).lock().open.insert(info.id, open);
     }
 
-    /// Removes a closed connection.
-    pub(crate) fn closed(&self, id: u64) {
-        self.stripe(id).lock().remove(&id);
+    /// Removes a closed connection, and keeps its recent traffic.
+    pub(crate) fn closed(&self, id: u64, now: Monotonic) {
+        let mut stripe = self.stripe(id).lock();
+        if let Some(OpenConnection { stats, .. }) = stripe.open.remove(&id) {
+            let identity = stats.identity.lock().clone();
+            stripe.closed.add(identity, &stats.settle().window, now);
+        }
+    }
+
+    /// Returns the recent traffic of each user and client id that has any, including that of closed connections.
+    #[must_use]
+    pub fn activity(&self, now: Monotonic) -> Vec<ClientActivity> {
+        let mut all: BTreeMap<ClientIdentity, Window> = BTreeMap::new();
+        for stripe in &self.0 {
+            let stripe = stripe.lock();
+            for OpenConnection { stats, .. } in stripe.open.values() {
+                let identity = stats.identity.lock().clone();
+                all.entry(identity).or_default().merge(&stats.settle().window);
+            }
+            for (identity, window) in stripe.closed.iter() {
+                all.entry(identity.clone()).or_default().merge(window);
+            }
+        }
+        all.into_iter().filter_map(|(identity, window)| window.activity(identity, now)).collect()
     }
 
     /// Returns a snapshot of every open connection, oldest first.
@@ -140,7 +202,7 @@ impl Clients {
     pub fn all(&self) -> Vec<Client> {
         let mut all = Vec::new();
         for stripe in &self.0 {
-            all.extend(stripe.lock().iter().map(|(id, open)| open.client(*id)));
+            all.extend(stripe.lock().open.iter().map(|(id, open)| open.client(*id)));
         }
         all.sort_unstable_by_key(|client| client.id);
         all
@@ -149,7 +211,7 @@ impl Clients {
     /// Returns the number of open connections.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.iter().map(|stripe| stripe.lock().len()).sum()
+        self.0.iter().map(|stripe| stripe.lock().open.len()).sum()
     }
 
     /// Whether no connection is open.
@@ -159,7 +221,7 @@ impl Clients {
     }
 
     #[allow(clippy::indexing_slicing, reason = "the remainder is below the number of parts")]
-    fn stripe(&self, id: u64) -> &Mutex<BTreeMap<u64, OpenConnection>> {
+    fn stripe(&self, id: u64) -> &Mutex<Stripe> {
         &self.0[id as usize % STRIPES]
     }
 }

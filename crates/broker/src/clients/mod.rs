@@ -5,6 +5,7 @@
 //! releases its lock before it wakes a request; [`telemetry::Telemetry::samples`] calls its
 //! callback under the telemetry lock.
 
+mod activity;
 pub(crate) mod admission;
 pub(crate) mod auto_topics;
 mod connection_info;
@@ -18,6 +19,7 @@ pub mod telemetry;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+pub use activity::ClientActivity;
 pub use connection_info::{ConnectionInfo, HeartbeatSource, Software};
 pub use connections::{Client, Clients, ConnectionStats};
 

@@ -360,7 +360,7 @@ impl Connection {
     /// Notifies the components that the connection has closed.
     pub fn closed(&self, now: Now) {
         let components = self.broker.components();
-        components.clients.closed(self.info.id);
+        components.clients.closed(self.info.id, now.monotonic);
         if self.info.listener.kind == ListenerKind::Broker {
             components.shares.on_connection_closed(self.info.peer, now);
         }

@@ -236,3 +236,20 @@ fn doctor_connects_to_the_listener_of_its_configuration_file() {
         assert!(done.out.contains(want) && !done.out.contains("localhost:9092"), "{}{}", done.out, done.err);
     }
 }
+
+#[test]
+fn top_sums_the_recent_traffic_of_closed_connections_with_its_topics() {
+    use crate::support::{fresh, node, ok, ok_with, ottla};
+    let (topic, client) = (fresh("spike"), fresh("noisy"));
+    ok(&format!("topic create {topic}"));
+    for _ in 0..2 {
+        ok_with(&format!("topic produce {topic} --property client.id={client}"), &vec![b'x'; 900_000]);
+    }
+    let top = |format| ottla(&["top", "--once", "--interval", "0", "--admin", &node().admin, "-o", format]).out;
+    let report: serde_json::Value = serde_json::from_str(&top("json")).unwrap();
+    let rates = report["client_rates"].as_array().unwrap();
+    let row = rates.iter().find(|row| row["client_id"] == client).unwrap();
+    assert!(row["bytes_in"].as_f64().unwrap() >= 1_800_000.0 / 20.0, "{row}");
+    assert_eq!(row["topics"], serde_json::json!([topic]));
+    assert!(top("table").lines().any(|line| line.starts_with(&client) && line.ends_with(&topic)));
+}

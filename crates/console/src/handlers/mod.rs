@@ -224,6 +224,7 @@ pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Respo
         ("POST", ["schemas", subject]) => register::handle(ctx, subject).await.map(respond),
         ("GET", ["nodes"]) => nodes::list(ctx).await.map(respond),
         ("GET", ["clients"]) => clients::list(ctx).await.map(respond),
+        ("GET", ["clients", "rates"]) => clients::rates(ctx).await.map(respond),
         ("GET", ["access"]) => access::get(ctx).await.map(respond),
         _ => admin::route(ctx, method, &path).await,
     };

@@ -1,8 +1,8 @@
 // The views of nodes and their disks, and of client connections.
 
-import { get } from "./api.js";
+import { get, part } from "./api.js";
 import { h, patch } from "./dom.js";
-import { ago, bytes, count, listing, notice, rate, sign, span, table } from "./show.js";
+import { ago, bytes, count, link, listing, notice, rate, sign, span, table } from "./show.js";
 
 /** @param {any} node */
 const state = (node) => {
@@ -67,11 +67,25 @@ export async function nodes(place) {
   return refresh;
 }
 
+/** The clients with the highest current rates, by user and client ID. @param {any} page */
+const clientRates = (page) => [h("h2", null, "Busiest in the last 20 seconds"),
+  page.silent.length > 0 && notice(`The rates leave out node ${page.silent.join(", ")}: it is down, or runs Apache Kafka or an older release.`),
+  table([
+    { name: "Client ID", show: (row) => [row.client_id || "–", h("div", { class: "soft" }, row.user.replace(/^User:/, ""))] },
+    { name: "Sends / receives", number: true, show: (row) => [rate(row.bytes_in, bytes), h("div", null, rate(row.bytes_out, bytes))] },
+    { name: "Requests", number: true, wide: true, show: (row) => rate(row.request_rate) },
+    { name: "Topics", show: (row) => row.topics.map((/** @type {string} */ topic) => h("div", null, link(`topics/${part(topic)}`, topic))) },
+    { name: "Connections", number: true, wide: true, show: (row) => count(row.connections) },
+    { name: "Hosts", wide: true, show: (row) => row.hosts.join(", ") || "–" },
+  ], page.rows.filter((/** @type {any} */ row) => row.bytes_in + row.bytes_out > 0), { empty: "No traffic." })];
+
 /** @type {import("./main.js").View} */
 export async function clients(place) {
   const peers = h("input", { type: "checkbox", name: "peers" });
-  place.append(h("h1", null, "Clients"));
-  const refresh = listing(place, {
+  const busiest = h("div");
+  place.append(h("h1", null, "Clients"), busiest, h("h2", null, "Open connections"));
+  const refreshRates = async () => patch(busiest, clientRates(await get("clients/rates", { peers: "false", limit: 10 })));
+  const refreshConnections = listing(place, {
     load: (query) => get("clients", { ...query, peers: String(peers.checked) }),
     more: h("label", { class: "check" }, peers, "Show replica fetchers and other connections between nodes"),
     search: "Search by client ID, user, address or library",
@@ -84,7 +98,7 @@ export async function clients(place) {
         h("div", { class: "soft" }, row.peer == null ? row.software : `node ${row.peer} of this cluster`)] },
       { name: "Address", show: (row) => [row.address, h("div", { class: "soft" }, `node ${row.node}, ${row.listener}`)] },
       { name: "User", wide: true, show: (row) => row.user.replace(/^User:/, "") },
-      { name: "Sent / received", sort: "traffic", number: true, show: (row) => [bytes(row.received), h("div", null, bytes(row.sent))] },
+      { name: "Total sent / received", sort: "traffic", number: true, show: (row) => [bytes(row.received), h("div", null, bytes(row.sent))] },
       { name: "Requests", sort: "requests", number: true, wide: true, show: (row) => count(row.requests) },
       { name: "Last request", sort: "last", number: true, show: (row) => ago(row.last) },
       { name: "Last error", sort: "error", show: (row) => [
@@ -92,6 +106,7 @@ export async function clients(place) {
         row.error && [row.error, h("span", { class: "soft" }, ` ${ago(row.error_at)}`)]] },
     ],
   });
+  const refresh = async () => void (await Promise.all([refreshRates(), refreshConnections()]));
   await refresh();
   return refresh;
 }

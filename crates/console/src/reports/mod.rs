@@ -4,6 +4,7 @@
 //! Nodes of adjacent releases query each other during a rolling upgrade. A report may gain fields, but the
 //! JSON names of queries and fields must not change or disappear.
 
+pub(crate) mod client_rates;
 pub(crate) mod clients;
 pub(crate) mod groups;
 pub(crate) mod node;
@@ -86,6 +87,8 @@ pub(crate) enum Query {
     Commits(String),
     /// The node's open connections.
     Clients,
+    /// The current traffic of the node's clients.
+    ClientRates,
     /// The node's samples of the last hour.
     History,
     /// The offsets of partitions that the node leads.
@@ -102,6 +105,7 @@ pub fn handle_query(broker: &Broker, host: &dyn Host, query: &[u8]) -> Option<By
         Query::GroupShards => serde_json::to_vec(&broker.group_coordinator().loaded_indexes()),
         Query::Commits(group) => serde_json::to_vec(&groups::commits(broker, &group)),
         Query::Clients => serde_json::to_vec(&clients::collect(broker)),
+        Query::ClientRates => serde_json::to_vec(&client_rates::collect(broker)),
         Query::History => {
             serde_json::to_vec(&host.history().map(|ring| ring.report(broker.env().now().wall.0)))
         }

@@ -536,6 +536,7 @@ pub(super) fn find(
         return Err(ErrorCode::InvalidTopicException);
     }
     let partition = ctx.local_replica(found, index)?;
+    ctx.connection.trail.record_topic(&partition.name);
     match partition.restore_state() {
         None => Ok(partition),
         Some(RestoreState::Pending) => Err(ErrorCode::LeaderNotAvailable),

@@ -309,6 +309,7 @@ impl ShareFetchWait {
                 ctx.metrics.bytes_out.add(bytes);
                 if let Some(partition) = ctx.partitions.get(id.0, id.1) {
                     partition.traffic.bytes_out.add(bytes);
+                    ctx.connection.trail.record_topic(&partition.name);
                 }
                 data.records = Some(match fetched.batches {
                     Batches::Local(slice) => ctx.attach(slice),

@@ -345,6 +345,7 @@ mod tests {
                 json!({"id": "idle", "state": "Stable", "lag": 0, "unknown": 0}),
                 json!({"id": HOSTILE, "lag": 1}),
             ]),
+            connections: page(Vec::new()),
             clients: page(["2", "broker-3-fetcher-0", "41", HOSTILE].map(client).to_vec()),
         }
     }

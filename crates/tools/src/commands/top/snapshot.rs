@@ -24,7 +24,9 @@ pub(super) struct Snapshot {
     pub(super) topics: List,
     /// The groups with the highest lag.
     pub(super) groups: List,
-    /// The connections with the most traffic.
+    /// The connections with the most traffic since they opened.
+    pub(super) connections: List,
+    /// The clients with the highest current rates; the connections if the node runs an older release.
     pub(super) clients: List,
 }
 
@@ -40,17 +42,20 @@ impl Snapshot {
             from_value(page.map_err(|failure| failure.to_string())?).map_err(|e| e.to_string())
         };
         let (topics, groups) = (list("topics", "bytes_in"), list("groups", "lag"));
-        Ok(Self { overview, topics, groups, clients: list("clients", "traffic") })
+        let connections = list("clients", "traffic");
+        let clients = list("clients/rates", "traffic").or_else(|_| list("clients", "traffic"));
+        Ok(Self { overview, topics, groups, connections, clients })
     }
 
     /// The node's own overview, with all its fields whichever release it runs, and the busiest clients.
     pub(super) fn to_json(&self) -> Value {
         let mut overview = self.overview.clone();
-        let clients = self.clients.as_ref().ok();
-        let clients: Option<Vec<_>> =
-            clients.map(|page| page.rows.iter().take(JSON_CLIENTS_MAX).cloned().collect());
+        let first = |list: &List| -> Option<Vec<_>> {
+            Some(list.as_ref().ok()?.rows.iter().take(JSON_CLIENTS_MAX).cloned().collect())
+        };
         if let Some(fields) = overview.as_object_mut() {
-            fields.insert("clients".to_owned(), clients.into());
+            fields.insert("clients".to_owned(), first(&self.connections).into());
+            fields.insert("client_rates".to_owned(), first(&self.clients).into());
         }
         overview
     }

@@ -47,7 +47,7 @@ impl View {
             }
             Self::Groups => (&["GROUP", "STATE", "LAG", "TYPE", "MEMBERS"], 3),
             Self::Clients => {
-                (&["CLIENT", "ADDRESS", "SENT", "RECEIVED", "ERROR", "USER", "NODE"], 5)
+                (&["CLIENT", "USER", "SENDS", "RECEIVES", "REQUESTS/S", "TOPICS", "HOSTS", "ERROR"], 6)
             }
         }
     }
@@ -59,7 +59,7 @@ impl View {
             Self::Nodes => (snapshot.nodes().to_vec(), None),
             Self::Topics => (rows(&snapshot.topics), remark(&snapshot.topics, "produce rate")),
             Self::Groups => (rows(&snapshot.groups), remark(&snapshot.groups, "lag")),
-            Self::Clients => (rows(&snapshot.clients), remark(&snapshot.clients, "traffic")),
+            Self::Clients => (rows(&snapshot.clients), remark(&snapshot.clients, "current rate")),
         };
         if self == Self::Clients && !with_inter_broker {
             let count = rows.extract_if(.., |client| snapshot.is_inter_broker(client)).count();
@@ -264,15 +264,21 @@ fn group_row(group: &Value) -> Vec<Cell> {
 fn client_row(client: &Value, is_inter_broker: bool) -> Vec<Cell> {
     let suffix = if is_inter_broker { " (broker)" } else { "" };
     let name = text(client, "client_id").map(|name| format!("{name}{suffix}"));
+    let rate = |field| Cell::number(number(client, field), |rate| size(rate) + "/s");
+    let list = |field| {
+        let items: Vec<_> = array(client, field).iter().filter_map(Value::as_str).collect();
+        Cell::text(Some(items.join(",").as_str()).filter(|_| !items.is_empty()))
+    };
     vec![
         Cell::text(name.as_deref()),
-        Cell::text(text(client, "address")),
-        // Swap sent and received: the node counts from the broker's side, and the table shows the client's.
-        Cell::number(number(client, "received"), size),
-        Cell::number(number(client, "sent"), size),
+        Cell::text(text(client, "user").map(|user| user.strip_prefix("User:").unwrap_or(user))),
+        // The node counts from the broker's side, and the table shows the client's.
+        rate("bytes_in"),
+        rate("bytes_out"),
+        Cell::number(number(client, "request_rate"), whole),
+        list("topics"),
+        list("hosts"),
         Cell::text(text(client, "error")),
-        Cell::text(text(client, "user")),
-        Cell::number(number(client, "node"), whole),
     ]
 }
 

@@ -154,7 +154,10 @@ fn count_bytes(ctx: &Context<'_>, target: &Target, isolation: Isolation, bytes: 
         ctx.metrics.replication_bytes_out.add(bytes);
     } else {
         ctx.metrics.bytes_out.add(bytes);
-        target.found.iter().for_each(|partition| partition.traffic.bytes_out.add(bytes));
+        if let (Ok(partition), 1..) = (&target.found, bytes) {
+            partition.traffic.bytes_out.add(bytes);
+            ctx.connection.trail.record_topic(&partition.name);
+        }
     }
 }
 
