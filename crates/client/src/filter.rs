@@ -148,7 +148,10 @@ impl Condition {
                 results.contains(&data.cmp(text.as_bytes()))
             }
             (Some(data), Operator::Compares(results), Operand::Time(time, text)) => results
-                .contains(&parse_time(data).map_or_else(|| data.cmp(text.as_bytes()), |own| own.cmp(time))),
+                .contains(
+                    &parse_time(data)
+                        .map_or_else(|| data.cmp(text.as_bytes()), |own| own.cmp(time)),
+                ),
             (Some(data), Operator::Compares(results), Operand::Number(number)) => {
                 Number::parse(data).is_some_and(|own| results.contains(&own.compare(number)))
             }

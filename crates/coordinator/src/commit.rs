@@ -209,7 +209,8 @@ impl GroupCoordinatorShard {
                     let mut known = known_offset(partition, found);
                     if wants_age {
                         let age = now.wall.0.saturating_sub(found.changed_timestamp);
-                        known.unknown_tagged_fields = with_numbers(OFFSET_AGE, &[age, found.rate.into()]);
+                        known.unknown_tagged_fields =
+                            with_numbers(OFFSET_AGE, &[age, found.rate.into()]);
                     }
                     known
                 }

@@ -135,9 +135,11 @@ impl Committed {
             self.changed_timestamp = before.changed_timestamp;
             self.rate = before.rate;
         } else if self.offset > before.offset {
-            let elapsed_ms = self.commit_timestamp.saturating_sub(before.changed_timestamp).max(1) as f64;
+            let elapsed_ms =
+                self.commit_timestamp.saturating_sub(before.changed_timestamp).max(1) as f64;
             let advance = self.offset.saturating_sub(before.offset) as f64 * 1e6;
-            self.rate = ((f64::from(before.rate) * RATE_MEMORY_MS + advance) / (RATE_MEMORY_MS + elapsed_ms)) as u32;
+            self.rate = ((f64::from(before.rate) * RATE_MEMORY_MS + advance)
+                / (RATE_MEMORY_MS + elapsed_ms)) as u32;
         }
     }
 }

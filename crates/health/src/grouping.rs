@@ -4,8 +4,16 @@ use crate::cause::{self, Cause};
 use crate::{Assessment, Finding, Severity};
 
 /// The causes that a client's request or configuration brings about, on a node that works.
-const CLIENT_CAUSES: [&str; 8] =
-    ["denied", "group-protocol", "log-in", "old-client", "other-protocol", "quota", "request-size", "wrong-listener"];
+const CLIENT_CAUSES: [&str; 8] = [
+    "denied",
+    "group-protocol",
+    "log-in",
+    "old-client",
+    "other-protocol",
+    "quota",
+    "request-size",
+    "wrong-listener",
+];
 /// The failures that take a node's replicas out of sync.
 const NODE_FAILURES: [Cause; 4] =
     [cause::BROKER_DOWN, cause::NODE_UNRESPONSIVE, cause::DIRECTORY_OFFLINE, cause::DISK_FULL];
@@ -35,10 +43,20 @@ impl Assessment {
         if effect.is(&[cause::METADATA_STALE]) {
             find(&|it| it.is(&[cause::NO_ACTIVE_CONTROLLER]))
         } else if effect.is(&[cause::VOTER_DOWN, cause::VOTER_LAGGING]) {
-            find(&|it| it.is(&[cause::BROKER_DOWN, cause::NODE_UNRESPONSIVE]) && it.nodes == effect.nodes)
+            find(&|it| {
+                it.is(&[cause::BROKER_DOWN, cause::NODE_UNRESPONSIVE]) && it.nodes == effect.nodes
+            })
         } else if effect.is(&[cause::DISK_LOW]) {
-            find(&|it| it.is(&[cause::DISK_FULL]) && it.nodes == effect.nodes && it.subject() == effect.subject())
-        } else if effect.is(&[cause::PARTITION_OFFLINE, cause::UNDER_MIN_ISR, cause::UNDER_REPLICATED]) {
+            find(&|it| {
+                it.is(&[cause::DISK_FULL])
+                    && it.nodes == effect.nodes
+                    && it.subject() == effect.subject()
+            })
+        } else if effect.is(&[
+            cause::PARTITION_OFFLINE,
+            cause::UNDER_MIN_ISR,
+            cause::UNDER_REPLICATED,
+        ]) {
             // A replica that lags on a working node has a cause of its own.
             effect.nodes.iter().map(failure_of).min().flatten()
         } else if effect.cause == "in-sync-replicas" {

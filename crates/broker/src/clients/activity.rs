@@ -102,7 +102,11 @@ impl Window {
     }
 
     /// Returns `None` without recent traffic.
-    pub(super) fn activity(&self, identity: ClientIdentity, now: Monotonic) -> Option<ClientActivity> {
+    pub(super) fn activity(
+        &self,
+        identity: ClientIdentity,
+        now: Monotonic,
+    ) -> Option<ClientActivity> {
         let current = slot_at(now);
         let start = current.saturating_sub(SLOTS as u64 - 1) * SLOT.as_secs();
         let seconds = (now.since(Monotonic(0)).as_secs_f64() - start as f64).max(1.0);
@@ -110,7 +114,14 @@ impl Window {
         let [received, sent, requests] = sum.map(|count| count as f64 / seconds);
         let topics = self.topics.iter().filter(|(last, _)| is_recent(*last, current));
         let topics = topics.map(|(_, topic)| topic.clone()).collect();
-        Some(ClientActivity { user: identity.user, client_id: identity.client_id, received, sent, requests, topics })
+        Some(ClientActivity {
+            user: identity.user,
+            client_id: identity.client_id,
+            received,
+            sent,
+            requests,
+            topics,
+        })
     }
 }
 
@@ -121,7 +132,10 @@ impl ClosedClients {
             self.windows.retain(|_, window| window.sum(current) != [0; 3]);
         }
         if self.windows.len() >= CLOSED_MAX && !self.windows.contains_key(&identity) {
-            identity = ClientIdentity { user: ByteString::new(), client_id: ByteString::from_static(OTHERS) };
+            identity = ClientIdentity {
+                user: ByteString::new(),
+                client_id: ByteString::from_static(OTHERS),
+            };
         }
         self.windows.entry(identity).or_default().merge(window);
     }
@@ -142,7 +156,9 @@ mod tests {
     #[test]
     fn only_recent_traffic_and_topics_count() {
         let mut window = Window::default();
-        for (second, bytes, topic) in [(100, 1_000_000, "old"), (120, 1000, "new"), (135, 500, "new")] {
+        for (second, bytes, topic) in
+            [(100, 1_000_000, "old"), (120, 1000, "new"), (135, 500, "new")]
+        {
             window.add(slot_at(at(second)), [bytes, 0, 1]);
             window.add_topic(slot_at(at(second)), &topic.into());
         }
@@ -156,7 +172,11 @@ mod tests {
         let (mut closed, mut window) = (ClosedClients::default(), Window::default());
         window.add(slot_at(at(100)), [10, 0, 1]);
         for number in 0..5000 {
-            closed.add(ClientIdentity { client_id: number.to_string().into(), ..Default::default() }, &window, at(100));
+            closed.add(
+                ClientIdentity { client_id: number.to_string().into(), ..Default::default() },
+                &window,
+                at(100),
+            );
         }
         let total: u64 = closed.iter().map(|(_, window)| window.sum(slot_at(at(100)))[0]).sum();
         assert_eq!((closed.iter().count(), total), (CLOSED_MAX + 1, 50_000));

@@ -109,7 +109,8 @@ impl ConnectionStats {
     /// Adds the increase of the totals to the slot of the last request.
     fn settle(&self) -> impl Deref<Target = Recent> {
         let mut recent = self.recent.lock();
-        let totals = [&self.received, &self.sent, &self.requests].map(|it| it.load(Ordering::Relaxed));
+        let totals =
+            [&self.received, &self.sent, &self.requests].map(|it| it.load(Ordering::Relaxed));
         let ([a, b, c], [x, y, z]) = (totals, std::mem::replace(&mut recent.counted, totals));
         recent.window.add(self.slot.load(Ordering::Relaxed), [a - x, b - y, c - z]);
         recent

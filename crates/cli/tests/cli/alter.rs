@@ -38,5 +38,8 @@ fn a_rejected_change_or_a_dry_run_changes_nothing() {
 fn a_quota_takes_a_unit() {
     let user = fresh("limited");
     ok(&format!("quota set --user {user} producer_byte_rate=1MiB"));
-    assert_eq!(json(&format!("quota list --user {user}"))[0]["quotas"]["producer_byte_rate"], 1_048_576.0);
+    assert_eq!(
+        json(&format!("quota list --user {user}"))[0]["quotas"]["producer_byte_rate"],
+        1_048_576.0
+    );
 }

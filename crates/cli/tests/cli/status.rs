@@ -228,12 +228,23 @@ fn a_move_and_a_cordon_are_visible_and_healthy() {
 fn doctor_connects_to_the_listener_of_its_configuration_file() {
     let node = crate::support::node();
     let config = crate::support::scratch("doctor").join("server.properties");
-    for (protocol, want) in [("PLAINTEXT", node.address.as_str()), ("SSL", "no PLAINTEXT broker listener")] {
+    for (protocol, want) in
+        [("PLAINTEXT", node.address.as_str()), ("SSL", "no PLAINTEXT broker listener")]
+    {
         let listeners = format!("listeners={protocol}://{},CONTROLLER://127.0.0.1:0", node.address);
-        let text = format!("{listeners}\nlog.dirs={}\nottla.admin.listener={}", node.dir.display(), node.admin);
+        let text = format!(
+            "{listeners}\nlog.dirs={}\nottla.admin.listener={}",
+            node.dir.display(),
+            node.admin
+        );
         std::fs::write(&config, text).unwrap();
         let done = crate::support::ottla(&["doctor", "--config", config.to_str().unwrap()]);
-        assert!(done.out.contains(want) && !done.out.contains("localhost:9092"), "{}{}", done.out, done.err);
+        assert!(
+            done.out.contains(want) && !done.out.contains("localhost:9092"),
+            "{}{}",
+            done.out,
+            done.err
+        );
     }
 }
 
@@ -243,9 +254,14 @@ fn top_sums_the_recent_traffic_of_closed_connections_with_its_topics() {
     let (topic, client) = (fresh("spike"), fresh("noisy"));
     ok(&format!("topic create {topic}"));
     for _ in 0..2 {
-        ok_with(&format!("topic produce {topic} --property client.id={client}"), &vec![b'x'; 900_000]);
+        ok_with(
+            &format!("topic produce {topic} --property client.id={client}"),
+            &vec![b'x'; 900_000],
+        );
     }
-    let top = |format| ottla(&["top", "--once", "--interval", "0", "--admin", &node().admin, "-o", format]).out;
+    let top = |format| {
+        ottla(&["top", "--once", "--interval", "0", "--admin", &node().admin, "-o", format]).out
+    };
     let report: serde_json::Value = serde_json::from_str(&top("json")).unwrap();
     let rates = report["client_rates"].as_array().unwrap();
     let row = rates.iter().find(|row| row["client_id"] == client).unwrap();

@@ -269,7 +269,11 @@ impl Cluster {
 
     /// Fails as [`Self::incremental_alter_configs`] would, but changes nothing.
     #[doc(hidden)]
-    pub async fn validate_config_changes(&mut self, resource: &ConfigResource, ops: &[AlterConfigOp]) -> Outcome {
+    pub async fn validate_config_changes(
+        &mut self,
+        resource: &ConfigResource,
+        ops: &[AlterConfigOp],
+    ) -> Outcome {
         self.send_config_changes(resource, ops, true).await
     }
 

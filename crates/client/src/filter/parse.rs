@@ -33,7 +33,8 @@ impl FromStr for RecordFilter {
             }
             let word = parser.take_while(|c| !c.is_whitespace());
             if word.eq_ignore_ascii_case("or") {
-                return Err(start.expected("`and`") + "; a filter has no `or`, so search once for each alternative");
+                return Err(start.expected("`and`")
+                    + "; a filter has no `or`, so search once for each alternative");
             }
             if !word.eq_ignore_ascii_case("and") {
                 return Err(start.expected("`and`") + "; quote text that contains spaces");

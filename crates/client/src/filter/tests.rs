@@ -45,7 +45,11 @@ fn two_times_are_compared_as_times() {
         ("value.at ~ 2026-01-02T10:00:00.5Z", false),
         ("value.day < 2026-01-02T10:00:00Z", true),
     ] {
-        assert_eq!(matches(filter, br#"{"at":"2026-01-02T10:00:00.500Z","day":"2026-01-01"}"#), want, "{filter}");
+        assert_eq!(
+            matches(filter, br#"{"at":"2026-01-02T10:00:00.500Z","day":"2026-01-01"}"#),
+            want,
+            "{filter}"
+        );
     }
 }
 

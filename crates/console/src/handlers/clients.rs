@@ -56,18 +56,22 @@ pub(super) async fn rates(ctx: Context<'_>) -> Handled<Clients<ClientRate>> {
     ctx.check(Operation::Describe, Resource::Cluster)?;
     let cluster = &ctx.console.cluster;
     let reports = cluster.client_rates().await;
-    let missing_nodes = reports.iter().filter(|(_, it)| it.is_err()).map(|(node, _)| *node).collect();
+    let missing_nodes =
+        reports.iter().filter(|(_, it)| it.is_err()).map(|(node, _)| *node).collect();
     let mut rows = client_rates::merge(reports.into_values().flatten().flatten());
     for row in &mut rows {
         row.topics.retain(|topic| ctx.may_describe_topic(topic));
     }
     let image = cluster.broker.image();
-    let peer = |row: &ClientRate| peer_node(&cluster.broker, &image, &row.client_id, &row.user, *row.hosts.first()?);
+    let peer = |row: &ClientRate| {
+        peer_node(&cluster.broker, &image, &row.client_id, &row.user, *row.hosts.first()?)
+    };
     let hides_peers = ctx.request.flag("peers")? == Some(false);
     rows.retain(|row| {
         let hosts: Vec<_> = row.hosts.iter().map(ToString::to_string).collect();
         let texts = [&row.client_id, &row.user].into_iter().chain(&row.topics).chain(&hosts);
-        ctx.matches_search(&texts.map(String::as_str).collect::<Vec<_>>()) && !(hides_peers && peer(row).is_some())
+        ctx.matches_search(&texts.map(String::as_str).collect::<Vec<_>>())
+            && !(hides_peers && peer(row).is_some())
     });
     match ctx.request.param("sort").unwrap_or("traffic") {
         "traffic" => {}
@@ -75,7 +79,10 @@ pub(super) async fn rates(ctx: Context<'_>) -> Handled<Clients<ClientRate>> {
         "client_id" => rows.sort_by(|a, b| a.client_id.cmp(&b.client_id)),
         other => return Err(ApiError::bad_request(format!("unknown sort column {other}"))),
     }
-    Ok(Clients { page: ctx.page(rows, |client| ClientRow { peer: peer(&client), client })?, missing_nodes })
+    Ok(Clients {
+        page: ctx.page(rows, |client| ClientRow { peer: peer(&client), client })?,
+        missing_nodes,
+    })
 }
 
 fn connection_peer(broker: &Broker, image: &Image, connection: &Connection) -> Option<i32> {
@@ -85,7 +92,13 @@ fn connection_peer(broker: &Broker, image: &Image, connection: &Connection) -> O
 
 /// The node that a client belongs to, such as a replica fetcher. Ottla's nodes use their id as the client id,
 /// and Kafka's fetchers `broker-ID-fetcher-N`. The user must have ClusterAction, so a client cannot hide as one.
-fn peer_node(broker: &Broker, image: &Image, name: &str, user: &str, address: IpAddr) -> Option<i32> {
+fn peer_node(
+    broker: &Broker,
+    image: &Image,
+    name: &str,
+    user: &str,
+    address: IpAddr,
+) -> Option<i32> {
     let fetcher = name.strip_prefix("broker-").and_then(|rest| rest.split_once("-fetcher-"));
     let id = BrokerId(fetcher.map_or(name, |(id, _)| id).parse().ok()?);
     let user = ForwardedClient { principal: user.into(), is_by_token: false, address };

@@ -20,7 +20,12 @@ const THROTTLED_MS: i64 = 10_000;
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Collects the evidence that the Kafka protocol does not have, and the waiting records.
-pub(super) async fn observe(ctx: Context<'_>, kafka: &mut Kafka, group: &Group, rows: &[PartitionLag]) -> Observed {
+pub(super) async fn observe(
+    ctx: Context<'_>,
+    kafka: &mut Kafka,
+    group: &Group,
+    rows: &[PartitionLag],
+) -> Observed {
     let cluster = &ctx.console.cluster;
     // This starts the count of epoch changes.
     cluster.groups().await;
@@ -36,7 +41,12 @@ pub(super) async fn observe(ctx: Context<'_>, kafka: &mut Kafka, group: &Group, 
     observed
 }
 
-pub(super) async fn find(kafka: &mut Kafka, group: &Group, rows: &[PartitionLag], observed: &Observed) -> Vec<LagCause> {
+pub(super) async fn find(
+    kafka: &mut Kafka,
+    group: &Group,
+    rows: &[PartitionLag],
+    observed: &Observed,
+) -> Vec<LagCause> {
     let convert = |found: lag_causes::LagCause| LagCause {
         cause: found.name,
         message: found.message,
@@ -46,21 +56,31 @@ pub(super) async fn find(kafka: &mut Kafka, group: &Group, rows: &[PartitionLag]
             offset,
         }),
     };
-    kafka.find_lag_causes(group, rows, observed, OPTIONAL_TIMEOUT).await.into_iter().map(convert).collect()
+    kafka
+        .find_lag_causes(group, rows, observed, OPTIONAL_TIMEOUT)
+        .await
+        .into_iter()
+        .map(convert)
+        .collect()
 }
 
 /// The group's offline partitions, by their replicas.
-fn offline_partitions(ctx: Context<'_>, rows: &[PartitionLag]) -> Vec<(Vec<TopicPartition>, String)> {
+fn offline_partitions(
+    ctx: Context<'_>,
+    rows: &[PartitionLag],
+) -> Vec<(Vec<TopicPartition>, String)> {
     let image = ctx.console.cluster.broker.image();
     let mut by_replicas: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for row in rows {
         let topic = image.topic(&row.partition.topic);
-        let found = topic.and_then(|topic| topic.partition(PartitionIndex(row.partition.partition)));
+        let found =
+            topic.and_then(|topic| topic.partition(PartitionIndex(row.partition.partition)));
         if let Some(Degraded::Offline(nodes)) = found.and_then(|found| degradation(&image, found)) {
             by_replicas.entry(nodes).or_default().push(row.partition.clone());
         }
     }
-    let describe = |(nodes, partitions)| (partitions, describe_replicas(&nodes, |id| image.is_alive(id)));
+    let describe =
+        |(nodes, partitions)| (partitions, describe_replicas(&nodes, |id| image.is_alive(id)));
     by_replicas.into_iter().map(describe).collect()
 }
 
@@ -72,9 +92,13 @@ async fn throttled_members(ctx: Context<'_>, group: &Group) -> BTreeSet<String> 
         let host = address.rsplit_once(':').map_or("", |(host, _)| host);
         (client_id, host.trim_matches(['[', ']']).to_owned())
     };
-    let throttled: BTreeSet<_> = clients.filter(|it| it.throttled_until > since).map(|it| identify(it.connection)).collect();
+    let throttled: BTreeSet<_> =
+        clients.filter(|it| it.throttled_until > since).map(|it| identify(it.connection)).collect();
     let is_throttled = |member: &&GroupMember| {
-        throttled.contains(&(shortened(&member.client_id).into_owned(), member.host.trim_start_matches('/').to_owned()))
+        throttled.contains(&(
+            shortened(&member.client_id).into_owned(),
+            member.host.trim_start_matches('/').to_owned(),
+        ))
     };
     group.members.iter().filter(is_throttled).map(|member| member.id.clone()).collect()
 }

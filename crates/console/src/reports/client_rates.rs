@@ -41,7 +41,8 @@ impl ClientRate {
         self.bytes_out += other.bytes_out;
         self.request_rate += other.request_rate;
         self.connections += other.connections;
-        self.topics.extend(other.topics.into_iter().take(TOPICS_MAX.saturating_sub(self.topics.len())));
+        self.topics
+            .extend(other.topics.into_iter().take(TOPICS_MAX.saturating_sub(self.topics.len())));
         self.hosts.extend(other.hosts.into_iter().take(HOSTS_MAX.saturating_sub(self.hosts.len())));
         if other.error_at > self.error_at {
             self.error_at = other.error_at;
@@ -67,15 +68,16 @@ pub(crate) fn merge(rows: impl Iterator<Item = ClientRate>) -> Vec<ClientRate> {
 }
 
 pub(crate) fn collect(broker: &Broker) -> Vec<ClientRate> {
-    let active = broker.clients.activity(broker.env().monotonic()).into_iter().map(|it| ClientRate {
-        user: it.user.to_string(),
-        client_id: it.client_id.to_string(),
-        bytes_in: it.received,
-        bytes_out: it.sent,
-        request_rate: it.requests,
-        topics: it.topics.iter().map(ToString::to_string).collect(),
-        ..ClientRate::default()
-    });
+    let active =
+        broker.clients.activity(broker.env().monotonic()).into_iter().map(|it| ClientRate {
+            user: it.user.to_string(),
+            client_id: it.client_id.to_string(),
+            bytes_in: it.received,
+            bytes_out: it.sent,
+            request_rate: it.requests,
+            topics: it.topics.iter().map(ToString::to_string).collect(),
+            ..ClientRate::default()
+        });
     let open = broker.clients.all().into_iter().map(|it| {
         let (error_at, error) = it.error.map(|(at, reason)| (at.0, reason)).unzip();
         ClientRate {

@@ -195,7 +195,11 @@ async fn get(
 
 /// Fails if a key is neither a known setting nor one that the resource has. Brokers accept the deletion of any
 /// key, so a misspelled one would leave the intended setting in place.
-pub(super) async fn check_known(resource: &ConfigResource, keys: &[String], cluster: &mut Cluster) -> Outcome {
+pub(super) async fn check_known(
+    resource: &ConfigResource,
+    keys: &[String],
+    cluster: &mut Cluster,
+) -> Outcome {
     let is_known = |key: &str| match resource.kind {
         ConfigType::Topic => Kind::Topic.find(key).is_some(),
         ConfigType::Broker => find_broker(key).is_some(),

@@ -3,7 +3,8 @@
 use crate::io::input::key_value;
 use crate::time::parse_duration;
 
-const SIZE_SUFFIXES: [&str; 5] = [".bytes", ".bytes.per.second", ".buffer.size", ".throttled.rate", "_byte_rate"];
+const SIZE_SUFFIXES: [&str; 5] =
+    [".bytes", ".bytes.per.second", ".buffer.size", ".throttled.rate", "_byte_rate"];
 const SIZE_UNITS: [(&str, u64); 9] = [
     ("B", 1),
     ("kB", 1_000),
@@ -32,7 +33,9 @@ pub(super) fn plain_value(key: &str, value: &str) -> Result<String, String> {
         parse_duration(text)
     } else if has_unit && SIZE_SUFFIXES.iter().any(|suffix| key.ends_with(suffix)) {
         parse_size(text).ok_or_else(|| {
-            format!("invalid size {text}: expected a whole number of bytes, such as 500MB or 1.5GiB")
+            format!(
+                "invalid size {text}: expected a whole number of bytes, such as 500MB or 1.5GiB"
+            )
         })
     } else {
         return Ok(value.to_owned());
@@ -44,7 +47,8 @@ pub(super) fn plain_value(key: &str, value: &str) -> Result<String, String> {
 fn parse_size(text: &str) -> Option<i64> {
     let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
     let may_be_bits = unit.ends_with('b') && unit.starts_with(|c: char| c.is_ascii_uppercase());
-    let (_, size) = SIZE_UNITS.iter().find(|(name, _)| !may_be_bits && name.eq_ignore_ascii_case(unit))?;
+    let (_, size) =
+        SIZE_UNITS.iter().find(|(name, _)| !may_be_bits && name.eq_ignore_ascii_case(unit))?;
     let number = number.trim_end();
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let scaled = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul((*size).into())?;

@@ -240,7 +240,9 @@ mod tests {
 
     #[test]
     fn embedded_json_is_read_back_with_its_digits() {
-        for value in [r#"{"sum": 0.10000000000000000001,"a":"}"}"#, "[1,{}]", r#"{"base64":"eA=="}"#] {
+        for value in
+            [r#"{"sum": 0.10000000000000000001,"a":"}"}"#, "[1,{}]", r#"{"base64":"eA=="}"#]
+        {
             let want = record(None, Some(value.as_bytes()));
             let line = with_embedded_json(&to_json(&TopicPartition::new("t", 3), &want));
             assert_eq!(from_json(&line).unwrap().record.value, want.value, "{line}");

@@ -76,7 +76,8 @@ impl<'a> Lagging<'a> {
 
     /// Whether the group has committed up to an open transaction.
     pub(super) fn is_at_transaction(&self) -> bool {
-        self.last_stable_offset.is_some_and(|stable| Some(stable) == self.committed() && Some(stable) < self.row.end)
+        self.last_stable_offset
+            .is_some_and(|stable| Some(stable) == self.committed() && Some(stable) < self.row.end)
     }
 
     pub(super) fn is_unchanged(&self) -> bool {
@@ -105,9 +106,13 @@ pub(super) async fn collect<'a>(
 
 async fn add_offsets(cluster: &mut Cluster, all: &mut [Lagging<'_>]) -> Outcome {
     let wanted = |spec| -> Vec<_> {
-        all.iter().filter(|it| it.row.end.is_some()).map(|it| (it.row.partition.clone(), spec)).collect()
+        all.iter()
+            .filter(|it| it.row.end.is_some())
+            .map(|it| (it.row.partition.clone(), spec))
+            .collect()
     };
-    let (latest, recent) = (wanted(OffsetSpec::Latest), wanted(OffsetSpec::Time(now_millis() - RECENT_MS)));
+    let (latest, recent) =
+        (wanted(OffsetSpec::Latest), wanted(OffsetSpec::Time(now_millis() - RECENT_MS)));
     let (stable, _) = cluster.list_offsets_partial(&latest, IsolationLevel::ReadCommitted).await?;
     for one in &mut *all {
         one.last_stable_offset = stable.get(&one.row.partition).copied().flatten();
@@ -122,8 +127,11 @@ async fn add_offsets(cluster: &mut Cluster, all: &mut [Lagging<'_>]) -> Outcome 
 async fn add_transactions(cluster: &mut Cluster, all: &mut [Lagging<'_>]) -> Outcome {
     for one in all.iter_mut().filter(|it| it.is_at_transaction()).take(EXAMINED_MAX) {
         if may_read(cluster, &one.row.partition).await? {
-            let open = cluster.describe_producers(std::slice::from_ref(&one.row.partition), None, true).await?;
-            one.transaction = open.into_iter().min_by_key(|it| it.producer.current_txn_start_offset);
+            let open = cluster
+                .describe_producers(std::slice::from_ref(&one.row.partition), None, true)
+                .await?;
+            one.transaction =
+                open.into_iter().min_by_key(|it| it.producer.current_txn_start_offset);
         }
     }
     Ok(())
@@ -132,9 +140,12 @@ async fn add_transactions(cluster: &mut Cluster, all: &mut [Lagging<'_>]) -> Out
 async fn add_commits(cluster: &mut Cluster, group: &str, all: &mut [Lagging<'_>]) -> Outcome {
     let history = commit_history(cluster, group).await?;
     for one in &mut *all {
-        one.commits = one.committed().and_then(|at| history.get(&(one.row.partition.clone(), at))).copied();
+        one.commits =
+            one.committed().and_then(|at| history.get(&(one.row.partition.clone(), at))).copied();
     }
-    for one in all.iter_mut().filter(|it| it.is_unchanged() && !it.is_at_transaction()).take(EXAMINED_MAX) {
+    for one in
+        all.iter_mut().filter(|it| it.is_unchanged() && !it.is_at_transaction()).take(EXAMINED_MAX)
+    {
         one.next = next_record(cluster, one).await?;
     }
     Ok(())
@@ -142,38 +153,41 @@ async fn add_commits(cluster: &mut Cluster, group: &str, all: &mut [Lagging<'_>]
 
 /// A denied request would raise a health issue, so the permission is checked first.
 async fn may_read(cluster: &mut Cluster, partition: &TopicPartition) -> Outcome<bool> {
-    Ok(cluster.denied_topics(std::slice::from_ref(&partition.topic), Operation::Read).await?.is_empty())
+    Ok(cluster
+        .denied_topics(std::slice::from_ref(&partition.topic), Operation::Read)
+        .await?
+        .is_empty())
 }
 
-    /// Returns nothing if the coordinator is Apache Kafka or an older release.
-    async fn commit_history(cluster: &mut Cluster, group: &str) -> Outcome<BTreeMap<(TopicPartition, i64), Commits>> {
-        let groups = vec![OffsetFetchRequestGroup {
-            group_id: group.into(),
-            topics: None,
-            unknown_tagged_fields: with_numbers(OFFSET_AGE, &[]),
-            ..Default::default()
-        }];
-        let request = OffsetFetchRequest { groups, ..Default::default() };
-        let code =
-            |response: &OffsetFetchResponse| response.groups.first().map_or(0, |it| it.error_code);
-        let response = cluster
-            .call_coordinator(Coordinator::Group, group, &request, OFFSET_FETCH_MAX, code)
-            .await?;
-        let topics = response.groups.iter().flat_map(|group| &group.topics);
-        let ages = topics.flat_map(|topic| {
-            topic.partitions.iter().filter_map(|part| {
-                let [age_ms, rate] = numbers(&part.unknown_tagged_fields, OFFSET_AGE)?;
-                Some((
-                    (
-                        TopicPartition::new(&*topic.name, part.partition_index),
-                        part.committed_offset,
-                    ),
-                    Commits { age_ms, rate: rate as f64 / 1000.0 },
-                ))
-            })
-        });
-        Ok(ages.collect())
-    }
+/// Returns nothing if the coordinator is Apache Kafka or an older release.
+async fn commit_history(
+    cluster: &mut Cluster,
+    group: &str,
+) -> Outcome<BTreeMap<(TopicPartition, i64), Commits>> {
+    let groups = vec![OffsetFetchRequestGroup {
+        group_id: group.into(),
+        topics: None,
+        unknown_tagged_fields: with_numbers(OFFSET_AGE, &[]),
+        ..Default::default()
+    }];
+    let request = OffsetFetchRequest { groups, ..Default::default() };
+    let code =
+        |response: &OffsetFetchResponse| response.groups.first().map_or(0, |it| it.error_code);
+    let response = cluster
+        .call_coordinator(Coordinator::Group, group, &request, OFFSET_FETCH_MAX, code)
+        .await?;
+    let topics = response.groups.iter().flat_map(|group| &group.topics);
+    let ages = topics.flat_map(|topic| {
+        topic.partitions.iter().filter_map(|part| {
+            let [age_ms, rate] = numbers(&part.unknown_tagged_fields, OFFSET_AGE)?;
+            Some((
+                (TopicPartition::new(&*topic.name, part.partition_index), part.committed_offset),
+                Commits { age_ms, rate: rate as f64 / 1000.0 },
+            ))
+        })
+    });
+    Ok(ages.collect())
+}
 
 async fn next_record(cluster: &mut Cluster, one: &Lagging<'_>) -> Outcome<NextRecord> {
     let (Some(committed), Some(stable)) = (one.committed(), one.last_stable_offset) else {
@@ -190,7 +204,8 @@ async fn next_record(cluster: &mut Cluster, one: &Lagging<'_>) -> Outcome<NextRe
         }
     }
     // Without the records, require two old offsets: the first may be the marker that ends a transaction.
-    let found = cluster.list_offsets(&[(partition.clone(), OffsetSpec::Time(due))], isolation).await?;
+    let found =
+        cluster.list_offsets(&[(partition.clone(), OffsetSpec::Time(due))], isolation).await?;
     let old_end = found.into_values().flatten().fold(stable, i64::min);
     Ok(if old_end - committed > 1 { NextRecord::Overdue(committed) } else { NextRecord::NotDue })
 }

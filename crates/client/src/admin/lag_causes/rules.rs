@@ -20,7 +20,8 @@ const BACKLOG_SECONDS_MIN: f64 = 15.0;
 /// A consumer catches up only if it is this much faster than the producers.
 const CATCH_UP_FACTOR: f64 = 1.1;
 const FREQUENT_REBALANCES: i32 = 3;
-const REBALANCING: [&str; 4] = ["PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"];
+const REBALANCING: [&str; 4] =
+    ["PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"];
 /// A member with this share of the lag counts as slower than the others.
 const SLOW_PERCENT: i128 = 80;
 
@@ -57,7 +58,9 @@ impl<'a> Diagnosis<'a> {
         });
         let mut causes: Vec<_> = offline.chain(self.stuck()).collect();
         causes.extend(backoff_cause(&self.observed.waiting));
-        causes.extend(self.with(&[Verdict::Transaction]).into_iter().take(NAMED_MAX).map(transaction));
+        causes.extend(
+            self.with(&[Verdict::Transaction]).into_iter().take(NAMED_MAX).map(transaction),
+        );
         causes.extend(self.throttles());
         causes.extend(self.uncommitted());
         let of_group = self.rebalance().into_iter().chain(self.nobody());
@@ -74,8 +77,13 @@ impl<'a> Diagnosis<'a> {
         let Some(committed) = one.committed() else { return Verdict::Uncommitted };
         let is_old = one.recent_start.map(|start| start > committed);
         if one.is_at_transaction() {
-            let is_long = one.transaction.as_ref().map(|it| transaction_age_ms(it) >= TRANSACTION_MS_MIN);
-            return if is_long.or(is_old) == Some(true) { Verdict::Transaction } else { Verdict::Current };
+            let is_long =
+                one.transaction.as_ref().map(|it| transaction_age_ms(it) >= TRANSACTION_MS_MIN);
+            return if is_long.or(is_old) == Some(true) {
+                Verdict::Transaction
+            } else {
+                Verdict::Current
+            };
         }
         let is_stable = self.group.state == "Stable" && self.group.kind != "share";
         match (one.next, one.commits) {
@@ -105,7 +113,9 @@ impl<'a> Diagnosis<'a> {
     fn stuck(&self) -> Vec<LagCause> {
         let (mut causes, mut others) = (Vec::new(), self.with(&[Verdict::Unchanged]));
         for one in self.lagging {
-            let (Verdict::Stuck(offset), Some(member)) = (self.judge(one), &one.row.member) else { continue };
+            let (Verdict::Stuck(offset), Some(member)) = (self.judge(one), &one.row.member) else {
+                continue;
+            };
             if causes.len() == NAMED_MAX {
                 others.push(one);
                 continue;
@@ -118,7 +128,11 @@ impl<'a> Diagnosis<'a> {
                 show_duration(one.commits.map_or(0, |it| it.age_ms)),
                 lag(one)
             );
-            causes.push(LagCause { name: "member", message, record: Some(RecordPosition { partition, offset }) });
+            causes.push(LagCause {
+                name: "member",
+                message,
+                record: Some(RecordPosition { partition, offset }),
+            });
         }
         causes.extend(about("member", &others, |names| {
             format!("the committed offset has not changed for a minute in {names}")
@@ -133,11 +147,23 @@ impl<'a> Diagnosis<'a> {
     fn throttles(&self) -> impl Iterator<Item = LagCause> {
         // The members of a share group have no partitions of their own.
         let has_lag = |member: &GroupMember| {
-            self.lagging.iter().any(|one| one.row.member.as_ref().is_none_or(|it| it.id == member.id))
+            self.lagging
+                .iter()
+                .any(|one| one.row.member.as_ref().is_none_or(|it| it.id == member.id))
         };
-        let members = self.group.members.iter().filter(move |it| self.observed.throttled.contains(&it.id) && has_lag(it));
+        let members = self
+            .group
+            .members
+            .iter()
+            .filter(move |it| self.observed.throttled.contains(&it.id) && has_lag(it));
         members.take(NAMED_MAX).map(|member| {
-            cause("throttle", format!("a quota throttles {}; run `ottla quota list` to see the quotas", name(member)))
+            cause(
+                "throttle",
+                format!(
+                    "a quota throttles {}; run `ottla quota list` to see the quotas",
+                    name(member)
+                ),
+            )
         })
     }
 
@@ -173,7 +199,8 @@ impl<'a> Diagnosis<'a> {
     }
 
     fn nobody(&self) -> Option<LagCause> {
-        let all: Partitions<'_> = self.lagging.iter().filter(|_| self.group.members.is_empty()).collect();
+        let all: Partitions<'_> =
+            self.lagging.iter().filter(|_| self.group.members.is_empty()).collect();
         let found = about("nobody", &all, |_| "the group has no active members".to_owned())?;
         // A share group's stored start offset trails its acknowledgements.
         Some(LagCause { record: found.record.filter(|_| self.group.kind != "share"), ..found })
@@ -193,9 +220,15 @@ impl<'a> Diagnosis<'a> {
             by_member.entry(&one.row.member.as_ref()?.id).or_default().push(one);
         }
         let worst = by_member.into_values().max_by_key(|own| total(own))?;
-        let (own, all) = (total(&worst), total(&self.with(&behind)) + total(&self.with(&[Verdict::Current])));
+        let (own, all) =
+            (total(&worst), total(&self.with(&behind)) + total(&self.with(&[Verdict::Current])));
         let assigned = self.group.members.iter().filter(|it| !it.partitions.is_empty()).count();
-        let member = worst.first()?.row.member.as_ref().filter(|_| assigned > 1 && self.group.kind != "share")?;
+        let member = worst
+            .first()?
+            .row
+            .member
+            .as_ref()
+            .filter(|_| assigned > 1 && self.group.kind != "share")?;
         summary("member", &worst, |names| {
             format!(
                 "{} is slower than the others, or has busier partitions: it has a lag of {own} in {names}",
@@ -207,12 +240,16 @@ impl<'a> Diagnosis<'a> {
 
     fn too_slow(&self) -> Option<LagCause> {
         let partitions = self.with(&[Verdict::TooSlow]);
-        let owners: BTreeSet<_> = partitions.iter().filter_map(|one| Some(&one.row.member.as_ref()?.id)).collect();
-        let can_spread = self.group.members.iter().any(|it| owners.contains(&it.id) && it.partitions.len() > 1);
+        let owners: BTreeSet<_> =
+            partitions.iter().filter_map(|one| Some(&one.row.member.as_ref()?.id)).collect();
+        let can_spread =
+            self.group.members.iter().any(|it| owners.contains(&it.id) && it.partitions.len() > 1);
         let advice = match can_spread {
             _ if partitions.iter().all(|one| self.is_throttled(one)) => "raise the quota",
             true => "speed up the processing, or add consumers, up to one per partition",
-            false => "speed up the processing; more consumers cannot help, because each has one partition",
+            false => {
+                "speed up the processing; more consumers cannot help, because each has one partition"
+            }
         };
         summary("pace", &partitions, |names| {
             let (consumed, produced) = rates(&partitions);
@@ -236,10 +273,14 @@ impl<'a> Diagnosis<'a> {
 
     fn unknown(&self) -> Option<LagCause> {
         let mut partitions = self.with(&[Verdict::Unknown]);
-        let is_waiting = |one: &Lagging<'_>| self.observed.waiting.get(&one.row.partition).is_some_and(|it| it.count > 0);
+        let is_waiting = |one: &Lagging<'_>| {
+            self.observed.waiting.get(&one.row.partition).is_some_and(|it| it.count > 0)
+        };
         partitions.retain(|one| !self.is_throttled(one) && !is_waiting(one));
         summary("unknown", &partitions, |names| {
-            format!("the cause of the lag in {names} is unknown; check again in a minute, and read the consumers' logs")
+            format!(
+                "the cause of the lag in {names} is unknown; check again in a minute, and read the consumers' logs"
+            )
         })
     }
 }
@@ -249,7 +290,9 @@ fn transaction(one: &Lagging<'_>) -> LagCause {
     let Some(found @ ActiveProducer { producer, transaction, .. }) = &one.transaction else {
         return cause(
             "transaction",
-            format!("an open transaction blocks read_committed consumers in {partition}; run `ottla txn list`"),
+            format!(
+                "an open transaction blocks read_committed consumers in {partition}; run `ottla txn list`"
+            ),
         );
     };
     let (start, id) = (producer.current_txn_start_offset, producer.producer_id);
@@ -269,12 +312,18 @@ fn transaction(one: &Lagging<'_>) -> LagCause {
         false => "Consumers with isolation.level=read_committed wait until it ends".to_owned(),
     };
     let age = show_duration(transaction_age_ms(found));
-    cause("transaction", format!("an open transaction of {owner} has blocked {partition} at offset {start} for {age}. {end}"))
+    cause(
+        "transaction",
+        format!(
+            "an open transaction of {owner} has blocked {partition} at offset {start} for {age}. {end}"
+        ),
+    )
 }
 
 fn transaction_age_ms(found: &ActiveProducer) -> i64 {
     let begun = found.transaction.as_ref().map(|known| known.transaction_start_time_ms);
-    now_millis().saturating_sub(begun.filter(|begun| *begun >= 0).unwrap_or(found.producer.last_timestamp))
+    now_millis()
+        .saturating_sub(begun.filter(|begun| *begun >= 0).unwrap_or(found.producer.last_timestamp))
 }
 
 const fn cause(name: &'static str, message: String) -> LagCause {
@@ -282,14 +331,26 @@ const fn cause(name: &'static str, message: String) -> LagCause {
 }
 
 /// One cause for all `partitions`, if there are any.
-fn summary(name: &'static str, partitions: &[&Lagging<'_>], message: impl FnOnce(String) -> String) -> Option<LagCause> {
-    (!partitions.is_empty()).then(|| cause(name, message(abbreviate(partitions.iter().map(|it| &it.row.partition)))))
+fn summary(
+    name: &'static str,
+    partitions: &[&Lagging<'_>],
+    message: impl FnOnce(String) -> String,
+) -> Option<LagCause> {
+    (!partitions.is_empty())
+        .then(|| cause(name, message(abbreviate(partitions.iter().map(|it| &it.row.partition)))))
 }
 
 /// Like [`summary`], with the next record of the partition with the highest lag.
-fn about(name: &'static str, partitions: &[&Lagging<'_>], message: impl FnOnce(String) -> String) -> Option<LagCause> {
+fn about(
+    name: &'static str,
+    partitions: &[&Lagging<'_>],
+    message: impl FnOnce(String) -> String,
+) -> Option<LagCause> {
     let rows: Vec<_> = partitions.iter().map(|it| it.row).collect();
-    Some(LagCause { record: RecordPosition::most_lagging(&rows), ..summary(name, partitions, message)? })
+    Some(LagCause {
+        record: RecordPosition::most_lagging(&rows),
+        ..summary(name, partitions, message)?
+    })
 }
 
 fn lag(one: &Lagging<'_>) -> i64 {

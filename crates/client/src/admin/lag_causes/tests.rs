@@ -35,7 +35,8 @@ fn causes(stories: &[Story], observed: &Observed) -> Vec<LagCause> {
     };
     let row = |(index, story): (usize, &Story)| {
         let lag = if matches!(story, Story::KeepsUp | Story::Replays) { 500 } else { 9000 };
-        let committed = CommittedOffset { offset: END - lag, leader_epoch: None, metadata: String::new() };
+        let committed =
+            CommittedOffset { offset: END - lag, leader_epoch: None, metadata: String::new() };
         PartitionLag {
             partition: TopicPartition::new("t", index as i32),
             committed: Some(committed).filter(|_| !matches!(story, Story::NeverCommitted)),
@@ -45,7 +46,8 @@ fn causes(stories: &[Story], observed: &Observed) -> Vec<LagCause> {
         }
     };
     let rows: Vec<_> = stories.iter().enumerate().map(row).collect();
-    let lagging: Vec<_> = rows.iter().zip(stories).map(|(row, story)| evidence(row, *story)).collect();
+    let lagging: Vec<_> =
+        rows.iter().zip(stories).map(|(row, story)| evidence(row, *story)).collect();
     let group = Group {
         id: "g".to_owned(),
         state: "Stable".to_owned(),
@@ -61,16 +63,28 @@ fn causes(stories: &[Story], observed: &Observed) -> Vec<LagCause> {
 /// Producers write 100 records per second.
 fn evidence(row: &PartitionLag, story: Story) -> Lagging<'_> {
     let commits = |age_ms, rate| Some(Commits { age_ms, rate });
-    let base = Lagging { last_stable_offset: Some(END), recent_start: Some(END - 3000), ..Lagging::new(row) };
+    let base = Lagging {
+        last_stable_offset: Some(END),
+        recent_start: Some(END - 3000),
+        ..Lagging::new(row)
+    };
     match story {
         Story::KeepsUp => Lagging { commits: commits(5000, 100.0), ..base },
-        Story::Replays => Lagging { commits: commits(5000, 100.0), recent_start: Some(END), ..base },
-        Story::Poisoned => Lagging { commits: commits(90_000, 100.0), next: NextRecord::Overdue(1000), ..base },
+        Story::Replays => {
+            Lagging { commits: commits(5000, 100.0), recent_start: Some(END), ..base }
+        }
+        Story::Poisoned => {
+            Lagging { commits: commits(90_000, 100.0), next: NextRecord::Overdue(1000), ..base }
+        }
         Story::TooSlow => Lagging { commits: commits(2000, 20.0), ..base },
         Story::CatchesUp => Lagging { commits: commits(2000, 200.0), ..base },
         Story::OpenTransaction => Lagging { last_stable_offset: Some(1000), ..base },
-        Story::ShortTransaction => Lagging { last_stable_offset: Some(1000), recent_start: Some(0), ..base },
-        Story::OnlyMarkers => Lagging { commits: commits(90_000, 1.0), next: NextRecord::NotDue, ..base },
+        Story::ShortTransaction => {
+            Lagging { last_stable_offset: Some(1000), recent_start: Some(0), ..base }
+        }
+        Story::OnlyMarkers => {
+            Lagging { commits: commits(90_000, 1.0), next: NextRecord::NotDue, ..base }
+        }
         Story::NeverCommitted | Story::Unsubscribed | Story::BehindOnKafka => base,
     }
 }
@@ -108,7 +122,11 @@ fn the_advice_fits_the_assignment_and_the_quota() {
     assert!(member.message.starts_with("member \"client-1\" at 10.0.0.1 is slower"), "{member:?}");
     assert!(pace.message.contains("20.0 records/s, and producers write 100.0"), "{pace:?}");
     assert!(pace.message.contains("more consumers cannot help"), "{pace:?}");
-    let observed = Observed { throttled: ["1".to_owned()].into(), epoch_changes: (7, 300), ..Observed::default() };
+    let observed = Observed {
+        throttled: ["1".to_owned()].into(),
+        epoch_changes: (7, 300),
+        ..Observed::default()
+    };
     assert_eq!(names(&stories, &observed), ["throttle", "rebalance", "member", "pace"]);
     assert!(causes(&stories, &observed)[3].message.ends_with("raise the quota"));
 }

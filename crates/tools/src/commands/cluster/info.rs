@@ -61,9 +61,12 @@ fn text(value: &Value) -> String {
         }
         broker["state"] = if broker["bytes"].is_null() { "unknown" } else { "up" }.into();
     }
-    brokers.extend(array(value, "fenced_brokers").iter().map(|id| json!({"broker": id, "state": "down"})));
+    brokers.extend(
+        array(value, "fenced_brokers").iter().map(|id| json!({"broker": id, "state": "down"})),
+    );
     brokers.sort_by_key(|broker| broker["broker"].as_i64());
-    let mut columns = vec!["broker", "host", "port", "rack", "directories", "data", "free", "state"];
+    let mut columns =
+        vec!["broker", "host", "port", "rack", "directories", "data", "free", "state"];
     if brokers.iter().any(|broker| !array(broker, "cordoned_directories").is_empty()) {
         columns.push("cordoned_directories");
     }
@@ -118,7 +121,12 @@ async fn stored(cluster: &mut Cluster, broker: i32) -> Outcome<Stored> {
     Ok(Stored {
         directories: response.results.len(),
         bytes: partitions.map(|part| part.partition_size).sum(),
-        free_bytes: response.results.iter().map(|it| it.usable_bytes).filter(|free| *free >= 0).min(),
+        free_bytes: response
+            .results
+            .iter()
+            .map(|it| it.usable_bytes)
+            .filter(|free| *free >= 0)
+            .min(),
         cordoned: cordoned.map(|directory| directory.log_dir.to_string()).collect(),
     })
 }

@@ -134,14 +134,20 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
     let mut findings = Vec::new();
     let config = args.config.load()?;
     let options = args.config.options();
-    let mut selection = if args.local { Selection::default() } else { args.common.servers.select()? };
-    let is_own_node = options.config.is_some() && selection.address.is_none() && selection.file.is_none();
+    let mut selection =
+        if args.local { Selection::default() } else { args.common.servers.select()? };
+    let is_own_node =
+        options.config.is_some() && selection.address.is_none() && selection.file.is_none();
     if is_own_node {
         selection.address = plaintext_address(&config);
     }
     if is_own_node && selection.address.is_none() && !args.local {
         let found = "not checked: the node has no PLAINTEXT broker listener".to_owned();
-        findings.push(Finding::warning("connection", found, "pass --client-config, or --local to skip this check"));
+        findings.push(Finding::warning(
+            "connection",
+            found,
+            "pass --client-config, or --local to skip this check",
+        ));
     } else if !args.local {
         let target = selection.target(args.common.timeout())?;
         let is_local = is_own_node || target.brokers.iter().any(network::is_loopback);
@@ -174,7 +180,8 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
 
 /// The address at which the node of a configuration file serves this machine without credentials.
 fn plaintext_address(config: &BrokerConfig) -> Option<String> {
-    let listener = config.broker_listeners().iter().find(|it| it.protocol == SecurityProtocol::Plaintext)?;
+    let listener =
+        config.broker_listeners().iter().find(|it| it.protocol == SecurityProtocol::Plaintext)?;
     Some(match listener.server.host.as_str() {
         "" | "0.0.0.0" | "::" => format!("localhost:{}", listener.server.port),
         _ => listener.server.to_string(),

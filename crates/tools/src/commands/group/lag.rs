@@ -189,7 +189,10 @@ pub(super) fn unknown_part(group: &str, lag: &GroupLag) -> Option<Failure> {
 /// If a part of the lag is unknown, `lag` is null, and `known_lag` is the sum of the rest.
 pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) -> Value {
     let (rows, mut observed) = (Vec::from_iter(&lag.partitions), Observed::default());
-    optional::fetch(cluster, async |c| c.find_waiting_records(group, &rows, &mut observed.waiting).await).await;
+    optional::fetch(cluster, async |c| {
+        c.find_waiting_records(group, &rows, &mut observed.waiting).await
+    })
+    .await;
     let limit = optional::limit(cluster);
     let causes = cluster.find_lag_causes(group, &lag.partitions, &observed, limit).await;
     let partitions = lag.partitions.iter().map(|row| {

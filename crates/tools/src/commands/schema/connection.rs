@@ -41,7 +41,11 @@ pub(crate) fn is_registry_property(name: &str) -> bool {
 impl RegistryArgs {
     /// The registry for a check that the user did not request: the configured one, or that of a local broker without
     /// credentials. No other address is contacted.
-    pub(super) async fn connect_if_known(&self, settings: &Properties, target: &Target) -> Option<Client> {
+    pub(super) async fn connect_if_known(
+        &self,
+        settings: &Properties,
+        target: &Target,
+    ) -> Option<Client> {
         if self.registry.is_some() || settings.first(&["schema.registry.url"]).is_some() {
             let mut target = target.clone();
             target.timeout = OPTIONAL_TIMEOUT;

@@ -8,7 +8,8 @@ use fancy_regex::Regex;
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_protocol::records::Record;
 use ottla_schema::records::{
-    Client, Encoder, LookupError, PatternEngine, Reader, Registry, SchemaVersion, UnframedDecoder, encode_subject,
+    Client, Encoder, LookupError, PatternEngine, Reader, Registry, SchemaVersion, UnframedDecoder,
+    encode_subject,
 };
 
 use super::connection::{RegistryArgs, call};
@@ -92,7 +93,11 @@ impl EncodeArgs {
         self.value_schema.is_some()
     }
 
-    pub(crate) async fn subject_check(&self, settings: &Properties, target: &Target) -> SubjectCheck {
+    pub(crate) async fn subject_check(
+        &self,
+        settings: &Properties,
+        target: &Target,
+    ) -> SubjectCheck {
         match self.encodes_values() {
             true => SubjectCheck(None),
             false => SubjectCheck(self.registry.connect_if_known(settings, target).await),
@@ -139,7 +144,9 @@ fn why_unknown(client: &Client, subject: &str, version: Option<i32>) -> Option<S
     let version = version.map_or_else(|| "latest".to_owned(), |number| number.to_string());
     let path = format!("subjects/{}/versions/{version}", encode_subject(subject));
     match call(client, "GET", &path, &serde_json::Value::Null) {
-        Err(Failure::NotFound(why)) => Some(format!("{}; run `ottla schema list`", why.trim_end_matches('.'))),
+        Err(Failure::NotFound(why)) => {
+            Some(format!("{}; run `ottla schema list`", why.trim_end_matches('.')))
+        }
         Err(Failure::Access(why)) => Some(why),
         _ => None,
     }
@@ -227,8 +234,7 @@ impl Schemas {
             PartDecoder { framed: reader(true), unframed: key },
             PartDecoder { framed: reader(false), unframed: value },
         ];
-        (self.registry.is_some() || key.or(value).is_some())
-            .then_some(Decoder {
+        (self.registry.is_some() || key.or(value).is_some()).then_some(Decoder {
             parts,
             failures: 0,
             subjects: self.registry.as_ref().filter(|_| value.is_none()),
@@ -298,7 +304,8 @@ impl Decoder<'_> {
         partition: &TopicPartition,
         record: Record<'r>,
     ) -> Record<'r> {
-        let is_plain = has_plain_value(&record) && record.value.as_deref().is_some_and(|it| !matches!(it, [0 | 1, ..]));
+        let is_plain = has_plain_value(&record)
+            && record.value.as_deref().is_some_and(|it| !matches!(it, [0 | 1, ..]));
         if is_plain {
             self.report_plain_value(partition, record.offset);
         }
@@ -314,11 +321,21 @@ impl Decoder<'_> {
 
     /// Plain JSON is printed exactly like a decoded value, so the user cannot tell them apart.
     fn report_plain_value(&mut self, partition: &TopicPartition, offset: Offset) {
-        let Some(registry) = self.subjects.filter(|_| self.plain_values < WARNINGS_MAX) else { return };
+        let Some(registry) = self.subjects.filter(|_| self.plain_values < WARNINGS_MAX) else {
+            return;
+        };
         let topic = &partition.topic;
-        if *self.has_subject.entry(topic.clone()).or_insert_with(|| has_value_subject(registry.source(), topic)) {
+        if *self
+            .has_subject
+            .entry(topic.clone())
+            .or_insert_with(|| has_value_subject(registry.source(), topic))
+        {
             self.plain_values += 1;
-            let rest = if self.plain_values == WARNINGS_MAX { "; further ones are not reported" } else { "" };
+            let rest = if self.plain_values == WARNINGS_MAX {
+                "; further ones are not reported"
+            } else {
+                ""
+            };
             print_error(format_args!(
                 "ottla: warning: {partition}: the value at offset {offset} names no schema, although the \
                  subject {topic}-value exists{rest}"

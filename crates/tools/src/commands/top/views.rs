@@ -39,16 +39,27 @@ impl View {
     pub(super) const fn headings(self) -> (&'static [&'static str], usize) {
         match self {
             Self::Nodes => (
-                &["NODE", "STATE", "LEADERS", "CPU", "REQUESTS/S", "MEMORY", "DISK-FREE", "CONNECTIONS", "RACK"],
+                &[
+                    "NODE",
+                    "STATE",
+                    "LEADERS",
+                    "CPU",
+                    "REQUESTS/S",
+                    "MEMORY",
+                    "DISK-FREE",
+                    "CONNECTIONS",
+                    "RACK",
+                ],
                 7,
             ),
             Self::Topics => {
                 (&["TOPIC", "RECORDS/S", "IN", "OUT", "SIZE", "PARTITIONS", "OFFLINE"], 4)
             }
             Self::Groups => (&["GROUP", "STATE", "LAG", "TYPE", "MEMBERS"], 3),
-            Self::Clients => {
-                (&["CLIENT", "USER", "SENDS", "RECEIVES", "REQUESTS/S", "TOPICS", "HOSTS", "ERROR"], 6)
-            }
+            Self::Clients => (
+                &["CLIENT", "USER", "SENDS", "RECEIVES", "REQUESTS/S", "TOPICS", "HOSTS", "ERROR"],
+                6,
+            ),
         }
     }
 
@@ -232,7 +243,10 @@ fn node_row(node: &Value, snapshot: &Snapshot) -> Vec<Cell> {
         Cell::number(number(node, "cpu"), |cores| format!("{:.1} %", cores * 100.0)),
         Cell::number(number(node, "requests"), whole),
         Cell::number(memory.filter(|bytes| *bytes > 0.0), size),
-        Cell::number(measured.filter_map(|directory| number(directory, "free")).reduce(f64::min), size),
+        Cell::number(
+            measured.filter_map(|directory| number(directory, "free")).reduce(f64::min),
+            size,
+        ),
         Cell::number(number(node, "connections"), whole),
         Cell::text(text(node, "rack")),
     ]

@@ -53,7 +53,12 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     first_failure(failures)
 }
 
-async fn create(args: &Args, configs: &[(String, String)], topic: &str, cluster: &mut Cluster) -> Outcome<Value> {
+async fn create(
+    args: &Args,
+    configs: &[(String, String)],
+    topic: &str,
+    cluster: &mut Cluster,
+) -> Outcome<Value> {
     let new = NewTopic {
         name: topic,
         partitions: args.partitions,

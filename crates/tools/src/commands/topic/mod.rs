@@ -137,7 +137,9 @@ fn split_configs(configs: &[(String, String)]) -> Outcome<Vec<(String, String)>>
         }
         all.push((key, rest));
     }
-    let convert = |(key, value): (&str, &str)| Ok((key.to_owned(), plain_value(key, value).map_err(Failure::Usage)?));
+    let convert = |(key, value): (&str, &str)| {
+        Ok((key.to_owned(), plain_value(key, value).map_err(Failure::Usage)?))
+    };
     all.into_iter().map(convert).collect()
 }
 

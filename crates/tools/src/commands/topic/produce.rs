@@ -16,8 +16,8 @@ use super::properties::PropertyArgs;
 use crate::client::produce::Producer;
 use crate::client::{Cluster, TopicPartition};
 use crate::client_properties::Client;
-use crate::commands::schema::records::{EncodeArgs, Encoders};
 use crate::commands::schema::plain::SubjectCheck;
+use crate::commands::schema::records::{EncodeArgs, Encoders};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::input::{Lines, find_bytes, key_value};
 use crate::io::line_reader::Reader;
@@ -208,10 +208,13 @@ impl Writer<'_> {
         }
         let mut parsed = Vec::new();
         for (number, value) in (1..).zip(&args.values) {
-            parsed.push(match args.input {
-                Input::Text => self.parse_text(number, value.as_bytes()),
-                Input::Json => from_json(value).map(|line| args.apply(line)),
-            }.map_err(Failure::Failed)?);
+            parsed.push(
+                match args.input {
+                    Input::Text => self.parse_text(number, value.as_bytes()),
+                    Input::Json => from_json(value).map(|line| args.apply(line)),
+                }
+                .map_err(Failure::Failed)?,
+            );
         }
         for line in parsed {
             self.append(Ok(line), Failure::Failed).await?;

@@ -18,7 +18,8 @@ pub(super) fn text(assessment: &Assessment) -> String {
     for group in causes.chunk_by(|(_, a), (_, b)| a.remedy == b.remedy) {
         text.extend(group.iter().map(|(_, one)| line("", one)));
         text.extend(group.first().and_then(|(_, one)| remedy("  ", one)));
-        let is_of_group = |one: &Finding| group.iter().any(|(at, _)| assessment.explanation(one) == Some(*at));
+        let is_of_group =
+            |one: &Finding| group.iter().any(|(at, _)| assessment.explanation(one) == Some(*at));
         for (_, effect) in effects.iter().filter(|(_, one)| is_of_group(one)) {
             text += &line("  Effect: ", effect);
             // Clients fail meanwhile, so the operator may not want to wait for the repair of the cause.
@@ -66,12 +67,17 @@ mod tests {
 
     #[test]
     fn effects_follow_their_cause_and_clients_come_last_with_one_remedy() {
-        let issue = |cause: &str| Issue { cause: cause.into(), message: "m".into(), ..Issue::default() };
-        let report = NodeReport { issues: vec![issue("denied"), issue("log-in")], ..NodeReport::default() };
+        let issue =
+            |cause: &str| Issue { cause: cause.into(), message: "m".into(), ..Issue::default() };
+        let report =
+            NodeReport { issues: vec![issue("denied"), issue("log-in")], ..NodeReport::default() };
         let working = Node { report: Observed::Known(report), ..Node::broker(Broker::Up) };
         let state = ClusterState {
             nodes: [(1, working), (2, Node::broker(Broker::Down))].into(),
-            quorum: Quorum::Active { leader: 1, voters: [(1, Voter::InSync), (2, Voter::Down(None))].into() },
+            quorum: Quorum::Active {
+                leader: 1,
+                voters: [(1, Voter::InSync), (2, Voter::Down(None))].into(),
+            },
             ..ClusterState::default()
         };
         let text = text(&ottla_health::assess(&state));

@@ -9,7 +9,7 @@ use super::readers::Readers;
 use super::survey::{ROUTES_MAX, Route, Routes};
 use super::topics::Topics;
 use super::transfer::Fate;
-use crate::client::admin::stuck::RecordPosition;
+use crate::client::admin::lag_causes::RecordPosition;
 use crate::client::{Cluster, TopicPartition};
 use crate::commands::cluster::messages::{list, say, warn};
 use crate::failure::{Failure, Outcome, failed};
