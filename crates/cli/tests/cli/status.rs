@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 
 use crate::support::trio::Trio;
 use crate::support::{
-    call, fails, fresh, json, node, ok, run_command, scratch, start_on, start_with, txn, until,
+    call, fails, fresh, json, node, ok, ok_with, ottla, run_command, scratch, start_on, start_with,
+    txn, until,
 };
 
 const AUTHORIZER: [(&str, &str); 2] = [
@@ -56,10 +57,12 @@ fn an_open_transaction_is_named_as_the_cause_of_lag() {
     let (topic, group) = topic_and_group();
     ok(&format!("group reset {group} -t {topic} --to-latest --execute"));
     let producer = txn::producer(Some(&group));
+    let begun = std::time::Instant::now();
     txn::begin(&group, producer, &topic);
     txn::write(&group, producer, &topic);
     let cause = || json(&format!("group lag {group}"))[0]["causes"][0]["cause"].clone();
-    assert_eq!(cause(), "transaction");
+    until("the transaction has been open for seconds", || cause() == "transaction");
+    assert!(begun.elapsed().as_secs() >= 4, "an ordinary transaction is no cause");
     txn::end(&group, producer, true);
     until("the end of the transaction", || cause() == "nobody");
 }
@@ -226,19 +229,20 @@ fn a_move_and_a_cordon_are_visible_and_healthy() {
 
 #[test]
 fn doctor_connects_to_the_listener_of_its_configuration_file() {
-    let node = crate::support::node();
-    let config = crate::support::scratch("doctor").join("server.properties");
+    let node = node();
+    let config = scratch("doctor").join("server.properties");
     for (protocol, want) in
         [("PLAINTEXT", node.address.as_str()), ("SSL", "no PLAINTEXT broker listener")]
     {
         let listeners = format!("listeners={protocol}://{},CONTROLLER://127.0.0.1:0", node.address);
         let text = format!(
-            "{listeners}\nlog.dirs={}\nottla.admin.listener={}",
+            "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
+             controller.quorum.bootstrap.servers=127.0.0.1:1\n{listeners}\nlog.dirs={}\nottla.admin.listener={}",
             node.dir.display(),
             node.admin
         );
         std::fs::write(&config, text).unwrap();
-        let done = crate::support::ottla(&["doctor", "--config", config.to_str().unwrap()]);
+        let done = ottla(&["doctor", "--config", config.to_str().unwrap()]);
         assert!(
             done.out.contains(want) && !done.out.contains("localhost:9092"),
             "{}{}",
@@ -250,7 +254,6 @@ fn doctor_connects_to_the_listener_of_its_configuration_file() {
 
 #[test]
 fn top_sums_the_recent_traffic_of_closed_connections_with_its_topics() {
-    use crate::support::{fresh, node, ok, ok_with, ottla};
     let (topic, client) = (fresh("spike"), fresh("noisy"));
     ok(&format!("topic create {topic}"));
     for _ in 0..2 {
@@ -262,10 +265,10 @@ fn top_sums_the_recent_traffic_of_closed_connections_with_its_topics() {
     let top = |format| {
         ottla(&["top", "--once", "--interval", "0", "--admin", &node().admin, "-o", format]).out
     };
-    let report: serde_json::Value = serde_json::from_str(&top("json")).unwrap();
+    let report: Value = serde_json::from_str(&top("json")).unwrap();
     let rates = report["client_rates"].as_array().unwrap();
     let row = rates.iter().find(|row| row["client_id"] == client).unwrap();
     assert!(row["bytes_in"].as_f64().unwrap() >= 1_800_000.0 / 20.0, "{row}");
-    assert_eq!(row["topics"], serde_json::json!([topic]));
+    assert_eq!(row["topics"], json!([topic]));
     assert!(top("table").lines().any(|line| line.starts_with(&client) && line.ends_with(&topic)));
 }

@@ -39,7 +39,7 @@ pub(crate) fn is_registry_property(name: &str) -> bool {
 }
 
 impl RegistryArgs {
-    /// The registry for a check that the user did not request: the configured one, or that of a local broker without
+    /// The registry for a check that the user did not request: the configured one, or that of `make run`, without
     /// credentials. No other address is contacted.
     pub(super) async fn connect_if_known(
         &self,
@@ -51,7 +51,10 @@ impl RegistryArgs {
             target.timeout = OPTIONAL_TIMEOUT;
             return self.connect(settings, &target).await.ok();
         }
-        let local = target.brokers.iter().find(|it| is_same_host(&it.host, "localhost"))?;
+        let local = target
+            .brokers
+            .iter()
+            .find(|it| is_same_host(&it.host, "localhost") && it.port == 9092)?;
         let url = format!("http://{}", Address { port: DEFAULT_PORT, ..local.clone() });
         Some(Client::with_agent(&url, None, http::agent(OPTIONAL_TIMEOUT)))
     }
