@@ -228,7 +228,7 @@ def test_a_search_matches_escaped_json_and_survives_reload_back_and_forward(node
         until(f"only {city}", lambda city=city: [row[3] for row in rows(browser)] == [f'{{"city": "{city}"}}'])
         assert browser.first("[name=in]").get_attribute("value") == field
     browser.first(".record summary").click()
-    browser.first(".record button").click()
+    browser.click("Copy consume command")
     command = browser.first(".record code[role=status]").text.split()
     printed = subprocess.check_output([os.environ["OTTLA_BIN"], *command[1:]], text=True, timeout=60,
                                       env={**os.environ, "OTTLA_BROKERS": node.address})

@@ -216,7 +216,7 @@ def test_an_interrupted_run_reports_and_commits_what_it_wrote(bootstrap):
     sent = [b"%d" % n for n in range(1000)]
     produce(bootstrap, letters, [{"value": value} for value in sent])
     with subprocess.Popen(command(bootstrap, letters, "--to", target, "--rate", "20"), stdout=subprocess.PIPE, text=True) as process:
-        until("a write", lambda: values(bootstrap, target))
+        until("a write", lambda: ottla(bootstrap, "topic", "describe", target)[0][0]["partitions"][0]["end_offset"])
         process.terminate()
         output, _ = process.communicate(timeout=60)
     assert (process.returncode, f"{len(values(bootstrap, target))} record(s) written" in output) == (143, True)

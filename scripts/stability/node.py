@@ -33,7 +33,7 @@ LATE_SAMPLES = ["kafka_consumergroup_lag_seconds{", "_localretentionsizeinpercen
 COMMANDS = ["topic list", "topic describe events", "topic consume events -n 1", "group list", "group describe readers", "group lag readers",
             "config list topic events", "quota list", "cluster info", "health"]
 ROUTES = ["session", "overview", "topics", "topics/events", "topics/events/config", "topics/events/messages", "groups", "groups/readers",
-          "nodes", "clients", "access", "quotas", "quorum", "reassignments", "history"]
+          "nodes", "clients", "clients/rates", "access", "quotas", "quorum", "reassignments", "history"]
 JSON_TYPES = {dict: "object", list: "array", str: "string", bool: "boolean", int: "number", float: "number"}
 
 

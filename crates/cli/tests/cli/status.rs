@@ -237,6 +237,7 @@ fn doctor_connects_to_the_listener_of_its_configuration_file() {
         let listeners = format!("listeners={protocol}://{},CONTROLLER://127.0.0.1:0", node.address);
         let text = format!(
             "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT\n\
              controller.quorum.bootstrap.servers=127.0.0.1:1\n{listeners}\nlog.dirs={}\nottla.admin.listener={}",
             node.dir.display(),
             node.admin

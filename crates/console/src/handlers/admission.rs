@@ -45,7 +45,7 @@ impl Request {
             (Kind::Scan { .. }, _) => messages::PARAMETERS,
             _ if !self.is_read() => &[],
             (_, [list]) if list == "topics" => &["from", "limit", "search", "sort", "internal"],
-            (_, [list]) if list == "clients" => &["from", "limit", "search", "sort", "peers"],
+            (_, [list, ..]) if list == "clients" => &["from", "limit", "search", "sort", "peers"],
             _ => &["from", "limit", "search", "sort"],
         }
     }
