@@ -234,10 +234,10 @@ fn doctor_connects_to_the_listener_of_its_configuration_file() {
     for (protocol, want) in
         [("PLAINTEXT", node.address.as_str()), ("SSL", "no PLAINTEXT broker listener")]
     {
-        let listeners = format!("listeners={protocol}://{},CONTROLLER://127.0.0.1:0", node.address);
+        let listeners = format!("listeners=CLIENT://{},CONTROLLER://127.0.0.1:0", node.address);
         let text = format!(
             "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
-             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT\n\
+             listener.security.protocol.map=CLIENT:{protocol},CONTROLLER:PLAINTEXT\ninter.broker.listener.name=CLIENT\n\
              controller.quorum.bootstrap.servers=127.0.0.1:1\n{listeners}\nlog.dirs={}\nottla.admin.listener={}",
             node.dir.display(),
             node.admin

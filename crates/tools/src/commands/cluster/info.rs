@@ -56,9 +56,8 @@ pub(super) async fn run(cluster: &mut Cluster, out: &mut Out) -> Outcome {
 fn text(value: &Value) -> String {
     let mut brokers = array(value, "brokers").to_vec();
     for broker in &mut brokers {
-        for (field, column) in [("bytes", "data"), ("free_bytes", "free")] {
-            broker[column] = broker[field].as_u64().map(show_bytes).into();
-        }
+        broker["data"] = broker["bytes"].as_u64().map(show_bytes).into();
+        broker["free"] = broker["free_bytes"].as_u64().map(show_bytes).into();
         broker["state"] = if broker["bytes"].is_null() { "unknown" } else { "up" }.into();
     }
     brokers.extend(
