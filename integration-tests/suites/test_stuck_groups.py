@@ -52,7 +52,7 @@ def causes(node, group):
 @pytest.fixture(scope="module")
 def groups(node):
     """Each group has its topic's name. Returns when the group `poisoned` has been stuck for a minute."""
-    topics = {name: create_topic(node.address, name, 2) for name in ("slow", "marked", "idle", "poisoned", "outpaced", "busy")}
+    topics = {name: create_topic(node.address, name, 2) for name in ("slow", "marked", "idle", "poisoned", "outpaced", "busy", "blocked")}
     produce(node.address, topics["slow"], [{"value": b"ok", "partition": 0}] * 1000)
     produce(node.address, topics["idle"], [{"value": b"ok", "partition": 0}])
     producer = Producer({"bootstrap.servers": node.address, "transactional.id": "marker"})
@@ -62,12 +62,20 @@ def groups(node):
         producer.produce(topics["marked"], b"ok", partition=0)
         producer.flush(30)
         end(30)
+    blocker = Producer({"bootstrap.servers": node.address, "transactional.id": "blocker", "transaction.timeout.ms": 600_000})
+    blocker.init_transactions(30)
+    for is_committed in (True, False):
+        blocker.begin_transaction()
+        blocker.produce(topics["blocked"], b"ok", partition=0)
+        blocker.flush(30)
+        if is_committed:
+            blocker.commit_transaction(30)
     stop = Event()
     with ThreadPoolExecutor(len(topics) + 1) as pool:
         members = [pool.submit(consume, node, topic, stop, name in ("slow", "outpaced")) for name, topic in topics.items()]
         members.append(pool.submit(write_steadily, node, [topics[name] for name in ("poisoned", "outpaced", "busy")], stop))
         try:
-            for name in ("marked", "idle"):
+            for name in ("marked", "idle", "blocked"):
                 eventually(f"a commit of {name}", lambda name=name: [row["committed"] for group in ottla(node.address, "group", "lag")[0]
                            if group["group"] == topics[name] for row in group["partitions"]], [1, None])
             produce(node.address, topics["poisoned"], [{"value": value, "partition": 1} for value in (b"ok", b"ok", b"poison", b"ok")])
@@ -101,9 +109,9 @@ def test_progress_transaction_markers_and_a_new_record_are_not_a_stuck_group(nod
         assert (group["lag"] > 0, [cause["cause"] for cause in group["causes"]]) == (True, want), name
 
 
-def test_the_cli_and_the_console_blame_the_pace_only_where_the_consumer_falls_behind(node, groups):
+def test_the_cli_and_the_console_name_the_same_causes(node, groups):
     console = Client(f"127.0.0.1:{node.admin_port}")
-    for name, want in (("outpaced", ["pace"]), ("busy", []), ("poisoned", ["member"])):
+    for name, want in (("outpaced", ["pace"]), ("busy", []), ("poisoned", ["member"]), ("blocked", ["transaction"])):
         shown = console.ok("GET", f"/api/v1/groups/{groups[name]}")["holds"]
         assert [[cause["cause"] for cause in found] for found in (causes(node, groups[name]), shown)] == [want, want], name
 

@@ -210,7 +210,7 @@ impl GroupCoordinatorShard {
                     if wants_age {
                         let age = now.wall.0.saturating_sub(found.changed_timestamp);
                         known.unknown_tagged_fields =
-                            with_numbers(OFFSET_AGE, &[age, found.rate.into()]);
+                            with_numbers(OFFSET_AGE, &[age, found.progress.rate()]);
                     }
                     known
                 }
@@ -366,7 +366,7 @@ impl GroupCoordinatorShard {
             metadata: commit.metadata.map(CommitMetadata::new).unwrap_or_default(),
             commit_timestamp: now.wall.0,
             changed_timestamp: now.wall.0,
-            rate: 0,
+            progress: Default::default(),
             // The record version with an expiry time has no tagged fields.
             expire_timestamp: if commit.is_mirrored { -1 } else { expire_timestamp },
             topic_id: commit.topic_id,

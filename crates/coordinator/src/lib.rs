@@ -33,6 +33,7 @@ mod offset_fetch;
 mod offsets;
 mod partitioner;
 mod pattern;
+mod progress;
 mod records;
 mod shard;
 mod share;

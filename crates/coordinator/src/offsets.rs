@@ -23,10 +23,8 @@ use ottla_protocol::messages::{
 
 use crate::machine::{LogPosition, detach, remove_and_shrink};
 use crate::mirrored_offsets::MIRRORED_TAG;
+use crate::progress::Progress;
 use crate::uncommitted::Uncommitted;
-
-/// The time constant of [`Committed::rate`], which spans two commits at the usual interval.
-const RATE_MEMORY_MS: f64 = 10_000.0;
 
 /// One committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,9 +37,8 @@ pub(crate) struct Committed {
     /// The timestamp of the first commit in the latest run of commits with this offset. A stuck Java consumer repeats
     /// its commit. The value is not stored, so it may be later after a load from a compacted log.
     pub(crate) changed_timestamp: i64,
-    /// The offset's moving average of progress, in thousandths of an offset per second; 0 for a first commit and after a
-    /// rewind. It is not stored either.
-    pub(crate) rate: u32,
+    /// How fast the offset advances. It is not stored either.
+    pub(crate) progress: Progress,
     /// The expiry time derived from `retention_time_ms` (OffsetCommit v2 to v4), or -1 if unset.
     pub(crate) expire_timestamp: i64,
     /// The id of the topic at the time of the commit, or zero if unknown.
@@ -104,7 +101,7 @@ impl Committed {
             metadata: CommitMetadata::new(&value.metadata),
             commit_timestamp: value.commit_timestamp,
             changed_timestamp: value.commit_timestamp,
-            rate: 0,
+            progress: Progress::default(),
             expire_timestamp: value.expire_timestamp,
             topic_id: value.topic_id,
             is_mirrored: fields.iter().any(|field| field.tag == MIRRORED_TAG),
@@ -133,13 +130,11 @@ impl Committed {
     fn follow(&mut self, before: &Self) {
         if self.offset == before.offset {
             self.changed_timestamp = before.changed_timestamp;
-            self.rate = before.rate;
-        } else if self.offset > before.offset {
-            let elapsed_ms =
-                self.commit_timestamp.saturating_sub(before.changed_timestamp).max(1) as f64;
-            let advance = self.offset.saturating_sub(before.offset) as f64 * 1e6;
-            self.rate = ((f64::from(before.rate) * RATE_MEMORY_MS + advance)
-                / (RATE_MEMORY_MS + elapsed_ms)) as u32;
+            self.progress = before.progress;
+        } else {
+            let elapsed_ms = self.commit_timestamp.saturating_sub(before.changed_timestamp);
+            self.progress =
+                before.progress.after(self.offset.saturating_sub(before.offset), elapsed_ms);
         }
     }
 }

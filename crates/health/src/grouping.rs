@@ -22,7 +22,12 @@ impl Finding {
     /// Whether the finding is a client's mistake or quota, and no problem of the cluster.
     #[must_use]
     pub fn is_about_client(&self) -> bool {
-        self.severity == Severity::Warning && CLIENT_CAUSES.contains(&self.cause.as_str())
+        // Only nodes forward requests and need ClusterAction.
+        let is_node =
+            |subject: &str| subject.ends_with(" Envelope") || subject.contains(" CLUSTER_ACTION ");
+        self.severity == Severity::Warning
+            && !self.subject().is_some_and(is_node)
+            && CLIENT_CAUSES.contains(&self.cause.as_str())
     }
 
     fn is(&self, causes: &[Cause]) -> bool {

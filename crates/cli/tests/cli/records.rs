@@ -141,7 +141,7 @@ fn a_property_takes_effect_or_is_reported() {
         ("transactional.id=t", 2, "do not support transactions"),
         ("sasl.username=a", 0, "no effect with this security.protocol"),
         ("compression.gzip.level=1", 0, "no effect with this compression.type"),
-        ("schema.registry.url=http://127.0.0.1:1", 0, "no effect without --key-schema"),
+        ("schema.registry.url=http://127.0.0.1:1", 0, "on the records without --key-schema"),
         ("bootstrap.servers=127.0.0.1:1", 2, "contradict"),
         ("security.protocol=SASL_PLAINTEXT", 1, "sasl.mechanism is missing"),
         ("parse.keys=true", 0, "has no effect"),
@@ -214,7 +214,8 @@ fn json_arguments_are_all_parsed_before_one_is_written() {
     ok(&format!("topic create {topic} -p 1"));
     let tombstone = format!(r#"topic produce {topic} -i json {{"key":"alice","value":null}}"#);
     assert!(fails(&format!(r#"{tombstone} {{"id":1}}"#)).1.contains("unknown record field id"));
-    ok(&tombstone);
+    let done = run(&Vec::from_iter(tombstone.split(' ')), b"");
+    assert_eq!((done.code, done.err.as_str()), (0, ""));
     let record = json(&format!("topic consume {topic}"));
     assert_eq!((record["key"].as_str(), &record["value"]), (Some("alice"), &Value::Null));
 }

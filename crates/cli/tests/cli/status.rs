@@ -245,6 +245,11 @@ fn doctor_connects_to_the_listener_of_its_configuration_file() {
         std::fs::write(&config, text).unwrap();
         let done = ottla(&["doctor", "--config", config.to_str().unwrap()]);
         assert!(
+            done.out.lines().any(|line| line.split_whitespace().nth(1) == Some("node")),
+            "{}",
+            done.out
+        );
+        assert!(
             done.out.contains(want) && !done.out.contains("localhost:9092"),
             "{}{}",
             done.out,

@@ -1,7 +1,7 @@
 //! `GET clients` and `GET clients/rates`: the open connections of all brokers, and the current traffic of their clients.
 
 use std::cmp::Reverse;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ottla_broker::{Broker, ForwardedClient};
 use ottla_metadata::Image;
@@ -64,7 +64,9 @@ pub(super) async fn rates(ctx: Context<'_>) -> Handled<Clients<ClientRate>> {
     }
     let image = cluster.broker.image();
     let peer = |row: &ClientRate| {
-        peer_node(&cluster.broker, &image, &row.client_id, &row.user, *row.hosts.first()?)
+        // The address of a closed connection is unknown, so only ACLs for all hosts apply.
+        let address = row.hosts.first().copied().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        peer_node(&cluster.broker, &image, &row.client_id, &row.user, address)
     };
     let hides_peers = ctx.request.flag("peers")? == Some(false);
     rows.retain(|row| {

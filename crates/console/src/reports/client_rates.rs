@@ -41,9 +41,13 @@ impl ClientRate {
         self.bytes_out += other.bytes_out;
         self.request_rate += other.request_rate;
         self.connections += other.connections;
-        self.topics
-            .extend(other.topics.into_iter().take(TOPICS_MAX.saturating_sub(self.topics.len())));
-        self.hosts.extend(other.hosts.into_iter().take(HOSTS_MAX.saturating_sub(self.hosts.len())));
+        self.topics = std::mem::take(&mut self.topics)
+            .union(&other.topics)
+            .take(TOPICS_MAX)
+            .cloned()
+            .collect();
+        self.hosts =
+            std::mem::take(&mut self.hosts).union(&other.hosts).take(HOSTS_MAX).copied().collect();
         if other.error_at > self.error_at {
             self.error_at = other.error_at;
             self.error = other.error;

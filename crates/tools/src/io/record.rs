@@ -48,7 +48,7 @@ pub(crate) fn with_embedded_json(line: &Value) -> String {
     let is_json = |text: &&str| {
         text.trim_start().starts_with(['{', '['])
             // Such an object would be read back as binary data.
-            && json_member(text.as_bytes(), BASE64).is_none()
+            && !(text.contains(BASE64) && serde_json::from_str(text).is_ok_and(|it| is_base64(&it)))
             && serde_json::from_str::<IgnoredAny>(text).is_ok()
     };
     let member = |(name, value): (&String, &Value)| match value.as_str().filter(is_json) {
@@ -125,9 +125,13 @@ pub(crate) fn from_json(line: &str) -> Result<Line, String> {
     Ok(parsed)
 }
 
+fn is_base64(value: &Value) -> bool {
+    value.as_object().is_some_and(|members| members.len() == 1 && members.contains_key(BASE64))
+}
+
 /// Copies an embedded object or array from the line, because parsing rounds numbers.
 fn read_data(line: &str, name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
-    let is_embedded = (value.is_object() || value.is_array()) && value.get(BASE64).is_none();
+    let is_embedded = (value.is_object() || value.is_array()) && !is_base64(value);
     match json_member(line.as_bytes(), name).filter(|_| is_embedded) {
         Some(text) => Ok(Some(text.to_vec())),
         None => read_bytes(name, value),

@@ -52,10 +52,11 @@ pub(super) struct Commits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NextRecord {
     NotExamined,
-    /// The record at this offset is at least as old.
+    /// The record at this offset is at least as old, or has a timestamp in the future, which says nothing of its age.
     Overdue(i64),
-    /// It is younger, or the lag consists of markers and aborted records, which a consumer need not commit.
     NotDue,
+    /// Up to the last stable offset, there are only markers and aborted records, which a consumer need not commit.
+    Absent,
 }
 
 impl<'a> Lagging<'a> {
@@ -76,8 +77,9 @@ impl<'a> Lagging<'a> {
 
     /// Whether the group has committed up to an open transaction.
     pub(super) fn is_at_transaction(&self) -> bool {
-        self.last_stable_offset
-            .is_some_and(|stable| Some(stable) == self.committed() && Some(stable) < self.row.end)
+        let is_reached =
+            self.last_stable_offset == self.committed() || self.next == NextRecord::Absent;
+        is_reached && self.last_stable_offset.is_some_and(|stable| Some(stable) < self.row.end)
     }
 
     pub(super) fn is_unchanged(&self) -> bool {
@@ -96,10 +98,10 @@ pub(super) async fn collect<'a>(
     all.sort_by_key(|it| Reverse(it.row.lag()));
     if all.iter().any(|it| it.committed().is_some() && it.row.end.is_some()) {
         let _ = tokio::time::timeout(limit, add_offsets(cluster, &mut all)).await;
-        let _ = tokio::time::timeout(limit, add_transactions(cluster, &mut all)).await;
         if group.kind != "share" && !group.members.is_empty() {
             let _ = tokio::time::timeout(limit, add_commits(cluster, &group.id, &mut all)).await;
         }
+        let _ = tokio::time::timeout(limit, add_transactions(cluster, &mut all)).await;
     }
     all
 }
@@ -193,19 +195,33 @@ async fn next_record(cluster: &mut Cluster, one: &Lagging<'_>) -> Outcome<NextRe
     let (Some(committed), Some(stable)) = (one.committed(), one.last_stable_offset) else {
         return Ok(NextRecord::NotExamined);
     };
-    let (partition, due) = (&one.row.partition, now_millis() - STUCK_MS);
-    let isolation = IsolationLevel::ReadCommitted;
+    let (partition, now) = (&one.row.partition, now_millis());
+    // Only a consumer with `read_uncommitted` gets beyond the last stable offset.
+    let (isolation, end) = match one.row.end {
+        Some(end) if committed > stable => (IsolationLevel::ReadUncommitted, end),
+        _ => (IsolationLevel::ReadCommitted, stable),
+    };
     if may_read(cluster, partition).await? {
-        let mut reader = RangeReader::new(partition, committed..stable, isolation);
+        let mut reader = RangeReader::new(partition, committed..end, isolation);
         reader.inflated_bytes_max = INFLATED_BYTES_MAX;
-        if let Ok(next) = reader.first(cluster).await {
-            let overdue = next.filter(|it| it.timestamp.0 < due);
-            return Ok(overdue.map_or(NextRecord::NotDue, |it| NextRecord::Overdue(it.offset.0)));
+        match reader.first(cluster).await {
+            Ok(Some(next)) if next.timestamp.0.abs_diff(now) < STUCK_MS.unsigned_abs() => {
+                return Ok(NextRecord::NotDue);
+            }
+            Ok(Some(next)) => return Ok(NextRecord::Overdue(next.offset.0)),
+            Ok(None) if committed > stable => return Ok(NextRecord::NotDue),
+            Ok(None) => return Ok(NextRecord::Absent),
+            Err(_) => {}
         }
     }
     // Without the records, require two old offsets: the first may be the marker that ends a transaction.
-    let found =
-        cluster.list_offsets(&[(partition.clone(), OffsetSpec::Time(due))], isolation).await?;
-    let old_end = found.into_values().flatten().fold(stable, i64::min);
-    Ok(if old_end - committed > 1 { NextRecord::Overdue(committed) } else { NextRecord::NotDue })
+    let found = cluster
+        .list_offsets(&[(partition.clone(), OffsetSpec::Time(now - STUCK_MS))], isolation)
+        .await?;
+    let old_end = found.into_values().flatten().fold(end, i64::min);
+    Ok(match old_end - committed {
+        2.. => NextRecord::Overdue(committed),
+        1 if old_end == stable => NextRecord::Absent,
+        _ => NextRecord::NotDue,
+    })
 }

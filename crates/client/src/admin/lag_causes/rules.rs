@@ -89,7 +89,7 @@ impl<'a> Diagnosis<'a> {
         match (one.next, one.commits) {
             _ if is_stable && one.row.member.is_none() => Verdict::Unassigned,
             (NextRecord::Overdue(offset), _) => Verdict::Stuck(offset),
-            (NextRecord::NotDue, _) => Verdict::Current,
+            (NextRecord::NotDue | NextRecord::Absent, _) => Verdict::Current,
             _ if is_old == Some(false) => Verdict::Current,
             _ if one.is_unchanged() => Verdict::Unchanged,
             (_, Some(commits)) if commits.rate > 0.0 && is_old.is_some() => {

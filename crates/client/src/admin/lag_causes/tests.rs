@@ -16,6 +16,8 @@ enum Story {
     CatchesUp,
     OpenTransaction,
     ShortTransaction,
+    /// A marker lies between the committed offset and an open transaction.
+    MarkerBeforeTransaction,
     OnlyMarkers,
     NeverCommitted,
     Unsubscribed,
@@ -82,8 +84,11 @@ fn evidence(row: &PartitionLag, story: Story) -> Lagging<'_> {
         Story::ShortTransaction => {
             Lagging { last_stable_offset: Some(1000), recent_start: Some(0), ..base }
         }
+        Story::MarkerBeforeTransaction => {
+            Lagging { last_stable_offset: Some(1001), ..evidence(row, Story::OnlyMarkers) }
+        }
         Story::OnlyMarkers => {
-            Lagging { commits: commits(90_000, 1.0), next: NextRecord::NotDue, ..base }
+            Lagging { commits: commits(90_000, 1.0), next: NextRecord::Absent, ..base }
         }
         Story::NeverCommitted | Story::Unsubscribed | Story::BehindOnKafka => base,
     }
@@ -102,6 +107,7 @@ fn each_partition_has_its_own_cause_and_none_hides_another() {
         (Story::OnlyMarkers, None),
         (Story::Poisoned, Some("member")),
         (Story::OpenTransaction, Some("transaction")),
+        (Story::MarkerBeforeTransaction, Some("transaction")),
         (Story::NeverCommitted, Some("uncommitted")),
         (Story::Unsubscribed, Some("unassigned")),
         (Story::TooSlow, Some("pace")),

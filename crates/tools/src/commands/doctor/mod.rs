@@ -14,7 +14,6 @@ use ottla_config::{BrokerConfig, SecurityProtocol, keys};
 use serde_json::{Value, json};
 
 use super::Common;
-use super::servers::Selection;
 use crate::args::ConfigArgs;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out, table};
@@ -134,37 +133,8 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
     let mut findings = Vec::new();
     let config = args.config.load()?;
     let options = args.config.options();
-    let mut selection =
-        if args.local { Selection::default() } else { args.common.servers.select()? };
-    let is_own_node =
-        options.config.is_some() && selection.address.is_none() && selection.file.is_none();
-    if is_own_node {
-        selection.address = plaintext_address(&config);
-    }
-    if is_own_node && selection.address.is_none() && !args.local {
-        let found = "not checked: the node has no PLAINTEXT broker listener".to_owned();
-        findings.push(Finding::warning(
-            "connection",
-            found,
-            "pass --client-config, or --local to skip this check",
-        ));
-    } else if !args.local {
-        let target = selection.target(args.common.timeout())?;
-        let is_local = is_own_node || target.brokers.iter().any(network::is_loopback);
-        findings.extend(block_on(network::check(target.clone()))?);
-        let is_connected = findings.iter().any(|one| one.check == "advertised");
-        let assessed = is_connected.then(|| block_on(cluster::check(target))).transpose()?;
-        let configured = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
-        let is_named = args.admin.is_some() || config.is_set("ottla.admin.listener");
-        // Check the default admin address only if a broker is local: the address points at this machine.
-        let local = if is_named || is_local { configured } else { "" };
-        let admin = selection.admin_listener(args.admin.as_deref(), local).ok();
-        if let Some((admin, credentials)) = admin.filter(|(address, _)| !address.is_empty()) {
-            findings.extend(node::check(&admin, is_named, credentials));
-        }
-        if let Some(assessed) = assessed {
-            cluster::add(&mut findings, assessed);
-        }
+    if !args.local {
+        findings = check_running(args, &config, options.config.is_some())?;
     }
     if options.config.is_some() || (args.local && !options.overrides.is_empty()) {
         findings.extend(local::startup(&options));
@@ -176,6 +146,45 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
         0 => Ok(()),
         count => Err(Failure::Failed(format!("{count} check(s) failed"))),
     }
+}
+
+/// Checks the cluster, and the node's admin listener. Unless the user selects a cluster, it is that of the configuration file.
+fn check_running(
+    args: &DoctorArgs,
+    config: &BrokerConfig,
+    has_file: bool,
+) -> Outcome<Vec<Finding>> {
+    let mut selection = args.common.servers.select()?;
+    let is_own_node = has_file && selection.address.is_none() && selection.file.is_none();
+    if is_own_node {
+        selection.address = plaintext_address(config);
+    }
+    let target = selection.target(args.common.timeout())?;
+    let is_local = is_own_node || target.brokers.iter().any(network::is_loopback);
+    let mut findings = if is_own_node && selection.address.is_none() {
+        let found = "not checked: the node has no PLAINTEXT broker listener".to_owned();
+        vec![Finding::warning(
+            "connection",
+            found,
+            "pass --client-config, or --local to skip this check",
+        )]
+    } else {
+        block_on(network::check(target.clone()))?
+    };
+    let is_connected = findings.iter().any(|one| one.check == "advertised");
+    let assessed = is_connected.then(|| block_on(cluster::check(target))).transpose()?;
+    let configured = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
+    let is_named = args.admin.is_some() || config.is_set("ottla.admin.listener");
+    // Check the default admin address only if a broker is local: the address points at this machine.
+    let local = if is_named || is_local { configured } else { "" };
+    let admin = selection.admin_listener(args.admin.as_deref(), local).ok();
+    if let Some((admin, credentials)) = admin.filter(|(address, _)| !address.is_empty()) {
+        findings.extend(node::check(&admin, is_named, credentials));
+    }
+    if let Some(assessed) = assessed {
+        cluster::add(&mut findings, assessed);
+    }
+    Ok(findings)
 }
 
 /// The address at which the node of a configuration file serves this machine without credentials.

@@ -346,6 +346,7 @@ mod tests {
                 json!({"id": HOSTILE, "lag": 1}),
             ]),
             connections: page(Vec::new()),
+            unrated_nodes: Vec::new(),
             clients: page(["2", "broker-3-fetcher-0", "41", HOSTILE].map(client).to_vec()),
         }
     }

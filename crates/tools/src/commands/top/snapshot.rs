@@ -26,8 +26,10 @@ pub(super) struct Snapshot {
     pub(super) groups: List,
     /// The connections with the most traffic since they opened.
     pub(super) connections: List,
-    /// The clients with the highest current rates; the connections if the node runs an older release.
+    /// The clients with the highest current rates.
     pub(super) clients: List,
+    /// The nodes whose traffic `clients` lacks.
+    pub(super) unrated_nodes: Vec<Value>,
 }
 
 impl Snapshot {
@@ -37,14 +39,19 @@ impl Snapshot {
             return Err(failed("the server is not an Ottla console"));
         }
         // A list may fail alone: for example, only the clients need the Describe permission on the cluster.
-        let mut list = |name: &str, order: &str| {
-            let page = console.view(&format!("{name}?sort={order}&limit={ROWS_MAX}"));
-            from_value(page.map_err(|failure| failure.to_string())?).map_err(|e| e.to_string())
+        let mut view = |name: &str, order: &str| {
+            console
+                .view(&format!("{name}?sort={order}&limit={ROWS_MAX}"))
+                .map_err(|failure| failure.to_string())
         };
-        let (topics, groups) = (list("topics", "bytes_in"), list("groups", "lag"));
-        let connections = list("clients", "traffic");
-        let clients = list("clients/rates", "traffic").or_else(|_| list("clients", "traffic"));
-        Ok(Self { overview, topics, groups, connections, clients })
+        let list =
+            |page: Result<Value, String>| from_value(page?).map_err(|error| error.to_string());
+        let (topics, groups) = (list(view("topics", "bytes_in")), list(view("groups", "lag")));
+        let connections = list(view("clients", "traffic"));
+        let rates = view("clients/rates", "traffic");
+        let unrated_nodes =
+            rates.as_ref().map(|page| array(page, "silent").to_vec()).unwrap_or_default();
+        Ok(Self { overview, topics, groups, connections, clients: list(rates), unrated_nodes })
     }
 
     /// The node's own overview, with all its fields whichever release it runs, and the busiest clients.

@@ -77,6 +77,11 @@ impl View {
             let hidden = (count > 0).then(|| format!("{count} inter-broker connection(s) hidden"));
             remark = remark.into_iter().chain(hidden).reduce(|a, b| format!("{a}; {b}"));
         }
+        if self == Self::Clients && !snapshot.unrated_nodes.is_empty() {
+            let ids: Vec<_> = snapshot.unrated_nodes.iter().map(|id| cell(Some(id))).collect();
+            let missing = format!("no rates from node {}", ids.join(", "));
+            remark = remark.into_iter().chain([missing]).reduce(|a, b| format!("{a}; {b}"));
+        }
         if self == Self::Groups {
             let unavailable = snapshot.unavailable_coordinators();
             let missing = (unavailable > 0).then(|| missing_groups(unavailable));

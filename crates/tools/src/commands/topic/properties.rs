@@ -112,7 +112,7 @@ impl PropertyArgs {
             |layer: &str| name.contains(layer) && !protocol.contains(layer) && !uses_registry;
         if is_registry_property(name) {
             (!uses_registry).then_some(match self.client {
-                Client::Producer => "without --key-schema or --value-schema",
+                Client::Producer => "on the records without --key-schema or --value-schema",
                 _ => "without --decode",
             })
         } else if !is_applied {

@@ -55,9 +55,7 @@ pub(super) fn reader(args: &Args, given: &mut PropertyArgs) -> Outcome<Option<Re
             ));
         }
     }
-    if args.input == Input::Json && !args.values.is_empty() {
-        print_error("ottla: warning: -i json has no effect on values that are arguments");
-    } else if args.input == Input::Json && args.key_separator.is_some() {
+    if args.input == Input::Json && args.key_separator.is_some() {
         print_error("ottla: warning: --key-separator has no effect with -i json");
     }
     pairs.as_ref().map(Reader::new).transpose()
