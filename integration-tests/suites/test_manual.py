@@ -144,7 +144,7 @@ def restarts(site):
 
 
 def backups(site):
-    assert "total lag 1" in site.run("\n".join(commands(site.block("BACKUP", "Back up and restore a topic"))))
+    assert site.run("\n".join(commands(site.block("BACKUP", "Back up and restore a topic")))).rstrip().endswith("three")
     holder = next(broker for broker in site.partitions()["bills", 0] if broker != site.dead)
     site.run("\n".join(commands(site.block("BACKUP", "Back up and restore a node"))), on=holder)
     site.run("\n".join(commands(site.block("DISASTER-RECOVERY", "Full disk"))))
