@@ -190,6 +190,14 @@ impl Condvar {
     }
 }
 
+impl<'a, T> MutexGuard<'a, T> {
+    /// See [`parking_lot::MutexGuard::leak`].
+    #[must_use]
+    pub fn leak(guard: Self) -> &'a mut T {
+        parking_lot::MutexGuard::leak(guard.inner)
+    }
+}
+
 impl<G> Guard<G> {
     #[track_caller]
     fn new(statistics: &'static Statistics, inner: G) -> Self {
