@@ -208,6 +208,8 @@ impl Simulation {
     }
 
     fn audit_logs(&mut self) -> Result<(), Violation> {
+        // A retention job that is suspended has raised a log start offset without a check.
+        (1..=self.topology.brokers).try_for_each(|id| self.check_expiry(id))?;
         let image = Arc::clone(&self.invariants.image);
         for topic in image.topics() {
             for (index, partition) in topic.partitions() {
