@@ -78,7 +78,7 @@ impl State {
     }
 }
 
-/// What a share partition takes over from the one that it replaces, because the share coordinator does not store it.
+/// The state that a share partition inherits from the one that it replaces, because the share coordinator does not store it.
 #[derive(Default)]
 pub(super) struct Unstored {
     start: Option<UnstoredStart>,

@@ -26,7 +26,7 @@ const INFLATED_BYTES_MAX: u64 = 4 << 20;
 /// The last version of OffsetFetch that names topics instead of using ids.
 const OFFSET_FETCH_MAX: i16 = 9;
 
-/// What is known of one partition with lag.
+/// The evidence about one partition with consumer lag.
 #[derive(Debug)]
 pub(super) struct Lagging<'a> {
     pub(super) row: &'a PartitionLag,

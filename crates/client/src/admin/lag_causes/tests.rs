@@ -5,7 +5,7 @@ use crate::admin::groups::{CommittedOffset, GroupMember};
 
 const END: i64 = 10_000;
 
-/// What happens in a partition whose end offset is [`END`].
+/// The scenario of a partition whose end offset is [`END`].
 #[derive(Debug, Clone, Copy)]
 enum Story {
     KeepsUp,

@@ -1,4 +1,4 @@
-//! What a redrive prints: its plan, the records that fail, and a summary.
+//! The output of a redrive: its plan, the records that fail, and a summary.
 
 use std::collections::BTreeSet;
 

@@ -26,7 +26,7 @@ pub(super) struct Skip {
     offsets: RangeInclusive<i64>,
 }
 
-/// What a run does with a dead letter.
+/// The decision whether to redrive a dead letter.
 pub(super) enum Choice {
     Skipped,
     Unmatched,

@@ -36,7 +36,7 @@ pub(super) struct Transfer<'a> {
     pub(super) signal: LocalBoxFuture<'static, Outcome>,
 }
 
-/// What becomes of a dead letter that does not fail.
+/// The outcome for a dead letter that does not fail.
 pub(super) enum Fate {
     Skipped,
     Unmatched,
