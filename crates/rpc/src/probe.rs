@@ -35,7 +35,8 @@ const BACKOFF_MAX: Duration = Duration::from_mins(1);
 const PROOF_VALID: Duration = Duration::from_secs(2);
 
 /// How long a listener must refuse connections before the controller judges it. Meanwhile, all other brokers
-/// are probed too: if they also refuse, a proxy or the network has failed, and not the processes.
+/// are probed too: if they also refuse, a proxy or the network has failed, and not the processes. Distant
+/// brokers need longer; see [`awaits_comparisons`].
 const CONFIRM_AFTER: Duration = Duration::from_millis(50);
 
 pub(crate) struct Target {
@@ -51,11 +52,19 @@ struct Endpoint {
     was_reached: bool,
     refused_at: Option<Monotonic>,
     in_flight: bool,
-    /// Whether one probe is due because another broker refuses connections.
-    needs_comparison: bool,
+    comparison: Comparison,
     /// Probes since the broker was unfenced or last suspected.
     probes: u32,
     next_at: Monotonic,
+}
+
+/// The state of the probe that a listener gets because another broker refuses connections.
+#[derive(Default, Clone, Copy, PartialEq, Eq)]
+enum Comparison {
+    #[default]
+    Done,
+    Due,
+    InFlight,
 }
 
 /// The broker process that a probe examines.
@@ -98,16 +107,32 @@ impl BrokerLiveness {
         });
         begin_confirmations(&mut targets, now);
         let node_id = self.cache.node_id();
+        let unfenced = image.brokers().filter(|broker| !broker.fenced).count();
+        let awaits_comparisons = awaits_comparisons(&targets, unfenced, now);
         for broker in image.brokers().filter(|broker| !broker.fenced && broker.id != node_id) {
             let target = targets.entry(broker.id).or_insert_with(|| Target::new(broker, &config));
             let probe = Probe { id: broker.id, epoch: broker.epoch };
-            if target.confirm_at.take_if(|at| *at <= now).is_some() {
-                target.is_suspected = false;
-                self.runtime.submit(probe);
+            match target.confirm_at {
+                Some(at) if at > now => next = next.min(at),
+                // The end of each probe schedules this function again.
+                Some(_) if awaits_comparisons => {
+                    tracing::debug!(
+                        "broker {} refuses connections; awaiting other probes",
+                        probe.id
+                    );
+                }
+                Some(_) => {
+                    (target.confirm_at, target.is_suspected) = (None, false);
+                    self.runtime.submit(probe);
+                }
+                None => {}
             }
-            next = next.min(target.confirm_at.unwrap_or(Monotonic::NEVER));
             for (address, endpoint) in target.pending_listeners() {
-                if std::mem::take(&mut endpoint.needs_comparison) || endpoint.next_at <= now {
+                let is_comparison = endpoint.comparison == Comparison::Due;
+                if is_comparison {
+                    endpoint.comparison = Comparison::InFlight;
+                }
+                if is_comparison || endpoint.next_at <= now {
                     endpoint.in_flight = true;
                     due.push((probe, address.clone()));
                 } else {
@@ -134,6 +159,9 @@ impl BrokerLiveness {
             return;
         };
         endpoint.in_flight = false;
+        if endpoint.comparison == Comparison::InFlight {
+            endpoint.comparison = Comparison::Done;
+        }
         endpoint.was_reached |= error.is_none();
         endpoint.refused_at = matches!(error, Some(CallError::Refused(_))).then_some(now);
         endpoint.next_at =
@@ -154,10 +182,25 @@ fn begin_confirmations(targets: &mut BTreeMap<BrokerId, Target>, now: Monotonic)
         }
     }
     if has_begun {
-        for endpoint in targets.values_mut().flat_map(|target| target.listeners.values_mut()) {
-            endpoint.needs_comparison = endpoint.was_reached;
+        let endpoints = targets.values_mut().flat_map(|target| target.listeners.values_mut());
+        for endpoint in endpoints.filter(|endpoint| endpoint.was_reached) {
+            endpoint.comparison = Comparison::Due;
         }
     }
+}
+
+/// Whether unfinished comparisons decide if the controller is in contact with half of the `unfenced` brokers.
+///
+/// A distant broker looks connected until its refusal arrives. If a silent broker causes the wait instead, a dead
+/// one is fenced up to [`TIMEOUT`] later.
+fn awaits_comparisons(
+    targets: &BTreeMap<BrokerId, Target>,
+    unfenced: usize,
+    now: Monotonic,
+) -> bool {
+    let dead = targets.values().filter(|target| target.is_dead(now)).count();
+    let awaited = targets.values().filter(|it| it.awaits_comparison() && !it.is_dead(now)).count();
+    awaited > 0 && unfenced.saturating_sub(dead + awaited) < unfenced.div_ceil(2)
 }
 
 impl Target {
@@ -197,6 +240,10 @@ impl Target {
         self.listeners.values().any(|endpoint| endpoint.was_reached)
     }
 
+    fn awaits_comparison(&self) -> bool {
+        self.listeners.values().any(|endpoint| endpoint.comparison != Comparison::Done)
+    }
+
     /// Whether every listener that once accepted connections now refuses them.
     fn is_dead(&self, now: Monotonic) -> bool {
         let mut reached = self.listeners.values().filter(|endpoint| endpoint.was_reached);
@@ -211,7 +258,8 @@ impl Target {
         self.listeners.iter_mut().filter(move |(_, endpoint)| {
             let may_prove =
                 is_suspected && endpoint.was_reached && endpoint.probes < SUSPECT_PROBES;
-            !endpoint.in_flight && (!was_reached || may_prove || endpoint.needs_comparison)
+            !endpoint.in_flight
+                && (!was_reached || may_prove || endpoint.comparison == Comparison::Due)
         })
     }
 }
@@ -235,17 +283,36 @@ impl Probe {
 mod tests {
     use super::*;
 
+    fn target(refused_at: Option<Monotonic>, comparison: Comparison) -> Target {
+        let endpoint = Endpoint { was_reached: true, refused_at, comparison, ..<_>::default() };
+        let listeners = [(Address { host: "localhost".into(), port: 1 }, endpoint)].into();
+        Target { epoch: 1, is_suspected: false, confirm_at: None, listeners }
+    }
+
+    #[test]
+    fn a_verdict_awaits_only_the_comparisons_that_can_change_it() {
+        let now = Monotonic(0);
+        let awaits = |dead: usize, awaited: usize, alive: usize| {
+            let states = [
+                vec![(Some(now), Comparison::InFlight); dead],
+                vec![(None, Comparison::InFlight); awaited],
+                vec![(None, Comparison::Done); alive],
+            ];
+            let targets = states.concat().into_iter().map(|(at, state)| target(at, state));
+            let targets = (1..).map(BrokerId).zip(targets).collect();
+            awaits_comparisons(&targets, dead + awaited + alive, now)
+        };
+        assert!(awaits(3, 3, 0));
+        assert!(awaits(1, 1, 1));
+        assert!(awaits(1, 3, 2));
+        assert!(!awaits(1, 2, 3));
+        assert!(!awaits(1, 0, 2));
+        assert!(!awaits(6, 0, 0));
+    }
+
     #[test]
     fn an_earlier_refusal_counts_after_an_election_but_not_after_a_new_disconnection() {
-        let refused = || {
-            let endpoint = Endpoint {
-                was_reached: true,
-                refused_at: Some(Monotonic(0)),
-                ..Endpoint::default()
-            };
-            let listeners = [(Address { host: "localhost".into(), port: 1 }, endpoint)].into();
-            Target { epoch: 1, is_suspected: false, confirm_at: None, listeners }
-        };
+        let refused = || target(Some(Monotonic(0)), Comparison::Done);
         let now = Monotonic(0).plus_millis(750);
         let (mut elected, mut disconnected) = (refused(), refused());
         elected.suspect(now);

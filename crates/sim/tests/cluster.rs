@@ -219,6 +219,11 @@ fn a_voter_fetches_again_from_a_leader_whose_hung_disk_blocks_its_votes() {
 }
 
 #[test]
+fn near_brokers_keep_their_sessions_while_the_refusals_of_distant_ones_are_in_flight() {
+    assert_passes_through("awaiting other probes", 2_480_817_646_707, &Options::default());
+}
+
+#[test]
 fn a_loss_despite_fsync_is_detected() {
     assert_detected(Mutation::IgnoreSyncs("*/t-*.log"), Kind::RecordLost);
 }
