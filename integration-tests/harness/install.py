@@ -32,6 +32,7 @@ CEPH = CACHE / "debian" / "ceph"
 # The emulator of Azure Blob Storage, in a release that runs on Node.js 20. The date pins its dependencies.
 AZURITE_PACKAGE = ["azurite@3.35.0", "--before=2025-08-31"]
 KUBERNETES_PACKAGES = ["kubernetes-helm=4.2.0", "kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "etcd=3.4.16"]
+OPENTOFU_PACKAGE = "opentofu=1.11.5"
 
 # Other programs looked for on PATH, and the Debian packages that bring them.
 PROGRAMS = {
@@ -311,6 +312,21 @@ def install_kubernetes():
         stamp.write_text(pins)
 
 
+def tofu():
+    """The path of OpenTofu."""
+    return CACHE / "opentofu" / "bin" / "tofu"
+
+
+def install_opentofu():
+    """Without micromamba nothing is installed, and the tests that need OpenTofu are skipped."""
+    stamp = CACHE / "opentofu" / ".stamp"
+    if shutil.which("micromamba") and not (stamp.exists() and stamp.read_text() == OPENTOFU_PACKAGE):
+        print("installing opentofu", file=sys.stderr, flush=True)
+        shutil.rmtree(stamp.parent, ignore_errors=True)
+        run("micromamba", "create", "--quiet", "--yes", "--prefix", stamp.parent, "-c", "conda-forge", OPENTOFU_PACKAGE)
+        stamp.write_text(OPENTOFU_PACKAGE)
+
+
 def install_go():
     need("go")
     source = CLIENTS / "go"
@@ -453,6 +469,7 @@ PARTS = {
     "minio": install_minio,
     "ceph": install_ceph,
     "kubernetes": install_kubernetes,
+    "opentofu": install_opentofu,
     "go": install_go,
     "node": install_node,
     "readers": install_readers,

@@ -63,7 +63,7 @@ sync-mutations: ## takes each fsync out of the code; a test has to fail
 
 ##@ Compatibility with Apache Kafka
 .PHONY: differential differential-short kafka-suites kafka-suites-short kafka-system-tests streams connect hard-lines tiered-kafka \
-	schema-collections reader-matrix
+	schema-collections reader-matrix gitops
 
 differential:   ## 20 minutes of generated histories against Ottla and Apache Kafka; see integration-tests/differential/README.md
 	integration-tests/differential/run $(ARGS)
@@ -90,6 +90,9 @@ streams:        ## Kafka Streams with exactly_once_v2, killed in the middle
 
 connect:        ## Kafka Connect and MirrorMaker 2, killed and resumed
 	integration-tests/run --only connect
+
+gitops:         ## OpenTofu and topicctl manage a secure cluster; needs micromamba, and terraform-provider-kafka and topicctl on PATH
+	OTTLA_FAIL_ON_SKIP=1 integration-tests/run --only gitops
 
 hard-lines:     ## the kafka-* tools beside Kafka's, on degraded clusters and as restricted users
 	integration-tests/run --only hard-lines
