@@ -187,6 +187,7 @@ fn encode(
     Ok(bytes)
 }
 
+/// Deletes the snapshots before `keep`. Retention and the installation of the leader's snapshot can do that at once.
 pub(super) fn remove_older(
     disk: &dyn Disk,
     dir: &Path,
@@ -194,7 +195,12 @@ pub(super) fn remove_older(
 ) -> Result<(), QuorumError> {
     for id in list(disk, dir)?.into_iter().filter(|id| *id < keep) {
         let path = dir.join(file_name(id));
-        disk.remove_file(&path).map_err(|error| QuorumError::io("remove", &path, error))?;
+        match disk.remove_file(&path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                tracing::debug!("the snapshot {} was deleted concurrently", path.display());
+            }
+            result => result.map_err(|error| QuorumError::io("remove", &path, error))?,
+        }
     }
     Ok(())
 }
