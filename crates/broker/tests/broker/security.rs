@@ -593,6 +593,26 @@ fn cluster_action_records_only_the_first_store_id() {
 }
 
 #[test]
+fn a_denied_change_of_a_topics_settings_has_an_error_message() {
+    let node = Node::start_with(&formatted(), &SETTINGS).unwrap();
+    let resources = vec![m::incremental_alter_configs_request::AlterConfigsResource {
+        resource_type: 2,
+        resource_name: "t".into(),
+        ..Default::default()
+    }];
+    let request = m::IncrementalAlterConfigsRequest { resources, ..Default::default() };
+    // In a cluster, brokers forward the request to the controller listener.
+    for kind in [ListenerKind::Broker, ListenerKind::Controller] {
+        let mut client = node.connect_as("User:stranger", listener(kind, None));
+        let result = client.call(&node, 1, &request).responses.remove(0);
+        assert_eq!(
+            (result.error_code, result.error_message.as_deref()),
+            (29, Some("not authorized"))
+        );
+    }
+}
+
+#[test]
 fn restoring_a_topic_needs_alter_on_the_cluster() {
     let node = Node::start_with(&formatted(), &SETTINGS).unwrap();
     allow(&node, "creator", 5, (4, "kafka-cluster"));

@@ -228,10 +228,10 @@ pub(super) fn check(
         ConfigResource::GROUP => Resource::Group(name),
         _ => Resource::Cluster,
     };
-    // As in Kafka, a denial has no error message on a controller listener or when a broker is being altered.
-    let is_broker = matches!(kind, ConfigResource::BROKER | BROKER_LOGGER);
-    let is_silent = ctx.connection.listener.kind == ListenerKind::Controller
-        || (is_broker && operation == Operation::AlterConfigs);
+    // As in Kafka, a broker gives no error message when it denies a change of a broker's settings.
+    let is_silent = matches!(kind, ConfigResource::BROKER | BROKER_LOGGER)
+        && operation == Operation::AlterConfigs
+        && ctx.connection.listener.kind != ListenerKind::Controller;
     let message = (!is_silent).then(|| NOT_AUTHORIZED.to_owned());
     ctx.check(operation, resource).map_err(|error| (error, message))
 }
