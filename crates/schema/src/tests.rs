@@ -296,6 +296,24 @@ fn encoders_accept_what_decoders_print_and_reject_other_values() {
 }
 
 #[test]
+fn an_invalid_enum_value_gets_the_valid_ones() {
+    let state = "{'type':'enum','name':'State','symbols':['NEW','PAID']}";
+    for (format, schema, value) in [
+        (Avro, state, r#""LOST""#),
+        (Avro, &format!("['null',{state}]"), r#""LOST""#),
+        (
+            Protobuf,
+            "syntax='proto3'; enum E { NEW=0; PAID=1; } message M { E e=1; }",
+            r#"{"e":"LOST"}"#,
+        ),
+    ] {
+        let encoder = encoder(&OneSchema(format, schema.to_owned()), None);
+        let error = encoder.encode(value, &|| false).err().unwrap().to_string();
+        assert!(error.contains("the enum has NEW, PAID"), "{error}");
+    }
+}
+
+#[test]
 fn a_subject_has_one_stored_spelling() {
     assert_eq!(["s", ":.c:s", ":.::.c:s"].map(|name| subject::qualify(".c", name)), [":.c:s"; 3]);
     assert_eq!(["s", ":.:s", ":.::.:s"].map(|name| subject::qualify(".", name)), ["s"; 3]);

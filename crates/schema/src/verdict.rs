@@ -6,6 +6,8 @@ use crate::budget::{Budget, Error};
 
 /// A path stops growing at this length.
 const PATH_BYTES_MAX: usize = 1000;
+/// The most values that [`choices`] names.
+const CHOICES_MAX: usize = 20;
 
 /// A reason why the reader's schema cannot read what the writer's schema wrote.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +65,12 @@ pub(crate) fn violation(verdict: Verdict) -> Result<Option<Box<Incompatibility>>
         Err(Stop::Incompatible(found)) => Ok(Some(found)),
         Err(Stop::Failed(error)) => Err(error),
     }
+}
+
+/// The end of an error message that names the values of an enum.
+pub(crate) fn choices(mut values: impl Iterator<Item = impl std::fmt::Display>) -> String {
+    let named = Vec::from_iter(values.by_ref().take(CHOICES_MAX).map(|it| format!("{it:.100}")));
+    format!("; the enum has {}{}", named.join(", "), values.next().map_or("", |_| " and more"))
 }
 
 /// The verdicts on pairs of types. A pair counts as compatible while it is being compared.

@@ -10,7 +10,7 @@ use super::logical::Logical;
 use super::{Body, Field, Properties, Schema, Type, logical};
 use crate::budget::{Budget, Result, reject};
 use crate::json::{Dialect, Json, Members};
-use crate::verdict::{Stop, Verdict, violate, violation};
+use crate::verdict::{Stop, Verdict, choices, violate, violation};
 
 const RULE: &str = "INVALID_VALUE";
 /// Nested defaults can expand a small input to any size.
@@ -66,7 +66,7 @@ impl Writer<'_> {
                 members.len()
             }
             _ if self.scalar(kind, value).is_some() => return Ok(()),
-            _ => violate!(RULE, "is not a valid {}", self.schema.label(kind)),
+            _ => violate!(RULE, "is not a valid {}{}", self.schema.label(kind), self.symbols(kind)),
         };
         self.out.extend((count > 0).then_some(0));
         Ok(())
@@ -127,10 +127,19 @@ impl Writer<'_> {
             self.out.truncate(start);
             closest = closest.or(Some(found).filter(|found| !found.path.is_empty()));
         }
+        let symbols = || branches.iter().map(|it| self.symbols(it)).find(|it| !it.is_empty());
         closest.map_or_else(
-            || violate!(RULE, "fits no branch of its union"),
+            || violate!(RULE, "fits no branch of its union{}", symbols().unwrap_or_default()),
             |found| Err(Stop::Incompatible(found)),
         )
+    }
+
+    /// The end of an error message that names the symbols of an enum; empty for other types.
+    fn symbols(&self, kind: &Type) -> String {
+        match self.schema.body(kind) {
+            Some(Body::Enum { symbols, .. }) => choices(symbols.iter()),
+            _ => String::new(),
+        }
     }
 
     /// Fails if an object that fits one branch of a union also fits another.

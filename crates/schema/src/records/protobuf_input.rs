@@ -19,6 +19,7 @@ use super::protobuf_limits::{MESSAGE_BYTES, VALUE_BYTES};
 use crate::budget::{Budget, Error, reject};
 use crate::json_size::structure;
 use crate::protobuf::pool::written_name;
+use crate::verdict::choices;
 use crate::verdict::{Stop, violation};
 
 /// The time to parse a decimal is quadratic in its length.
@@ -192,9 +193,10 @@ impl Input<'_> {
                 let named =
                     || Some(inner.get_value_by_name(&parse::<String>(json).ok()?)?.number());
                 let number = json.parse().ok().or_else(named);
-                number
-                    .map(Value::EnumNumber)
-                    .ok_or_else(|| invalid(format!("the enum has no constant {json:.200}")))
+                number.map(Value::EnumNumber).ok_or_else(|| {
+                    let names = choices(inner.values().map(|it| it.name().to_owned()));
+                    invalid(format!("{json:.200} is not a constant{names}"))
+                })
             }
             Kind::Double => json
                 .parse()
