@@ -23,6 +23,7 @@ mod profiles;
 mod reassign;
 mod records;
 mod settings;
+mod several_targets;
 mod startup;
 mod status;
 mod topic_limits;

@@ -5,14 +5,9 @@ use serde_json::{Value, json};
 
 use crate::support::trio::Trio;
 use crate::support::{
-    call, fails, fresh, json, node, ok, ok_with, ottla, run_command, scratch, start_on, start_with,
-    txn, until,
+    AUTHORIZER, call, fails, fresh, json, node, ok, ok_with, ottla, run_command, scratch, start_on,
+    start_with, txn, until,
 };
-
-const AUTHORIZER: [(&str, &str); 2] = [
-    ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
-    ("allow.everyone.if.no.acl.found", "true"),
-];
 
 /// A topic with the offsets 1 to 3, and a new group id.
 fn topic_and_group() -> (String, String) {

@@ -106,8 +106,9 @@ impl Admin {
     fn lost(&self, error: &ureq::Error) -> Failure {
         let address = &self.address;
         Failure::Unreachable(format!(
-            "failed to connect to the console at {address}: {error}; specify the node's \
-             ottla.admin.listener with --admin"
+            "failed to connect to the console at {address}: {error}. A node serves it only on its \
+             loopback address by default: run the command there, forward the port with `ssh -L \
+             9644:127.0.0.1:9644 NODE`, or specify its ottla.admin.listener with --admin"
         ))
     }
 }

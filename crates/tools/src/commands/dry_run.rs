@@ -1,4 +1,5 @@
-//! Permission checks for dry runs of requests that have no `validate_only` field.
+//! Permission checks for requests that have no `validate_only` field: in dry runs, and before a change of
+//! several resources.
 
 use ottla_security::Operation;
 

@@ -89,6 +89,14 @@ pub(crate) fn first_failure(failures: Vec<Failure>) -> Outcome {
     Err(first)
 }
 
+/// Fails if the checks that precede a change of several resources had any `failures`.
+fn all_checked(failures: Vec<Failure>) -> Outcome {
+    if !failures.is_empty() {
+        crate::failure::print_error("ottla: nothing was changed, because a check failed");
+    }
+    first_failure(failures)
+}
+
 /// Repeats a request about a new topic until the broker knows the topic, or the timeout passes.
 async fn until_known<T>(
     cluster: &mut Cluster,

@@ -120,9 +120,10 @@ async fn set(add: &AddArgs, password: &Secret, cluster: &mut Cluster, out: &mut 
     };
     let before = cluster.find_credentials(&add.user).await;
     // Send one request per mechanism: a request must not name a user twice.
-    for hash in hashes {
+    for (done, hash) in hashes.iter().enumerate() {
         let made = credential(&add.user, *hash, password, add.iterations);
-        cluster.alter_user_scram_credentials(&add.user, vec![made], Vec::new()).await?;
+        let result = cluster.alter_user_scram_credentials(&add.user, vec![made], Vec::new()).await;
+        result.inspect_err(|_| report_partial("set", hashes.iter().take(done)))?;
     }
     warn(&before, hashes);
     let names: Vec<_> = hashes.iter().map(|hash| Mechanism::Scram(*hash).name()).collect();
@@ -130,6 +131,15 @@ async fn set(add: &AddArgs, password: &Secret, cluster: &mut Cluster, out: &mut 
         let note = if before.has_scram() { " Existing connections stay open." } else { "" };
         format!("User {} can authenticate with {}.{note}", escape(&add.user), names.join(" and "))
     })
+}
+
+/// Names the credentials that a failed command has already changed.
+fn report_partial<'a>(change: &str, done: impl Iterator<Item = &'a Hash>) {
+    for name in done.map(|hash| Mechanism::Scram(*hash).name()) {
+        print_error(format_args!(
+            "ottla: the {name} credential was {change}; repeat the command for the other mechanism"
+        ));
+    }
 }
 
 /// Prints what stays valid after the `changed` credentials were set or deleted.
@@ -149,8 +159,9 @@ async fn remove(user: &str, cluster: &mut Cluster, out: &mut Out) -> Outcome {
         let text = format!("user {user} does not exist; run `ottla user list` to list users");
         return Err(Failure::NotFound(text));
     }
-    for hash in &hashes {
-        cluster.alter_user_scram_credentials(user, Vec::new(), vec![*hash]).await?;
+    for (done, hash) in hashes.iter().enumerate() {
+        let result = cluster.alter_user_scram_credentials(user, Vec::new(), vec![*hash]).await;
+        result.inspect_err(|_| report_partial("deleted", hashes.iter().take(done)))?;
     }
     warn(&before, &hashes);
     out.report(&json!({"user": user}), || {

@@ -28,6 +28,12 @@ use self::process::Process;
 /// The path of the binary.
 pub(crate) const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 
+/// The settings of an authorizer that denies access only to resources with ACLs.
+pub(crate) const AUTHORIZER: [(&str, &str); 2] = [
+    ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+    ("allow.everyone.if.no.acl.found", "true"),
+];
+
 /// A node in the test's own process.
 pub(crate) struct Shared {
     _node: Node,

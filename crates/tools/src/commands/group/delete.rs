@@ -1,13 +1,17 @@
 //! `ottla group delete`: deletes groups, or only their committed offsets for some topics.
 
+use std::collections::BTreeSet;
+
 use ottla_protocol::ErrorCode;
+use ottla_security::Operation;
 use serde_json::json;
 
 use super::group_not_found;
 use crate::client::Cluster;
 use crate::client::admin::reset::TopicScope;
-use crate::commands::first_failure;
-use crate::failure::{Outcome, check};
+use crate::commands::cluster::messages::{list, warn};
+use crate::commands::{all_checked, dry_run, first_failure};
+use crate::failure::{Outcome, check, failed};
 use crate::io::output::Out;
 
 #[derive(Debug, clap::Args)]
@@ -21,6 +25,9 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    if args.groups.len() > 1 || args.topics.len() > 1 {
+        check_all(args, cluster).await?;
+    }
     let mut rows = Vec::new();
     let mut failures = Vec::new();
     for group in &args.groups {
@@ -41,10 +48,42 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     first_failure(failures).and(printed)
 }
 
+async fn check_all(args: &Args, cluster: &mut Cluster) -> Outcome {
+    let topics = Vec::from_iter(args.topics.iter().map(|scope| scope.topic.clone()));
+    let mut failures = Vec::new();
+    if !topics.is_empty() {
+        cluster.topics_without_waiting(&topics).await?;
+        failures.extend(dry_run::check_topics(cluster, &topics, Operation::Read).await.err());
+    }
+    for group in &args.groups {
+        let failure = check_group(group, &topics, cluster).await.err();
+        // A missing group does not stop the others, so that a repeated command can finish.
+        failures.extend(failure.filter(|it| it.code() != Some(ErrorCode::GroupIdNotFound)));
+    }
+    all_checked(failures)
+}
+
+/// Fails if the coordinator would keep the group or, with `topics`, its offsets of one of them.
+async fn check_group(id: &str, topics: &[String], cluster: &mut Cluster) -> Outcome {
+    let members = cluster.describe_any_group(id).await?.members;
+    let mut assigned = members.iter().flat_map(|member| &member.partitions);
+    let obstacle = match assigned.find(|it| topics.contains(&it.topic)) {
+        Some(partition) => format!("is consuming {}", partition.topic),
+        None if topics.is_empty() && !members.is_empty() => "has active members".to_owned(),
+        None => return dry_run::check_group(cluster, id, Operation::Delete).await,
+    };
+    Err(failed(format_args!(
+        "group {id} {obstacle}; stop its members first; `ottla group describe` lists them"
+    )))
+}
+
 async fn delete_offsets(cluster: &mut Cluster, group: &str, scopes: &[TopicScope]) -> Outcome {
     let partitions = cluster.resolve_scopes(group, scopes).await?;
-    for (partition, code) in cluster.delete_consumer_group_offsets(group, &partitions).await? {
-        check(format_args!("{partition} of group {group}"), code, None)?;
+    let codes = cluster.delete_consumer_group_offsets(group, &partitions).await?;
+    let Some((partition, code)) = codes.iter().find(|(_, code)| **code != 0) else { return Ok(()) };
+    let deleted = BTreeSet::from_iter(codes.iter().filter(|(_, code)| **code == 0).map(|it| it.0));
+    if !deleted.is_empty() {
+        warn(&format!("deleted the offsets of group {group} only in {}", list(deleted)));
     }
-    Ok(())
+    check(format_args!("{partition} of group {group}"), *code, None)
 }

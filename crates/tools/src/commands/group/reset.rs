@@ -75,6 +75,13 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     args.position.check(&moves)?;
     if args.execute {
         check_inactive(&args.group, cluster).await?;
+        // A coordinator commits the offsets of the permitted topics, even if it denies the others.
+        if moves
+            .windows(2)
+            .any(|pair| matches!(pair, [a, b] if a.partition.topic != b.partition.topic))
+        {
+            check_permissions(&args.group, &moves, cluster).await?;
+        }
         cluster.apply_offset_reset(&args.group, &moves).await?;
     }
     let rows = moves.iter().map(|one| {

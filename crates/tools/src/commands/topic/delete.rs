@@ -10,8 +10,8 @@ use serde_json::json;
 use crate::client::admin::extents::Extent;
 use crate::client::{Cluster, topic_names, topic_not_found};
 use crate::commands::cluster::messages::warn;
-use crate::commands::{dry_run, first_failure, optional};
-use crate::failure::{Failure, Outcome, failed};
+use crate::commands::{all_checked, dry_run, first_failure, optional};
+use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
 
@@ -61,6 +61,9 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     if args.dry_run || (args.matching.is_some() && !args.execute) {
         return preview(args, &topics, cluster, out).await;
     }
+    if topics.len() > 1 {
+        check_all(&topics, cluster).await?;
+    }
     let mut rows = Vec::new();
     let mut failures = Vec::new();
     for (topic, done) in cluster.delete_topics(&topics).await? {
@@ -77,6 +80,22 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
     let printed = if rows.is_empty() { Ok(()) } else { out.rows(&["topic", "state"], rows) };
     first_failure(failures).and(printed)
+}
+
+/// Checks that every topic can be deleted. A missing one does not stop the others, so that a repeated command
+/// can finish.
+async fn check_all(topics: &[String], cluster: &mut Cluster) -> Outcome {
+    let mut found = cluster.metadata(Some(topics)).await?.topics;
+    let hidden =
+        found.iter().filter(|it| it.error_code == ErrorCode::TopicAuthorizationFailed.code());
+    let mut failures = Vec::from_iter(hidden.filter_map(|it| {
+        check(format_args!("topic {}", it.name.as_deref()?), it.error_code, None).err()
+    }));
+    found.retain(|it| it.error_code == 0);
+    let existing = topic_names(&found);
+    failures.extend(dry_run::check_topics(cluster, &existing, Operation::Delete).await.err());
+    failures.extend(check_restores(existing, cluster).await.err());
+    all_checked(failures)
 }
 
 /// The ordinary topics that match. Without `__remote_log_metadata`, no remote segment could be found again.

@@ -12,6 +12,9 @@ use crate::client::admin::reassignments::Assignment;
 use crate::commands::cluster::messages::{list, warn};
 use crate::failure::{Failure, Outcome};
 
+/// The most blocked partitions that a message names.
+const NAMED_MAX: usize = 10;
+
 /// A goal, and how to reach it.
 #[derive(Debug)]
 pub(crate) struct Job {
@@ -41,6 +44,8 @@ enum Reason {
     Planner(Obstacle),
     /// A drain leaves only this many brokers for the replicas.
     BrokersLeft(usize),
+    /// The same for a broker that is down, which is better rebuilt than drained.
+    NoSpareFor(i32),
     /// The controller would wait for this broker, which is down, before it completes the change.
     WaitsFor(i32),
     /// The change loses a rack only because this broker cannot take or keep the replica.
@@ -148,7 +153,11 @@ impl Job {
             Obstacle::TooFewBrokers { .. } if matches!(self.goal, Goal::Drain(_)) => {
                 let others = layout.brokers.iter().filter(|(id, _)| !self.drains(**id));
                 let left = others.filter(|(_, broker)| broker.state == BrokerState::Available);
-                Reason::BrokersLeft(left.count())
+                let mut drained = layout.brokers.keys().filter(|id| self.drains(**id));
+                match drained.find(|id| layout.state(**id) == BrokerState::Down) {
+                    Some(id) => Reason::NoSpareFor(*id),
+                    None => Reason::BrokersLeft(left.count()),
+                }
             }
             other => Reason::Planner(other),
         })
@@ -189,7 +198,7 @@ impl Review {
     fn problems(&self, layout: &Layout) -> Vec<String> {
         let blocked = self.blocked.iter();
         let mut problems: Vec<_> = blocked
-            .map(|(reason, all)| format!("{}: {}", list(all), reason.explain(layout, all)))
+            .map(|(reason, all)| format!("{}: {}", summarize(all), reason.explain(layout, all)))
             .collect();
         if !self.denied.is_empty() {
             problems.push(format!(
@@ -245,15 +254,27 @@ impl Review {
 impl Reason {
     /// The reason and the remedy for `partitions`.
     fn explain(self, layout: &Layout, partitions: &[TopicPartition]) -> String {
-        let topics = topics_of(partitions).join(" ");
+        let topics = topics_of(partitions);
         match self {
             Self::BrokersLeft(0) => {
                 "no other broker is running and uncordoned; add, start or uncordon one".to_owned()
             }
+            // Fewer replicas of an internal topic would endanger all groups or transactions.
+            Self::BrokersLeft(left) if topics.iter().any(|topic| topic.starts_with("__")) => {
+                format!(
+                    "only {left} other broker(s) are running and uncordoned, too few for the replicas; \
+                 add, start or uncordon a broker (docs/OPERATIONS.md#add-a-broker)"
+                )
+            }
             Self::BrokersLeft(left) => format!(
                 "only {left} other broker(s) are running and uncordoned, too few for the replicas; \
-                 add, start or uncordon a broker, or lower the replication factor of {topics} to {left} \
-                 (docs/OPERATIONS.md#change-the-replication-factor)"
+                 add, start or uncordon a broker, or lower the replication factor of {} to {left} \
+                 (docs/OPERATIONS.md#change-the-replication-factor)",
+                topics.join(" ")
+            ),
+            Self::NoSpareFor(id) => format!(
+                "no spare broker can take the replicas of broker {id}, which is down; start it, \
+                 rebuild it on an empty disk (docs/OPERATIONS.md#replace-a-disk), or add a broker"
             ),
             Self::WaitsFor(id) => format!(
                 "the reassignment cannot complete while broker {id} is down; start it, or include \
@@ -289,6 +310,14 @@ impl Reason {
             ),
             Self::Planner(obstacle) => format!("{obstacle}; add, start or uncordon a broker"),
         }
+    }
+}
+
+/// Names a few partitions, and counts more of them by topic.
+fn summarize(partitions: &[TopicPartition]) -> String {
+    match partitions.len() {
+        ..=NAMED_MAX => list(partitions),
+        count => format!("{count} partitions of {}", list(topics_of(partitions))),
     }
 }
 
@@ -401,6 +430,20 @@ mod tests {
         assert_eq!(waits_for(&[1, 2, 3], &[1, 2], 1, is_up), Some(2));
         assert_eq!(waits_for(&[1, 3], &[1, 2], 1, is_up), Some(2));
         assert_eq!(waits_for(&[1, 2], &[2, 1], 2, is_up), None);
+    }
+
+    #[test]
+    fn the_advice_without_a_spare_broker_keeps_the_replicas_of_a_lost_one_and_of_internal_topics() {
+        let lost = problem(&drain(3), &view("aaa", &[1, 2, 3], &[(3, BrokerState::Down)]));
+        assert!(lost.contains("#replace-a-disk") && !lost.contains("factor"), "{lost}");
+        let mut view = view("aaa", &[1, 2, 3], &[]);
+        assert!(problem(&drain(3), &view).contains("lower the replication factor of t to 2"));
+        let offsets =
+            Partition { topic: "__consumer_offsets".into(), ..view.layout.partitions[0].clone() };
+        view.layout.partitions.extend((0..50).map(|index| Partition { index, ..offsets.clone() }));
+        let internal = problem(&drain(3), &view);
+        assert!(internal.starts_with("51 partitions of __consumer_offsets, t: "), "{internal}");
+        assert!(!internal.contains("factor"), "{internal}");
     }
 
     #[test]
