@@ -100,6 +100,9 @@ def test_the_cli_prints_the_command_that_shows_the_record(node, groups):
     [cause] = causes(node, groups["poisoned"])
     assert f"stuck at offset 2 of {groups['poisoned']}-1" in cause["message"]
     assert ottla(node.address, *shlex.split(cause["record"]["command"])[1:])[0]["value"] == "poison"
+    # The preview fails, because the member still runs.
+    [move], _ = ottla(node.address, *shlex.split(cause["record"]["skip_command"])[1:], code=1)
+    assert (move["partition"], move["from"], move["to"]) == (1, 2, 3)
 
 
 def test_progress_transaction_markers_and_a_new_record_are_not_a_stuck_group(node, groups):
@@ -118,7 +121,8 @@ def test_the_cli_and_the_console_name_the_same_causes(node, groups):
 
 def test_the_groups_page_links_the_record(node, groups, browser):
     topic = groups["poisoned"]
-    browser.open(f"127.0.0.1:{node.admin_port}", f"groups/{topic}").wait_for(f"stuck at offset 2 of {topic}-1")
+    for view in ("", f"groups/{topic}"):
+        browser.open(f"127.0.0.1:{node.admin_port}", view).wait_for(f"stuck at offset 2 of {topic}-1")
     browser.picture(PICTURES / "stuck-group.png")
     browser.click(f"Show offset 2 of {topic}-1")
     assert browser.first(".record summary").text.split()[::4] == ["1:2", "poison"]

@@ -86,6 +86,8 @@ pub struct HealthFinding {
     pub remedy: String,
     /// The index of the issue that explains this one.
     pub effect_of: Option<usize>,
+    /// The index of the issue that already says the same.
+    pub repeats: Option<usize>,
     /// Whether the issue is a client's mistake or quota.
     pub about_client: bool,
 }

@@ -71,6 +71,23 @@ impl Assessment {
             None
         }
     }
+
+    /// The index of the finding that already says what the one at `index` says. Reports for people omit a repetition.
+    #[must_use]
+    pub fn repetition_of(&self, index: usize) -> Option<usize> {
+        let finding = self.findings.get(index)?;
+        if finding.is(&[cause::DISK_LOW]) {
+            self.explanation(finding)
+        } else if finding.cause == "in-sync-replicas" {
+            self.findings.iter().position(|it| it.is(&[cause::UNDER_MIN_ISR]))
+        } else if finding.is_about_client() {
+            // A client makes the same mistake on each node.
+            let is_same = |it: &Finding| it.is_about_client() && it.message == finding.message;
+            self.findings.iter().take(index).position(is_same)
+        } else {
+            None
+        }
+    }
 }
 
 #[cfg(test)]
@@ -100,5 +117,25 @@ mod tests {
         for (finding, (.., want)) in all.findings.iter().zip(rows) {
             assert_eq!(all.explanation(finding), want, "{finding:?}");
         }
+    }
+
+    #[test]
+    fn a_repetition_says_nothing_new() {
+        let rows = [
+            ("disk-full", 1, "", None),
+            ("under-min-isr", 1, "", None),
+            ("disk-low", 1, "", Some(0)),
+            ("disk-low", 2, "", None),
+            ("in-sync-replicas", 2, "", Some(1)),
+            ("denied", 1, "alice", None),
+            ("denied", 2, "bob", None),
+            ("denied", 2, "alice", Some(5)),
+        ];
+        let finding = |(name, node, message, _): (&str, i32, &str, _)| Finding {
+            cause: name.to_owned(),
+            ..Finding::new(cause::DISK_LOW, vec![node], message.to_owned())
+        };
+        let all = Assessment { findings: rows.map(finding).to_vec() };
+        assert_eq!(std::array::from_fn(|at| all.repetition_of(at)), rows.map(|row| row.3));
     }
 }

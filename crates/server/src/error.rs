@@ -115,7 +115,8 @@ fn format_advice(command: &str) -> String {
             false => "",
         };
         return format!(
-            "For a new node or a new disk, run `{command}` once{id}; otherwise mount the correct volume there"
+            "If the node had data, mount the correct volume there. If it lost its disk, run `ottla cluster \
+             replace-disk` (docs/OPERATIONS.md#replace-a-disk). For a new node, run `{command}` once{id}"
         );
     }
     // The configuration of a cluster's first node often still lists only that node.

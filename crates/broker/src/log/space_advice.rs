@@ -65,7 +65,7 @@ pub(super) fn advise(replicas: &[Arc<Partition>], retention: &Retention, now: No
     let lowering = large.find_map(|(name, it)| it.lowering(name, replicas, now));
     format!(
         "The largest topics there are {}. {outlook}. {}You can delete records with `ottla topic trim-prefix`, \
-         delete topics, or add disk space",
+         delete topics, or add disk space. `ottla top` names the producers to stop or throttle",
         largest.join(", "),
         lowering.unwrap_or_default()
     )
@@ -89,8 +89,8 @@ impl Usage {
         let ms = now.wall.0.saturating_sub(cut.0).saturating_sub(1);
         let freed = show(freed);
         let command = format!("ottla config set topic {name}");
-        let loss =
-            "and from then on all its segments of that age, so raise the value again afterwards";
+        let loss = "and from then on all its segments of that age, so afterwards restore the value, and \
+                    bound the topic with retention.bytes";
         (ms >= RETENTION_MS_MIN).then(|| match setting {
             LOCAL_RETENTION => format!(
                 "`{command} {setting}={ms}` frees {freed} if a store on another disk accepts the copies. \

@@ -130,16 +130,15 @@ impl Context<'_> {
         let Ask { principal, host, operation, resource } = query;
         let (kind, name) = (resource.kind(), quoted(resource.name()));
         let subject = format!("{principal} {operation} {kind} {name}");
-        self.connection.trail.record_rejection(
-            &format!("not authorized to {operation} the {kind} {name}"),
-            self.now,
-        );
+        // The trail escapes the name itself.
+        let denial = format!("not authorized to {operation} the {kind} {:.300}", resource.name());
+        self.connection.trail.record_rejection(&denial, self.now);
         self.health.record(NodeCause::Denied, &subject, self.now, || {
             let why = match reason {
                 Reason::Rule(acl) => format!("the ACL {} denies it", quoted(&acl.to_string())),
                 _ => format!(
-                    "no ACL allows it. Add one with `ottla acl add`, or run `ottla acl why` for \
-                     details ({})",
+                    "no ACL allows it. If the client needs that access, `ottla acl why` prints the \
+                     command that grants it ({})",
                     self.request.row.name()
                 ),
             };

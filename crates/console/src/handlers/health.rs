@@ -98,7 +98,7 @@ pub(super) fn assess(mut state: ClusterState, is_visible: impl Fn(&str) -> bool)
 }
 
 pub(super) fn issues(assessment: &Assessment) -> Vec<HealthFinding> {
-    let issue = |finding: &Finding| HealthFinding {
+    let issue = |(at, finding): (usize, &Finding)| HealthFinding {
         critical: finding.severity == Severity::Critical,
         message: finding.message_with_remedy(),
         node: finding.local_node(),
@@ -108,9 +108,10 @@ pub(super) fn issues(assessment: &Assessment) -> Vec<HealthFinding> {
         nodes: finding.nodes.clone(),
         remedy: finding.remedy.to_owned(),
         effect_of: assessment.explanation(finding),
+        repeats: assessment.repetition_of(at),
         about_client: finding.is_about_client(),
     };
-    assessment.findings.iter().map(issue).collect()
+    assessment.findings.iter().enumerate().map(issue).collect()
 }
 
 /// Lists the voters with their states.

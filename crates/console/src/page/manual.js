@@ -9,15 +9,17 @@ import { link, table } from "./show.js";
 
 const PAGES = ["DISASTER-RECOVERY", "FAILOVER", "OPERATIONS", "TLS", "TROUBLESHOOTING"];
 
-/** A link to a target such as `TLS.md#renewal`; false if the node lacks the page. @param {string} target @param {Child} text */
+/** A link to a target such as `TLS.md#certificate-rotation`; false if the node lacks the page. @param {string} target @param {Child} text */
 function pageLink(target, text) {
   const [, page, section] = /^([A-Z-]+)\.md#?([\w-]*)$/.exec(target) ?? [];
   return PAGES.includes(page) && link(`manual/${page}/${section}`, text);
 }
 
-/** Turns the references to the manual in a message into links. @param {string} message */
-export const withManualLinks = (message) => message.split(/(docs\/[A-Z-]+\.md(?:#[\w-]+)?)/)
-  .map((text, index) => (index % 2 === 1 && pageLink(text.slice("docs/".length), text)) || text);
+/** Turns the references to the manual in a message into links, and its commands into code. @param {string} message */
+export const withManualLinks = (message) => message.split(/(docs\/[A-Z-]+\.md(?:#[\w-]+)?|`ottla [^`]+`)/).map((text, index) => {
+  if (index % 2 === 0) return text;
+  return text.startsWith("`") ? h("code", null, text.slice(1, -1)) : pageLink(text.slice("docs/".length), text) || text;
+});
 
 /** Formats code, bold text and links. @param {string} source @param {string} page @returns {Child} */
 const inline = (source, page) => source.split(/(`[^`]+`|\*\*[^*]+\*\*|\[[^\]]+\]\([^)]+\))/).map((text, index) => {

@@ -68,7 +68,7 @@ export async function nodes(place) {
 }
 
 /** The clients with the highest current rates, by user and client ID. @param {any} page */
-const clientRates = (page) => [h("h2", null, "Busiest in the last 20 seconds"),
+export const clientTable = (page) => [
   page.silent.length > 0 && notice(`The rates leave out node ${page.silent.join(", ")}: it is down, or runs Apache Kafka or an older release.`),
   table([
     { name: "Client ID", show: (row) => [row.client_id || "–", h("div", { class: "soft" }, row.user.replace(/^User:/, ""))] },
@@ -83,8 +83,8 @@ const clientRates = (page) => [h("h2", null, "Busiest in the last 20 seconds"),
 export async function clients(place) {
   const peers = h("input", { type: "checkbox", name: "peers" });
   const busiest = h("div");
-  place.append(h("h1", null, "Clients"), busiest, h("h2", null, "Open connections"));
-  const refreshRates = async () => patch(busiest, clientRates(await get("clients/rates", { peers: "false", limit: 10 })));
+  place.append(h("h1", null, "Clients"), h("h2", null, "Busiest in the last 20 seconds"), busiest, h("h2", null, "Open connections"));
+  const refreshRates = async () => patch(busiest, clientTable(await get("clients/rates", { peers: "false", limit: 10 })));
   const refreshConnections = listing(place, {
     load: (query) => get("clients", { ...query, peers: String(peers.checked) }),
     more: h("label", { class: "check" }, peers, "Show replica fetchers and other connections between nodes"),

@@ -14,7 +14,8 @@ const EXAMPLES: &str =
 request_percentage (of one thread) and controller_mutation_rate. For IP addresses:
 connection_creation_rate.
 
-The name \"default\" applies to every entity that has no quota of its own.
+Each broker applies a quota on its own. The name \"default\" applies to every entity that has no quota
+of its own.
 
 Examples:
   ottla quota list

@@ -25,9 +25,9 @@ impl HealthIssues {
                 let topic = &*partition.name.topic;
                 self.record(NodeCause::InSyncReplicas, topic, now, || {
                     format!(
-                        "produce requests with acks=all are rejected for topic {}: \
-                         min.insync.replicas is {wanted} and the ISR size is {in_sync}. Restore \
-                         the missing brokers, or lower min.insync.replicas",
+                        "produce requests with acks=all were recently rejected for topic {}: \
+                         min.insync.replicas is {wanted} and the ISR size was {in_sync}. `ottla \
+                         cluster health` shows whether replicas are still out of sync, and why",
                         quoted(topic)
                     )
                 });

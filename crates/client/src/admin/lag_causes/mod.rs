@@ -69,6 +69,17 @@ impl RecordPosition {
             topic => format!("ottla topic consume {topic} {options}"),
         }
     }
+
+    /// The command that previews a reset of `group` to the next record.
+    pub fn skip_command(&self, group: &str) -> String {
+        let TopicPartition { topic, partition } = &self.partition;
+        let scope = shell_word(&format!("--topic={topic}:{partition}")).into_owned();
+        let options = format!("{scope} --to offset:{}", self.offset.saturating_add(1));
+        match shell_word(group) {
+            group if group.starts_with('-') => format!("ottla group reset {options} -- {group}"),
+            group => format!("ottla group reset {group} {options}"),
+        }
+    }
 }
 
 impl Cluster {

@@ -246,9 +246,11 @@ impl<'a> Diagnosis<'a> {
             self.group.members.iter().any(|it| owners.contains(&it.id) && it.partitions.len() > 1);
         let advice = match can_spread {
             _ if partitions.iter().all(|one| self.is_throttled(one)) => "raise the quota",
-            true => "speed up the processing, or add consumers, up to one per partition",
+            true => {
+                "speed up the processing, roll back a slow deployment, or add consumers, up to one per partition"
+            }
             false => {
-                "speed up the processing; more consumers cannot help, because each has one partition"
+                "speed up the processing, or roll back a slow deployment; more consumers cannot help, because each has one partition"
             }
         };
         summary("pace", &partitions, |names| {

@@ -223,7 +223,7 @@ pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) 
         "state": group.state,
         "lag": lag.unknown.is_empty().then_some(known),
         "partitions": partitions.collect::<Vec<_>>(),
-        "causes": causes.into_iter().map(cause_value).collect::<Vec<_>>(),
+        "causes": causes.into_iter().map(|cause| cause_value(cause, &group.id)).collect::<Vec<_>>(),
     });
     if let (false, Some(fields)) = (lag.unknown.is_empty(), value.as_object_mut()) {
         fields.insert("known_lag".to_owned(), known.into());
@@ -231,12 +231,13 @@ pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) 
     value
 }
 
-fn cause_value(cause: LagCause) -> Value {
+fn cause_value(cause: LagCause, group: &str) -> Value {
     let mut value = json!({"cause": cause.name, "message": cause.message});
     if let (Some(record), Some(fields)) = (cause.record, value.as_object_mut()) {
         let record = json!({
             "topic": record.partition.topic, "partition": record.partition.partition,
             "offset": record.offset, "command": record.command(),
+            "skip_command": (cause.name == "member").then(|| record.skip_command(group)),
         });
         fields.insert("record".to_owned(), record);
     }
@@ -277,6 +278,10 @@ pub(super) fn details(group: &Value) -> String {
             text += &format!(
                 "  Show the record at offset {offset} of {topic}-{partition}: {command}\n"
             );
+            if let Some(skip) = record.get("skip_command").filter(|it| !it.is_null()) {
+                let advice = "If it cannot be processed, stop the members and skip it";
+                text += &format!("  {advice}: {}\n", cell(Some(skip)));
+            }
         }
     }
     text

@@ -179,6 +179,7 @@ pub(super) fn issues(snapshot: &Snapshot) -> Vec<String> {
     let all = array(&snapshot.overview, "marks");
     let cause_of = |issue: &Value| usize::try_from(issue.get("effect_of")?.as_u64()?).ok();
     let mut issues: Vec<_> = all.iter().enumerate().collect();
+    issues.retain(|(_, issue)| issue.get("repeats").is_none_or(Value::is_null));
     issues.sort_by_key(|(at, issue)| {
         let cause = cause_of(issue).unwrap_or(*at);
         let is_critical = all.get(cause).is_some_and(|cause| is(cause, "grave"));

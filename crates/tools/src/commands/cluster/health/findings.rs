@@ -4,10 +4,11 @@ use ottla_health::{Assessment, Finding, Severity};
 use serde_json::{Value, json};
 
 use crate::client::text::escape;
+use crate::commands::cluster::messages::list;
 
 pub(super) fn text(assessment: &Assessment) -> String {
-    let all = assessment.findings.iter().enumerate();
-    let (clients, problems): (Vec<_>, Vec<_>) = all.partition(|(_, one)| one.is_about_client());
+    let (clients, problems): (Vec<_>, Vec<_>) =
+        distinct(assessment).partition(|(_, one)| one.is_about_client());
     let mut text = match (assessment.is_healthy(), problems.len()) {
         (true, 0) => "The cluster is healthy.\n".to_owned(),
         (true, count) => format!("The cluster is healthy, with {count} warning(s).\n"),
@@ -28,13 +29,32 @@ pub(super) fn text(assessment: &Assessment) -> String {
     }
     if let Some((_, first)) = clients.first() {
         text += "Issues of clients:\n";
-        text.extend(clients.iter().map(|(_, one)| line("  ", one)).chain(remedy("  ", first)));
+        text.extend(clients.iter().map(|(_, one)| client_line(assessment, one)));
+        text.extend(remedy("  ", first));
     }
     text
 }
 
+/// The findings that repeat no other, with their indexes.
+pub(super) fn distinct(assessment: &Assessment) -> impl Iterator<Item = (usize, &Finding)> {
+    assessment.findings.iter().enumerate().filter(|(at, _)| assessment.repetition_of(*at).is_none())
+}
+
+/// Names every node that reports the issue.
+fn client_line(assessment: &Assessment, one: &Finding) -> String {
+    let same = assessment.findings.iter().filter(|it| it.message == one.message);
+    match Vec::from_iter(same.filter_map(Finding::local_node)).as_slice() {
+        [] | [_] => line("  ", one),
+        nodes => line_with("  ", one, &format!("nodes {}: {}", list(nodes), one.message)),
+    }
+}
+
 fn line(start: &str, one: &Finding) -> String {
-    let line = format!("{} [{}] {}", one.severity.name().to_uppercase(), one.cause, one.summary());
+    line_with(start, one, &one.summary())
+}
+
+fn line_with(start: &str, one: &Finding, summary: &str) -> String {
+    let line = format!("{} [{}] {summary}", one.severity.name().to_uppercase(), one.cause);
     format!("{start}{}\n", escape(&line))
 }
 
@@ -43,7 +63,7 @@ fn remedy(start: &str, one: &Finding) -> Option<String> {
 }
 
 pub(super) fn values(assessment: &Assessment) -> Vec<Value> {
-    let value = |finding: &Finding| {
+    let value = |(at, finding): (usize, &Finding)| {
         json!({
             "cause": finding.cause,
             "severity": finding.severity.name(),
@@ -53,10 +73,11 @@ pub(super) fn values(assessment: &Assessment) -> Vec<Value> {
             "message": finding.summary(),
             "remedy": finding.remedy,
             "effect_of": assessment.explanation(finding),
+            "repeats": assessment.repetition_of(at),
             "about_client": finding.is_about_client(),
         })
     };
-    assessment.findings.iter().map(value).collect()
+    assessment.findings.iter().enumerate().map(value).collect()
 }
 
 #[cfg(test)]
@@ -68,12 +89,12 @@ mod tests {
     #[test]
     fn effects_follow_their_cause_and_clients_come_last_with_one_remedy() {
         let issue =
-            |cause: &str| Issue { cause: cause.into(), message: "m".into(), ..Issue::default() };
+            |cause: &str| Issue { cause: cause.into(), message: cause.into(), ..Issue::default() };
         let report =
             NodeReport { issues: vec![issue("denied"), issue("log-in")], ..NodeReport::default() };
         let working = Node { report: Observed::Known(report), ..Node::broker(Broker::Up) };
         let state = ClusterState {
-            nodes: [(1, working), (2, Node::broker(Broker::Down))].into(),
+            nodes: [(1, working.clone()), (2, Node::broker(Broker::Down)), (3, working)].into(),
             quorum: Quorum::Active {
                 leader: 1,
                 voters: [(1, Voter::InSync), (2, Voter::Down(None))].into(),
@@ -86,8 +107,8 @@ mod tests {
             "  Start the broker",
             "  Effect: DEGRADED [voter-down]",
             "Issues of clients:",
-            "  WARNING [denied] node 1",
-            "  WARNING [log-in] node 1",
+            "  WARNING [denied] nodes 1, 3: denied",
+            "  WARNING [log-in] nodes 1, 3: log-in",
             "  See docs/",
         ];
         assert_eq!(text.lines().count(), starts.len(), "{text}");

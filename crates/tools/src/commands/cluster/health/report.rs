@@ -88,7 +88,10 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
     })?;
     match assessment.is_healthy() {
         true => Ok(()),
-        false => Err(Failure::Failed(format!("{} health issue(s)", assessment.findings.len()))),
+        false => Err(Failure::Failed(format!(
+            "{} health issue(s)",
+            super::findings::distinct(&assessment).count()
+        ))),
     }
 }
 
