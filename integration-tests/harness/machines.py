@@ -6,6 +6,7 @@ Machine N has the address 10.0.0.N, and directories of its own in place of /etc/
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from pathlib import Path
 
 from harness import systemctl
 from harness.install import HOME
+from harness.waiting import until
 
 DOCS = HOME.parent / "docs"
 SHIMS = {
@@ -75,6 +77,21 @@ class Machines:
     def steps(self, page, heading):
         """All blocks under a heading. Unpack the result, so that a new block fails the test until it runs."""
         return [self.block(*key) for key in blocks(page) if key[1] == heading]
+
+    def set_up_three_nodes(self, settings: str) -> None:
+        """Follows docs/CLUSTER.md up to its verification. The machines share a loopback address, so the admin listeners move."""
+        nodes = (1, 2, 3)
+        self.run(self.block("CLUSTER", "1. Create certificates and ids"))
+        for node in nodes:
+            text = self.block("CLUSTER", "2. Configure each node", node=(r"(node\.id=|://10\.0\.0\.)1", rf"\g<1>{node}"))
+            text += f"{settings}ottla.admin.listener=10.0.0.{node}:9644\n"
+            (self.home(node) / "etc" / "server.properties").write_text(self.localize(text, node))
+            for name in ("ca.pem", "cluster.env", f"node{node}.pem"):
+                shutil.copy(self.workstation / name, self.home(node))
+            self.run(self.block("CLUSTER", "3. Format and start each node"), on=node, cwd=self.home(node))
+        until("the cluster starts", lambda: all(b"ready after" in (self.home(node) / "log").read_bytes() for node in nodes), 90)
+        self.run(self.block("CLUSTER", "4. Connect and verify"))
+        self.connect()
 
     def connect(self):
         """Sets the manual's connection variables for all later commands."""

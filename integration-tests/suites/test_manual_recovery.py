@@ -42,18 +42,8 @@ class Site(Machines):
     """The cluster of docs/CLUSTER.md."""
 
     def set_up(self, bucket):
-        self.run(self.block("CLUSTER", "1. Create certificates and ids"))
         store = self.block("REMOTE-RESTORE", "Procedure", url=("s3://.*", bucket)) if bucket else ""
-        for node in NODES:
-            text = self.block("CLUSTER", "2. Configure each node", node=(r"(node\.id=|://10\.0\.0\.)1", rf"\g<1>{node}"))
-            text += f"{SETTINGS}{store}ottla.admin.listener=10.0.0.{node}:9644\n"
-            (self.home(node) / "etc" / "server.properties").write_text(self.localize(text, node))
-            for name in ("ca.pem", "cluster.env", f"node{node}.pem"):
-                shutil.copy(self.workstation / name, self.home(node))
-            self.run(self.block("CLUSTER", "3. Format and start each node"), on=node, cwd=self.home(node))
-        until("the cluster starts", lambda: all(b"ready after" in (self.home(node) / "log").read_bytes() for node in NODES), 90)
-        self.run(self.block("CLUSTER", "4. Connect and verify"))
-        self.connect()
+        self.set_up_three_nodes(SETTINGS + store)
 
     def write_records(self):
         """Writes with acks=all while all replicas are in sync."""

@@ -121,8 +121,8 @@ upgrade-from-%:
 upgrade-test:   ## a rolling upgrade under load from FROM=<commit>, or from the binary OTTLA_OLD_BIN
 	integration-tests/programs/run upgrade-test $(FROM)
 
-manual:         ## tests the manual's commands under load, also with a node dead, and its recovery procedures; needs root
-	integration-tests/run --only manual,manual-recovery
+manual:         ## tests the manual's commands under load, also with a node dead, its recovery procedures and five incidents; needs root
+	integration-tests/run --only manual,manual-recovery,incidents
 
 test-helm:      ## the Helm chart's four value sets through a rolling update, a scale-up and lost volumes under load; needs root
 	integration-tests/run --only helm-replay,readiness
