@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -60,10 +60,12 @@ pub(crate) struct Slot {
     registry: Arc<Registry>,
 }
 
+/// A node's broker and controller listeners have separate registries, but share one list of connections.
+static NEXT_ID: AtomicU64 = AtomicU64::new(1);
+
 #[derive(Default)]
 struct State {
     limits: ConnectionLimits,
-    last_id: ConnectionId,
     open: BTreeMap<ConnectionId, Entry>,
     /// Bounded by the number of connections.
     per_ip: BTreeMap<IpAddr, u32>,
@@ -183,8 +185,7 @@ impl Registry {
         }
         state.per_ip.insert(ip, count + 1);
         *state.per_listener.entry(listener).or_default() += 1;
-        state.last_id += 1;
-        let id = state.last_id;
+        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         state.open.insert(id, Entry { waker: waker.clone(), abort: None });
         Ok(Slot { id, ip, listener, registry: self.clone() })
     }

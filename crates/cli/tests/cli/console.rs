@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::support::process::NodeProcess;
-use crate::support::{Done, OTTLA, run_command, scratch};
+use crate::support::{Done, OTTLA, run_command, scratch, until};
 use serde_json::{Value, json};
 
 const AUTHORIZER: &str =
@@ -120,6 +120,19 @@ impl Node {
 
 fn status(response: &str) -> u16 {
     response.split(' ').nth(1).unwrap().parse().unwrap()
+}
+
+#[test]
+fn connections_to_the_controller_listener_hide_no_client() {
+    let node = Node::start("connections", &[]);
+    let connect = |address: &str| [(); 20].map(|()| TcpStream::connect(address).unwrap());
+    let open = [connect(&node.broker), connect(&node.process.logged(", CONTROLLER ", ';'))];
+    until("the console lists every connection", || {
+        let listed = node.get("/api/v1/clients?limit=100", "");
+        open.iter()
+            .flatten()
+            .all(|it| listed.contains(&format!("\"{}\"", it.local_addr().unwrap())))
+    });
 }
 
 #[test]
