@@ -99,6 +99,8 @@ def test_a_noisy_client(shop, browser):
     noisy = eventually("the busiest client", busiest, lambda client: client["bytes_out"] > 1e6, 60)
     assert (noisy["user"], noisy["client_id"], noisy["topics"]) == ("User:reports", "price-export", ["catalog"])
     look_at_overview(browser, "noisy", "price-export")
+    assert browser.row("web-1")[4] == "3", "connections"
+    assert "membership changed" not in browser.text()
     shop.run("ottla quota set --user reports consumer_byte_rate=100kB")
     eventually("the busiest client", busiest, lambda client: client["bytes_out"] < 0.6e6, 90)
     shop.applications["reports"].scale(0)
@@ -112,7 +114,7 @@ def test_full_disks(shop, browser):
     until("orders fail", lambda: time.monotonic() - shop.acknowledged_at > 10, 120)
     command = until("the advice", advice)[1]
     look_at_overview(browser, "full", "disk-full")
-    assert not re.search("disk-low|in-sync-replicas", browser.first("#marks").text)
+    assert "disk-low" not in browser.first("#marks").text
     shop.run(command)
     await_recovery(shop)
     shop.applications["web-logger"].scale(0)

@@ -79,7 +79,10 @@ impl Assessment {
         if finding.is(&[cause::DISK_LOW]) {
             self.explanation(finding)
         } else if finding.cause == "in-sync-replicas" {
-            self.findings.iter().position(|it| it.is(&[cause::UNDER_MIN_ISR]))
+            let names_topic = |it: &Finding| {
+                it.partitions.iter().any(|part| Some(&*part.topic) == finding.subject())
+            };
+            self.findings.iter().position(|it| it.is(&[cause::UNDER_MIN_ISR]) && names_topic(it))
         } else if finding.is_about_client() {
             // A client makes the same mistake on each node.
             let is_same = |it: &Finding| it.is_about_client() && it.message == finding.message;
@@ -126,14 +129,17 @@ mod tests {
             ("under-min-isr", 1, "", None),
             ("disk-low", 1, "", Some(0)),
             ("disk-low", 2, "", None),
-            ("in-sync-replicas", 2, "", Some(1)),
+            ("in-sync-replicas", 2, "orders", Some(1)),
             ("denied", 1, "alice", None),
             ("denied", 2, "bob", None),
             ("denied", 2, "alice", Some(5)),
+            ("in-sync-replicas", 2, "clicks", None),
         ];
-        let finding = |(name, node, message, _): (&str, i32, &str, _)| Finding {
+        let finding = |(name, node, subject, _): (&str, i32, &str, _)| Finding {
             cause: name.to_owned(),
-            ..Finding::new(cause::DISK_LOW, vec![node], message.to_owned())
+            partitions: vec![crate::PartitionName::new("orders", 0)],
+            issue: Some(crate::Issue { subject: subject.to_owned(), ..<_>::default() }),
+            ..Finding::new(cause::DISK_LOW, vec![node], subject.to_owned())
         };
         let all = Assessment { findings: rows.map(finding).to_vec() };
         assert_eq!(std::array::from_fn(|at| all.repetition_of(at)), rows.map(|row| row.3));

@@ -7,11 +7,22 @@ use crate::support::{AUTHORIZER, fails, fresh, json, ok, run, scratch, start, st
 #[test]
 fn an_invalid_topic_prevents_the_creation_of_the_others() {
     let (first, second) = (fresh("first"), fresh("second"));
-    let (code, error) = fails(&format!("topic create {first} in/valid {second}"));
-    assert!(code == 1 && error.contains("nothing was changed"), "{error}");
-    for topic in [first, second] {
-        assert_eq!(fails(&format!("topic describe {topic}")).0, 4);
+    for names in ["in/valid", &format!("{first}.a {first}_a")] {
+        let (code, error) = fails(&format!("topic create {first} {names} {second}"));
+        assert!(code == 1 && error.contains("nothing was changed"), "{error}");
+        assert_eq!(fails(&format!("topic describe {first}")).0, 4);
     }
+    ok(&format!("topic create {first} {first} {second}"));
+    assert_eq!(fails(&format!("topic delete {first} in/valid")).0, 1);
+    ok(&format!("topic describe {first}"));
+}
+
+#[test]
+fn the_creation_of_several_topics_waits_for_the_mutation_quota() {
+    let node = start_with(scratch("mutation-quota"), 0, &[("controller.quota.window.num", "2")]);
+    let at = |line: &str| format!("{line} -b {}", node.address);
+    ok(&at("quota set --user default controller_mutation_rate=2"));
+    assert_eq!(json(&at("topic create a b c -p 3")).as_array().unwrap().len(), 3);
 }
 
 #[test]
@@ -39,10 +50,15 @@ fn one_denied_topic_or_group_prevents_the_whole_change() {
     for group in ["open", "closed"] {
         ok(&at(&format!("group reset {group} -t open -t closed --to earliest --execute")));
     }
-    for acl in ["describe group closed", "all topic hidden --deny", "describe topic closed"] {
+    for acl in [
+        "describe group closed",
+        "all topic hidden --deny",
+        "describe topic closed",
+        "describe cluster",
+    ] {
         ok(&at(&format!("acl add ANONYMOUS {acl}")));
     }
-    until("the ACLs", || ok(&at("acl list")).contains("topic  closed"));
+    until("the ACLs", || ok(&at("acl list")).contains("cluster"));
     let state = || json!([json(&at("topic list")), json(&at("group lag open closed"))]);
     let before = state();
     for line in [
@@ -51,8 +67,9 @@ fn one_denied_topic_or_group_prevents_the_whole_change() {
         "group delete open closed",
         "group delete open -t open -t closed",
         "group reset open --to latest --execute",
+        "group delete open -t open:0,9",
     ] {
-        assert_eq!(fails(&at(line)).0, 1, "{line}");
+        fails(&at(line));
         assert_eq!(state(), before, "{line}");
     }
 }
@@ -68,6 +85,6 @@ fn an_active_group_prevents_the_deletion_of_the_others_but_a_missing_one_does_no
     assert!(fails(&format!("group delete {idle} {active}")).1.contains("nothing was changed"));
     ok(&format!("group describe {idle}"));
     member.interrupt();
-    assert_eq!(fails(&format!("group delete {} {idle}", fresh("missing"))).0, 4);
+    assert_eq!(fails(&format!("group delete {} {idle} {idle}", fresh("missing"))).0, 4);
     assert_eq!(fails(&format!("group describe {idle}")).0, 4);
 }

@@ -15,9 +15,12 @@ function pageLink(target, text) {
   return PAGES.includes(page) && link(`manual/${page}/${section}`, text);
 }
 
+/** A name in quotation marks, which a client may have chosen; a reference to the manual; or a command. */
+const MARKED = /("(?:[^"\\]|\\.)*"|docs\/[A-Z-]+\.md(?:#[\w-]+)?|`ottla [^`]+`)/;
+
 /** Turns the references to the manual in a message into links, and its commands into code. @param {string} message */
-export const withManualLinks = (message) => message.split(/(docs\/[A-Z-]+\.md(?:#[\w-]+)?|`ottla [^`]+`)/).map((text, index) => {
-  if (index % 2 === 0) return text;
+export const withManualLinks = (message) => message.split(MARKED).map((text, index) => {
+  if (index % 2 === 0 || text.startsWith('"')) return text;
   return text.startsWith("`") ? h("code", null, text.slice(1, -1)) : pageLink(text.slice("docs/".length), text) || text;
 });
 

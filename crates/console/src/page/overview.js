@@ -37,7 +37,7 @@ function lagCauses() {
   const known = new Map();
   return (/** @type {string} */ id) => {
     const entry = known.get(id) ?? { at: 0 };
-    const line = h("div", { class: "soft cause" }, entry.sentence);
+    const line = h("div", { class: "soft cause", "data-group": id }, entry.sentence);
     if (Date.now() - entry.at > CAUSES_MS) {
       known.set(id, Object.assign(entry, { at: Date.now() }));
       // The group's page reports a failure.

@@ -181,10 +181,11 @@ impl<'a> Diagnosis<'a> {
 
     fn rebalance(&self) -> Option<LagCause> {
         let (changes, seconds) = self.observed.epoch_changes;
+        let is_behind = self.lagging.iter().any(|one| self.judge(one) != Verdict::Current);
         // A rebalance hides the assignments, so a group without commits has no rows.
         let message = if self.lagging.is_empty() && self.has_rows {
             return None;
-        } else if changes >= FREQUENT_REBALANCES && !self.lagging.is_empty() {
+        } else if changes >= FREQUENT_REBALANCES && is_behind {
             format!(
                 "group membership changed {changes} times in the last {}, and each rebalance interrupts \
                  consumption; look for members that restart or time out (max.poll.interval.ms, session.timeout.ms)",

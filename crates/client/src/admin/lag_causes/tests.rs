@@ -138,6 +138,12 @@ fn the_advice_fits_the_assignment_and_the_quota() {
 }
 
 #[test]
+fn past_rebalances_are_no_cause_while_the_group_keeps_up() {
+    let observed = Observed { epoch_changes: (7, 300), ..Observed::default() };
+    assert_eq!(names(&[Story::KeepsUp], &observed), [""; 0]);
+}
+
+#[test]
 fn many_stuck_partitions_take_few_lines() {
     let found = causes(&[Story::Poisoned; 50], &Observed::default());
     assert_eq!(found.len(), 4);

@@ -11,7 +11,7 @@ use crate::client::Cluster;
 use crate::client::admin::reset::TopicScope;
 use crate::commands::cluster::messages::{list, warn};
 use crate::commands::{all_checked, dry_run, first_failure};
-use crate::failure::{Outcome, check, failed};
+use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
 
 #[derive(Debug, clap::Args)]
@@ -25,12 +25,14 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    if args.groups.len() > 1 || args.topics.len() > 1 {
-        check_all(args, cluster).await?;
+    let mut seen = BTreeSet::new();
+    let groups = Vec::from_iter(args.groups.iter().filter(|group| seen.insert(*group)));
+    if groups.len() > 1 || !args.topics.is_empty() {
+        check_all(&groups, &args.topics, cluster).await?;
     }
     let mut rows = Vec::new();
     let mut failures = Vec::new();
-    for group in &args.groups {
+    for group in groups {
         let done = if args.topics.is_empty() {
             cluster.delete_group(group).await
         } else {
@@ -48,14 +50,22 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     first_failure(failures).and(printed)
 }
 
-async fn check_all(args: &Args, cluster: &mut Cluster) -> Outcome {
-    let topics = Vec::from_iter(args.topics.iter().map(|scope| scope.topic.clone()));
+async fn check_all(groups: &[&String], scopes: &[TopicScope], cluster: &mut Cluster) -> Outcome {
+    let topics =
+        Vec::from_iter(BTreeSet::from_iter(scopes.iter().map(|scope| scope.topic.clone())));
     let mut failures = Vec::new();
     if !topics.is_empty() {
-        cluster.topics_without_waiting(&topics).await?;
+        let existing = BTreeSet::from_iter(cluster.partitions_of(&topics).await?);
+        // Only an empty list of scopes depends on the group.
+        let named = cluster.resolve_scopes("", scopes).await?.into_iter();
+        failures.extend(named.filter(|it| !existing.contains(it)).map(|missing| {
+            Failure::NotFound(format!(
+                "partition {missing} does not exist; `ottla topic describe` lists the partitions"
+            ))
+        }));
         failures.extend(dry_run::check_topics(cluster, &topics, Operation::Read).await.err());
     }
-    for group in &args.groups {
+    for group in groups {
         let failure = check_group(group, &topics, cluster).await.err();
         // A missing group does not stop the others, so that a repeated command can finish.
         failures.extend(failure.filter(|it| it.code() != Some(ErrorCode::GroupIdNotFound)));
@@ -65,7 +75,13 @@ async fn check_all(args: &Args, cluster: &mut Cluster) -> Outcome {
 
 /// Fails if the coordinator would keep the group or, with `topics`, its offsets of one of them.
 async fn check_group(id: &str, topics: &[String], cluster: &mut Cluster) -> Outcome {
-    let members = cluster.describe_any_group(id).await?.members;
+    let group = cluster.describe_any_group(id).await?;
+    if group.kind == "share" && !topics.is_empty() {
+        return Err(failed(format_args!(
+            "{id} is a share group; delete its offsets with `ottla kafka-share-groups --delete-offsets`"
+        )));
+    }
+    let members = group.members;
     let mut assigned = members.iter().flat_map(|member| &member.partitions);
     let obstacle = match assigned.find(|it| topics.contains(&it.topic)) {
         Some(partition) => format!("is consuming {}", partition.topic),

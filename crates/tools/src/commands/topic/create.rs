@@ -1,16 +1,22 @@
 //! `ottla topic create`.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
 use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use serde_json::{Value, json};
 
+use super::differences;
 use crate::client::Cluster;
-use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::topics::NewTopic;
-use crate::commands::cluster::messages::warn;
-use crate::commands::{all_checked, first_failure, optional};
-use crate::failure::{Outcome, check};
+use crate::commands::{all_checked, first_failure};
+use crate::failure::{Outcome, check, failed};
 use crate::io::input::key_value;
 use crate::io::output::{Out, cell};
+
+/// The pause before a request that exceeded the mutation quota is repeated.
+const QUOTA_PAUSE: Duration = Duration::from_millis(250);
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic create orders payments
@@ -41,15 +47,23 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let (mut results, mut failures) = (Vec::new(), Vec::new());
     let configs = super::split_configs(&args.configs)?;
-    if args.topics.len() > 1 && !args.dry_run {
-        check_all(args, &configs, cluster).await?;
+    let mut seen = BTreeSet::new();
+    let topics = args.topics.iter().filter(|name| seen.insert(*name));
+    let topics = Vec::from_iter(topics.map(|name| args.new_topic(name, &configs)));
+    if topics.len() > 1 {
+        check_all(&topics, cluster).await?;
     }
-    for topic in &args.topics {
-        match create(args, &configs, topic, cluster).await {
-            Ok(result) => results.push(result),
+    let mut existing = Vec::new();
+    for topic in &topics {
+        match create(topic, args.if_not_exists, cluster).await {
+            Ok(result) => {
+                existing.extend((cell(result.get("state")) == "exists").then_some(topic));
+                results.push(result);
+            }
             Err(failure) => failures.push(failure),
         }
     }
+    differences::warn_of(&existing, cluster).await;
     match (&results[..], args.topics.len()) {
         ([], _) => {}
         ([result], 1) => out.report(result, || text(result))?,
@@ -72,35 +86,49 @@ impl Args {
 }
 
 /// Validates every topic. One that exists does not stop the others, so that a repeated command can finish.
-async fn check_all(args: &Args, configs: &[(String, String)], cluster: &mut Cluster) -> Outcome {
-    let mut failures = Vec::new();
-    for topic in &args.topics {
-        let new = NewTopic { validate_only: true, ..args.new_topic(topic, configs) };
-        let result = cluster.create_topic(&new).await?;
+async fn check_all(topics: &[NewTopic<'_>], cluster: &mut Cluster) -> Outcome {
+    let (mut failures, mut metric_names) = (Vec::new(), BTreeMap::new());
+    for topic in topics {
+        let name = topic.name;
+        // Validated partitions count towards the mutation quota. An invalid count fails for all topics alike.
+        let trial =
+            NewTopic { validate_only: true, partitions: Some(1), assignment: Vec::new(), ..*topic };
+        let result = send(&trial, cluster).await?;
         if result.error_code != ErrorCode::TopicAlreadyExists.code() {
             let message = result.error_message.as_deref();
-            failures.extend(check(format_args!("topic {topic}"), result.error_code, message).err());
+            failures.extend(check(format_args!("topic {name}"), result.error_code, message).err());
+        }
+        if let Some(other) = metric_names.insert(name.replace('.', "_"), name) {
+            failures.push(failed(format_args!(
+                "topic {name} collides with {other}, because . and _ are the same in metric names; rename one"
+            )));
         }
     }
     all_checked(failures)
 }
 
-async fn create(
-    args: &Args,
-    configs: &[(String, String)],
-    topic: &str,
-    cluster: &mut Cluster,
-) -> Outcome<Value> {
-    let new = args.new_topic(topic, configs);
-    let made = cluster.create_topic(&new).await?;
+/// Sends the request and, like Java's admin client, repeats it while the mutation quota rejects it.
+async fn send(topic: &NewTopic<'_>, cluster: &mut Cluster) -> Outcome<CreatableTopicResult> {
+    let deadline = cluster.deadline();
+    loop {
+        let result = cluster.create_topic(topic).await?;
+        if result.error_code != ErrorCode::ThrottlingQuotaExceeded.code()
+            || Instant::now() >= deadline
+        {
+            return Ok(result);
+        }
+        tokio::time::sleep(QUOTA_PAUSE).await;
+    }
+}
+
+async fn create(new: &NewTopic<'_>, if_not_exists: bool, cluster: &mut Cluster) -> Outcome<Value> {
+    let (topic, made) = (new.name, send(new, cluster).await?);
     let there = made.error_code == ErrorCode::TopicAlreadyExists as i16;
-    if there && args.if_not_exists {
-        warn_of_differences(&new, cluster).await;
-    } else {
+    if !(there && if_not_exists) {
         let what = format_args!("topic {topic}");
         check(what, made.error_code, made.error_message.as_deref())?;
     }
-    let done = match (there, args.dry_run) {
+    let done = match (there, new.validate_only) {
         (true, _) => "exists",
         (false, true) => "would be created",
         (false, false) => "created",
@@ -112,54 +140,6 @@ async fn create(
         "partitions": made.num_partitions,
         "replicas": made.replication_factor,
     }))
-}
-
-async fn warn_of_differences(wanted: &NewTopic<'_>, cluster: &mut Cluster) {
-    if wanted.partitions.is_none() && wanted.replicas.is_none() && wanted.configs.is_empty() {
-        return;
-    }
-    let name = wanted.name;
-    match optional::fetch(cluster, async |c| differences(wanted, c).await).await {
-        Some(found) if found.is_empty() => {}
-        Some(found) => warn(&format!(
-            "warning: topic {name} has {}; change that with `ottla topic alter` or `ottla topic replicas`",
-            found.join(", ")
-        )),
-        None => warn(&format!("warning: failed to compare topic {name} with the options")),
-    }
-}
-
-/// How an existing topic differs from the options that the user gave. -1 selects the broker's default.
-async fn differences(wanted: &NewTopic<'_>, cluster: &mut Cluster) -> Outcome<Vec<String>> {
-    let partitions = cluster.topic_without_waiting(wanted.name).await?.partitions;
-    // A reassignment adds replicas to some partitions.
-    let replicas = partitions.iter().map(|it| it.replica_nodes.len()).min().unwrap_or(0);
-    let counts = [
-        ("partition(s)", partitions.len(), wanted.partitions),
-        ("replica(s)", replicas, wanted.replicas.map(i32::from)),
-    ];
-    let mut found = Vec::from_iter(counts.into_iter().filter_map(|(unit, has, wanted)| {
-        let wanted = usize::try_from(wanted?).ok().filter(|wanted| *wanted != has)?;
-        Some(format!("{has} {unit} instead of {wanted}"))
-    }));
-    if !wanted.configs.is_empty() {
-        let entries = cluster.describe_config(&ConfigResource::topic(wanted.name), false).await?;
-        for (key, value) in wanted.configs {
-            match entries.iter().find(|it| it.name == *key).and_then(|it| it.value.as_deref()) {
-                Some(has) if is_same_value(has, value) => {}
-                Some(has) => found.push(format!("{key}={has} instead of {value}")),
-                None => found.push(format!("no {key}")),
-            }
-        }
-    }
-    Ok(found)
-}
-
-/// Brokers normalize booleans, ratios and the blanks in lists.
-fn is_same_value(stored: &str, given: &str) -> bool {
-    let plain = |text: &str| text.replace(' ', "").to_ascii_lowercase();
-    let is_same_ratio = || stored.parse::<f64>().is_ok_and(|ratio| given.parse() == Ok(ratio));
-    plain(stored) == plain(given) || (stored.contains('.') && is_same_ratio())
 }
 
 fn text(result: &Value) -> String {

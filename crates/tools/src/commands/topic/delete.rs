@@ -85,15 +85,22 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
 /// Checks that every topic can be deleted. A missing one does not stop the others, so that a repeated command
 /// can finish.
 async fn check_all(topics: &[String], cluster: &mut Cluster) -> Outcome {
+    // Kafka lets a user with All on the cluster delete any topic, whatever the topic's ACLs say.
+    let needs_topic_acls = cluster.is_denied_on_cluster(Operation::ClusterAction).await?;
+    let is_obstacle = |code: i16| match ErrorCode::from_code(code) {
+        Some(ErrorCode::TopicAuthorizationFailed) => needs_topic_acls,
+        code => code == Some(ErrorCode::InvalidTopicException),
+    };
     let mut found = cluster.metadata(Some(topics)).await?.topics;
-    let hidden =
-        found.iter().filter(|it| it.error_code == ErrorCode::TopicAuthorizationFailed.code());
-    let mut failures = Vec::from_iter(hidden.filter_map(|it| {
+    let rejected = found.iter().filter(|it| is_obstacle(it.error_code));
+    let mut failures = Vec::from_iter(rejected.filter_map(|it| {
         check(format_args!("topic {}", it.name.as_deref()?), it.error_code, None).err()
     }));
     found.retain(|it| it.error_code == 0);
     let existing = topic_names(&found);
-    failures.extend(dry_run::check_topics(cluster, &existing, Operation::Delete).await.err());
+    if needs_topic_acls {
+        failures.extend(dry_run::check_topics(cluster, &existing, Operation::Delete).await.err());
+    }
     failures.extend(check_restores(existing, cluster).await.err());
     all_checked(failures)
 }

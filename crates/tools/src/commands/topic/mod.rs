@@ -6,6 +6,7 @@ mod consume;
 mod create;
 mod delete;
 mod describe;
+mod differences;
 mod list;
 mod moves;
 mod produce;

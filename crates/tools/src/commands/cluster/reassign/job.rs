@@ -274,7 +274,7 @@ impl Reason {
             ),
             Self::NoSpareFor(id) => format!(
                 "no spare broker can take the replicas of broker {id}, which is down; start it, \
-                 rebuild it on an empty disk (docs/OPERATIONS.md#replace-a-disk), or add a broker"
+                 rebuild it on an empty disk (docs/OPERATIONS.md#replace-a-disk), or add, start or uncordon another broker"
             ),
             Self::WaitsFor(id) => format!(
                 "the reassignment cannot complete while broker {id} is down; start it, or include \
