@@ -237,13 +237,13 @@ impl Moves {
         target: &Arc<Directory>,
         future: &mut Option<FutureLog>,
     ) -> MoveResult<Step> {
-        let source = partition.directory();
-        let is_obsolete = |old: &FutureLog| partition.is_removed() || old.target.id != target.id;
-        if let Some(old) = future.take_if(|old| is_obsolete(old) || source.id == target.id) {
+        // Decide only once: a removal between two checks would end the move, and leave its future log behind.
+        let has_ended = partition.is_removed() || partition.directory().id == target.id;
+        if let Some(old) = future.take_if(|old| has_ended || old.target.id != target.id) {
             self.report_directory(partition, None);
             self.discard(partition, old)?;
         }
-        if partition.is_removed() || source.id == target.id {
+        if has_ended {
             return Ok(Step::Done);
         }
         if target.offline().is_some() {

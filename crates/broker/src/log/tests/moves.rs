@@ -1,12 +1,15 @@
 //! A future log follows its replica while the move waits for the metadata.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_fixtures::fake::{DIR, DIR_ID, LOCAL, TOPIC_ID, image, only, topic};
+use ottla_locks::scheduled::{LockId, Scheduler, set_scheduler};
 use ottla_metadata::Image;
 use ottla_protocol::ids::Offset;
-use ottla_replication::partition::RemovalReason;
+use ottla_replication::partition::{Partition, RemovalReason};
 use ottla_storage::Disk;
 use ottla_testkit::MemDisk;
 
@@ -98,4 +101,49 @@ fn a_new_replica_moves_although_the_move_of_its_removed_predecessor_has_not_ende
     fixture.partition = fixture.deps.partitions.get(TOPIC_ID, 0).unwrap();
     begin_move(&fixture);
     assert_eq!(future_segments(&disk), [0]);
+}
+
+/// Removes a replica before a task takes its `countdown`th outermost lock.
+struct RemoveAtLock {
+    partition: Arc<Partition>,
+    countdown: Cell<i32>,
+    held: Cell<i32>,
+}
+
+impl Scheduler for RemoveAtLock {
+    fn acquire(&self, _: LockId, _: Option<Duration>, attempt: &dyn Fn() -> bool) -> bool {
+        // Every task holds the lock that excludes a shutdown.
+        let is_outermost = self.held.replace(self.held.get() + 1) == 1;
+        if is_outermost && self.countdown.replace(self.countdown.get() - 1) == 1 {
+            set_scheduler(None);
+            self.partition.mark_removed(RemovalReason::MovedAway);
+        }
+        attempt()
+    }
+
+    fn wait(&self, _: LockId, _: Option<Duration>, condition: &dyn Fn() -> bool) -> bool {
+        condition()
+    }
+
+    fn release(&self, _: LockId) {
+        self.held.set(self.held.get() - 1);
+    }
+}
+
+#[test]
+fn a_removal_at_any_point_of_a_step_deletes_the_future_log() {
+    for lock in 1..40 {
+        let disk = formatted_disk();
+        let fixture = start_rolling(&disk, untiered_image());
+        begin_move(&fixture);
+        append_and_copy(&fixture, 1);
+        let partition = Arc::clone(&fixture.partition);
+        let remover = RemoveAtLock { partition, countdown: lock.into(), held: 0.into() };
+        set_scheduler(Some(Box::leak(Box::new(remover))));
+        run_jobs(&fixture);
+        set_scheduler(None);
+        assert!(fixture.partition.is_removed(), "the steps take fewer than {lock} locks");
+        let entries = disk.list(Path::new(MORE)).unwrap();
+        assert!(!entries.iter().any(|it| it.name.ends_with("-future")), "at lock {lock}");
+    }
 }
