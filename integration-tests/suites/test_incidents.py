@@ -57,7 +57,10 @@ def causes(shop, group):
 
 
 def await_cause(shop, group, name):
-    return eventually(f"the cause of the lag of {group}", lambda: causes(shop, group), lambda found: [it["cause"] for it in found] == [name], 150, 2)[0]
+    def is_only_cause(found):
+        return [it["cause"] for it in found] == [name]
+
+    return eventually(f"the cause of the lag of {group}", lambda: causes(shop, group), is_only_cause, 150, 2)[0]
 
 
 def await_recovery(shop):
