@@ -224,11 +224,6 @@ fn near_brokers_keep_their_sessions_while_the_refusals_of_distant_ones_are_in_fl
 }
 
 #[test]
-fn a_broker_installs_a_snapshot_while_its_retention_deletes_the_older_ones() {
-    assert_passes_through("was deleted concurrently", 2_994_248_977_419, &Options::default());
-}
-
-#[test]
 fn a_loss_despite_fsync_is_detected() {
     assert_detected(Mutation::IgnoreSyncs("*/t-*.log"), Kind::RecordLost);
 }

@@ -221,3 +221,26 @@ fn read_file(disk: &dyn Disk, path: &Path) -> std::io::Result<Vec<u8>> {
     bytes.truncate(read);
     Ok(bytes)
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_testkit::MemDisk;
+
+    use super::*;
+
+    #[test]
+    fn a_snapshot_that_is_gone_since_the_listing_counts_as_deleted() {
+        let (disk, dir) = (MemDisk::with_dirs(&["/m"]), Path::new("/m"));
+        let [first, second, kept] =
+            [1, 2, 3].map(|end| SnapshotKey { end: Offset(end), epoch: LeaderEpoch(1) });
+        // The second name lists the first snapshot again, after its deletion.
+        for name in
+            [file_name(first), "1-1.checkpoint".to_owned(), file_name(second), file_name(kept)]
+        {
+            disk.put(dir.join(name), b"");
+        }
+        remove_older(&disk, dir, kept).unwrap();
+        let exists = |id| disk.get(dir.join(file_name(id))).is_some();
+        assert_eq!([first, second, kept].map(exists), [false, false, true]);
+    }
+}
