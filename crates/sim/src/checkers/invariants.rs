@@ -1,11 +1,13 @@
 //! Invariants, checked after every job and request in a cluster, and periodically on a single node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use ottla_broker::Partition;
 use ottla_metadata::{Image, LeaderRecovery, PartitionImage};
-use ottla_protocol::ids::{BrokerId, PartitionIndex};
+use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
+use ottla_protocol::records::BatchHeader;
 
 use crate::driver::Simulation;
 use crate::driver::storage::{BatchKey, DiskFault};
@@ -116,6 +118,7 @@ impl InvariantChecker {
         if is_same_epoch
             && high_watermark < before
             && (partition.is_leader() || !(self.lossy.contains(&partition_id) || was_empty))
+            && !self.is_compacted_on_leader(partition, high_watermark..before)
         {
             let is_truncated = partition.log_end_offset().0 < before;
             let kind = if is_truncated {
@@ -129,6 +132,24 @@ impl InvariantChecker {
             )));
         }
         Ok(())
+    }
+
+    /// Whether compaction has left the follower's leader no batch at these offsets. A leader that copied such a log
+    /// may lack a whole leader epoch, and its followers then truncate that epoch, as in Kafka.
+    fn is_compacted_on_leader(&self, follower: &Partition, offsets: Range<i64>) -> bool {
+        let id = (follower.name.topic_id, follower.name.index.0);
+        let first_batch = || {
+            let machine = self.leaders.get(&(id, follower.leader_epoch().0))?;
+            let leader = self.high_watermarks.get(&(id, *machine))?.replica.upgrade()?;
+            let read = leader.with_replica(|log, _| {
+                log.read(Offset(offsets.start), 1, log.log_end_offset(), true)
+            });
+            let bytes = read.ok()?.ok()?.read().ok()?;
+            Some(BatchHeader::parse(&bytes).ok()?.base_offset.0)
+        };
+        !follower.is_leader()
+            && follower.topic_settings().cleanup_policy.compact
+            && first_batch().is_some_and(|base| base >= offsets.end)
     }
 }
 
