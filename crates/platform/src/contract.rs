@@ -260,6 +260,7 @@ fn a_mount_id_is_stable_and_absent_for_an_unknown_file_system() {
 
 #[test]
 fn free_pages_between_live_allocations_are_released() {
+    limit_heaps(1 << 30);
     if !(is_linux() && cfg!(target_env = "gnu")) {
         return release_free_memory();
     }

@@ -12,12 +12,14 @@ pub fn cgroup_memory_limit() -> Option<u64> {
     ottla_platform::cgroup_memory_limit()
 }
 
-/// The memory budgets, derived from the lowest of the cgroup limit, the resource limits and the machine's
-/// RAM.
+/// The memory budgets.
 pub(crate) fn plan() -> MemoryPlan {
+    MemoryPlan::new(usable_bytes())
+}
+
+/// The lowest of the cgroup limit, the resource limits and the machine's RAM.
+pub(crate) fn usable_bytes() -> u64 {
     let machine = ottla_platform::physical_memory_bytes().unwrap_or(ASSUMED_MEMORY_BYTES);
     let limits = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
-    MemoryPlan::new(
-        limits.into_iter().flatten().chain(cgroup_memory_limit()).fold(machine, u64::min),
-    )
+    limits.into_iter().flatten().chain(cgroup_memory_limit()).fold(machine, u64::min)
 }

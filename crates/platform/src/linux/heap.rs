@@ -13,6 +13,16 @@ pub fn register_thread_heap() {
     glibc::register();
 }
 
+/// Limits the number of arenas, so that the free memory which they keep fits a process with this much memory. Call it
+/// before threads start. This changes a setting of the whole process.
+#[doc(hidden)]
+pub fn limit_heaps(memory_bytes: u64) {
+    #[cfg(target_env = "gnu")]
+    glibc::limit_arenas(memory_bytes);
+    #[cfg(not(target_env = "gnu"))]
+    let _ = memory_bytes;
+}
+
 /// Returns the allocator's free pages to the system. This changes settings of the whole process.
 #[doc(hidden)]
 pub fn release_free_memory() {
@@ -36,6 +46,11 @@ mod glibc {
     /// Freeing at least 64 KiB makes glibc check the arena's end.
     const TRIGGER_BYTES: usize = 80 << 10;
 
+    /// An arena keeps up to twice [`MMAP_THRESHOLD`] of free memory, which is a quarter of this.
+    const MEMORY_BYTES_PER_ARENA: u64 = 256 << 20;
+    /// glibc's own limit.
+    const ARENAS_PER_CORE: u64 = 8;
+
     /// A block in each registered arena. `realloc` uses the block's arena, whichever thread calls it.
     static ANCHORS: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 
@@ -45,6 +60,15 @@ mod glibc {
         anchors.push(Vec::with_capacity(ANCHOR_BYTES));
         anchors.sort_by_key(region);
         anchors.dedup_by_key(|anchor| region(anchor));
+    }
+
+    pub(super) fn limit_arenas(memory_bytes: u64) {
+        let arenas = (memory_bytes / MEMORY_BYTES_PER_ARENA).max(1);
+        let cores = std::thread::available_parallelism().map_or(1, |count| count.get() as u64);
+        if arenas < ARENAS_PER_CORE * cores && !is_set_by_operator("arena_max", "MALLOC_ARENA_MAX")
+        {
+            set(libc::M_ARENA_MAX, i32::try_from(arenas).unwrap_or(i32::MAX));
+        }
     }
 
     pub(super) fn release() {
@@ -66,11 +90,14 @@ mod glibc {
     }
 
     fn is_tuned_by_operator() -> bool {
-        let tunables = std::env::var("GLIBC_TUNABLES").unwrap_or_default();
-        ["mmap_threshold", "trim_threshold", "top_pad"].into_iter().any(|name| {
-            tunables.contains(name)
-                || std::env::var_os(format!("MALLOC_{}_", name.to_uppercase())).is_some()
-        })
+        ["mmap_threshold", "trim_threshold", "top_pad"]
+            .into_iter()
+            .any(|name| is_set_by_operator(name, &format!("MALLOC_{}_", name.to_uppercase())))
+    }
+
+    fn is_set_by_operator(tunable: &str, variable: &str) -> bool {
+        std::env::var("GLIBC_TUNABLES").unwrap_or_default().contains(tunable)
+            || std::env::var_os(variable).is_some()
     }
 
     fn set(parameter: i32, value: i32) {

@@ -20,7 +20,7 @@ pub use file::{
 #[doc(hidden)]
 pub use file::{allocate, mount_id, supports_snapshots};
 #[doc(hidden)]
-pub use heap::{register_thread_heap, release_free_memory};
+pub use heap::{limit_heaps, register_thread_heap, release_free_memory};
 pub use memory::{cgroup_memory_limit, dirty_bytes, memory, physical_memory_bytes};
 pub use process::{
     cpu_seconds_of, io_counters, pid_space, process_usage, raise_open_files_limit, random_bytes,

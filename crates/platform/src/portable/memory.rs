@@ -36,3 +36,7 @@ pub fn release_free_memory() {}
 /// Does nothing, like [`release_free_memory`].
 #[doc(hidden)]
 pub fn register_thread_heap() {}
+
+/// Does nothing, like [`release_free_memory`].
+#[doc(hidden)]
+pub fn limit_heaps(_memory_bytes: u64) {}

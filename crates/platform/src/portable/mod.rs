@@ -20,7 +20,7 @@ pub use file::{
 pub use file::{allocate, mount_id, supports_snapshots};
 pub use memory::{cgroup_memory_limit, dirty_bytes, memory, physical_memory_bytes};
 #[doc(hidden)]
-pub use memory::{register_thread_heap, release_free_memory};
+pub use memory::{limit_heaps, register_thread_heap, release_free_memory};
 pub use process::{
     cpu_seconds_of, io_counters, pid_space, process_usage, raise_open_files_limit, random_bytes,
 };
