@@ -5,8 +5,9 @@ use ottla_protocol::ids::{
 };
 use ottla_protocol::records::{
     self, BATCH_HEADER_LEN, BATCH_OVERHEAD, BatchBuilder, BatchOptions, BatchView, CRC_START,
-    Compression, EndTxnMarker, LegacyMessage, Record, RecordHeader, TimestampType, WalkLimits,
-    crc32c, entry_bounds, patch_log_append_time, patch_max_timestamp, recompress, walk, walk_each,
+    Compression, EndTxnMarker, IndexedBatch, LegacyMessage, Record, RecordHeader, TimestampType,
+    WalkLimits, crc32c, entry_bounds, patch_log_append_time, patch_max_timestamp, recompress, walk,
+    walk_each,
 };
 use ottla_storage::{MirrorBatches, ProduceRules, validate};
 
@@ -68,6 +69,7 @@ fn check(batch: &BatchView<'_>) {
     let read: Result<Vec<_>, _> =
         records::records(batch, &LIMITS).and_then(|records| records.collect());
     assert_eq!(summary.is_ok(), read.is_ok(), "{summary:?} {:?}", read.as_ref().err());
+    check_index(batch, read.as_deref().ok());
     let (Ok(summary), Ok(read)) = (summary, read) else { return };
     assert_eq!(read.len(), facts.len());
     for (record, facts) in read.iter().zip(&facts) {
@@ -84,6 +86,18 @@ fn check(batch: &BatchView<'_>) {
         assert_eq!(other.verify_crc(), Ok(()));
         assert_eq!(walk(&other, &LIMITS), Ok(summary));
     }
+}
+
+/// Selecting every offset of an indexed batch gives its records, if they can be `read`.
+fn check_index(batch: &BatchView<'_>, read: Option<&[Record<'_>]>) {
+    let Ok(index) = IndexedBatch::new(batch, &LIMITS, u32::MAX) else { return };
+    let (first, last) = (batch.header().base_offset, batch.header().last_offset());
+    let _ = index.run_at(first);
+    let (Some(copy), Some(read)) = (index.select(&[first.0..=last.0]), read) else { return };
+    let copy = BatchView::parse(&copy).expect("a batch");
+    assert_eq!(copy.verify_crc(), Ok(()));
+    let copied: Result<Vec<_>, _> = records::records(&copy, &LIMITS).and_then(Iterator::collect);
+    assert_eq!(copied.as_deref(), Ok(read));
 }
 
 fn patched_is_intact(batch: &BatchView<'_>) -> bool {

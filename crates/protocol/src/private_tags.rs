@@ -67,15 +67,25 @@ private_tags! {
     /// coordinator. A partition whose records wait for a retry carries four 64-bit integers: their number, the first
     /// one's offset, the milliseconds until one is due, and 1 if they block the delivery of new records.
     WAITING_RECORDS = 20_316 in DescribeShareGroupOffsets;
+    /// In each entry of a response with [`WAITING_RECORDS`]. In a group's, it is empty, and also means that this broker as a
+    /// share coordinator reports exact start offsets. In a partition's, it has seven 64-bit integers: the acquired records,
+    /// the unwritten dead letters, the first offset that no member has received or -1, the expired locks, the milliseconds
+    /// since the last of those or -1, the written dead letters, and the discarded records.
+    QUEUE_STATUS = 20_317 in DescribeShareGroupOffsets;
 }
 
 /// Returns a field of 64-bit integers.
 #[must_use]
 pub fn with_numbers(tag: u32, numbers: &[i64]) -> UnknownTaggedFields {
-    let data: Vec<u8> = numbers.iter().flat_map(|number| number.to_be_bytes()).collect();
     let mut fields = UnknownTaggedFields::default();
-    fields.push(UnknownTaggedField { tag, data: data.into() });
+    add_numbers(&mut fields, tag, numbers);
     fields
+}
+
+/// Appends a field of 64-bit integers. Its tag must be the highest so far.
+pub fn add_numbers(fields: &mut UnknownTaggedFields, tag: u32, numbers: &[i64]) {
+    let data: Vec<u8> = numbers.iter().flat_map(|number| number.to_be_bytes()).collect();
+    fields.push(UnknownTaggedField { tag, data: data.into() });
 }
 
 /// Reads the first `N` 64-bit integers of a field; `None` if it is missing or shorter.

@@ -312,7 +312,7 @@ pub fn recompress(
 }
 
 /// Writes `header` over the first 61 bytes of `batch`, with the right length and CRC.
-fn seal(mut header: BatchHeader, mut batch: Vec<u8>) -> Result<Vec<u8>, BuildError> {
+pub(super) fn seal(mut header: BatchHeader, mut batch: Vec<u8>) -> Result<Vec<u8>, BuildError> {
     header.length = check_length(batch.len())?;
     write_header(&header, &mut batch);
     header.crc = crc32c(batch.get(CRC_START..).unwrap_or_default());

@@ -15,6 +15,7 @@ mod crc;
 mod deflate;
 mod empty;
 mod header;
+mod indexed;
 mod inflate;
 mod legacy;
 mod record;
@@ -37,6 +38,8 @@ pub use header::{
     BATCH_HEADER_LEN, BATCH_OVERHEAD, BatchError, BatchHeader, CRC_START, Compression, MAGIC_END,
     TimestampType, patch_header, patch_log_append_time, patch_max_timestamp, sequence_plus,
 };
+#[doc(hidden)]
+pub use indexed::{IndexError, IndexedBatch, OffsetRun};
 pub use inflate::inflate;
 pub use legacy::LegacyMessage;
 pub use record::{Record, RecordHeader, RecordIter, records};
