@@ -1,10 +1,13 @@
 //! A bound on the memory of received frames (`queued.max.request.bytes`).
 
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Bytes that the frames of one or several listeners may hold together. A frame takes a share
@@ -17,6 +20,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub struct MemoryBudget {
     free: Arc<Semaphore>,
     overdraft: Arc<Semaphore>,
+    /// The bytes that the frames of each slow disk may still take from `free`.
+    /// The released type is unwind safe, and a panic cannot leave this map inconsistent.
+    slow_disks: Arc<AssertUnwindSafe<SlowDisks>>,
     total: usize,
     /// Frames up to this size take no share.
     pub(crate) exempt_bytes: usize,
@@ -24,8 +30,13 @@ pub struct MemoryBudget {
     pub(crate) first_share: usize,
 }
 
+type SlowDisks = Mutex<BTreeMap<usize, Arc<Semaphore>>>;
+
 /// The default first share. It covers a read buffer.
 pub(crate) const FIRST_SHARE: usize = 128 << 10;
+
+/// The frames that wait for one slow disk may hold the budget divided by this.
+const SLOW_DISK_DIVISOR: usize = 4;
 
 /// A frame's share, given back when dropped.
 #[derive(Default)]
@@ -33,6 +44,7 @@ pub(crate) struct Share {
     bytes: usize,
     permit: Option<OwnedSemaphorePermit>,
     overdraft: Option<OwnedSemaphorePermit>,
+    slow_disk: Option<Box<OwnedSemaphorePermit>>,
 }
 
 /// A queued request for more of the budget.
@@ -42,6 +54,8 @@ pub(crate) type Waiting = Pin<Box<dyn Future<Output = Granted> + Send>>;
 pub(crate) enum Granted {
     Bytes(usize, OwnedSemaphorePermit),
     Overdraft(OwnedSemaphorePermit),
+    /// The permit to take the frame's bytes although it will wait for a slow disk.
+    SlowDisk(OwnedSemaphorePermit),
 }
 
 impl MemoryBudget {
@@ -51,7 +65,14 @@ impl MemoryBudget {
         let total = total.clamp(1, Semaphore::MAX_PERMITS);
         let (free, overdraft) = (Semaphore::new(total), Semaphore::new(1));
         let (free, overdraft) = (Arc::new(free), Arc::new(overdraft));
-        Self { free, overdraft, total, exempt_bytes: 0, first_share: FIRST_SHARE }
+        Self {
+            free,
+            overdraft,
+            slow_disks: Arc::default(),
+            total,
+            exempt_bytes: 0,
+            first_share: FIRST_SHARE,
+        }
     }
 
     /// A budget for a client listener that may be exhausted in normal operation. Small frames, such as heartbeats and
@@ -84,6 +105,15 @@ impl MemoryBudget {
         self.total
     }
 
+    /// Queues a frame of `len` bytes for the part of the budget that a slow disk may take.
+    pub(crate) fn queue_for_slow_disk(&self, disk: usize, len: usize) -> Waiting {
+        let bytes_max = self.total.div_ceil(SLOW_DISK_DIVISOR);
+        let new = || Arc::new(Semaphore::new(bytes_max));
+        let part = Arc::clone(self.slow_disks.lock().entry(disk).or_insert_with(new));
+        let permits = u32::try_from(len.min(bytes_max)).unwrap_or(u32::MAX);
+        Box::pin(async move { Granted::SlowDisk(acquire(Some(part), permits).await) })
+    }
+
     /// `more` bytes, or a place in the queue for them. Only a frame that has a share already
     /// (`has_begun`) may be completed beyond the budget.
     fn take(&self, more: usize, has_begun: bool) -> Result<Granted, Waiting> {
@@ -108,6 +138,11 @@ impl Share {
     /// The frame bytes that the share covers.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Stops counting the frame against the part of a slow disk.
+    pub(crate) fn leave_slow_disk(&mut self) {
+        self.slow_disk = None;
     }
 
     /// Grows to `bytes`. `waiting` keeps the place in the queue while this is pending.
@@ -138,6 +173,7 @@ impl Share {
 
     fn add(&mut self, granted: Granted) {
         match granted {
+            Granted::SlowDisk(permit) => self.slow_disk = Some(Box::new(permit)),
             Granted::Overdraft(permit) => {
                 self.bytes = usize::MAX;
                 self.overdraft = Some(permit);

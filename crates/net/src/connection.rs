@@ -79,6 +79,13 @@ pub trait Connection: Send + 'static {
         u32::MAX
     }
 
+    /// If the frame that begins with `head` will wait for a slow disk, returns a number for that disk. The frames of one
+    /// number may hold only a part of the `MemoryBudget`. This is called only for frames that the budget counts.
+    #[doc(hidden)]
+    fn slow_disk(&self, _head: &[u8]) -> Option<usize> {
+        None
+    }
+
     /// Takes one complete frame, without its size. The frame's share of the `MemoryBudget` is
     /// given back when the last slice of `frame` is dropped: copy what outlives the request.
     fn frame(&mut self, frame: Bytes, now: Instant);
@@ -142,6 +149,10 @@ pub trait Acceptor: Send + Sync + 'static {
 
     /// A client's TLS handshake failed.
     fn handshake_failed(&self, _peer: SocketAddr, _why: &str) {}
+
+    /// A client did not complete its TLS handshake in time.
+    #[doc(hidden)]
+    fn handshake_timed_out(&self, _peer: SocketAddr, _why: &str) {}
 
     /// `max.connections` is reached: nothing is accepted until a connection is closed.
     fn full(&self) {}

@@ -343,7 +343,8 @@ impl Driver {
             // A request is never empty, but a SASL token may be.
             let min = u32::from(of_client == u32::MAX);
             let waited = self.inbox.is_waiting();
-            match self.inbox.next(min..=max, budget, free, cx)? {
+            let slow_disk = |head: &[u8]| self.connection.slow_disk(head);
+            match self.inbox.next(min..=max, budget, free, slow_disk, cx)? {
                 Next::Frame(frame) => {
                     add(&self.shared.metrics.frames_in, 1);
                     (self.frame_time, self.receiving) = (None, None);
@@ -415,6 +416,10 @@ impl Driver {
         }
         if waits != Waits::Bytes {
             return Ok(None);
+        }
+        if taken >= PRESSURE_INTERVAL {
+            // The frames behind this one would wait for its sender, also after the disk has recovered.
+            self.inbox.leave_slow_disk();
         }
         let after = time_under_pressure(PRESSURE_SECONDS, got);
         if taken >= after && self.shared.budget.is_exhausted() {

@@ -90,6 +90,11 @@ impl Inbox {
         self.share.bytes() > 0
     }
 
+    /// See [`Share::leave_slow_disk`].
+    pub(crate) fn leave_slow_disk(&mut self) {
+        self.share.leave_slow_disk();
+    }
+
     /// Frees the allocation of a finished large frame. The first bytes of the next frame would keep it, uncharged.
     /// Also returns an empty small buffer to the thread, because a parked request delays the next read.
     pub(crate) fn trim(&mut self) {
@@ -105,16 +110,23 @@ impl Inbox {
     }
 
     /// The next frame of those received. A size outside `sizes` is an error. Frames of up to `free` bytes take
-    /// no share of the budget.
+    /// no share of the budget. `slow_disk` is [`crate::Connection::slow_disk`].
     pub(crate) fn next(
         &mut self,
         sizes: RangeInclusive<u32>,
         budget: &MemoryBudget,
         free: usize,
+        slow_disk: impl FnOnce(&[u8]) -> Option<usize>,
         cx: &mut Context<'_>,
     ) -> Result<Next, CloseReason> {
         if self.frame.is_none() {
             self.begin(sizes)?;
+            if let Some(len) = self.frame
+                && len > free
+                && let Some(disk) = slow_disk(&self.buf)
+            {
+                self.waiting = Some(budget.queue_for_slow_disk(disk, len));
+            }
         }
         let Some(len) = self.frame else { return Ok(Next::NeedBytes) };
         if len > free && self.poll_budget(len, budget, cx).is_pending() {

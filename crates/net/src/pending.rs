@@ -101,6 +101,9 @@ impl PendingConnection {
         }
         if line {
             self.acceptor.handshake_failed(peer, &error.to_string());
+        } else if matches!(error, HandshakeError::Socket(cause) if cause.kind() == io::ErrorKind::TimedOut)
+        {
+            self.acceptor.handshake_timed_out(peer, &error.to_string());
         }
     }
 }

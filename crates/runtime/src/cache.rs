@@ -11,6 +11,7 @@ use ottla_metadata::Image;
 use ottla_protocol::ids::{BrokerId, Monotonic, Offset};
 
 use crate::freshness::Freshness;
+use crate::log_limit::LogLimits;
 use crate::wait::{WaitList, Waiter, lock_and_wake};
 
 /// The ids of a node and its cluster.
@@ -32,6 +33,7 @@ pub struct MetadataCache {
     image_waiters: Mutex<WaitList>,
     freshness: Mutex<Freshness>,
     epoch: AtomicI64,
+    log_limits: LogLimits,
 }
 
 impl MetadataCache {
@@ -46,6 +48,7 @@ impl MetadataCache {
             image_waiters: Mutex::default(),
             freshness: Mutex::default(),
             epoch: AtomicI64::new(-1),
+            log_limits: LogLimits::default(),
         }
     }
 
@@ -57,6 +60,12 @@ impl MetadataCache {
     /// Returns the cluster id from `meta.properties`.
     pub fn cluster_id(&self) -> &str {
         &self.identity.cluster_id
+    }
+
+    /// Returns the rate limits of the node's log lines.
+    #[doc(hidden)]
+    pub fn log_limits(&self) -> &LogLimits {
+        &self.log_limits
     }
 
     /// Returns the configuration without dynamic settings.

@@ -35,6 +35,13 @@ pub trait Runtime: Send + Sync + 'static {
     /// Ends the process after a fatal error that a restart may fix.
     fn exit(&self, reason: &str);
 
+    /// Whether the calling thread may write to a log directory itself, rather than in a job. A timer thread may not,
+    /// because any write can pause. Nor may a network thread while the directory is known to be slow.
+    #[doc(hidden)]
+    fn may_write_inline(&self, _log_dir: &Path) -> bool {
+        true
+    }
+
     /// Returns 128 unpredictable bits.
     fn random_u128(&self) -> u128 {
         (u128::from(self.random()) << 64) | u128::from(self.random())

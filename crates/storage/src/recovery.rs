@@ -224,7 +224,10 @@ impl Log {
     }
 
     fn trim_epochs(&mut self) {
-        let end = self.epochs.truncate_from_end(self.next_offset.max(Offset(1)));
+        // A log without records keeps the epoch at its end, because no batch shows which history it belongs to.
+        let is_empty = self.log_start == self.next_offset;
+        let kept_end = if is_empty { self.next_offset.plus(1) } else { self.next_offset };
+        let end = self.epochs.truncate_from_end(kept_end);
         let start = self.epochs.truncate_from_start(self.log_start);
         if end || start {
             self.unsynced.epochs.change();

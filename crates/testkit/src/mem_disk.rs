@@ -47,6 +47,7 @@ struct Inner {
     /// The modification time that a write gives its file.
     time: Option<SystemTime>,
     during_sync: Option<Box<dyn FnOnce() + Send>>,
+    during_write: Option<Box<dyn FnOnce() + Send>>,
 }
 
 impl Default for MemDisk {
@@ -85,6 +86,7 @@ impl MemDisk {
             looks_restored: false,
             time: None,
             during_sync: None,
+            during_write: None,
         };
         Self { inner: Arc::new(Mutex::new(inner)) }
     }
@@ -97,6 +99,12 @@ impl MemDisk {
     /// Runs `action` inside the next sync of a file, as another thread would while the sync blocks.
     pub fn during_next_sync(&self, action: impl FnOnce() + Send + 'static) {
         self.inner.lock().during_sync = Some(Box::new(action));
+    }
+
+    /// Runs `action` before the next write to a file takes effect, as another thread would while the write blocks.
+    #[doc(hidden)]
+    pub fn during_next_write(&self, action: impl FnOnce() + Send + 'static) {
+        self.inner.lock().during_write = Some(Box::new(action));
     }
 
     /// The disk after the machine went down now, with a subset of the unsynced changes that belongs
@@ -606,6 +614,10 @@ impl DiskFile for MemFile {
 
     fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         self.writable()?;
+        let action = self.inner.lock().during_write.take();
+        if let Some(action) = action {
+            action();
+        }
         let mut inner = self.inner.lock();
         let bytes = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
         let path = inner.state.path_of(self.ino);

@@ -106,6 +106,72 @@ async fn frames_wait_in_order_for_the_memory_budget() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_frames_of_a_slow_disk_hold_a_quarter_of_the_budget_and_resume_in_order() {
+    const LEN: usize = 100_000;
+    const HEALTHY: u8 = 100;
+    static WAKERS: parking_lot::Mutex<Vec<ottla_net::Waker>> = parking_lot::Mutex::new(Vec::new());
+    let budget = MemoryBudget::for_clients(4 * LEN);
+    let (running, _log) = start_scripted(Settings::default(), budget, |c| {
+        c.slow_disk = |head| (head.first() != Some(&HEALTHY)).then_some(0);
+        c.on_poll = |c, _| {
+            if let Some(frame) = c.frames.pop_front() {
+                c.answer(&frame[..1]);
+            }
+        };
+        c.on_frame = |c, now| {
+            if c.frames[0][0] == HEALTHY {
+                (c.on_poll)(c, now);
+            }
+        };
+        WAKERS.lock().push(c.waker.clone());
+    });
+    let mut clients = Vec::new();
+    for i in 0..6_u8 {
+        let mut stream = connect(running.address).await;
+        clients.push(tokio::spawn(async move {
+            send(&mut stream, &framed(&vec![i; LEN])).await;
+            receive(&mut stream).await
+        }));
+        until(|| {
+            let counters = running.metrics.read();
+            (counters.frames_in, counters.budget_waits) == (1, u64::from(i))
+        })
+        .await;
+    }
+    assert_eq!(running.budget.used(), LEN);
+    let mut healthy = connect(running.address).await;
+    send(&mut healthy, &framed(&vec![HEALTHY; 3 * LEN])).await;
+    assert_eq!(receive(&mut healthy).await, [HEALTHY].as_slice());
+    for (i, client) in clients.into_iter().enumerate() {
+        until(|| running.metrics.read().frames_in == i as u64 + 2).await;
+        WAKERS.lock()[i].wake();
+        assert_eq!(client.await.unwrap(), [i as u8].as_slice());
+    }
+    until(|| running.budget.used() == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_sender_gives_up_the_part_of_a_slow_disk() {
+    const LEN: usize = 1 << 20;
+    let budget = MemoryBudget::for_clients(4 * LEN);
+    let (running, _log) = start_scripted(Settings::default(), budget, |c| {
+        c.slow_disk = |_| Some(0);
+        c.on_frame = |c, _| {
+            let frame = c.frames.pop_front().unwrap();
+            c.answer(&frame[..1]);
+        };
+    });
+    let (mut stalled, mut next) = (connect(running.address).await, connect(running.address).await);
+    let frame = framed(&vec![1; LEN]);
+    send(&mut stalled, &frame[..200]).await;
+    until(|| running.budget.used() > 0).await;
+    send(&mut next, &framed(&vec![2; 50_000])).await;
+    assert_eq!(receive(&mut next).await, [2].as_slice());
+    send(&mut stalled, &frame[200..]).await;
+    assert_eq!(receive(&mut stalled).await, [1].as_slice());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frame_larger_than_the_budget_is_read_when_it_is_alone() {
     let (running, _) = start_scripted(Settings::default(), MemoryBudget::new(1000), |c| {
         c.on_frame = |c, _| {

@@ -217,6 +217,7 @@ pub struct Scripted {
     pub close: Option<String>,
     pub defers_read: bool,
     pub file: Option<Arc<dyn FileSource>>,
+    pub slow_disk: fn(&[u8]) -> Option<usize>,
     pub on_frame: fn(&mut Scripted, Instant),
     pub on_poll: fn(&mut Scripted, Instant),
 }
@@ -234,6 +235,7 @@ impl Scripted {
             close: None,
             defers_read: false,
             file: None,
+            slow_disk: |_| None,
             on_frame: nothing,
             on_poll: nothing,
         }
@@ -247,6 +249,9 @@ impl Scripted {
 impl Connection for Scripted {
     fn ready_for_frame(&self) -> bool {
         self.frames.len() < self.frames_max
+    }
+    fn slow_disk(&self, head: &[u8]) -> Option<usize> {
+        (self.slow_disk)(head)
     }
     fn frame(&mut self, frame: Bytes, now: Instant) {
         self.frames.push_back(frame);
