@@ -11,6 +11,8 @@ mod grouping;
 mod partition;
 mod quorum;
 mod report;
+#[doc(hidden)]
+pub mod restart;
 mod state;
 mod stop_impact;
 #[doc(hidden)]

@@ -1,6 +1,7 @@
 //! The ACLs of a cluster, indexed by resource pattern and principal. Kafka's counterparts are
 //! `AclCache` and `StandardAuthorizerData`.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -39,8 +40,8 @@ struct PatternIndex {
     prefixed: OrdMap<Arc<str>, ByPrincipal>,
 }
 
-/// The ACLs of one resource pattern, by principal.
-type ByPrincipal = OrdMap<Arc<str>, Arc<Vec<Rule>>>;
+/// The ACLs of one resource pattern, by principal and id.
+type ByPrincipal = OrdMap<Arc<str>, Arc<BTreeMap<Uuid, Rule>>>;
 
 #[derive(Debug, Clone, PartialEq)]
 struct Rule {
@@ -91,7 +92,7 @@ impl Rules {
         });
         let by_principal = patterns.and_then(|patterns| patterns.get(acl.resource_name.as_str()));
         let rules = by_principal.and_then(|found| found.get(acl.principal.as_str()));
-        rules.into_iter().flat_map(|rules| rules.iter()).map(|rule| rule.acl.as_ref())
+        rules.into_iter().flat_map(|rules| rules.values()).map(|rule| rule.acl.as_ref())
     }
 
     /// Adds an ACL, replacing any with the same id.
@@ -103,7 +104,7 @@ impl Rules {
         let rules = patterns.entry(acl.resource_name.as_str().into()).or_default();
         let rules = rules.entry(acl.principal.as_str().into()).or_default();
         let host = Host::parse(&acl.host);
-        Arc::make_mut(rules).push(Rule { acl, host });
+        Arc::make_mut(rules).insert(acl.id, Rule { acl, host });
     }
 
     /// Removes an ACL and returns whether it existed.
@@ -114,7 +115,7 @@ impl Rules {
         let Some(by_principal) = patterns.get_mut(name) else { return true };
         if let Some(rules) = by_principal.get_mut(principal) {
             let rules = Arc::make_mut(rules);
-            rules.retain(|rule| rule.acl.id != id);
+            rules.remove(&id);
             if rules.is_empty() {
                 by_principal.remove(principal);
             }
@@ -146,8 +147,8 @@ impl Rules {
                 found = AclMatch::NoMatch;
             }
             for principal in [action.principal, EVERYBODY] {
-                let rules = by_principal.get(principal).map(|rules| rules.as_slice());
-                for rule in rules.unwrap_or_default() {
+                let Some(rules) = by_principal.get(principal) else { continue };
+                for rule in rules.values() {
                     match rule.permission_for(action) {
                         Some(Permission::Deny) => return AclMatch::Denied(&rule.acl),
                         Some(Permission::Allow) if !matches!(found, AclMatch::Allowed(_)) => {
@@ -167,7 +168,6 @@ impl Rules {
         let Some(index) = self.index(action.resource.kind()) else { return false };
         let has_permission = |by_principal: &ByPrincipal, permission: Permission| {
             [action.principal, EVERYBODY].iter().any(|principal| {
-                let rules = by_principal.get(*principal).map(|rules| rules.as_slice());
                 let is_match = |rule: &Rule| {
                     let operation = Operation::from_code(rule.acl.operation);
                     let is_same = operation == Some(action.operation);
@@ -175,7 +175,7 @@ impl Rules {
                         && rule.acl.permission == permission.code()
                         && rule.host.matches(action.host)
                 };
-                rules.unwrap_or_default().iter().any(is_match)
+                by_principal.get(*principal).is_some_and(|rules| rules.values().any(is_match))
             })
         };
         let denies = |by_principal| has_permission(by_principal, Permission::Deny);

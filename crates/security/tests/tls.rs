@@ -4,8 +4,11 @@
 
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
-use ottla_security::tls::{ClientAuth, Files, MappingRules, Names, Settings, TlsError};
+use ottla_security::tls::{
+    CertificateRequests, ClientAuth, Credential, Files, MappingRules, Names, Settings, TlsError,
+};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
@@ -13,7 +16,7 @@ use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
+use rustls::{ClientConfig, ClientConnection, HandshakeKind, ServerConfig, ServerConnection};
 
 /// A temporary directory for the files of `keytool` and `openssl`.
 struct Dir(tempfile::TempDir);
@@ -75,6 +78,16 @@ fn connect(
     client: Arc<ClientConfig>,
     name: &str,
 ) -> Result<Option<Names>, String> {
+    let server = accept(server, client, name)?;
+    Ok(server.peer_certificates().map(|chain| Names::of(&chain[0]).unwrap()))
+}
+
+/// Runs a handshake in memory, and returns the server's side of the connection.
+fn accept(
+    server: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
+    name: &str,
+) -> Result<ServerConnection, String> {
     let name = ServerName::try_from(name.to_owned()).unwrap();
     let mut client = ClientConnection::new(client, name).unwrap();
     let mut server = ServerConnection::new(server).unwrap();
@@ -98,7 +111,7 @@ fn connect(
             client.process_new_packets().map_err(|error| format!("client: {error}"))?;
         }
     }
-    Ok(server.peer_certificates().map(|chain| Names::of(&chain[0]).unwrap()))
+    Ok(server)
 }
 
 /// Creates PKCS#12 and JKS key and trust stores with `keytool`.
@@ -523,5 +536,154 @@ proptest! {
         }
         input.truncate(length.map_or(usize::MAX, |length| length.index(input.len())));
         ottla_fixtures::trust_inputs::run(&input);
+    }
+}
+
+#[test]
+fn a_listener_that_verifies_clients_resumes_no_session_and_its_clients_notice_the_request() {
+    let dir = Dir::new();
+    dir.issue("localhost", "localhost", LEAF, "");
+    for protocol in ["TLSv1.2", "TLSv1.3"] {
+        for (auth, verifies) in [("none", false), ("requested", true), ("required", true)] {
+            let (settings, files) = dir.settings(&format!(
+                "{PEM} ssl.keystore.location=localhost.pem ssl.truststore.location=localhost.crt \
+                 ssl.client.auth={auth} ssl.enabled.protocols={protocol}"
+            ));
+            let requests = Arc::<CertificateRequests>::default();
+            let server = settings.server(&files).unwrap().config;
+            let client = settings.observed_client(&files, &requests).unwrap();
+            assert_eq!(requests.latest(), None);
+            let [_, second] = [0, 1]
+                .map(|_| accept(Arc::clone(&server), Arc::clone(&client), "localhost").unwrap());
+            let is_resumed = second.handshake_kind() == Some(HandshakeKind::Resumed);
+            assert_eq!(
+                (is_resumed, requests.latest()),
+                (!verifies, Some(verifies)),
+                "{protocol} {auth}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_check_of_a_node_predicts_the_handshake_with_its_peer() {
+    let dir = Dir::new();
+    dir.issue("ca", "ca", CA, "");
+    for usage in ["serverAuth", "clientAuth", "serverAuth,clientAuth", "anyExtendedKeyUsage"] {
+        dir.issue("localhost", "ca", &format!("extendedKeyUsage={usage}"), "");
+        for trusted in ["ca", "localhost"] {
+            for auth in ["none", "requested", "required"] {
+                let text = format!(
+                    "{PEM} ssl.keystore.location=localhost.pem ssl.truststore.location={trusted}.crt \
+                     ssl.client.auth={auth}"
+                );
+                let (settings, files) = dir.settings(&text);
+                let predicted = settings.trust_each_other(&files, UnixTime::now());
+                let seen = dir.handshake(&text, &text, "localhost");
+                assert_eq!(
+                    predicted.is_ok(),
+                    seen.is_ok(),
+                    "{usage}, {text}: {predicted:?}, {seen:?}"
+                );
+            }
+        }
+    }
+}
+
+const DAY: u64 = 24 * 60 * 60;
+
+impl Dir {
+    /// Creates the chain `leaf`, `mid`, `root` and variants of its certificates, each as `NAME-DAYS.crt`.
+    /// `cross` is `root` as signed by the CA `old`.
+    fn issue_periods(&self) {
+        self.write("ca", CA);
+        self.write("leaf", LEAF);
+        for name in ["old", "root", "mid", "leaf"] {
+            self.run(&format!("openssl ecparam -name prime256v1 -genkey -noout -out {name}.key"));
+            self.run(&format!("openssl req -new -key {name}.key -subj /CN={name} -out {name}.csr"));
+        }
+        for (file, name, signer, periods) in [
+            ("old", "old", "-signkey old.key", &[900][..]),
+            ("root", "root", "-signkey root.key", &[5, 800]),
+            ("cross", "root", "-CA old-900.crt -CAkey old.key", &[2, 700]),
+            ("mid", "mid", "-CA root-800.crt -CAkey root.key", &[3, 600]),
+            ("leaf", "leaf", "-CA mid-600.crt -CAkey mid.key", &[1, 100]),
+        ] {
+            let extensions = if name == "leaf" { "leaf" } else { "ca" };
+            for days in periods {
+                self.run(&format!(
+                    "openssl x509 -req -in {name}.csr {signer} -extfile {extensions} -days {days} \
+                     -out {file}-{days}.crt"
+                ));
+            }
+        }
+    }
+
+    /// Both arguments list certificates of [`Self::issue_periods`].
+    fn credential(&self, chain: &str, trusted: &str) -> Credential {
+        let join = |names: &str| {
+            names
+                .split_whitespace()
+                .map(|name| self.text(&format!("{name}.crt")))
+                .collect::<String>()
+        };
+        self.write("keys", &(self.text("leaf.key") + &join(chain)));
+        self.write("trust", &join(trusted));
+        let trust = if trusted.is_empty() { "" } else { "ssl.truststore.location=trust" };
+        let (settings, files) = self.settings(&format!("{PEM} ssl.keystore.location=keys {trust}"));
+        settings.credential(&files).unwrap()
+    }
+}
+
+#[test]
+fn a_credential_lasts_as_long_as_its_latest_ending_path() {
+    let dir = Dir::new();
+    dir.issue_periods();
+    // Each row has the first certificate to expire, and whether the chain is still valid on day 10.
+    for (chain, trusted, first, is_valid) in [
+        ("leaf-100 mid-600", "root-800", "CN=leaf 100 Always keys", true),
+        ("leaf-100 mid-3", "root-800", "CN=mid 3 Always keys", false),
+        ("leaf-1 mid-3", "root-800", "CN=leaf 1 Always keys", false),
+        ("leaf-100 mid-3 mid-600", "root-800", "CN=leaf 100 Always keys", true),
+        ("leaf-100 mid-600 cross-2", "root-800 old-900", "CN=leaf 100 Always keys", true),
+        ("leaf-100 mid-600 cross-2", "old-900", "CN=root 2 Always keys", false),
+        ("leaf-100 mid-600 root-5", "root-800", "CN=leaf 100 Always keys", true),
+        ("leaf-100 mid-600", "root-5", "CN=root 5 Anchor trust", true),
+        ("leaf-100 mid-600", "root-5 root-800", "CN=leaf 100 Always keys", true),
+        ("leaf-100 mid-600", "root-5 old-900", "CN=root 5 Anchor trust", true),
+        ("leaf-100 mid-600 cross-700", "root-5 old-900", "CN=leaf 100 Always keys", true),
+        ("leaf-100 mid-3", "leaf-100", "CN=leaf 100 Always keys", true),
+        ("leaf-100 mid-3", "", "CN=mid 3 Always keys", false),
+        ("leaf-100 mid-600 cross-2", "", "CN=root 2 Possibly keys", true),
+    ] {
+        let (credential, now) = (dir.credential(chain, trusted), UnixTime::now());
+        let expiries = credential.expiries(true, now);
+        let it = expiries.iter().min_by_key(|it| it.not_after).unwrap();
+        let days = (it.not_after.unsigned_abs() - now.as_secs()).div_ceil(DAY);
+        let file = it.store.rsplit('=').next().unwrap();
+        assert_eq!(
+            format!("{} {days} {:?} {file}", it.subject, it.need),
+            first,
+            "{chain}; {trusted}"
+        );
+        let later = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs() + 10 * DAY));
+        let checked = credential.check_validity(later).map_err(|error| error.problem);
+        assert_eq!(checked.is_ok(), is_valid, "{chain}; {trusted}: {checked:?}");
+        assert!(
+            checked.err().is_none_or(|why| why.contains(&format!("{} expired on", it.subject)))
+        );
+    }
+}
+
+#[test]
+fn a_renewal_needs_the_intermediate_ca_of_the_previous_chain() {
+    let dir = Dir::new();
+    dir.issue_periods();
+    let previous = dir.credential("leaf-1 mid-600", "");
+    for (chain, trusted, want) in
+        [("leaf-100 mid-600", "", true), ("leaf-100", "", false), ("leaf-100", "mid-600", true)]
+    {
+        let checked = dir.credential(chain, trusted).check_complete(&previous, UnixTime::now());
+        assert_eq!(checked.is_ok(), want, "{chain}; {trusted}: {checked:?}");
     }
 }

@@ -11,7 +11,7 @@ pub struct Realms {
     /// `default_realm`, which applies to principals that name no realm.
     pub default: Option<String>,
     kdcs: BTreeMap<String, Vec<String>>,
-    /// The section `[domain_realm]`: maps a `host` or `.domain` to its realm.
+    /// The section `[domain_realm]`: maps a `host`, `domain` or `.domain` to its realm.
     domains: BTreeMap<String, String>,
     default_tgs_enctypes: Option<String>,
     permitted_enctypes: Option<String>,
@@ -69,11 +69,13 @@ impl Realms {
             .unwrap_or_default()
     }
 
-    /// The realm that `[domain_realm]` assigns to a host, if any.
+    /// The realm that `[domain_realm]` assigns to a host, if any. As in Java, the longest domain wins, and
+    /// `.domain` takes precedence over `domain`.
     #[must_use]
     pub fn of_host(&self, host: &str) -> Option<&str> {
         let host = host.to_lowercase();
-        let domains = host.match_indices('.').filter_map(|(at, _)| host.get(at..));
+        let starts = host.match_indices('.').flat_map(|(at, _)| [at, at + 1]);
+        let domains = starts.filter_map(|at| host.get(at..));
         let mut names = std::iter::once(host.as_str()).chain(domains);
         names.find_map(|name| self.domains.get(name)).map(String::as_str)
     }
@@ -123,5 +125,20 @@ mod tests {
             assert_eq!(realms.of_host(host), realm, "{host}");
         }
         assert_eq!(Realms::parse(""), Realms::default());
+    }
+
+    #[test]
+    fn a_domain_matches_with_or_without_its_leading_dot() {
+        let realms =
+            Realms::parse("[domain_realm]\nexam = TOP\n.a.exam = DOT\na.exam = BARE\nb.exam = B\n");
+        for (host, realm) in [
+            ("x.b.exam", Some("B")),
+            ("x.a.exam", Some("DOT")),
+            ("a.exam", Some("BARE")),
+            ("x.ab.exam", Some("TOP")),
+            ("x.notexam", None),
+        ] {
+            assert_eq!(realms.of_host(host), realm, "{host}");
+        }
     }
 }

@@ -149,6 +149,18 @@ struct Challenge {
     messages: String,
 }
 
+impl Challenge {
+    /// Whether the password or token is still the same. A client can hold an exchange open across its revocation.
+    fn is_current(&self, hash: Hash, directory: &dyn Directory) -> bool {
+        let current = if self.login.as_ref().is_some_and(|login| login.by_token) {
+            directory.token(hash, &self.user).map(|token| token.keys)
+        } else {
+            directory.scram(hash, &self.user)
+        };
+        current.is_some_and(|current| self.keys.stored_key.is(current.stored_key.reveal()))
+    }
+}
+
 /// The GS2 flag of a client without channel binding. As in Kafka, the server offers no channel
 /// binding and rejects the other flags, `y` and `p`.
 const HEADER: &str = "n,";
@@ -167,7 +179,7 @@ impl Server {
         let text = str::from_utf8(message).map_err(|_| malformed("invalid UTF-8"))?;
         match self.challenge.take() {
             None => self.first(text, directory),
-            Some(challenge) => self.last(text, challenge),
+            Some(challenge) => self.last(text, challenge, directory),
         }
     }
 
@@ -224,7 +236,12 @@ impl Server {
     }
 
     /// Handles client-final-message: `c=GS2 HEADER,r=NONCE[,EXTENSION]...,p=PROOF`
-    fn last(&self, text: &str, challenge: Challenge) -> Result<Step, Refusal> {
+    fn last(
+        &self,
+        text: &str,
+        challenge: Challenge,
+        directory: &dyn Directory,
+    ) -> Result<Step, Refusal> {
         let (hash, mechanism) = (self.hash, Mechanism::Scram(self.hash));
         let malformed = |what: &str| Refusal::malformed(mechanism, what);
         let (without_proof, proof) =
@@ -247,7 +264,8 @@ impl Server {
         let client_key: Vec<u8> =
             proof.iter().zip(&signature).map(|(one, other)| one ^ other).collect();
         let is_valid = challenge.keys.stored_key.is(&hash.digest(&client_key))
-            && proof.len() == signature.len();
+            && proof.len() == signature.len()
+            && challenge.is_current(hash, directory);
         match challenge.login.filter(|_| is_valid) {
             Some(login) => {
                 let signature = hash.mac(challenge.keys.server_key.reveal(), &messages);

@@ -3,6 +3,8 @@
 //! Callers supply the contents of files. `ottla-net` owns the sockets and runs the handshakes.
 
 mod certificate;
+mod credential;
+mod expiry;
 mod extensions;
 mod host_name;
 mod jks;
@@ -13,11 +15,18 @@ mod pem;
 mod policies;
 mod private_key;
 mod rejection;
+mod requests;
 mod settings;
 mod signature;
 mod store;
 mod verify;
 
+#[doc(hidden)]
+pub use self::{
+    credential::Credential,
+    expiry::{Expiry, Need},
+    requests::CertificateRequests,
+};
 pub use certificate::{Changes, Lifetime, Names};
 pub use mapping::{MappingRules, RuleError};
 pub use settings::{ClientAuth, Files, Server, Settings};

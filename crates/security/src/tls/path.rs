@@ -30,6 +30,17 @@ pub(super) struct Trust {
     pub(super) subjects: Vec<DistinguishedName>,
 }
 
+/// How much of a peer's certificates a check covers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// What a handshake checks.
+    Everything,
+    /// Everything but the leaf's usage.
+    Chain,
+    /// Everything but the leaf's usage and validity period.
+    Issuers,
+}
+
 /// A certificate that the peer sent.
 struct Link<'a> {
     certificate: X509Certificate<'a>,
@@ -42,6 +53,7 @@ struct Search<'a> {
     trust: &'a Trust,
     role: Role,
     now: UnixTime,
+    scope: Scope,
     steps_left: usize,
     /// Whether the peer's order of certificates is ignored.
     is_building: bool,
@@ -64,9 +76,25 @@ impl Trust {
         Ok(trust)
     }
 
+    pub(super) fn anchors(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+        self.anchors.iter().map(|(_, der)| der)
+    }
+
     /// Checks a peer's certificate and the other certificates that it sent, but not its host name.
     pub(super) fn check(
         &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        role: Role,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        self.check_within(Scope::Everything, own, others, role, now)
+    }
+
+    /// Runs a part of [`Self::check`].
+    pub(super) fn check_within(
+        &self,
+        scope: Scope,
         own: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         role: Role,
@@ -83,18 +111,32 @@ impl Trust {
         let leaf = chain.first().ok_or(Error::NoCertificatesPresented)?;
         PublicKey::of(&leaf.certificate).map_err(|why| rejection::of(&leaf.certificate, &why))?;
         if self.anchors.iter().any(|(_, anchor)| anchor == own) {
-            return check_dates(&leaf.certificate, now);
+            return if scope == Scope::Issuers {
+                Ok(())
+            } else {
+                check_dates(&leaf.certificate, now)
+            };
         }
         let presented = self.presented_path(&chain);
         let is_building = presented.is_none();
-        let mut search =
-            Search { trust: self, role, now, steps_left: STEPS_MAX, is_building, error: None };
+        let mut search = Search {
+            trust: self,
+            role,
+            now,
+            scope,
+            steps_left: STEPS_MAX,
+            is_building,
+            error: None,
+        };
         let is_valid = match presented {
             Some(path) => search.ends_at_anchor(&path.iter().collect::<Vec<_>>()),
             None => search.extend(&mut vec![leaf], &chain),
         };
         if !is_valid {
             return Err(search.error.unwrap_or_else(|| CertificateError::UnknownIssuer.into()));
+        }
+        if scope != Scope::Everything {
+            return Ok(());
         }
         extensions::check_usage(&leaf.certificate, role)
             .map_err(|why| rejection::of(&leaf.certificate, &why))
@@ -192,7 +234,9 @@ impl Search<'_> {
             if !(index == 0 && is_old) {
                 extensions::check_issuer(issuer).map_err(|why| rejection::of(issuer, &why))?;
             }
-            check_dates(&link.certificate, self.now)?;
+            if self.scope != Scope::Issuers || index + 1 < path.len() {
+                check_dates(&link.certificate, self.now)?;
+            }
             issuer = &link.certificate;
         }
         let of_anchor = NameConstraints::of(anchor).map_err(|why| rejection::of(anchor, &why))?;
@@ -252,7 +296,7 @@ fn check_signature(
     is_valid.then_some(()).ok_or_else(|| CertificateError::BadSignature.into())
 }
 
-fn check_dates(certificate: &X509Certificate<'_>, time: UnixTime) -> Result<(), Error> {
+pub(super) fn check_dates(certificate: &X509Certificate<'_>, time: UnixTime) -> Result<(), Error> {
     let unix = |seconds: i64| {
         UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds.max(0).unsigned_abs()))
     };

@@ -4,22 +4,20 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rustls::CertificateError::{BadSignature, UnknownIssuer};
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::UnixTime;
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{
-    ClientConfig, Error, ServerConfig, SignatureScheme, SupportedProtocolVersion, version,
-};
+use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion, version};
 
 use super::certificate::{Changes, Lifetime, Names};
-use super::extensions::Role;
+use super::credential::Credential;
 use super::path::Trust;
+use super::requests::CertificateRequests;
 use super::store::{self, KeyPair, Passwords};
 use super::verify::{ClientVerifier, ServerVerifier};
-use super::{TlsError, private_key, rejection};
+use super::{TlsError, private_key};
 use crate::Secret;
 
 /// The `ssl.*` settings of one listener, for incoming or outgoing connections.
@@ -170,7 +168,12 @@ impl Settings {
                 builder.with_client_cert_verifier(Arc::new(ClientVerifier { trust, is_required }))
             }
         };
-        let config = builder.with_cert_resolver(Arc::new(keys));
+        let mut config = builder.with_cert_resolver(Arc::new(keys));
+        if self.client_auth != ClientAuth::None {
+            // A resumed session skips the verifier, so it would outlive the client's certificate.
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+        }
         Ok((Server { config: Arc::new(config), names }, lifetime))
     }
 
@@ -179,44 +182,79 @@ impl Settings {
     /// # Errors
     /// The trust store is missing, a store is unusable, or no configured cipher suite is supported.
     pub fn client(&self, files: &Files) -> Result<Arc<ClientConfig>, TlsError> {
+        self.observed_client(files, &Arc::default())
+    }
+
+    /// Like [`Self::client`], and records in `requests` whether servers request a client certificate.
+    ///
+    /// # Errors
+    /// As for [`Self::client`].
+    #[doc(hidden)]
+    pub fn observed_client(
+        &self,
+        files: &Files,
+        requests: &Arc<CertificateRequests>,
+    ) -> Result<Arc<ClientConfig>, TlsError> {
         let provider = self.provider()?;
         let Some(trust) = self.trust(files.trusted.as_deref())? else {
             let problem = "not set, but a trust store is required to verify other nodes";
             return Err(TlsError::new("ssl.truststore.location", problem));
         };
         let pairs = self.keys(files.keys.as_deref())?.unwrap_or_default();
-        let keys = self.certified(pairs)?;
+        let keys = ClientKeys { keys: self.certified(pairs)?, requests: Arc::clone(requests) };
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&self.protocols)
             .map_err(|error| TlsError::new("ssl.cipher.suites", error.to_string()))?;
-        let verifier = ServerVerifier { trust, checks_names: self.checks_names };
+        let verifier = ServerVerifier {
+            trust,
+            checks_names: self.checks_names,
+            requests: Arc::clone(requests),
+        };
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(keys))))
     }
 
     /// Checks that nodes with these settings would trust each other's certificate, ignoring host
-    /// names.
+    /// names. If they verify clients, it must also be valid for a client.
     ///
     /// # Errors
     /// The trust store does not trust the key store's certificate, or a store cannot be read.
     pub fn trust_each_other(&self, files: &Files, now: UnixTime) -> Result<(), TlsError> {
-        let trust = self.trust(files.trusted.as_deref())?;
-        let pairs = self.keys(files.keys.as_deref())?.unwrap_or_default();
-        let (Some(trust), Some(pair)) = (trust, pairs.first()) else { return Ok(()) };
-        let Some((own, above)) = pair.chain.split_first() else { return Ok(()) };
-        trust.check(own, above, Role::Server, now).map_err(|error| {
-            let advice = match error {
-                Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
-                    ": add the CA that signed it"
-                }
-                _ => "",
-            };
-            self.trust_store.error(format!(
-                "the trust store does not trust the certificate of {}, so nodes with these \
-                 settings would reject each other ({}){advice}",
-                self.key_store.label(),
-                rejection::message(&error)
-            ))
+        let credential = self.credential(files)?;
+        credential.check_trusted_by(&credential, now)?;
+        if !credential.has_trust_store() {
+            return Ok(());
+        }
+        credential.check_server_usage(now)?;
+        if self.client_auth == ClientAuth::None {
+            Ok(())
+        } else {
+            credential.check_client_usage(now)
+        }
+    }
+
+    /// Reads the certificates of both stores, for the checks that predict a peer's verdict.
+    ///
+    /// # Errors
+    /// The key store is unusable. An unusable trust store fails only the checks that need it.
+    #[doc(hidden)]
+    pub fn credential(&self, files: &Files) -> Result<Credential, TlsError> {
+        let (mut chains, mut algorithms) = (Vec::new(), Vec::new());
+        for KeyPair { key, chain } in self.keys(files.keys.as_deref())?.unwrap_or_default() {
+            let loaded = chain.first().and_then(|own| private_key::load(&key, own).ok());
+            let algorithm = loaded.map(|key| key.algorithm());
+            // A handshake chooses a later key only for its algorithm.
+            if !algorithms.contains(&algorithm) {
+                algorithms.push(algorithm);
+                chains.push(chain);
+            }
+        }
+        Ok(Credential {
+            chains,
+            trust: self.trust(files.trusted.as_deref()),
+            key_store: self.key_store.label(),
+            trust_store: self.trust_store.label(),
+            checks_names: self.checks_names,
         })
     }
 
@@ -391,13 +429,21 @@ impl ResolvesServerCert for Keys {
     }
 }
 
-impl ResolvesClientCert for Keys {
+/// The keys that a client presents if the server requests a certificate.
+#[derive(Debug)]
+struct ClientKeys {
+    keys: Keys,
+    requests: Arc<CertificateRequests>,
+}
+
+impl ResolvesClientCert for ClientKeys {
     fn resolve(&self, _: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.choose(schemes)
+        self.requests.record_request();
+        self.keys.choose(schemes)
     }
 
     fn has_certs(&self) -> bool {
-        !self.0.is_empty()
+        !self.keys.0.is_empty()
     }
 }
 

@@ -1,5 +1,7 @@
 //! The certificate verifiers that `rustls` calls during a handshake.
 
+use std::sync::Arc;
+
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -11,6 +13,7 @@ use rustls::{
 use super::certificate::parse;
 use super::extensions::Role;
 use super::path::Trust;
+use super::requests::CertificateRequests;
 use super::signature::{PublicKey, signature_schemes};
 use super::{host_name, rejection};
 
@@ -70,6 +73,7 @@ pub(super) struct ServerVerifier {
     pub(super) trust: Trust,
     /// `ssl.endpoint.identification.algorithm=https`.
     pub(super) checks_names: bool,
+    pub(super) requests: Arc<CertificateRequests>,
 }
 
 impl ServerCertVerifier for ServerVerifier {
@@ -81,6 +85,7 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        self.requests.record_handshake();
         self.trust.check(certificate, chain, Role::Server, now)?;
         if self.checks_names {
             host_name::check(&parse(certificate).ok_or(CertificateError::BadEncoding)?, name)?;
