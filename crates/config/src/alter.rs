@@ -67,9 +67,9 @@ pub fn apply(
 ) -> Result<Delta, AlterError> {
     let after = changed(kind, existing, changes)?;
     // Another release may have stored a key that this one lacks, such as `message.format.version`.
-    let is_changed = |name: &str| changes.iter().any(|change| change.name == name);
+    let changed_names: BTreeSet<&str> = changes.iter().map(|change| change.name).collect();
     let mut checked = after.clone();
-    checked.retain(|name, _| kind.find(name).is_some() || is_changed(name));
+    checked.retain(|name, _| kind.find(name).is_some() || changed_names.contains(name.as_str()));
     validate_change(kind, existing, &checked, broker)?;
     Ok(delta(existing, &after))
 }
@@ -297,18 +297,19 @@ fn list_operation(
         return Err(AlterError::InvalidConfig(sentence));
     }
     let current = existing.get(change.name).map(String::as_str).or(row.default.text());
-    let items = |text: &str| -> Vec<String> {
-        text.split(',').map(str::trim).filter(|i| !i.is_empty()).map(str::to_owned).collect()
-    };
-    let mut list = items(current.unwrap_or_default());
-    for item in items(value) {
-        match change.operation {
-            Operation::Append if list.contains(&item) => {}
-            Operation::Append => list.push(item),
-            _ => list.retain(|one| *one != item),
-        }
+    let mut list: Vec<&str> = list_items(current.unwrap_or_default()).collect();
+    if change.operation == Operation::Append {
+        let mut present: BTreeSet<&str> = list.iter().copied().collect();
+        list.extend(list_items(value).filter(|item| present.insert(item)));
+    } else {
+        let subtracted: BTreeSet<&str> = list_items(value).collect();
+        list.retain(|item| !subtracted.contains(item));
     }
     Ok(list.join(","))
+}
+
+fn list_items(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 fn delta(existing: &Settings, after: &Settings) -> Delta {

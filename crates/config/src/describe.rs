@@ -68,6 +68,17 @@ pub fn created_topic(overrides: &Settings, broker: &BrokerConfig) -> Vec<Entry> 
     entries
 }
 
+/// The value that a `CreateTopics` response shows for one of `overrides`. All other entries of [`created_topic`] are
+/// the same for each topic.
+#[doc(hidden)]
+pub fn created_topic_value(
+    name: &str,
+    overrides: &Settings,
+    broker: &BrokerConfig,
+) -> Option<String> {
+    topic::effective(name, overrides, broker).text()
+}
+
 /// All keys of a group.
 pub fn describe_group(overrides: &Settings, broker: &BrokerConfig) -> Vec<Entry> {
     let is_set = |row: &KeyDef| {

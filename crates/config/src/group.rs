@@ -311,6 +311,13 @@ impl ShareRetryConfig {
     }
 }
 
+/// Whether a share group's overrides have `ottla.share.acquire.mode=record_limit`.
+#[doc(hidden)]
+#[must_use]
+pub fn has_record_limit(overrides: &Settings) -> bool {
+    overrides.get("ottla.share.acquire.mode").is_some_and(|mode| mode.trim() == "record_limit")
+}
+
 /// The value of a group key: the override, else what the broker supplies.
 pub(crate) fn effective(
     row: &'static KeyDef,

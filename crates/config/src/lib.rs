@@ -48,12 +48,16 @@ pub use client_metrics::{ClientMetricsConfig, Regex, SELECTORS};
 pub use compat::{TieringSettings, TopicConfig};
 pub use def::{Default, Importance, KeyDef, Support, Type, UpdateMode, Valid};
 pub use describe::REASSIGNMENT_STATE_PREFIX;
+#[doc(hidden)]
+pub use describe::created_topic_value;
 pub use describe::{
     Entry, Synonym, created_topic, describe_broker, describe_broker_defaults,
     describe_client_metrics, describe_group, describe_topic,
 };
 pub use error::{AlterError, ConfigError, Warning};
 pub use field::{CompressionType, ThrottledReplicas, TimestampType};
+#[doc(hidden)]
+pub use group::has_record_limit;
 pub use group::{
     GroupConfig, GroupTimes, OffsetReset, ShareRetryConfig, StreamsClientConfig, validate_group,
 };

@@ -17,6 +17,9 @@ use crate::features::MetadataVersion;
 use crate::random::Random;
 use crate::record::VersionedMessage;
 
+/// The length at which an error message is truncated. It may repeat a client's text, which escaping expands.
+const MESSAGE_BYTES_MAX: usize = 2000;
+
 /// The context in which a controller command runs, such as the current time and the client's
 /// identity.
 pub struct CommandContext<'a> {
@@ -69,7 +72,11 @@ pub(crate) struct CommandError {
 
 impl CommandError {
     pub(crate) fn new(code: impl Into<Errors>, message: impl Into<String>) -> Self {
-        Self { code: code.into(), message: Some(message.into()) }
+        let mut message = message.into();
+        if message.len() > MESSAGE_BYTES_MAX {
+            message = format!("{}…", &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]);
+        }
+        Self { code: code.into(), message: Some(message) }
     }
 
     /// Creates an error without a message.

@@ -214,7 +214,7 @@ impl<'a> PartitionChange<'a> {
             let is_allowed = (self.election == Election::Unclean
                 && (self.most_complete.is_some() || !awaits_first_leader(self.image, self.old)))
                 || self.replicas.len() == 1;
-            let first = self.most_complete.into_iter().chain(recovery::last_leader(self.old));
+            let first = self.most_complete.into_iter().chain(self.old.last_leader());
             let mut candidates = first.chain(self.replicas.iter().copied());
             candidates.find(|id| is_allowed && self.replicas.contains(id) && self.acceptable(*id))
         };

@@ -24,7 +24,8 @@ pub struct LogReport {
     /// The leader epoch of the offline partition, as the reporting broker knows it. The controller
     /// ignores the report if this is not the current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The leader epoch of the last record; [`LeaderEpoch::NONE`] if the log has no record.
+    /// The leader epoch of the last record. If the log has no record, this is [`LeaderEpoch::NONE`], except that the
+    /// partition's last leader reports the epoch at its log end offset.
     pub last_epoch: LeaderEpoch,
     /// The log end offset.
     pub log_end: Offset,

@@ -89,15 +89,6 @@ pub(crate) fn is_needed(partition: &PartitionImage) -> bool {
     partition.leader().is_none() && partition.replicas.len() > 1 && is_unknown
 }
 
-/// Returns the last leader of a leaderless partition, unless that replica is known to have lost its
-/// log.
-pub(crate) fn last_leader(partition: &PartitionImage) -> Option<BrokerId> {
-    match (partition.isr.as_slice(), partition.last_known_elr.as_slice()) {
-        ([only], _) | ([], [only]) => Some(*only),
-        _ => None,
-    }
-}
-
 impl Recovery {
     /// Discards the log positions that a previous incarnation of the broker reported.
     pub(crate) fn forget(&mut self, id: BrokerId) {
@@ -216,7 +207,7 @@ impl Offline {
         // If retention has deleted all records of a log, the log has no last epoch, but may still
         // have the highest end offset. Rank such a log as if it ended in the newest reported epoch,
         // unless the last leader has records: the offsets may then predate an unclean election.
-        let last = last_leader(partition);
+        let last = partition.last_leader();
         let of_last = last.and_then(|id| self.positions.get(&id));
         let last_has_records = of_last.is_some_and(|log| log.last_epoch > LeaderEpoch::NONE);
         let all = || self.positions.values();
@@ -271,7 +262,7 @@ impl Scan<'_> {
             partition.replicas.iter().filter(|broker| !offline.positions.contains_key(broker));
         let (unsupported, mut absent): (Vec<BrokerId>, Vec<BrokerId>) = unreported
             .partition(|broker| is_active(broker) && self.can_report.get(broker) == Some(&false));
-        let last = last_leader(partition).filter(|id| !self.image.has_lost(partition, *id));
+        let last = partition.last_leader().filter(|id| !self.image.has_lost(partition, *id));
         if let Some(last) = last.filter(|last| unsupported.contains(last)) {
             // The last leader's broker does not support reporting log positions, so the logs cannot
             // be compared. Elect the last leader, as Kafka does.
@@ -290,7 +281,7 @@ impl Scan<'_> {
         absent.retain(|broker| Some(*broker) == last || may_return(*broker));
         // Skip absent replicas only where Kafka would elect a leader too: the last one has returned.
         let may_skip =
-            looks_intact && last_leader(partition).is_some_and(|id| !absent.contains(&id));
+            looks_intact && partition.last_leader().is_some_and(|id| !absent.contains(&id));
         if !(absent.is_empty() || (may_skip && self.has_timed_out(offline, &absent))) {
             return Err(OfflineReason::Absent(raw_ids(&absent)));
         }

@@ -51,6 +51,15 @@ pub(super) const KEYS: &[KeyDef] = &per_resource([
         "Dead letter topic for the undeliverable records of this share group; empty for none.",
     )
     .read(),
+    KeyDef::string(
+        "ottla.share.acquire.mode",
+        Is("client"),
+        "With `record_limit`, a member of this share group acquires no more records than its \
+         `max.poll.records`. With `client`, the member's `share.acquire.mode` decides, and by default \
+         it acquires whole batches.",
+    )
+    .valid(OneOf(&["client", "record_limit"]))
+    .read(),
     KeyDef::int(
         "ottla.share.retry.backoff.ms",
         Is("0"),

@@ -20,8 +20,9 @@ broker_settings! {
     pub NUM_REPLICA_FETCHERS: i32 = KeyDef::int(
         "num.replica.fetchers",
         Is("1"),
-        "Number of connections over which a broker replicates from each other broker; at most 128 \
-         are used. Partitions with `flush.messages=1` have as many again.",
+        "Number of connections over which a broker replicates from each other broker into each \
+         log directory; at most 128 per broker are used. Partitions with `flush.messages=1` have \
+         as many again.",
     )
     .valid(AtLeast(1))
     .high()

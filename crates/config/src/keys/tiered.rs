@@ -235,7 +235,8 @@ broker_settings! {
     pub REMOTE_FETCH_MAX_WAIT_MS: i32 = KeyDef::int(
         "remote.fetch.max.wait.ms",
         Is("500"),
-        "How long a Fetch request waits for remote storage. The download continues afterwards.",
+        "How long a Fetch request waits for remote storage, unless its own maximum wait is longer. \
+         The download continues afterwards.",
     )
     .valid(AtLeast(1))
     .cluster_wide();

@@ -1,6 +1,6 @@
 //! CreateAcls and DeleteAcls (KIP-140, 290); the counterpart of Kafka's `AclControlManager`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_acls_request::AclCreation;
@@ -15,7 +15,7 @@ use ottla_protocol::messages::{
 };
 use ottla_security::acl::CLUSTER_NAME;
 use ottla_security::{
-    Acl, Filter, Operation, PatternType, Permission, ResourceType, is_valid_host, principal,
+    Acl, Filter, Operation, PatternType, Permission, ResourceType, Rules, is_valid_host, principal,
 };
 
 use super::acl_search::AclSearch;
@@ -24,26 +24,18 @@ use crate::command::CommandError;
 use crate::image::convert::{acl_record, text};
 use crate::record::VersionedMessage;
 
-/// The maximum number of ACLs in one DeleteAcls response. An ACL counts once for each filter that
-/// matches it.
-const MATCHES_MAX: usize = 100_000;
-
 impl Run for CreateAclsRequest {
     type Response = CreateAclsResponse;
 
     /// Validates each ACL independently. Creating an existing ACL succeeds without a record.
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, CreateAclsResponse) {
-        let mut new_acls: Vec<Acl> = Vec::new();
-        let mut seen = BTreeSet::new();
-        let mut create = |creation: &AclCreation| {
+        let mut records = Vec::new();
+        let mut known = KnownAcls { rules: env.image.rules(), entries: BTreeMap::new() };
+        let mut create = |creation| {
             let mut acl = validate(env, creation)?;
-            let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission];
-            let names = [&creation.resource_name, &creation.principal, &creation.host];
-            let is_first = seen.insert((codes, names.map(Clone::clone)));
-            let same = |other: &Acl| Acl { id: acl.id, ..other.clone() } == acl;
-            if is_first && !env.image.rules().same_pattern(&acl).any(same) {
+            if known.insert(creation, &acl) {
                 acl.id = env.ctx.random.uuid();
-                new_acls.push(acl);
+                records.push(VersionedMessage::v0(acl_record(&acl)));
             }
             Ok(())
         };
@@ -56,8 +48,47 @@ impl Run for CreateAclsRequest {
             },
         };
         let results = self.creations.iter().map(|creation| result(create(creation))).collect();
-        let records = new_acls.iter().map(|acl| VersionedMessage::v0(acl_record(acl))).collect();
         (records, CreateAclsResponse { results, ..Default::default() })
+    }
+}
+
+/// The existing ACLs and those that a request has created so far. It reads those of each pattern only once.
+struct KnownAcls<'a> {
+    rules: &'a Rules,
+    entries: BTreeMap<PatternAndPrincipal<'a>, BTreeSet<Entry<'a>>>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PatternAndPrincipal<'a> {
+    resource_type: i8,
+    pattern_type: i8,
+    resource_name: &'a str,
+    principal: &'a str,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Entry<'a> {
+    operation: i8,
+    permission: i8,
+    host: &'a str,
+}
+
+impl<'a> KnownAcls<'a> {
+    /// Adds `creation`, whose validated form is `acl`. Returns whether it is new.
+    fn insert(&mut self, creation: &'a AclCreation, acl: &Acl) -> bool {
+        let key = PatternAndPrincipal {
+            resource_type: acl.resource_type,
+            pattern_type: acl.pattern_type,
+            resource_name: &creation.resource_name,
+            principal: &creation.principal,
+        };
+        let entry =
+            |acl: &Acl, host| Entry { operation: acl.operation, permission: acl.permission, host };
+        let entries = self.entries.entry(key).or_insert_with(|| {
+            let existing = self.rules.same_pattern(acl);
+            existing.map(|existing| entry(existing, existing.host.as_str())).collect()
+        });
+        entries.insert(entry(acl, &creation.host))
     }
 }
 
@@ -117,22 +148,19 @@ impl Run for DeleteAclsRequest {
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, DeleteAclsResponse) {
         let mut deleted = BTreeSet::new();
         let mut filter_results = Vec::new();
-        let mut matches_left = MATCHES_MAX;
         let mut search = AclSearch::new(env.image.rules().iter().collect());
         for filter in self.filters.iter().map(filter_of) {
-            let found = search.find(&filter, matches_left + 1);
-            let Some(left) = matches_left.checked_sub(found.len()) else {
-                matches_left = 0;
-                let message =
-                    format!("the filters match more than {MATCHES_MAX} ACLs; use narrower filters");
-                filter_results.push(DeleteAclsFilterResult {
-                    error_code: ErrorCode::PolicyViolation.code(),
-                    error_message: Some(message.into()),
-                    ..Default::default()
-                });
-                continue;
+            let found = match search.find_within_limits(&filter) {
+                Ok(found) => found,
+                Err(exceeded) => {
+                    filter_results.push(DeleteAclsFilterResult {
+                        error_code: ErrorCode::PolicyViolation.code(),
+                        error_message: Some(exceeded.to_string().into()),
+                        ..Default::default()
+                    });
+                    continue;
+                }
             };
-            matches_left = left;
             let matching = found.into_iter().map(|acl| {
                 deleted.insert(acl.id);
                 matching(acl)

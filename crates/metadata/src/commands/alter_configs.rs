@@ -1,11 +1,11 @@
 //! IncrementalAlterConfigs and AlterConfigs; the counterpart of Kafka's
 //! `ConfigurationControlManager`. The changes to one resource succeed or fail together.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::{
-    BrokerLayer, Change, Kind, Operation, REMOTE_STORAGE_ID, SCHEMA_TOPICS_IN_USE, Settings,
-    TopicSettings, enables_tiering,
+    BrokerConfig, BrokerLayer, Change, Kind, Operation, REMOTE_STORAGE_ID, SCHEMA_TOPICS_IN_USE,
+    Settings, TopicSettings, enables_tiering,
 };
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
@@ -17,6 +17,7 @@ use ottla_protocol::messages::{
 use ottla_protocol::mirror::MirrorCondition;
 use ottla_security::jaas::Section;
 
+use super::request_limits::ConfigRequestSize;
 use super::{Env, Run, append_item, count, invalid, mirror_topics};
 use crate::command::CommandError;
 use crate::configs::{check_may_be_tiered, effective_broker, values};
@@ -45,9 +46,11 @@ impl Run for IncrementalAlterConfigsRequest {
         &self,
         env: &mut Env<'_, '_>,
     ) -> (Vec<VersionedMessage>, IncrementalAlterConfigsResponse) {
+        let size_check = ConfigRequestSize::of_changes(self, env.image).check();
         let counts = count(self.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let mut records = Vec::new();
         let mut responses = Vec::new();
+        let own = effective_broker(&env.config.broker, env.image, env.config.node_id);
         for requested in &self.resources {
             let key = (requested.resource_type, &*requested.resource_name);
             let changes = || -> Result<Vec<Change<'_>>, CommandError> {
@@ -58,9 +61,11 @@ impl Run for IncrementalAlterConfigsRequest {
                     .collect()
             };
             let fields = &requested.unknown_tagged_fields;
-            let altered = check_unique(&counts, &key)
+            let altered = size_check
+                .clone()
+                .and_then(|()| check_unique(&counts, &key))
                 .and_then(|()| mirror_topics::check_condition(env.image, key, fields))
-                .and_then(|condition| alter(env, key, &changes()?, condition));
+                .and_then(|condition| alter(env, &own, key, &changes()?, condition));
             let (error_code, error_message) = append_item(&mut records, altered);
             responses.push(alter_response::AlterConfigsResourceResponse {
                 error_code,
@@ -82,14 +87,19 @@ impl Run for AlterConfigsRequest {
     type Response = AlterConfigsResponse;
 
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, AlterConfigsResponse) {
+        let size_check = ConfigRequestSize::of_replacement(self, env.image).check();
         let counts = count(self.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let mut records = Vec::new();
         let mut responses = Vec::new();
+        let own = effective_broker(&env.config.broker, env.image, env.config.node_id);
         for requested in &self.resources {
             let key = (requested.resource_type, &*requested.resource_name);
             let settings: Vec<_> =
                 requested.configs.iter().map(|c| (&*c.name, c.value.as_deref())).collect();
-            let replaced = check_unique(&counts, &key).and_then(|()| replace(env, key, &settings));
+            let replaced = size_check
+                .clone()
+                .and_then(|()| check_unique(&counts, &key))
+                .and_then(|()| replace(env, &own, key, &settings));
             let (error_code, error_message) = append_item(&mut records, replaced);
             responses.push(replace_response::AlterConfigsResourceResponse {
                 error_code,
@@ -167,17 +177,18 @@ fn target(env: &Env<'_, '_>, (kind, name): (i8, &str)) -> Result<Target, Command
     }
 }
 
+/// `own` is the controller's effective configuration.
 fn alter(
     env: &Env<'_, '_>,
+    own: &BrokerConfig,
     key: (i8, &str),
     changes: &[Change<'_>],
     condition: Option<MirrorCondition>,
 ) -> Result<Vec<VersionedMessage>, CommandError> {
     match target(env, key)? {
         Target::Values(kind, resource) => {
-            let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
             let existing = values(env.image, &resource);
-            let delta = ottla_config::apply(kind, &existing, changes, &broker)?;
+            let delta = ottla_config::apply(kind, &existing, changes, own)?;
             mirror_topics::check_transition(&delta, condition)?;
             check_internal_topic(&resource, &delta)?;
             records(env, &resource, &delta)
@@ -281,14 +292,14 @@ fn check_login_modules(delta: &Delta) -> Result<(), CommandError> {
 
 fn replace(
     env: &Env<'_, '_>,
+    own: &BrokerConfig,
     key: (i8, &str),
     settings: &[(&str, Option<&str>)],
 ) -> Result<Vec<VersionedMessage>, CommandError> {
     match target(env, key)? {
         Target::Values(kind, resource) => {
-            let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
             let existing = values(env.image, &resource);
-            let mut delta = ottla_config::replace(kind, &existing, settings, &broker)?;
+            let mut delta = ottla_config::replace(kind, &existing, settings, own)?;
             // A mirror topic keeps its state if the request omits it.
             delta.retain(|(key, value)| value.is_some() || !mirror::KEYS.contains(&key.as_str()));
             mirror_topics::check_transition(&delta, None)?;
@@ -297,8 +308,8 @@ fn replace(
         }
         Target::Broker(_, resource, _) => {
             let existing = values(env.image, &resource);
-            let omitted =
-                existing.keys().filter(|name| !settings.iter().any(|(given, _)| given == name));
+            let given: BTreeSet<&str> = settings.iter().map(|(name, _)| *name).collect();
+            let omitted = existing.keys().filter(|name| !given.contains(name.as_str()));
             // Keep min.insync.replicas even if the request omits it, because ELR requires a
             // cluster-wide value.
             let omitted = omitted.filter(|name| !(env.image.elr_enabled() && *name == MIN_ISR));
@@ -311,7 +322,7 @@ fn replace(
             for (name, value) in settings {
                 changes.push(Change { name, operation: Operation::Set, value: *value });
             }
-            alter(env, key, &changes, None)
+            alter(env, own, key, &changes, None)
         }
     }
 }

@@ -7,6 +7,7 @@ use ottla_protocol::messages::alter_client_quotas_request::EntryData;
 use ottla_protocol::messages::alter_client_quotas_response as response;
 use ottla_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 
+use super::request_limits::QUOTAS;
 use super::{Env, Run, append_item, invalid};
 use crate::command::CommandError;
 use crate::image::QuotaEntity;
@@ -18,6 +19,8 @@ impl Run for AlterClientQuotasRequest {
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, AlterClientQuotasResponse) {
         let mut records = Vec::new();
         let mut entries = Vec::new();
+        let changes = self.entries.iter().map(|entry| entry.ops.len().max(1)).sum();
+        let size_check = QUOTAS.check(changes);
         for entry in &self.entries {
             let part =
                 |part: &ottla_protocol::messages::alter_client_quotas_request::EntityData| {
@@ -25,7 +28,8 @@ impl Run for AlterClientQuotasRequest {
                         (part.entity_type.clone(), part.entity_name.clone());
                     response::EntityData { entity_type, entity_name, ..Default::default() }
                 };
-            let (error_code, error_message) = append_item(&mut records, alter(env, entry));
+            let altered = size_check.clone().and_then(|()| alter(env, entry));
+            let (error_code, error_message) = append_item(&mut records, altered);
             entries.push(response::EntryData {
                 error_code,
                 error_message,

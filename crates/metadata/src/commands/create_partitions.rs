@@ -27,6 +27,7 @@ impl Run for CreatePartitionsRequest {
         let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
         let mut records = Vec::new();
         let mut results = Vec::new();
+        let mut remaining = NEW_PARTITIONS_MAX;
         for topic in first_of_each(&self.topics, |topic| &topic.name) {
             let is_duplicate = counts.get(&*topic.name).is_some_and(|count| *count > 1);
             let added = if self.timeout_ms <= 0 {
@@ -35,8 +36,7 @@ impl Run for CreatePartitionsRequest {
                 let message = "the request contains the topic more than once";
                 Err(CommandError::new(ErrorCode::InvalidRequest, message))
             } else {
-                let remaining = NEW_PARTITIONS_MAX.saturating_sub(records.len());
-                add(env, topic, remaining, &broker)
+                add(env, topic, &mut remaining, &broker)
             };
             let (error_code, error_message) = append_item(&mut records, added);
             results.push(CreatePartitionsTopicResult {
@@ -54,10 +54,11 @@ impl Run for CreatePartitionsRequest {
     }
 }
 
+/// `remaining` counts down the request's limit. A rejected topic counts too, because its placement takes as long.
 fn add(
     env: &mut Env<'_, '_>,
     requested: &CreatePartitionsTopic,
-    remaining: usize,
+    remaining: &mut usize,
     broker: &BrokerConfig,
 ) -> Result<Vec<VersionedMessage>, CommandError> {
     let image = env.image;
@@ -76,12 +77,13 @@ fn add(
     }
     topic_limits::check_partitions(broker, &requested.name, wanted)?;
     let new = wanted - current;
-    if new > remaining {
+    if new > *remaining {
         let message = format!(
             "the request adds {new} partitions; the limit per request is {NEW_PARTITIONS_MAX}"
         );
         return Err(CommandError::new(ErrorCode::PolicyViolation, message));
     }
+    *remaining -= new;
     let assignments = assignments(env, topic, requested, new)?;
     let version = image.metadata_version().partition_record();
     let mut records = Vec::with_capacity(new);

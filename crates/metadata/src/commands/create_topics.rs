@@ -12,6 +12,7 @@ use ottla_protocol::messages::create_topics_response::{
 use ottla_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, ProducerIdsRecord};
 use ottla_protocol::{ErrorCode, Uuid};
 
+use super::request_limits::SETTINGS;
 use super::{
     Env, NEW_PARTITIONS_MAX, Run, active, check_assignment, check_not_cordoned, count,
     first_of_each, invalid, mirror_topics, topic_limits,
@@ -31,6 +32,45 @@ struct Created {
     result: CreatableTopicResult,
 }
 
+/// Describes the settings of new topics. It describes the defaults only once, because that takes longer than to
+/// create a topic.
+struct TopicDefaults<'a> {
+    broker: &'a BrokerConfig,
+    described: Vec<CreatableTopicConfigs>,
+}
+
+impl<'a> TopicDefaults<'a> {
+    fn new(broker: &'a BrokerConfig) -> Self {
+        Self { broker, described: describe_fully(&ConfigMap::new(), broker) }
+    }
+
+    fn describe(&self, overrides: &ConfigMap) -> Vec<CreatableTopicConfigs> {
+        let mut described = self.described.clone();
+        for name in overrides.keys() {
+            // An internal setting is listed only if it is set.
+            let Some(entry) = described.iter_mut().find(|entry| *entry.name == **name) else {
+                return describe_fully(overrides, self.broker);
+            };
+            entry.value =
+                ottla_config::created_topic_value(name, overrides, self.broker).map(Into::into);
+            entry.config_source = ottla_config::Source::Topic as i8;
+        }
+        described
+    }
+}
+
+fn describe_fully(overrides: &ConfigMap, broker: &BrokerConfig) -> Vec<CreatableTopicConfigs> {
+    let convert = |entry: ottla_config::Entry| CreatableTopicConfigs {
+        name: entry.name.into(),
+        value: entry.value.map(Into::into),
+        read_only: entry.read_only,
+        config_source: entry.source as i8,
+        is_sensitive: entry.sensitive,
+        ..Default::default()
+    };
+    ottla_config::created_topic(overrides, broker).into_iter().map(convert).collect()
+}
+
 impl Run for CreateTopicsRequest {
     type Response = CreateTopicsResponse;
 
@@ -38,6 +78,7 @@ impl Run for CreateTopicsRequest {
         let counts = count(self.topics.iter().map(|topic| &*topic.name));
         let request_error = request_error(self, env);
         let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
+        let settings = TopicDefaults::new(&broker);
         let mut records = Vec::new();
         let mut topics = Vec::new();
         // Maps each topic name, with `.` replaced by `_`, to the original name. This detects
@@ -51,7 +92,7 @@ impl Run for CreateTopicsRequest {
                     Err(invalid("the request contains the topic more than once"))
                 }
                 None => check_name(env, &topic.name, &mut keys)
-                    .and_then(|()| create(env, topic, &broker)),
+                    .and_then(|()| create(env, topic, &settings)),
             };
             match created {
                 Ok(mut created) => {
@@ -80,13 +121,17 @@ fn request_error(request: &CreateTopicsRequest, env: &Env<'_, '_>) -> Option<Com
     {
         return Some(invalid("a request that restores a topic must not create other topics"));
     }
+    let settings = request.topics.iter().map(|topic| topic.configs.len()).sum();
+    if let Err(error) = SETTINGS.check(settings) {
+        return Some(error);
+    }
     let total = request.topics.iter().fold(0usize, |total, topic| {
         let wanted = match (topic.assignments.len(), topic.num_partitions) {
             (0, -1) => env.config.default_partitions,
             (0, partitions) => partitions,
             (assigned, _) => i32::try_from(assigned).unwrap_or(i32::MAX),
         };
-        total.saturating_add(usize::try_from(wanted).unwrap_or(0))
+        total.saturating_add(usize::try_from(wanted).unwrap_or(0).max(1))
     });
     (total > NEW_PARTITIONS_MAX).then(|| {
         CommandError::new(
@@ -129,8 +174,9 @@ fn check_name(
 fn create(
     env: &mut Env<'_, '_>,
     topic: &CreatableTopic,
-    broker: &BrokerConfig,
+    settings: &TopicDefaults<'_>,
 ) -> Result<Created, CommandError> {
+    let broker = settings.broker;
     let configs = configs(topic, broker)?;
     mirror_topics::check_creation(env, topic, &configs)?;
     let assignments = if topic.assignments.is_empty() {
@@ -168,22 +214,13 @@ fn create(
     topic_limits::check_replication_factor(broker, &topic.name, factor)?;
     topic_limits::check_partitions(broker, &topic.name, count)?;
     env.charge_mutations(count)?;
-    let described = ottla_config::created_topic(&configs, broker).into_iter();
-    let value = |value: ottla_config::Entry| CreatableTopicConfigs {
-        name: value.name.into(),
-        value: value.value.map(Into::into),
-        read_only: value.read_only,
-        config_source: value.source as i8,
-        is_sensitive: value.sensitive,
-        ..Default::default()
-    };
     let result = CreatableTopicResult {
         name: topic.name.clone(),
         error_message: None,
         topic_id: id,
         num_partitions: i32::try_from(count).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(factor).unwrap_or(i16::MAX),
-        configs: Some(described.map(value).collect()),
+        configs: Some(settings.describe(&configs)),
         ..Default::default()
     };
     Ok(Created { records, result })

@@ -9,6 +9,7 @@ use ottla_protocol::messages::delete_topics_response::DeletableTopicResult;
 use ottla_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, RemoveTopicRecord};
 use ottla_protocol::{ErrorCode, Uuid};
 
+use super::request_limits::DELETED_TOPICS;
 use super::{Env, Run, invalid};
 use crate::command::CommandError;
 use crate::image::convert::text;
@@ -25,6 +26,7 @@ impl Run for DeleteTopicsRequest {
         let states: Vec<DeleteTopicState> = self.topics.iter().cloned().chain(named).collect();
         let mut records = Vec::new();
         let mut responses = Vec::new();
+        let size_check = DELETED_TOPICS.check(states.len());
         let repeated = repeated(&states);
         let mut handled: BTreeSet<(Option<String>, Uuid)> = BTreeSet::new();
         let given: BTreeSet<_> = states.iter().map(key).collect();
@@ -37,6 +39,8 @@ impl Run for DeleteTopicsRequest {
             }
             let found = if self.timeout_ms <= 0 {
                 Err(CommandError::code(ErrorCode::RequestTimedOut))
+            } else if let Err(error) = &size_check {
+                Err(error.clone())
             } else if repeated.contains(&key(state)) {
                 Err(invalid("the request contains the topic more than once"))
             } else {

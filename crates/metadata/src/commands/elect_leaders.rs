@@ -6,6 +6,7 @@ use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use ottla_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
+use super::request_limits::ELECTIONS;
 use super::{Env, Run, active, append_item};
 use crate::command::CommandError;
 use crate::election::{self, Election, PartitionChange};
@@ -27,12 +28,13 @@ impl Run for ElectLeadersRequest {
             (None, Ok(kind)) => elect_all(env, kind, &mut records, &mut results),
             (None, Err(_)) => {}
             (Some(topics), kind) => {
+                let changes = topics.iter().map(|topic| topic.partitions.len()).sum();
+                let checked_kind = ELECTIONS.check(changes).and(kind.map_err(CommandError::code));
                 for requested in topics {
                     let topic = env.image.topic(&requested.topic);
                     let one = |index: &i32| {
-                        let elected = kind
-                            .map_err(CommandError::code)
-                            .and_then(|kind| elect(env, topic, *index, kind));
+                        let elected =
+                            checked_kind.clone().and_then(|kind| elect(env, topic, *index, kind));
                         partition_result(*index, elected, &mut records)
                     };
                     let partition_result = requested.partitions.iter().map(one).collect();

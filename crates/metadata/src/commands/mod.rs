@@ -19,6 +19,7 @@ mod isr_updates;
 mod mirror_topics;
 mod reassignments;
 mod register_broker;
+mod request_limits;
 mod scram;
 mod tokens;
 mod topic_limits;

@@ -3,6 +3,8 @@
 //! The counterpart of Kafka's `PartitionReassignmentReplicas` and `PartitionReassignmentRevert`.
 //! During a reassignment, the replica list holds the target replicas, then the ones being removed.
 
+use std::collections::BTreeSet;
+
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages::alter_partition_reassignments_response as alter_response;
@@ -12,6 +14,7 @@ use ottla_protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 
+use super::request_limits::REASSIGNMENTS;
 use super::{Env, Run, append_item, check_assignment, check_not_cordoned};
 use crate::command::CommandError;
 use crate::controller::ControllerConfig;
@@ -29,6 +32,8 @@ impl Run for AlterPartitionReassignmentsRequest {
     ) -> (Vec<VersionedMessage>, AlterPartitionReassignmentsResponse) {
         let mut records = Vec::new();
         let mut responses = Vec::new();
+        let changes = self.topics.iter().map(|topic| topic.partitions.len()).sum();
+        let size_check = REASSIGNMENTS.check(changes);
         for requested in &self.topics {
             let topic = env.image.topic(&requested.name);
             let mut partitions = Vec::new();
@@ -36,7 +41,8 @@ impl Run for AlterPartitionReassignmentsRequest {
                 let target = partition.replicas.as_deref();
                 let index = PartitionIndex(partition.partition_index);
                 let may_change = self.allow_replication_factor_change;
-                let altered = topic.ok_or_else(unknown_partition).and_then(|topic| {
+                let altered = size_check.clone().and_then(|()| {
+                    let topic = topic.ok_or_else(unknown_partition)?;
                     reassign(env.image, env.config, topic, index, target, may_change)
                 });
                 let (error_code, error_message) = append_item(&mut records, altered);
@@ -148,10 +154,8 @@ impl Run for ListPartitionReassignmentsRequest {
             }
         };
         let ongoing = |topic: &TopicImage, wanted: Option<&[i32]>| {
-            let is_requested =
-                |index: PartitionIndex| wanted.is_none_or(|wanted| wanted.contains(&index.0));
-            let found =
-                topic.partitions().filter(|(index, p)| p.is_reassigning() && is_requested(*index));
+            let requested = requested_partitions(topic, wanted).into_iter();
+            let found = requested.filter(|(_, partition)| partition.is_reassigning());
             let partitions: Vec<_> = found.map(describe).collect();
             let name = crate::image::convert::text(&topic.name);
             (!partitions.is_empty()).then(|| list_response::OngoingTopicReassignment {
@@ -162,7 +166,7 @@ impl Run for ListPartitionReassignmentsRequest {
         };
         let topics = match &self.topics {
             None => {
-                let ids: std::collections::BTreeSet<_> =
+                let ids: BTreeSet<_> =
                     env.image.reassigning_partitions().map(|id| id.topic).collect();
                 let topics = env.image.topics().filter(|topic| ids.contains(&topic.id));
                 topics.filter_map(|topic| ongoing(topic, None)).collect()
@@ -181,4 +185,14 @@ impl Run for ListPartitionReassignmentsRequest {
         };
         (Vec::new(), response)
     }
+}
+
+/// The partitions of `topic` that have one of `indexes`, in order; all of them for `None`.
+fn requested_partitions<'a>(
+    topic: &'a TopicImage,
+    indexes: Option<&[i32]>,
+) -> Vec<(PartitionIndex, &'a PartitionImage)> {
+    let Some(indexes) = indexes else { return topic.partitions().collect() };
+    let distinct: BTreeSet<_> = indexes.iter().copied().map(PartitionIndex).collect();
+    distinct.into_iter().filter_map(|index| Some((index, topic.partition(index)?))).collect()
 }

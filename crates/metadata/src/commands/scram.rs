@@ -12,6 +12,7 @@ use ottla_protocol::messages::{
 };
 use ottla_security::sasl::{Hash, ScramKeys};
 
+use super::request_limits::CREDENTIALS;
 use super::{Env, Run, append_item};
 use crate::command::CommandError;
 use crate::image::ScramCredential;
@@ -33,10 +34,12 @@ impl Run for AlterUserScramCredentialsRequest {
         let mut users: BTreeMap<&str, Result<Vec<VersionedMessage>, CommandError>> =
             BTreeMap::new();
         let mut seen = BTreeSet::new();
+        let size_check = CREDENTIALS.check(self.deletions.len() + self.upsertions.len());
         let deletions = self.deletions.iter().map(|d| (&*d.name, d.mechanism, None));
         let upsertions = self.upsertions.iter().map(|u| (&*u.name, u.mechanism, Some(u)));
         for (user, mechanism, upsertion) in deletions.chain(upsertions) {
-            let so_far = users.entry(user).or_insert_with(|| Ok(Vec::new()));
+            let so_far =
+                users.entry(user).or_insert_with(|| size_check.clone().map(|()| Vec::new()));
             let Ok(records) = so_far else { continue };
             let altered = if seen.insert((user, mechanism)) {
                 alter(env, user, mechanism, upsertion)

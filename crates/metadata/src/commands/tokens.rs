@@ -7,7 +7,7 @@ use ottla_protocol::messages::{
     ExpireDelegationTokenResponse, RemoveDelegationTokenRecord, RenewDelegationTokenRequest,
     RenewDelegationTokenResponse,
 };
-use ottla_security::{Secret, principal};
+use ottla_security::{Authorizer, Secret, principal};
 
 use super::{Env, Run};
 use crate::image::DelegationToken;
@@ -114,12 +114,26 @@ fn find_token(
     Ok((id.to_owned(), token.clone()))
 }
 
-fn check_owner_or_renewer(env: &Env<'_, '_>, token: &DelegationToken) -> Result<(), ErrorCode> {
+fn is_from_owner_or_renewer(env: &Env<'_, '_>, token: &DelegationToken) -> bool {
     let sender = env.ctx.principal;
-    if token.owner != sender && !token.renewers.iter().any(|renewer| renewer == sender) {
-        return Err(ErrorCode::DelegationTokenOwnerMismatch);
+    token.owner == sender || token.renewers.iter().any(|renewer| renewer == sender)
+}
+
+fn is_from_super_user(env: &Env<'_, '_>) -> bool {
+    let super_users = env.config.broker.text("super.users").unwrap_or_default();
+    Authorizer::new(super_users, false).is_ok_and(|users| users.is_super(env.ctx.principal))
+}
+
+/// Returns the latest expiry time that the sender of ExpireDelegationToken may set. Unlike in Kafka, a super user may
+/// shorten the life of any token, because a removed owner can no longer authenticate to do so.
+fn latest_expiry(env: &Env<'_, '_>, token: &DelegationToken) -> Result<i64, ErrorCode> {
+    if is_from_owner_or_renewer(env, token) {
+        return Ok(token.max);
     }
-    Ok(())
+    if is_from_super_user(env) {
+        return Ok(token.expires);
+    }
+    Err(ErrorCode::DelegationTokenOwnerMismatch)
 }
 
 fn check_not_expired(settings: &Settings, token: &DelegationToken) -> Result<(), ErrorCode> {
@@ -136,7 +150,9 @@ impl Run for RenewDelegationTokenRequest {
         let renewed = settings(env).and_then(|settings| {
             let (id, mut token) = find_token(env, &settings, &self.hmac)?;
             check_not_expired(&settings, &token)?;
-            check_owner_or_renewer(env, &token)?;
+            if !is_from_owner_or_renewer(env, &token) {
+                return Err(ErrorCode::DelegationTokenOwnerMismatch);
+            }
             let period = match self.renew_period_ms {
                 ..=0 => settings.expiry_ms,
                 requested => requested.min(settings.expiry_ms),
@@ -157,13 +173,13 @@ impl Run for ExpireDelegationTokenRequest {
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, ExpireDelegationTokenResponse) {
         let expired = settings(env).and_then(|settings| {
             let (id, mut token) = find_token(env, &settings, &self.hmac)?;
-            check_owner_or_renewer(env, &token)?;
+            let latest = latest_expiry(env, &token)?;
             if self.expiry_time_period_ms < 0 {
                 return Ok((settings.now_ms, removal(&id)));
             }
             check_not_expired(&settings, &token)?;
             let at = settings.now_ms.saturating_add(self.expiry_time_period_ms);
-            token.expires = token.max.min(at);
+            token.expires = latest.min(at);
             Ok((token.expires, VersionedMessage::v0(token.to_record(&id))))
         });
         let (error_code, expiry_timestamp_ms, records) = outcome(expired);

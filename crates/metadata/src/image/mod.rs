@@ -331,7 +331,14 @@ impl Image {
         self.features.get(name).copied().unwrap_or(0)
     }
 
-    /// The finalized metadata.version.
+    /// Whether the image holds a cluster's metadata. Until then, its defaults say nothing about the cluster.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_loaded(&self) -> bool {
+        !self.features.is_empty()
+    }
+
+    /// The finalized metadata.version; the lowest supported one until the image is loaded.
     #[must_use]
     pub fn metadata_version(&self) -> MetadataVersion {
         self.features

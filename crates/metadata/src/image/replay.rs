@@ -293,13 +293,10 @@ impl Image {
 
     fn config_record(&mut self, record: &m::ConfigRecord) {
         let resource = ConfigResource::new(record.resource_type, &record.resource_name);
-        let mut map =
-            self.configs.get(&resource).map(|map| map.as_ref().clone()).unwrap_or_default();
-        set_or_remove(&mut map, &record.name, record.value.as_ref().map(ToString::to_string));
+        let map = Arc::make_mut(self.configs.entry(resource.clone()).or_default());
+        set_or_remove(map, &record.name, record.value.as_ref().map(ToString::to_string));
         if map.is_empty() {
             self.configs.remove(&resource);
-        } else {
-            self.configs.insert(resource, Arc::new(map));
         }
     }
 

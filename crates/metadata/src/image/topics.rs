@@ -99,6 +99,16 @@ impl PartitionImage {
         (self.leader != BrokerId::NONE).then_some(self.leader)
     }
 
+    /// The last leader of a leaderless partition, unless that replica is known to have lost its log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_leader(&self) -> Option<BrokerId> {
+        match (self.isr.as_slice(), self.last_known_elr.as_slice()) {
+            ([only], _) | ([], [only]) => Some(*only),
+            _ => None,
+        }
+    }
+
     /// The preferred leader, which is the first assigned replica.
     #[must_use]
     pub fn preferred_leader(&self) -> BrokerId {

@@ -20,6 +20,7 @@ mod healing;
 mod kafka_log;
 mod leadership;
 mod recovery;
+mod request_limits;
 mod security;
 mod shutdown;
 mod tiered;
