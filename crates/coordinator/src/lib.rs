@@ -25,6 +25,7 @@ mod consumer;
 mod cost;
 mod counts;
 mod deleted_topics;
+mod events;
 mod find;
 mod machine;
 mod membership;
@@ -72,10 +73,12 @@ pub use crate::{
     config::{
         ConsumerGroupSettings, GroupCoordinatorConfig, ShareGroupSettings, StreamsGroupSettings,
     },
+    events::{GroupEvent, GroupEventKind},
     shard::GroupCoordinatorShard,
     share::{
-        RetryBackoff, ShareCoordinatorAction, ShareCoordinatorConfig, ShareCoordinatorShard,
-        ShareStateOperation, ShareStateRequest, WaitingRecords,
+        Acquisition, DeliveryFailures, RetryBackoff, ShareCoordinatorAction,
+        ShareCoordinatorConfig, ShareCoordinatorShard, ShareStateOperation, ShareStateRequest,
+        UnfinishedRecords, WaitingRecords,
     },
     transaction::{
         TransactionCoordinatorAction, TransactionCoordinatorConfig, TransactionCoordinatorShard,

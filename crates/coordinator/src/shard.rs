@@ -4,9 +4,11 @@
 //! After loading, each group id has exactly one type, and every committed offset has a group.
 
 mod replay;
+mod timeouts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytestring::ByteString;
 use ottla_metadata::Image;
@@ -24,6 +26,7 @@ use crate::command::{
 };
 use crate::config::GroupCoordinatorConfig;
 use crate::consumer::{self, Change, ConsumerGroup};
+use crate::events::{Observer, Trigger};
 use crate::machine::{
     CommandContext, LogPosition, LogRecord, Machine, Ticket, coordinator_error, detach,
 };
@@ -32,10 +35,14 @@ use crate::offsets::{Committed, OffsetKey, Offsets};
 use crate::records::{self, Entry, ReplayError};
 use crate::share::{ShareGroup, ShareGroupChange};
 use crate::streams::{self, StreamsGroup};
-use crate::timers::{RETRY_MS, Timer, Timers};
+use crate::timers::{Timer, Timers};
 use crate::topics::Topics;
 use crate::type_conflicts::GroupType;
 use crate::uncommitted::Uncommitted;
+
+/// A command that takes this long, as on a paused disk, has kept members from sending heartbeats. Its duration then counts
+/// towards no timeout, so a member that has really died is removed that much later.
+const STALL_MIN: Duration = Duration::from_secs(1);
 
 /// The first SyncGroup version that must carry the protocol type and name (KIP-559).
 const SYNC_PROTOCOL_FROM: i16 = 5;
@@ -72,6 +79,7 @@ pub struct GroupCoordinatorShard {
     /// The group for which the current command has computed a target assignment.
     pub(crate) assigned: Option<ByteString>,
     pub(crate) timers: Timers<Timer>,
+    pub(crate) observer: Observer,
     /// The coordinator checks groups for expired offsets in group id order, and pauses when it has
     /// filled a batch with tombstones. It then resumes with the first group after this group id.
     pub(crate) sweep_from: Option<ByteString>,
@@ -82,6 +90,8 @@ pub struct GroupCoordinatorShard {
     /// The time at which the current command or timer is handled. `replay` has no time argument, so
     /// it uses this time to schedule timers.
     now: Now,
+    /// When the latest command has finished.
+    finished_at: Monotonic,
 }
 
 impl Machine for GroupCoordinatorShard {
@@ -106,11 +116,13 @@ impl Machine for GroupCoordinatorShard {
             deleted_topics_from: None,
             assigned: None,
             timers: Timers::default(),
+            observer: Observer::default(),
             sweep_from: None,
             changed: Uncommitted::default(),
             waiting: 0,
             is_loaded: false,
             now: Now { monotonic: Monotonic(0), wall: Timestamp::NONE },
+            finished_at: Monotonic(0),
         }
     }
 
@@ -170,11 +182,17 @@ impl Machine for GroupCoordinatorShard {
 
     fn finished(&mut self, now: Now) {
         self.restart_assignment_interval(now);
+        let busy_for = now.monotonic.since(self.now.monotonic.max(self.finished_at));
+        self.finished_at = now.monotonic;
+        if busy_for >= STALL_MIN {
+            self.timers.postpone_all(busy_for);
+        }
     }
 
     #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
     fn handle(&mut self, ticket: Ticket, command: GroupOperation, ctx: &CommandContext) -> Output {
         (self.now, self.assigned) = (ctx.now, None);
+        self.observer.begin();
         self.downgraded_protocols.clear();
         let mut out = Output::default();
         let response = match command {
@@ -251,6 +269,7 @@ impl Machine for GroupCoordinatorShard {
 
     fn tick(&mut self, now: Now) -> Output {
         self.now = now;
+        self.observer.begin();
         self.downgraded_protocols.clear();
         let mut out = Output::default();
         while out.records.is_empty()
@@ -259,20 +278,10 @@ impl Machine for GroupCoordinatorShard {
         {
             match timer {
                 Timer::Session { group, member } => {
-                    self.fence_member(&group, &member, now, &mut out);
-                    self.with_group(&group, now, &mut out, |g, step| {
-                        g.on_session_deadline(step, &member);
-                    });
+                    self.on_session_timeout(&group, &member, &mut out)
                 }
                 Timer::Revocation { group, member } => {
-                    self.fence_member(&group, &member, now, &mut out);
-                    if !out.records.is_empty() {
-                        // The records that remove the member may fail to append, so set the
-                        // revocation timer again as a retry. Unlike the session timer, it is not
-                        // postponed by heartbeats. A successful removal cancels it.
-                        let retry_at = now.monotonic.plus_millis(RETRY_MS);
-                        self.timers.set(Timer::Revocation { group, member }, retry_at);
-                    }
+                    self.on_rebalance_timeout(group, member, &mut out)
                 }
                 Timer::InitialRebalanceDelay(group) => {
                     self.assign_after_initial_delay(&group, now, &mut out)
@@ -288,10 +297,12 @@ impl Machine for GroupCoordinatorShard {
                     self.with_group(&group, now, &mut out, ClassicGroup::on_sync_deadline);
                 }
                 Timer::Cleanup => {
+                    self.observer.begin_sweep();
                     self.sweep(now, &mut out);
                     break;
                 }
                 Timer::DeletedTopics => {
+                    self.observer.begin_sweep();
                     self.delete_offsets_of_deleted_topics(now, &mut out);
                     break;
                 }
@@ -327,6 +338,7 @@ impl Machine for GroupCoordinatorShard {
         if let Some(group) = assigned_group(&entry) {
             self.assigned = Some(group.clone());
         }
+        let observed = if self.is_loaded { self.observe(&entry) } else { None };
         match entry {
             Entry::Offset(key, Some(value)) => {
                 self.replay_offset(&key, Committed::from_value(&value, offset), producer);
@@ -338,6 +350,9 @@ impl Machine for GroupCoordinatorShard {
             Entry::Share(group, change) => self.replay_share(group, change),
             Entry::Streams(group, change) => self.replay_streams(group, change),
             Entry::Unknown => {}
+        }
+        if let Some(record) = observed {
+            self.observe_replayed(record);
         }
         Ok(())
     }
@@ -363,7 +378,7 @@ impl Machine for GroupCoordinatorShard {
                     group.renew_session(step, member);
                 }
                 if group.members.len() > size_max || group.needs_rebalance() {
-                    group.prepare_rebalance(step);
+                    group.prepare_rebalance(step, Trigger::Loaded);
                 }
             });
         }
@@ -407,7 +422,7 @@ impl Machine for GroupCoordinatorShard {
             Some(Undo::Assignment(id)) => {
                 self.with_group(&id, now, &mut out, |group, step| {
                     group.reset_assignments(step, code);
-                    group.rebalance(step);
+                    group.rebalance(step, Trigger::FailedAssignment);
                 });
             }
             Some(Undo::StaticMember { group, old_id, new_id, old }) => {
@@ -516,31 +531,11 @@ impl GroupCoordinatorShard {
         let group = self.groups.get_mut(id)?;
         let before = group.waiting();
         let (config, timers) = (&self.config, &mut self.timers);
-        let mut step = Step { config, now, timers, out, waiting: self.waiting };
+        let observer = &mut self.observer;
+        let mut step = Step { config, now, timers, out, observer, waiting: self.waiting };
         let result = f(group, &mut step);
         self.waiting = self.waiting + group.waiting() - before;
         Some(result)
-    }
-
-    /// Removes a consumer, share or streams group member whose session or rebalance timeout
-    /// expired.
-    fn fence_member(&mut self, id: &ByteString, member: &ByteString, now: Now, out: &mut Output) {
-        if self.consumers.get(id).is_some_and(|g| g.members().contains_key(member)) {
-            self.remove_consumer_members(id, &[member], now, &mut out.records);
-        } else if let Some(group) = self.shares.get(id)
-            && group.members().contains_key(member)
-        {
-            group.remove(id, member, &self.topics, &mut out.records);
-        } else if let Some(group) = self.streams.get(id)
-            && group.members().contains_key(member)
-        {
-            group.remove(id, member, &mut out.records);
-        } else {
-            return;
-        }
-        // The records that remove the member may fail to append, so set the session timer as a
-        // retry. If the removal succeeds, the timer finds no member and does nothing.
-        self.timers.renew_session(id, member, RETRY_MS, now);
     }
 
     fn join(&mut self, ticket: Ticket, request: &JoinGroupRequest, ctx: &CommandContext) -> Output {

@@ -2,6 +2,7 @@
 //! `CoordinatorTimer`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytestring::ByteString;
 use ottla_protocol::ids::{Monotonic, Now};
@@ -83,6 +84,13 @@ impl<T: Clone + Ord> Timers<T> {
         let Some(deadline) = known else { return false };
         deadline.at = at;
         true
+    }
+
+    /// Moves every deadline by `delay`.
+    pub(crate) fn postpone_all(&mut self, delay: Duration) {
+        for deadline in self.deadlines.values_mut() {
+            deadline.at = deadline.at.plus(delay);
+        }
     }
 
     /// Cancels `timer` if it is scheduled.

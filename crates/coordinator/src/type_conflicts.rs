@@ -65,7 +65,7 @@ impl GroupCoordinatorShard {
     }
 
     /// Returns the type and member count of each loaded group that has this id.
-    fn types_of(&self, id: &str) -> impl Iterator<Item = (GroupType, usize)> {
+    pub(crate) fn types_of(&self, id: &str) -> impl Iterator<Item = (GroupType, usize)> {
         let types = [
             self.groups.get(id).map(|group| (GroupType::Classic, group.members.len())),
             self.consumers.get(id).map(|group| (GroupType::Consumer, group.members().len())),

@@ -129,7 +129,8 @@ impl<'a> Measurement<'a> {
     fn begin(broker: &'a Broker) -> Self {
         let (mut summaries, mut committed, mut shares) = (Vec::new(), Vec::new(), Vec::new());
         let (image, mut assigned) = (broker.image(), Vec::new());
-        broker.group_coordinator().inspect(|shard| {
+        let is_paused = |partition: &ottla_broker::Partition| broker.is_paused(partition);
+        broker.group_coordinator().inspect_unless(is_paused, |shard| {
             assigned.extend(shard.assigned_without_offset(&image));
             summaries.extend(shard.summaries());
             let offsets = shard.committed();
@@ -252,7 +253,9 @@ impl<'a> Measurement<'a> {
         }
         let mut times = RecordTimes::default();
         for ((topic_id, index), offsets) in wanted {
-            if let Some(partition) = self.broker.partitions.get(topic_id, index.0) {
+            if let Some(partition) = self.broker.partitions.get(topic_id, index.0)
+                && !self.broker.is_paused(&partition)
+            {
                 times.want(partition, offsets.into_iter().collect());
             }
         }

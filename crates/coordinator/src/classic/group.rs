@@ -14,6 +14,7 @@ use ottla_protocol::messages::JoinGroupRequest;
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use ottla_protocol::messages::join_group_response::JoinGroupResponseMember;
 
+use crate::events::MemberName;
 use crate::machine::{CommandContext, Ticket, detach, detach_bytes};
 
 /// The protocol type of consumers. The coordinator decodes member metadata only for this type.
@@ -117,6 +118,15 @@ impl Member {
             join: None,
             sync: None,
             is_new: true,
+        }
+    }
+
+    pub(crate) fn name(&self, id: &ByteString) -> MemberName {
+        MemberName {
+            id: id.clone(),
+            instance: self.instance.clone(),
+            client_id: self.client_id.clone(),
+            client_host: self.client_host.clone(),
         }
     }
 

@@ -8,6 +8,7 @@ use ottla_protocol::messages::JoinGroupRequest;
 use super::group::{ClassicGroup, GroupState, Member, copy_protocols, rebalance_timeout};
 use super::rebalance::{NEW_MEMBER_TIMEOUT_MS, Step};
 use crate::command::{GroupUndo, Undo};
+use crate::events::{Removal, Trigger};
 use crate::machine::{CommandContext, Ticket};
 use crate::records;
 
@@ -36,7 +37,7 @@ impl ClassicGroup {
             step.reject_join(ticket, ErrorCode::CoordinatorNotAvailable, &request.member_id);
         } else if !self.has_capacity_for(&request.member_id, step.config.group_size_max) {
             step.reject_join(ticket, ErrorCode::GroupMaxSizeReached, &ByteString::new());
-            self.evict(step, &request.member_id);
+            self.evict(step, &request.member_id, Removal::GroupSize(step.config.group_size_max));
             self.maybe_complete_join(step);
         } else if !self.supports(request) {
             step.reject_join(ticket, ErrorCode::InconsistentGroupProtocol, &request.member_id);
@@ -119,16 +120,23 @@ impl ClassicGroup {
         if self.initial_delay.is_some() {
             self.new_member_added = true;
         }
-        self.add(id.clone(), Member::joining(request, ctx), &request.protocol_type);
+        let member = Member::joining(request, ctx);
+        let trigger = Trigger::Joined(member.name(&id), request.reason.clone());
+        self.add(id.clone(), member, &request.protocol_type);
         self.park_join(&id, ticket);
         step.set_timer(self.session_timer(&id), NEW_MEMBER_TIMEOUT_MS);
-        self.rebalance(step);
+        self.rebalance(step, trigger);
     }
 
     fn rejoin_and_rebalance(&mut self, step: &mut Step<'_>, join: Join<'_>, id: &ByteString) {
         self.update_from(join.request, id);
+        self.park_and_rebalance(step, join, id);
+    }
+
+    fn park_and_rebalance(&mut self, step: &mut Step<'_>, join: Join<'_>, id: &ByteString) {
         self.park(step, join.ticket, id);
-        self.rebalance(step);
+        let Some(member) = self.members.get(id) else { return };
+        self.rebalance(step, Trigger::Rejoined(member.name(id), join.request.reason.clone()));
     }
 
     fn update_from(&mut self, request: &JoinGroupRequest, id: &str) {
@@ -165,14 +173,14 @@ impl ClassicGroup {
             step.reject_sync(parked, ErrorCode::FencedInstanceId);
         }
         let Some(old) = self.members.get(old_id).cloned() else { return };
+        self.report_removal(step, old_id, Removal::Replaced);
         self.rename(old_id, new_id.clone());
         step.timers.cancel(self.session_timer(old_id));
         self.update_from(request, &new_id);
         self.update(&new_id, |member| member.is_new = false);
         self.renew_session(step, &new_id);
         if !self.is(GroupState::Stable) || self.protocol != self.select_protocol() {
-            self.park(step, ticket, &new_id);
-            return self.rebalance(step);
+            return self.park_and_rebalance(step, join, &new_id);
         }
         let skips = ctx.api_version >= SKIP_ASSIGNMENT_FROM;
         let is_leader = self.is_leader(&new_id);

@@ -9,9 +9,11 @@ use ottla_protocol::{ErrorCode, Errors};
 use super::group::{ClassicGroup, GroupState};
 use crate::command::{GroupResponse, Output};
 use crate::config::GroupCoordinatorConfig;
+use crate::events::{Observer, Removal, Trigger, What};
 use crate::machine::Ticket;
 use crate::records;
 use crate::timers::{Timer, Timers};
+use crate::type_conflicts::GroupType;
 
 /// How long a new member may wait for its first JoinGroup response. The member cannot heartbeat
 /// while it waits, so only this timeout removes a member whose client has died (KIP-394).
@@ -28,6 +30,7 @@ pub(crate) struct Step<'a> {
     pub(crate) now: Now,
     pub(crate) timers: &'a mut Timers<Timer>,
     pub(crate) out: &'a mut Output,
+    pub(crate) observer: &'a mut Observer,
     /// The number of waiting JoinGroup and SyncGroup requests plus pending members, over all groups
     /// of the shard, when this `Step` was created.
     pub(crate) waiting: usize,
@@ -72,17 +75,18 @@ pub(crate) fn join_error(error: impl Into<Errors>, member_id: &ByteString) -> Jo
 impl ClassicGroup {
     /// Starts a rebalance. If the group is already in the join phase, this instead completes that
     /// phase, provided that all members have joined.
-    pub(crate) fn rebalance(&mut self, step: &mut Step<'_>) {
+    pub(crate) fn rebalance(&mut self, step: &mut Step<'_>, trigger: Trigger) {
         if self.is(GroupState::PreparingRebalance) {
             self.maybe_complete_join(step);
         } else {
-            self.prepare_rebalance(step);
+            self.prepare_rebalance(step, trigger);
         }
     }
 
     /// Starts the join phase. If the group was empty, it first waits for more members during the
     /// initial rebalance delay (KIP-134).
-    pub(crate) fn prepare_rebalance(&mut self, step: &mut Step<'_>) {
+    pub(crate) fn prepare_rebalance(&mut self, step: &mut Step<'_>, trigger: Trigger) {
+        self.report(step.observer, What::RebalanceStarted { epoch: self.generation, trigger });
         if self.is(GroupState::CompletingRebalance) {
             self.reset_assignments(step, ErrorCode::RebalanceInProgress);
         }
@@ -135,15 +139,17 @@ impl ClassicGroup {
         if !running || self.pending_syncs.is_empty() {
             return;
         }
+        let reason = Removal::RebalanceTimeout("send SyncGroup", self.rebalance_ms());
         for id in std::mem::take(&mut self.pending_syncs) {
-            self.evict(step, &id);
+            self.evict(step, &id, reason.clone());
         }
-        self.prepare_rebalance(step);
+        self.prepare_rebalance(step, Trigger::Removal);
     }
 
     /// Handles the session timeout of a member or pending member.
     pub(crate) fn on_session_deadline(&mut self, step: &mut Step<'_>, id: &str) {
-        if self.pending_joins.remove(id) {
+        if let Some(id) = self.pending_joins.take(id) {
+            self.report(step.observer, What::PendingMemberExpired(id));
             self.maybe_complete_join(step);
             return;
         }
@@ -152,13 +158,18 @@ impl ClassicGroup {
         // does expire, because its timer limits the wait itself (`NEW_MEMBER_TIMEOUT_MS`).
         let waits = member.join.is_some() || member.sync.is_some();
         if member.is_new || !waits {
-            self.evict(step, id);
-            self.rebalance(step);
+            let reason = match member.is_new {
+                true => Removal::JoinTimeout(NEW_MEMBER_TIMEOUT_MS),
+                false => Removal::SessionTimeout(member.session_ms),
+            };
+            self.evict(step, id, reason);
+            self.rebalance(step, Trigger::Removal);
         }
     }
 
     /// Removes a member. Its waiting JoinGroup and SyncGroup requests get UNKNOWN_MEMBER_ID.
-    pub(crate) fn evict(&mut self, step: &mut Step<'_>, id: &str) {
+    pub(crate) fn evict(&mut self, step: &mut Step<'_>, id: &str, reason: Removal) {
+        self.report_removal(step, id, reason);
         if let Some(ticket) = self.unpark_join(id) {
             step.reject_join(ticket, ErrorCode::UnknownMemberId, &ByteString::new());
         }
@@ -167,6 +178,21 @@ impl ClassicGroup {
         }
         self.remove(id);
         step.timers.cancel(self.session_timer(id));
+    }
+
+    pub(super) fn report_removal(&self, step: &mut Step<'_>, id: &str, reason: Removal) {
+        if let Some((id, member)) = self.members.get_key_value(id) {
+            self.report(step.observer, What::MemberRemoved(member.name(id), reason));
+        }
+    }
+
+    pub(super) fn report_completion(&self, observer: &mut Observer) {
+        let members = self.members.len();
+        self.report(observer, What::RebalanceCompleted { epoch: self.generation, members });
+    }
+
+    fn report(&self, observer: &mut Observer, what: What) {
+        observer.report(&self.id, GroupType::Classic, what);
     }
 
     /// Restarts a member's session timeout.
@@ -220,8 +246,9 @@ impl ClassicGroup {
         self.new_member_added = false;
         let late = self.members.iter().filter(|(_, m)| m.join.is_none() && m.instance.is_none());
         let late: Vec<ByteString> = late.map(|(id, _)| id.clone()).collect();
+        let reason = Removal::RebalanceTimeout("rejoin", self.rebalance_ms());
         for id in late {
-            self.evict(step, &id);
+            self.evict(step, &id, reason.clone());
         }
         if !self.members.is_empty() && !self.elect_joined_leader() {
             // Only static members remain, and none has rejoined. Wait until one does or their
@@ -235,6 +262,7 @@ impl ClassicGroup {
         self.next_generation(step.now);
         if self.is(GroupState::Empty) {
             step.out.records.push(records::group_metadata(self));
+            self.report_completion(step.observer);
         } else {
             self.start_generation(step);
         }

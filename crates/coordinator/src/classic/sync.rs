@@ -13,6 +13,7 @@ use ottla_protocol::{ErrorCode, Errors};
 use super::group::{ClassicGroup, GroupState};
 use super::rebalance::Step;
 use crate::command::{GroupResponse, GroupUndo, Undo};
+use crate::events::{Observer, Removal, Trigger};
 use crate::machine::{Ticket, detach_bytes};
 use crate::records;
 use crate::timers::Timer;
@@ -107,9 +108,10 @@ impl ClassicGroup {
 
     /// Moves the group to `Stable`. Call this after the record with the assignment of `generation`
     /// has been appended.
-    pub(crate) fn apply_assignment(&mut self, generation: i32) {
+    pub(crate) fn apply_assignment(&mut self, generation: i32, observer: &mut Observer) {
         if self.is(GroupState::CompletingRebalance) && generation == self.generation {
             self.state = GroupState::Stable;
+            self.report_completion(observer);
         }
     }
 
@@ -146,7 +148,7 @@ impl ClassicGroup {
         if responses.iter().any(|a| a.error_code == 0) {
             match self.state {
                 GroupState::Stable | GroupState::CompletingRebalance => {
-                    self.prepare_rebalance(step);
+                    self.prepare_rebalance(step, Trigger::Removal);
                 }
                 GroupState::PreparingRebalance => self.maybe_complete_join(step),
                 GroupState::Empty => {}
@@ -161,16 +163,17 @@ impl ClassicGroup {
         identity: &MemberIdentity,
     ) -> Result<(), ErrorCode> {
         let instance = identity.group_instance_id.as_ref();
+        let reason = Removal::LeaveGroup(identity.reason.clone());
         if identity.member_id.is_empty() {
             // An administrator removes a static member by its instance id (KIP-345).
             let id = instance.and_then(|i| self.static_members.get(i)).cloned();
             let id = id.ok_or(ErrorCode::UnknownMemberId)?;
-            self.evict(step, &id);
+            self.evict(step, &id, reason);
         } else {
             if !self.pending_joins.contains(&identity.member_id) {
                 self.check_member(&identity.member_id, instance)?;
             }
-            self.evict(step, &identity.member_id);
+            self.evict(step, &identity.member_id, reason);
         }
         Ok(())
     }

@@ -31,6 +31,7 @@ use crate::classic::{
     leave_result,
 };
 use crate::command::{GroupResponse, Output};
+use crate::events::Removal;
 use crate::machine::{CommandContext, LogRecord, Ticket, detach};
 use crate::membership::{GroupEpochs, Membership};
 use crate::records::{PROTOCOL_VERSION_MAX, subscription_of};
@@ -246,6 +247,9 @@ impl GroupCoordinatorShard {
                 None => Err(Errors::UnknownMemberId),
             };
             responses.push(leave_result(member, known.err().unwrap_or(Errors::None)));
+            if let Ok(id) = known {
+                self.observer.expect_removal(id, Removal::LeaveGroup(member.reason.clone()));
+            }
             removed.extend(known.ok().filter(|id| !removed.contains(id)));
         }
         if !removed.is_empty() {

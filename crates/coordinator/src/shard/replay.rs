@@ -8,6 +8,7 @@ use super::GroupCoordinatorShard;
 use crate::classic::{ClassicGroup, GroupState, Member};
 use crate::command::Output;
 use crate::consumer::Change;
+use crate::events::Trigger;
 use crate::machine::{detach, detach_bytes};
 use crate::membership::Membership;
 use crate::offsets::{Committed, OffsetKey};
@@ -56,7 +57,7 @@ impl GroupCoordinatorShard {
             // beforehand. Only the transition to `Stable` was deferred until the record was
             // appended.
             Some(group) if self.is_loaded && group.members.len() >= value.members.len() => {
-                group.apply_assignment(value.generation)
+                group.apply_assignment(value.generation, &mut self.observer)
             }
             _ => {
                 let mut group = restore(detach(id), value);
@@ -70,7 +71,7 @@ impl GroupCoordinatorShard {
                     // rebalance therefore produces no responses, and the `Output` can be discarded.
                     self.with_group(id, self.now, &mut Output::default(), |group, step| {
                         group.members.keys().for_each(|id| group.renew_session(step, id));
-                        group.prepare_rebalance(step);
+                        group.prepare_rebalance(step, Trigger::Downgraded);
                     });
                 }
             }

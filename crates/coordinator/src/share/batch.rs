@@ -57,9 +57,19 @@ impl StateBatch {
     pub(super) const fn is_valid(&self) -> bool {
         0 <= self.first && self.first <= self.last && self.last < i64::MAX
     }
+
+    /// Whether this state applies where the batch overlaps `other` in the stored state.
+    pub(super) fn supersedes(&self, other: &Self) -> bool {
+        (self.count, self.state) >= (other.count, other.state)
+    }
+
+    /// Whether `next` begins right after this batch, with the same state and delivery count.
+    fn is_continued_by(&self, next: &Self) -> bool {
+        self.last + 1 == next.first && self.state == next.state && self.count == next.count
+    }
 }
 
-/// Non-overlapping state batches, keyed by first offset.
+/// Non-overlapping state batches, keyed by first offset. Adjacent ones differ in their state or delivery count.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct StateBatches(BTreeMap<i64, StateBatch>);
 
@@ -75,12 +85,14 @@ impl StateBatches {
             below.map(|(_, batch)| *batch).take_while(|batch| batch.last >= new.first).collect();
         overlapped.reverse();
         let mut at = new.first;
-        for old in overlapped {
+        for old in &overlapped {
             self.0.remove(&old.first);
+        }
+        for old in overlapped {
             self.insert_non_empty(StateBatch { last: new.first - 1, ..old });
             self.insert_non_empty(StateBatch { first: at, last: old.first - 1, ..new });
             let (first, last) = (old.first.max(new.first), old.last.min(new.last));
-            let wins = (new.count, new.state) >= (old.count, old.state);
+            let wins = new.supersedes(&old);
             self.insert_non_empty(StateBatch { first, last, ..if wins { new } else { old } });
             self.insert_non_empty(StateBatch { first: new.last + 1, ..old });
             at = last + 1;
@@ -88,10 +100,30 @@ impl StateBatches {
         self.insert_non_empty(StateBatch { first: at, ..new });
     }
 
-    fn insert_non_empty(&mut self, batch: StateBatch) {
-        if batch.first <= batch.last {
-            self.0.insert(batch.first, batch);
+    fn insert_non_empty(&mut self, mut batch: StateBatch) {
+        if batch.first > batch.last {
+            return;
         }
+        if let Some((_, before)) = self.0.range(..batch.first).next_back()
+            && before.is_continued_by(&batch)
+        {
+            batch.first = before.first;
+        }
+        if let Some(&after) = self.0.get(&(batch.last + 1))
+            && batch.is_continued_by(&after)
+        {
+            self.0.remove(&after.first);
+            batch.last = after.last;
+        }
+        self.0.insert(batch.first, batch);
+    }
+
+    /// Returns the lowest offset from `start` on that is neither acknowledged nor archived.
+    pub(super) fn first_unfinished(&self, mut start: i64) -> i64 {
+        while let Some(batch) = self.0.get(&start).filter(|batch| batch.state.is_final()) {
+            start = batch.last + 1;
+        }
+        start
     }
 
     /// Drops the state of all offsets below `start`.
@@ -102,20 +134,8 @@ impl StateBatches {
         }
     }
 
-    /// Returns the batches in order, merging adjacent ones with the same state and delivery count.
+    /// Returns the batches in order.
     pub(super) fn to_vec(&self) -> Vec<StateBatch> {
-        let mut merged: Vec<StateBatch> = Vec::with_capacity(self.0.len());
-        for batch in self.0.values() {
-            match merged.last_mut() {
-                Some(last)
-                    if last.last + 1 == batch.first
-                        && (last.state, last.count) == (batch.state, batch.count) =>
-                {
-                    last.last = batch.last;
-                }
-                _ => merged.push(*batch),
-            }
-        }
-        merged
+        self.0.values().copied().collect()
     }
 }

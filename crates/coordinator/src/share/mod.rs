@@ -18,6 +18,8 @@ pub use partition::{
     Acknowledge, Acquire, AcquireMode, Acquired, DeadLetters, RetryBackoff, ShareChange,
     ShareLimits, SharePartition, WaitingRecords,
 };
+#[doc(hidden)]
+pub use partition::{Acquisition, DeliveryFailures, UnfinishedRecords};
 pub use state::{
     ShareCoordinatorAction, ShareCoordinatorConfig, ShareCoordinatorShard, ShareKey, ShareState,
     ShareStateOperation, ShareStateRequest,

@@ -4,17 +4,28 @@
 //! The in-flight window begins at the first record that is neither acknowledged nor archived. It
 //! includes every later record that has been delivered. The window is stored as a sequence of
 //! offset ranges without gaps or overlaps.
+//!
+//! Without a retry backoff, [`ShareLimits::window`] limits the window's length, as in Kafka. With one, a record may
+//! stay unfinished for a long time, so the limit applies to the unfinished records. The finished ones between them
+//! then form single ranges, in memory and in the stored state, which bounds the ranges to twice the limit.
 
+mod acquisition;
 mod backoff;
-
-use std::collections::BTreeMap;
+mod ranges;
+mod report;
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Monotonic;
 
+pub use self::acquisition::Acquisition;
 pub use self::backoff::{RetryBackoff, WaitingRecords};
+use self::ranges::{Lock, Range, Ranges};
+pub use self::report::{DeliveryFailures, UnfinishedRecords};
 use super::batch::{DeliveryState, StateBatch};
+
+/// The length of the window at which it admits no new record. The stored number of finished offsets has 32 bits.
+const WINDOW_OFFSETS_MAX: i64 = 2_000_000_000;
 
 /// How a ShareFetch applies its record limit (`share.acquire.mode`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,32 +110,6 @@ pub struct ShareChange {
     pub dead_letters: Vec<DeadLetters>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Range {
-    last: i64,
-    state: DeliveryState,
-    count: i16,
-    lock: Option<Lock>,
-    /// The length that this offset range had before repeated delivery failures caused it to be
-    /// split. Each further redelivery acquires a smaller fraction of this length, to isolate the
-    /// failing record.
-    original_len: Option<i64>,
-    /// When a member released these records, while they wait for the retry backoff.
-    released_at: Option<Monotonic>,
-}
-
-impl Range {
-    fn is_deliverable(&self) -> bool {
-        self.state == DeliveryState::Available && self.released_at.is_none()
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Lock {
-    member: ByteString,
-    until: Monotonic,
-}
-
 /// The in-flight records of one partition for one share group, with their locks and delivery
 /// counts.
 #[derive(Debug, Clone)]
@@ -134,8 +119,9 @@ pub struct SharePartition {
     start: i64,
     /// The exclusive end offset of the in-flight window.
     end: i64,
-    /// The ranges that cover `start..end`, keyed by first offset.
-    ranges: BTreeMap<i64, Range>,
+    /// The ranges that cover `start..end`.
+    ranges: Ranges,
+    failures: DeliveryFailures,
 }
 
 /// The effect of an acknowledge type on an acquired record.
@@ -173,7 +159,8 @@ impl SharePartition {
             backoff: RetryBackoff::default(),
             start,
             end: start,
-            ranges: BTreeMap::new(),
+            ranges: Ranges::default(),
+            failures: DeliveryFailures::default(),
         };
         let mut batches: Vec<&StateBatch> = batches.iter().filter(|b| b.is_valid()).collect();
         batches.sort_unstable_by_key(|batch| batch.first);
@@ -193,12 +180,30 @@ impl SharePartition {
 
     fn append(&mut self, last: i64, state: DeliveryState, count: i16) {
         if last >= self.end {
-            self.ranges.insert(
-                self.end,
-                Range { last, state, count, lock: None, original_len: None, released_at: None },
-            );
+            self.ranges.add(Range::new(StateBatch { first: self.end, last, state, count }));
             self.end = last + 1;
         }
+    }
+
+    /// Extends the window towards `last`, as far as it has room.
+    fn admit(&mut self, last: i64) {
+        let last = last.min(self.end.saturating_add(self.room() - 1));
+        self.append(last, DeliveryState::Available, 0);
+    }
+
+    /// Returns how many new offsets may enter the window.
+    fn room(&self) -> i64 {
+        let offsets = self.end - self.start;
+        if offsets >= WINDOW_OFFSETS_MAX {
+            return 0;
+        }
+        if self.backoff.is_enabled() {
+            let unfinished = offsets - self.ranges.finished_offsets();
+            return (self.limits.window - unfinished).max(0);
+        }
+        // A window that is not full admits a whole batch.
+        let is_full = offsets - self.ranges.skipped_offsets() >= self.limits.window;
+        if is_full { 0 } else { i64::MAX }
     }
 
     /// Replaces the group settings. Existing acquisition locks keep their deadlines.
@@ -225,12 +230,12 @@ impl SharePartition {
     /// in-flight records is reached and none of those records is available.
     #[must_use]
     pub fn next_offset(&self) -> Option<i64> {
-        let mut ranges = self.ranges.iter();
-        let released = ranges.find(|(_, range)| range.is_deliverable());
-        match released {
-            Some((first, _)) => Some(*first),
-            None => (self.end - self.start < self.limits.window).then_some(self.end),
-        }
+        self.next_offset_from(self.start)
+    }
+
+    fn next_offset_from(&self, offset: i64) -> Option<i64> {
+        let new_offset = (self.room() > 0).then_some(self.end.max(offset));
+        self.ranges.next_deliverable(offset).or(new_offset)
     }
 
     /// Advances the start offset to the log start offset, dropping the state of deleted records.
@@ -238,101 +243,14 @@ impl SharePartition {
         if offset <= self.start {
             return;
         }
-        self.split(offset);
-        self.ranges = self.ranges.split_off(&offset);
-        (self.start, self.end) = (offset, self.end.max(offset));
+        for range in self.ranges.cut(self.start, offset - 1) {
+            if range.state == DeliveryState::Available && range.count > 0 {
+                self.failures.discarded += range.len().unsigned_abs();
+            }
+        }
+        self.start = offset;
+        self.end = self.end.max(offset);
         self.advance();
-    }
-
-    /// Acquires available records for a member. `batches` has the first and last offset of each
-    /// batch that was read from the log, in ascending order.
-    pub fn acquire(
-        &mut self,
-        member: &ByteString,
-        request: &Acquire,
-        batches: &[(i64, i64)],
-        now: Monotonic,
-    ) -> Vec<Acquired> {
-        let lock = Lock { member: member.clone(), until: now.plus_millis(self.limits.lock_ms) };
-        let mut acquired: Vec<Acquired> = Vec::new();
-        let mut total = 0;
-        for (first, last) in batches {
-            if total >= request.records_max {
-                break;
-            }
-            let starts_new_range =
-                acquired.last().is_some_and(|a| a.last - a.first + 1 >= request.batch_size);
-            let mut joins = !starts_new_range;
-            let mut last = *last;
-            if last >= self.end && self.end - self.start >= self.limits.window {
-                last = self.end - 1;
-            }
-            self.append(last, DeliveryState::Available, 0);
-            let mut at = (*first).max(self.start);
-            while at <= last && total < request.records_max {
-                let Some((from, range)) = self.ranges.range(..=at).next_back() else { break };
-                let (key, from, mut until) = (*from, at.max(*from), range.last.min(last));
-                if !range.is_deliverable() {
-                    at = until + 1;
-                    continue;
-                }
-                let count = range.count;
-                let original_len = range.original_len.unwrap_or(range.last - from + 1);
-                let redelivery_limit = self.redelivery_limit(count, original_len);
-                if let Some(redelivery_limit) = redelivery_limit {
-                    if !acquired.is_empty() {
-                        return acquired;
-                    }
-                    // The records of a size-limited redelivery may span several record batches, so
-                    // look beyond the current batch, up to the last offset that was read.
-                    let read = batches.last().map_or(last, |(_, last)| *last);
-                    let allowed = read.min(from.saturating_add(request.records_max - 1)).max(last);
-                    until = range.last.min(allowed).min(from + redelivery_limit - 1);
-                    self.ranges
-                        .entry(key)
-                        .and_modify(|range| range.original_len = Some(original_len));
-                }
-                if request.mode == AcquireMode::Records {
-                    until = until.min(from + request.records_max - total - 1);
-                }
-                self.split(from);
-                self.split(until + 1);
-                if let Some(range) = self.ranges.get_mut(&from) {
-                    range.state = DeliveryState::Acquired;
-                    range.count = count.saturating_add(1);
-                    range.lock = Some(lock.clone());
-                }
-                total += until - from + 1;
-                let count = count.saturating_add(1);
-                match acquired.last_mut() {
-                    Some(before) if joins && before.last + 1 == from && before.count == count => {
-                        before.last = until;
-                    }
-                    _ => acquired.push(Acquired { first: from, last: until, count }),
-                }
-                if redelivery_limit.is_some() {
-                    return acquired;
-                }
-                (joins, at) = (true, until + 1);
-            }
-        }
-        acquired
-    }
-
-    /// Returns how many records with delivery count `count` one fetch may acquire; `None` means no
-    /// limit. After repeated delivery failures, the limit halves with each further failure, and it
-    /// is 1 for the last attempt. This isolates a record that makes consumers fail.
-    fn redelivery_limit(&self, count: i16, original_len: i64) -> Option<i64> {
-        let limit = self.limits.delivery_count;
-        let throttle_from = 2.max(limit / 2 + limit % 2);
-        if count < throttle_from {
-            return None;
-        }
-        if limit > 2 && count + 1 >= limit {
-            return Some(1);
-        }
-        let halvings = u32::from((count - throttle_from + 1).unsigned_abs()).min(62);
-        Some((original_len >> halvings).max(1))
     }
 
     /// Applies a member's acknowledgements atomically: after an error, nothing has changed.
@@ -375,11 +293,11 @@ impl SharePartition {
         if order.windows(2).any(|pair| matches!(pair, [a, b] if a.1 >= b.0.max(self.start))) {
             return Err(ErrorCode::InvalidRecordState);
         }
-        let mut changed = ShareChange::default();
+        let mut change = self.begin_change();
         for (first, last, action) in runs {
-            self.apply_action((first.max(self.start), last), action, now, &mut changed);
+            self.apply_action((first.max(self.start), last), action, now, &mut change);
         }
-        Ok(self.change(changed))
+        Ok(self.finish_change(change))
     }
 
     fn check_owner(&self, member: &ByteString, first: i64, last: i64) -> Result<(), ErrorCode> {
@@ -389,11 +307,9 @@ impl SharePartition {
         if last >= self.end {
             return Err(ErrorCode::InvalidRequest);
         }
-        let mut ranges =
-            self.ranges.range(..=last).rev().take_while(|(_, range)| range.last >= first);
         let is_owned =
             |range: &Range| range.lock.as_ref().is_some_and(|lock| lock.member == *member);
-        if ranges.all(|(_, range)| is_owned(range)) {
+        if self.ranges.overlapping(first, last).all(is_owned) {
             Ok(())
         } else {
             Err(ErrorCode::InvalidRecordState)
@@ -405,42 +321,51 @@ impl SharePartition {
         (first, last): (i64, i64),
         action: AckAction,
         now: Monotonic,
-        changed: &mut ShareChange,
+        change: &mut ShareChange,
     ) {
-        if last < first {
+        for mut range in self.ranges.cut(first, last) {
+            if action == AckAction::Renew {
+                let until = now.plus_millis(self.limits.lock_ms);
+                range.lock = range.lock.map(|lock| Lock { until, ..lock });
+            } else {
+                self.unlock(&mut range, action, now, change);
+                change.batches.push(range.to_batch());
+            }
+            self.ranges.add(range);
+        }
+    }
+
+    /// Ends the delivery of an acquired range.
+    fn unlock(
+        &mut self,
+        range: &mut Range,
+        action: AckAction,
+        now: Monotonic,
+        change: &mut ShareChange,
+    ) {
+        range.lock = None;
+        if let AckAction::Done(state) = action {
+            range.state = state;
             return;
         }
-        self.split(first);
-        self.split(last + 1);
-        let (limit, lock_ms) = (self.limits.delivery_count, self.limits.lock_ms);
-        let failed_state = match self.limits.dead_letters {
-            true => DeliveryState::Archiving,
-            false => DeliveryState::Archived,
-        };
-        for (first, range) in self.ranges.range_mut(first..=last) {
-            let state = match action {
-                AckAction::Renew => {
-                    if let Some(lock) = &mut range.lock {
-                        lock.until = now.plus_millis(lock_ms);
-                    }
-                    continue;
-                }
-                AckAction::Release | AckAction::Unlock if range.count >= limit => failed_state,
-                AckAction::Reject => failed_state,
-                AckAction::Release => {
-                    range.released_at = self.backoff.is_enabled().then_some(now);
-                    DeliveryState::Available
-                }
-                AckAction::Unlock => DeliveryState::Available,
-                AckAction::Done(state) => state,
-            };
-            (range.state, range.lock) = (state, None);
-            let (first, last, count) = (*first, range.last, range.count);
-            changed.batches.push(StateBatch { first, last, state, count });
-            if state == DeliveryState::Archiving {
-                let rejected = action == AckAction::Reject;
-                changed.dead_letters.push(DeadLetters { first, last, count, rejected });
-            }
+        let rejected = action == AckAction::Reject;
+        let is_exhausted = range.count >= self.limits.delivery_count;
+        if !rejected && !is_exhausted {
+            let is_delayed = action == AckAction::Release && self.backoff.is_enabled();
+            range.state = DeliveryState::Available;
+            range.released_at = is_delayed.then_some(now);
+            return;
+        }
+        if self.limits.dead_letters {
+            range.state = DeliveryState::Archiving;
+            let Range { first, last, count, .. } = *range;
+            change.dead_letters.push(DeadLetters { first, last, count, rejected });
+        } else {
+            range.state = DeliveryState::Archived;
+            self.failures.discarded += range.len().unsigned_abs();
+        }
+        if is_exhausted {
+            self.failures.add_exhausted(range);
         }
     }
 
@@ -448,15 +373,13 @@ impl SharePartition {
     /// the dead-letter topic yet.
     #[must_use]
     pub fn dead_letters(&self) -> Vec<DeadLetters> {
-        let ranges = self.ranges.iter();
-        let left = ranges.filter(|(_, range)| range.state == DeliveryState::Archiving);
-        left.map(|(first, range)| DeadLetters {
-            first: *first,
+        let letters = self.ranges.archiving().map(|range| DeadLetters {
+            first: range.first,
             last: range.last,
             count: range.count,
             rejected: range.count < self.limits.delivery_count,
-        })
-        .collect()
+        });
+        letters.collect()
     }
 
     /// Moves the Archiving records in `first..=last` to Archived. Call this after their write to
@@ -468,122 +391,113 @@ impl SharePartition {
     /// Like [`Self::archive`], for several offset ranges in one change.
     #[doc(hidden)]
     pub fn archive_ranges(&mut self, ranges: &[(i64, i64)]) -> Option<ShareChange> {
-        self.archive_in_state(ranges, DeliveryState::Archiving)
+        let mut change = self.begin_change();
+        for (first, last) in ranges {
+            self.archive_in_state(*first, *last, DeliveryState::Archiving, &mut change);
+        }
+        self.finish_change(change)
     }
 
     /// Archives the available records in the offset ranges `batches`. Use this for records that
     /// must never be delivered, such as the records of aborted transactions.
     pub fn give_up(&mut self, batches: &[(i64, i64)]) -> Option<ShareChange> {
+        let mut change = self.begin_change();
         for (first, last) in batches {
-            if *last >= (*first).max(self.start) && *first <= self.end {
-                self.append(*last, DeliveryState::Available, 0);
-            }
+            self.skip(*first, *last, &mut change);
         }
-        self.archive_in_state(batches, DeliveryState::Available)
+        self.finish_change(change)
     }
 
-    /// Archives the records in `batches` whose state is `from`.
+    /// Archives the available offsets in `first..=last`, including new ones that adjoin the window.
+    fn skip(&mut self, first: i64, last: i64, change: &mut ShareChange) {
+        if first <= last && first <= self.end {
+            self.append(last, DeliveryState::Available, 0);
+            self.archive_in_state(first, last, DeliveryState::Available, change);
+        }
+    }
+
+    /// Archives the records in `first..=last` whose state is `from`.
     fn archive_in_state(
         &mut self,
-        batches: &[(i64, i64)],
+        first: i64,
+        last: i64,
         from: DeliveryState,
-    ) -> Option<ShareChange> {
-        let mut changed = ShareChange::default();
-        for (first, last) in batches {
-            let first = (*first).max(self.start);
-            if *last < first || self.end < first {
-                continue;
+        change: &mut ShareChange,
+    ) {
+        self.ranges.update(first, last, |range| {
+            if range.state == from {
+                range.state = DeliveryState::Archived;
+                range.released_at = None;
+                change.batches.push(range.to_batch());
             }
-            self.split(first);
-            self.split(last + 1);
-            for (first, range) in self.ranges.range_mut(first..=*last) {
-                if range.state == from {
-                    range.state = DeliveryState::Archived;
-                    range.released_at = None;
-                    let (last, count) = (range.last, range.count);
-                    changed.batches.push(StateBatch {
-                        first: *first,
-                        last,
-                        state: range.state,
-                        count,
-                    });
-                }
-            }
-        }
-        self.change(changed)
+        });
     }
 
     /// Releases all records that a member has acquired, when its share session closes.
     pub fn release(&mut self, member: &ByteString, now: Monotonic) -> Option<ShareChange> {
-        self.release_if(|lock| lock.member == *member, now)
+        let is_owned =
+            |range: &&Range| range.lock.as_ref().is_some_and(|lock| lock.member == *member);
+        let owned = self.ranges.locked().filter(is_owned).cloned().collect();
+        self.unlock_all(owned, now)
     }
 
     /// Releases the records whose acquisition locks have expired.
     pub fn expire(&mut self, now: Monotonic) -> Option<ShareChange> {
-        self.release_if(|lock| lock.until <= now, now)
+        let has_expired =
+            |range: &&Range| range.lock.as_ref().is_some_and(|lock| lock.until <= now);
+        let expired: Vec<Range> = self.ranges.locked().take_while(has_expired).cloned().collect();
+        self.failures.expired_locks += expired.iter().map(Range::len).sum::<i64>().unsigned_abs();
+        self.unlock_all(expired, now)
     }
 
-    fn release_if(&mut self, ends: impl Fn(&Lock) -> bool, now: Monotonic) -> Option<ShareChange> {
-        let ranges = self.ranges.iter();
-        let locked = ranges.filter(|(_, range)| range.lock.as_ref().is_some_and(&ends));
-        let locked: Vec<(i64, i64)> = locked.map(|(first, range)| (*first, range.last)).collect();
-        let mut changed = ShareChange::default();
+    fn unlock_all(&mut self, mut locked: Vec<Range>, now: Monotonic) -> Option<ShareChange> {
+        locked.sort_unstable_by_key(|range| range.first);
+        let mut change = self.begin_change();
         for range in locked {
-            self.apply_action(range, AckAction::Unlock, now, &mut changed);
+            self.apply_action((range.first, range.last), AckAction::Unlock, now, &mut change);
         }
-        self.change(changed)
+        self.finish_change(change)
     }
 
     /// Returns the time at which the next acquisition lock expires.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        self.ranges.values().filter_map(|range| range.lock.as_ref().map(|lock| lock.until)).min()
+        Some(self.ranges.locked().next()?.lock.as_ref()?.until)
     }
 
-    fn change(&mut self, changed: ShareChange) -> Option<ShareChange> {
-        if changed.batches.is_empty() {
+    fn begin_change(&self) -> ShareChange {
+        ShareChange { start_offset: self.start, ..ShareChange::default() }
+    }
+
+    fn finish_change(&mut self, mut change: ShareChange) -> Option<ShareChange> {
+        if change.batches.is_empty() {
             return None;
         }
-        let start_offset = self.start;
-        let done = self.ranges.iter().filter(|(_, range)| range.state.is_final());
-        let done: i64 = done.map(|(first, range)| range.last - first + 1).sum();
-        let complete_count = i32::try_from(done).unwrap_or(i32::MAX);
+        if self.backoff.is_enabled() {
+            change.batches = self.merge_finished(change.batches);
+        }
         self.advance();
-        Some(ShareChange { start_offset, complete_count, ..changed })
+        let finished = self.start - change.start_offset + self.ranges.finished_offsets();
+        change.complete_count = i32::try_from(finished).unwrap_or(i32::MAX);
+        Some(change)
     }
 
-    /// Moves the start offset past acknowledged and archived records. Also merges adjacent offset
-    /// ranges that have the same state, delivery count, lock and delay.
-    fn advance(&mut self) {
-        while let Some(first) =
-            self.ranges.first_entry().filter(|first| first.get().state.is_final())
-        {
-            self.start = first.remove().last + 1;
-        }
-        let mut before: Option<(i64, Range)> = None;
-        let mut merged = BTreeMap::new();
-        for (first, range) in std::mem::take(&mut self.ranges) {
-            match &mut before {
-                Some((_, last))
-                    if (last.state, last.count, &last.lock, last.released_at)
-                        == (range.state, range.count, &range.lock, range.released_at) =>
-                {
-                    last.last = range.last;
-                }
-                _ => merged.extend(before.replace((first, range))),
+    /// Merges the finished ranges among `changed` with their finished neighbours, and returns the batches to store.
+    fn merge_finished(&mut self, mut changed: Vec<StateBatch>) -> Vec<StateBatch> {
+        changed.sort_unstable_by_key(|batch| batch.first);
+        let mut merged: Vec<StateBatch> = Vec::new();
+        for batch in changed {
+            if merged.last().is_none_or(|previous| previous.last < batch.last) {
+                merged.push(self.ranges.merge_finished(batch.last).unwrap_or(batch));
             }
         }
-        merged.extend(before);
-        self.ranges = merged;
+        merged
     }
 
-    /// Splits the range that contains `offset`, if any, so that a range begins at `offset`.
-    fn split(&mut self, offset: i64) {
-        let Some((first, range)) = self.ranges.range_mut(..offset).next_back() else { return };
-        if *first < offset && range.last >= offset {
-            let rest = range.clone();
-            range.last = offset - 1;
-            self.ranges.insert(offset, rest);
+    /// Moves the start offset past acknowledged and archived records.
+    fn advance(&mut self) {
+        while let Some(range) = self.ranges.remove_finished(self.start) {
+            self.start = range.last + 1;
         }
     }
 }

@@ -106,7 +106,7 @@ pub enum ShareStateOperation {
         /// The new state of the offset ranges that changed.
         batches: Vec<StateBatch>,
     },
-    /// ReadShareGroupStateSummary: returns the state without its batches.
+    /// ReadShareGroupStateSummary: returns the state without its batches, from the first unfinished record on.
     ReadSummary,
     /// DeleteShareGroupState: removes the state.
     Delete,
@@ -231,6 +231,16 @@ impl StoredState {
         }
     }
 
+    /// Like [`Self::summary`], from the first unfinished record on. A partition leader stores an acknowledgement with
+    /// the start offset from before it, so the stored one trails, even in an idle group.
+    fn advanced_summary(&self) -> ShareState {
+        let start_offset = self.batches.first_unfinished(self.start_offset);
+        let passed = i32::try_from(start_offset - self.start_offset).unwrap_or(i32::MAX);
+        // A negative count means that it is unknown.
+        let complete_count = self.complete_count - passed.min(self.complete_count.max(0));
+        ShareState { start_offset, complete_count, ..self.summary() }
+    }
+
     fn update(&mut self, start_offset: i64, complete_count: i32, batches: &[StateBatch]) {
         // Updates may arrive out of order, so never move the start offset backwards.
         self.start_offset = self.start_offset.max(start_offset);
@@ -316,7 +326,7 @@ impl ShareCoordinatorShard {
                 Ok(ShareState::none(ErrorCode::None))
             }
             ShareStateOperation::ReadSummary => {
-                Ok(stored.map_or(ShareState::none(ErrorCode::None), StoredState::summary))
+                Ok(stored.map_or(ShareState::none(ErrorCode::None), StoredState::advanced_summary))
             }
             ShareStateOperation::Delete => {
                 if stored.is_some() {

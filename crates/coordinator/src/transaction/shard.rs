@@ -42,6 +42,8 @@ pub struct TransactionCoordinatorShard {
     /// The transaction that the latest [`Machine::tick`] aborted because it timed out. The broker
     /// reads this field to log the abort.
     pub(super) timed_out: Option<TimedOut>,
+    /// The transactional ids that the latest [`Machine::tick`] deleted, also for the broker's log.
+    pub(super) expired: Vec<ByteString>,
     /// The transactional ids whose latest records are still above the high watermark.
     changed: Uncommitted<ByteString>,
     /// The coordinator epoch: the leader epoch of the shard's partition.
@@ -84,6 +86,7 @@ impl Machine for TransactionCoordinatorShard {
             first_trusted_id: 0,
             epoch: LeaderEpoch::NONE,
             timed_out: None,
+            expired: Vec::new(),
             changed: Uncommitted::default(),
             prepared: 0,
             now: None,
@@ -289,6 +292,7 @@ impl TransactionCoordinatorShard {
         self.now = Some(now);
         self.last_epoch = None;
         self.timed_out = None;
+        self.expired = Vec::new();
         Out::default()
     }
 

@@ -48,6 +48,13 @@ impl TransactionCoordinatorShard {
         self.timed_out.as_ref()
     }
 
+    /// Returns the transactional ids that the latest call of `tick` deleted because they expired. Returns none if
+    /// their tombstones failed to append.
+    #[must_use]
+    pub fn expired_ids(&self) -> &[ByteString] {
+        &self.expired
+    }
+
     pub(super) fn on_timer(&mut self, timer: Timer, now: Now, out: &mut Out) {
         match timer {
             Timer::Timeout(id) => self.abort_timed_out(&id, now, out),
@@ -96,9 +103,11 @@ impl TransactionCoordinatorShard {
             .ids
             .iter()
             .filter(|(_, entry)| entry.txn.state.may_expire() && entry.txn.updated.0 <= latest)
-            .map(|(id, _)| records::tombstone(id));
+            .map(|(id, _)| id);
         let mut bytes = 0;
-        for tombstone in expired.take(TOMBSTONES_MAX) {
+        for id in expired.take(TOMBSTONES_MAX) {
+            let tombstone = records::tombstone(id);
+            self.expired.push(id.clone());
             bytes += tombstone.key.len();
             out.records.push(tombstone);
             if bytes >= TOMBSTONE_BYTES_MAX {

@@ -30,6 +30,9 @@ pub(crate) struct Node<M: Machine> {
     pub(crate) actions: Vec<M::Action>,
     /// The metadata image, if the test has set one.
     pub(crate) image: Option<Arc<Image>>,
+    /// Takes the shard's log lines after each step, and adds them to `lines`.
+    pub(crate) take_lines: fn(&mut M) -> Vec<String>,
+    pub(crate) lines: Vec<String>,
     committed: usize,
     held: Vec<(Ticket, M::Response)>,
     held_actions: Vec<M::Action>,
@@ -75,6 +78,8 @@ impl<M: Machine> Node<M> {
             lags: false,
             actions: Vec::new(),
             image: None,
+            take_lines: |_| Vec::new(),
+            lines: Vec::new(),
             committed: 0,
             held: Vec::new(),
             held_actions: Vec::new(),
@@ -208,6 +213,7 @@ impl<M: Machine> Node<M> {
             replay(&mut self.shard, &entry, self.log.len());
             self.log.push(entry);
         }
+        self.lines.extend((self.take_lines)(&mut self.shard));
         for (ticket, _) in &out.completions {
             assert!(self.open.remove(ticket), "{ticket:?} is completed twice or was never open");
         }

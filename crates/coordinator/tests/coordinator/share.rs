@@ -471,7 +471,7 @@ fn a_member_receives_the_assignment_computed_in_another_members_heartbeat() {
     assert_eq!(heartbeat_as(&mut node, "b", epoch), (epoch, None));
 }
 
-fn submit(
+pub(crate) fn submit(
     node: &mut Node<ShareCoordinatorShard>,
     group: &str,
     operation: ShareStateOperation,

@@ -1,16 +1,47 @@
 //! The retry backoff of a share partition.
 
 use ottla_coordinator::{
-    Acknowledge, Acquire, AcquireMode, DeliveryState, RetryBackoff, ShareChange, ShareLimits,
-    SharePartition, StateBatch, WaitingRecords,
+    Acknowledge, Acquire, AcquireMode, DeliveryState, RetryBackoff, ShareChange,
+    ShareCoordinatorConfig, ShareCoordinatorShard, ShareLimits, SharePartition, ShareState,
+    ShareStateOperation, StateBatch, WaitingRecords,
 };
 use ottla_protocol::ids::Monotonic;
+use ottla_testkit::Rng;
+
+use crate::node::Node;
 
 const LIMITS: ShareLimits =
     ShareLimits { delivery_count: 5, window: 4, lock_ms: 1000, dead_letters: true };
 const BACKOFF: RetryBackoff = RetryBackoff { initial_ms: 100, max_ms: 500 };
+const GAP: i8 = 0;
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
+
+/// A share coordinator with one share partition.
+struct Coordinator(Node<ShareCoordinatorShard>);
+
+impl Coordinator {
+    fn start() -> Self {
+        let mut coordinator = Self(Node::new(ShareCoordinatorConfig::default()));
+        coordinator.submit(ShareStateOperation::Initialize { state_epoch: 0, start_offset: 0 });
+        coordinator
+    }
+
+    fn submit(&mut self, operation: ShareStateOperation) -> ShareState {
+        crate::share::submit(&mut self.0, "g", operation)
+    }
+
+    fn write(&mut self, change: ShareChange) {
+        let ShareChange { start_offset, complete_count, batches, .. } = change;
+        self.submit(ShareStateOperation::Write {
+            state_epoch: 0,
+            leader_epoch: 0,
+            start_offset,
+            complete_count,
+            batches,
+        });
+    }
+}
 
 fn at(millis: i64) -> Monotonic {
     Monotonic(0).plus_millis(millis)
@@ -56,17 +87,88 @@ fn the_delay_doubles_up_to_its_maximum_and_spares_the_dead_letter() {
 }
 
 #[test]
-fn other_records_are_delivered_until_a_waiting_one_holds_the_window() {
+fn other_records_are_delivered_until_the_unfinished_ones_fill_the_window() {
     let mut partition = load(&[]);
     fetch(&mut partition, 2, 0);
     acknowledge(&mut partition, &[RELEASE, ACCEPT], 0);
-    let waiting =
-        WaitingRecords { count: 1, first_offset: 0, next_due: at(100), holds_window: false };
-    assert_eq!(partition.waiting(at(1)), Some(waiting));
-    assert_eq!(fetch(&mut partition, 10, 1), [2, 3]);
-    assert_eq!(partition.waiting(at(1)), Some(WaitingRecords { holds_window: true, ..waiting }));
-    assert_eq!(partition.waiting(at(100)), None);
-    assert_eq!(fetch(&mut partition, 10, 100), [0]);
+    for first in [2, 5, 8] {
+        assert_eq!(fetch(&mut partition, 100, 1), [first, first + 1, first + 2]);
+        let waiting =
+            WaitingRecords { count: 1, first_offset: 0, next_due: at(100), holds_window: false };
+        assert_eq!(partition.waiting(at(1)), Some(waiting));
+        let kind = if first == 8 { RELEASE } else { ACCEPT };
+        let batch = Acknowledge { first, last: first + 2, types: vec![kind] };
+        partition.acknowledge(&"m".into(), &[batch], at(1)).unwrap();
+    }
+    assert_eq!(fetch(&mut partition, 100, 2), [0; 0]);
+    assert_eq!(partition.waiting(at(2)).map(|it| (it.count, it.holds_window)), Some((4, true)));
+    assert_eq!(fetch(&mut partition, 100, 100), [0]);
+}
+
+#[test]
+fn an_outage_takes_in_no_more_than_the_window_of_a_large_batch() {
+    let mut partition = load(&[]);
+    let request = Acquire { mode: AcquireMode::Batches, records_max: 100, batch_size: 100 };
+    let acquired = partition.acquire(&"m".into(), &request, &[(0, 9999)], at(0));
+    assert_eq!((acquired[0].first, acquired[0].last), (0, 3));
+    acknowledge(&mut partition, &[RELEASE; 4], 0);
+    assert_eq!(partition.next_offset(), None);
+}
+
+/// Every other offset is a marker, and a few records wait for the whole test. Writes reach the coordinator in any order.
+#[test]
+fn the_stored_ranges_stay_below_twice_the_window_and_keep_every_unfinished_record() {
+    for seed in crate::seeds(20) {
+        let mut rng = Rng::new(seed);
+        let limits = ShareLimits { window: 20, ..LIMITS };
+        let mut partition = SharePartition::new(limits, 0, &[]);
+        partition.set_backoff(RetryBackoff { initial_ms: 900_000, max_ms: 900_000 });
+        let mut coordinator = Coordinator::start();
+        let mut waiting = Vec::new();
+        while partition.end() < 4000 {
+            let mut offset = partition.next_offset().unwrap();
+            let request = Acquire { mode: AcquireMode::Batches, records_max: 9, batch_size: 9 };
+            let mut acquisition = partition.begin_acquisition(&"m".into(), &request, at(0));
+            while acquisition.next_offset(offset).is_some() {
+                if offset % 2 == 0 {
+                    acquisition.take(offset, offset);
+                } else {
+                    acquisition.skip(offset, offset);
+                }
+                offset += 1;
+            }
+            let (acquired, change) = acquisition.finish();
+            let mut changes = Vec::from_iter(change);
+            for range in acquired {
+                let is_poison = waiting.len() < 15 && rng.chance(1, 100);
+                waiting.extend(is_poison.then_some(range.first));
+                let kind = if is_poison { RELEASE } else { *rng.pick(&[ACCEPT, ACCEPT, GAP]) };
+                let batch = Acknowledge { first: range.first, last: range.last, types: vec![kind] };
+                changes.extend(partition.acknowledge(&"m".into(), &[batch], at(0)).unwrap());
+            }
+            while !changes.is_empty() {
+                coordinator.write(changes.swap_remove(rng.below(changes.len() as u64) as usize));
+            }
+            let stored = coordinator.submit(ShareStateOperation::Read { leader_epoch: 0 });
+            assert!(stored.batches.len() <= 2 * waiting.len() + 22, "seed {seed}: {stored:?}");
+        }
+        let stored = coordinator.submit(ShareStateOperation::Read { leader_epoch: 0 });
+        let mut reloaded = SharePartition::new(limits, stored.start_offset, &stored.batches);
+        assert_eq!(fetch(&mut reloaded, partition.end(), 0), waiting, "seed {seed}");
+        let summary = coordinator.submit(ShareStateOperation::ReadSummary);
+        let lag = partition.end() - summary.start_offset - i64::from(summary.complete_count);
+        assert_eq!((summary.start_offset, lag), (waiting[0], waiting.len() as i64), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_summary_starts_at_the_first_unfinished_record() {
+    let mut partition = SharePartition::new(LIMITS, 0, &[]);
+    let mut coordinator = Coordinator::start();
+    fetch(&mut partition, 4, 0);
+    coordinator.write(acknowledge(&mut partition, &[ACCEPT, GAP, RELEASE, ACCEPT], 0));
+    let summary = coordinator.submit(ShareStateOperation::ReadSummary);
+    assert_eq!((summary.start_offset, summary.complete_count), (2, 1));
 }
 
 #[test]
@@ -87,6 +189,7 @@ fn a_deleted_or_compacted_record_stops_waiting() {
     partition.log_starts_at(1);
     partition.give_up(&[(2, 2)]).unwrap();
     assert_eq!(partition.waiting(at(0)).map(|it| (it.count, it.first_offset)), Some((1, 1)));
+    assert_eq!(partition.take_failures().discarded, 1, "compaction leaves a newer record");
 }
 
 #[test]

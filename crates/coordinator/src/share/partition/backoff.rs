@@ -5,7 +5,8 @@
 
 use ottla_protocol::ids::Monotonic;
 
-use super::{Range, SharePartition};
+use super::SharePartition;
+use super::ranges::Delay;
 use crate::share::batch::DeliveryState;
 
 /// The delay before a released record is delivered again. The default is none.
@@ -26,7 +27,7 @@ pub struct WaitingRecords {
     pub first_offset: i64,
     /// When the next record is due.
     pub next_due: Monotonic,
-    /// Whether the in-flight window is full and begins with a waiting record, so that no new record is delivered.
+    /// Whether the in-flight window is full, mostly of waiting records, so that no new record is delivered.
     pub holds_window: bool,
 }
 
@@ -35,11 +36,10 @@ impl RetryBackoff {
         self.initial_ms > 0
     }
 
-    /// When a range may be delivered again; `None` unless it waits.
-    fn due(self, range: &Range) -> Option<Monotonic> {
-        let doublings = range.count.saturating_sub(1).clamp(0, 62);
-        let delay_ms = self.initial_ms.saturating_mul(1 << doublings).min(self.max_ms);
-        Some(range.released_at?.plus_millis(delay_ms))
+    /// When records that a member released after `count` deliveries may be delivered again.
+    fn due(self, count: i16, released_at: Monotonic) -> Monotonic {
+        let doublings = count.saturating_sub(1).clamp(0, 62);
+        released_at.plus_millis(self.initial_ms.saturating_mul(1 << doublings).min(self.max_ms))
     }
 }
 
@@ -53,56 +53,53 @@ impl SharePartition {
     /// Returns when the next waiting record is due. That time has passed if [`Self::end_delays`] has not run since.
     #[must_use]
     pub fn next_due(&self) -> Option<Monotonic> {
-        self.ranges.values().filter_map(|range| self.backoff.due(range)).min()
+        self.ranges.oldest_delays().map(|it| self.backoff.due(it.count, it.released_at)).min()
     }
 
     /// Lets fetches acquire the waiting records that are due.
     pub fn end_delays(&mut self, now: Monotonic) {
-        let backoff = self.backoff;
-        let is_due = |range: &&mut Range| backoff.due(range).is_some_and(|due| due <= now);
-        let mut has_changed = false;
-        for range in self.ranges.values_mut().filter(is_due) {
-            range.released_at = None;
-            has_changed = true;
+        while let Some((first, last)) = self.find_due(now) {
+            self.ranges.update(first, last, |range| range.released_at = None);
         }
-        if has_changed {
-            self.advance();
-        }
+    }
+
+    /// Returns the first and last offset of a waiting range that is due.
+    fn find_due(&self, now: Monotonic) -> Option<(i64, i64)> {
+        let is_due = |delay: &Delay| self.backoff.due(delay.count, delay.released_at) <= now;
+        let range = self.ranges.at(self.ranges.oldest_delays().find(is_due)?.first)?;
+        Some((range.first, range.last))
     }
 
     /// Summarizes the records that are not due at `now`, if there are any.
     #[must_use]
     pub fn waiting(&self, now: Monotonic) -> Option<WaitingRecords> {
-        let is_full = self.end - self.start >= self.limits.window;
-        let ranges = self.ranges.iter().filter_map(|(first, range)| {
-            Some(WaitingRecords {
-                count: range.last - first + 1,
-                first_offset: *first,
-                next_due: self.backoff.due(range).filter(|due| *due > now)?,
-                holds_window: is_full && *first == self.start,
+        let ranges = self.ranges.iter().filter_map(|range| {
+            let next_due = self.backoff.due(range.count, range.released_at?);
+            (next_due > now).then_some(WaitingRecords {
+                count: range.len(),
+                first_offset: range.first,
+                next_due,
+                holds_window: false,
             })
         });
-        ranges.reduce(|sum, next| WaitingRecords {
+        let sum = ranges.reduce(|sum, next| WaitingRecords {
             count: sum.count + next.count,
             next_due: sum.next_due.min(next.next_due),
             ..sum
-        })
+        })?;
+        let holds_window = self.next_offset().is_none() && sum.count * 2 > self.limits.window;
+        Some(WaitingRecords { holds_window, ..sum })
     }
 
     /// Copies the delays of an earlier state to one that has just been loaded. A record waits only if its delivery count is
     /// unchanged, so a reset of the group's offsets ends all delays.
     pub fn restore_delays(&mut self, earlier: &Self) {
-        for (first, earlier) in
-            earlier.ranges.iter().filter(|(_, range)| range.released_at.is_some())
-        {
-            self.split(*first);
-            self.split(earlier.last + 1);
-            for (_, range) in self.ranges.range_mut(*first..=earlier.last) {
-                if (range.state, range.count) == (DeliveryState::Available, earlier.count) {
+        for earlier in earlier.ranges.iter().filter(|range| range.released_at.is_some()) {
+            self.ranges.update(earlier.first, earlier.last, |range| {
+                if range.state == DeliveryState::Available && range.count == earlier.count {
                     range.released_at = earlier.released_at;
                 }
-            }
+            });
         }
-        self.advance();
     }
 }

@@ -21,6 +21,7 @@
 //! | 16 | `ConsumerGroupRegularExpression` |
 
 mod commits;
+mod events;
 mod group_types;
 mod incremental;
 mod migration;
