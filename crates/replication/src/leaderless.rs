@@ -9,8 +9,9 @@ use std::sync::atomic::Ordering;
 use ottla_locks::Mutex;
 use ottla_metadata::{Image, LogReport};
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::LeaderEpoch;
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_protocol::messages::BrokerHeartbeatRequest;
+use ottla_storage::Log;
 
 use crate::partition::Partition;
 use crate::partitions::Partitions;
@@ -26,6 +27,7 @@ impl Leaderless {
         image: &Image,
         topics: &BTreeSet<Uuid>,
         partitions: &Partitions,
+        node_id: BrokerId,
     ) -> bool {
         let mut updated = Vec::new();
         for topic in topics.iter().filter_map(|id| image.topic_by_id(*id)) {
@@ -37,9 +39,10 @@ impl Leaderless {
                 let report = replica.with_replica(|log, offsets| {
                     let is_emptied = was_emptied && offsets.log_end == offsets.log_start;
                     let log_end = offsets.log_end;
-                    let last_epoch = match is_emptied {
-                        true => LogReport::EMPTIED,
-                        false => log.epoch_at(log_end.plus(-1)).unwrap_or(LeaderEpoch::NONE),
+                    let last_epoch = if is_emptied {
+                        LogReport::EMPTIED
+                    } else {
+                        last_epoch(log, state.last_leader() == Some(node_id))
                     };
                     LogReport {
                         topic_id: topic.id,
@@ -65,6 +68,22 @@ impl Leaderless {
         let sent = reports.len().min(LogReport::PER_HEARTBEAT_MAX);
         reports.rotate_left(sent);
     }
+}
+
+/// The leader epoch by which unclean recovery ranks a log.
+///
+/// If all records are deleted, only the epoch cache shows that a longer log of an older epoch has diverged. That entry
+/// may name an epoch without records. It is evidence only on the last leader, because a later leader may have committed
+/// the records of the older epoch.
+fn last_epoch(log: &Log, is_last_leader: bool) -> LeaderEpoch {
+    let log_end = log.log_end_offset();
+    if let Some(epoch) = log.epoch_at(log_end.plus(-1)) {
+        return epoch;
+    }
+    if is_last_leader && log_end > Offset::ZERO {
+        return log.epoch_at(log_end).unwrap_or(LeaderEpoch::NONE);
+    }
+    LeaderEpoch::NONE
 }
 
 impl Partition {

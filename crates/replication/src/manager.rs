@@ -135,7 +135,7 @@ impl ReplicaManager {
     /// leaderless local replica, whose log position a heartbeat must report.
     pub fn on_topics_changed(&self, image: &Image, topics: &BTreeSet<Uuid>) -> bool {
         self.follow_leaders(image, topics.iter().copied());
-        self.leaderless.update(image, topics, &self.partitions)
+        self.leaderless.update(image, topics, &self.partitions, self.cache.node_id())
     }
 
     /// Applies changed broker and topic settings to the fetchers, and resumes throttled fetches.

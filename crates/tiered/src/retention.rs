@@ -78,6 +78,8 @@ impl RetentionHold {
 pub(crate) struct RetentionPlan {
     /// The new log start offset, which the leader applies before it deletes anything.
     pub(crate) log_start: Offset,
+    /// The limit that the last expired segment exceeds, as a setting and its value.
+    pub(crate) exceeded: Option<(&'static str, i64)>,
     /// The segments to delete, oldest first.
     pub(crate) obsolete: Vec<Arc<RemoteSegment>>,
     /// The first retained offsets that are in neither tier, as an inclusive range.
@@ -146,6 +148,7 @@ pub(crate) fn plan(
         retention.ms >= 0 && now.0.saturating_sub(segment.max_timestamp.0) > retention.ms
     };
     let mut remaining = total_bytes;
+    let mut exceeded = None;
     for link in chain.iter().take_while(|link| link.next() <= leader.high_watermark) {
         remaining -= link.bytes();
         let is_too_old = is_expired(&link.located.segment);
@@ -154,6 +157,10 @@ pub(crate) fn plan(
             break;
         }
         log_start = link.next();
+        exceeded = Some(match is_too_old {
+            true => ("retention.ms", retention.ms),
+            false => ("retention.bytes", retention.bytes),
+        });
     }
 
     let gap = first_gap(&chain, log_start, lineage.local_start);
@@ -167,7 +174,7 @@ pub(crate) fn plan(
         SegmentState::CopyFinished | SegmentState::DeleteFinished => false,
     };
     let obsolete = remote.segments().filter(is_obsolete).cloned().collect();
-    RetentionPlan { log_start, obsolete, gap, total_bytes }
+    RetentionPlan { log_start, exceeded, obsolete, gap, total_bytes }
 }
 
 /// Returns the segments that hold the lineage's offsets, in order. The chain continues after a gap.

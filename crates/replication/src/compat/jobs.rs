@@ -124,6 +124,10 @@ impl Runtime for ReleasedScheduler {
         self.0.disk_stall_blocks(log_dir)
     }
 
+    fn may_write_inline(&self, log_dir: &Path) -> bool {
+        self.0.may_write_inline(log_dir)
+    }
+
     fn exit(&self, reason: &str) {
         self.0.exit(reason);
     }

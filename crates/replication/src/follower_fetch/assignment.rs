@@ -1,4 +1,6 @@
-//! Assigns each followed partition to one of its leader's `num.replica.fetchers` fetchers.
+//! Assigns each followed partition to one of the `num.replica.fetchers` fetchers of its leader and log directory.
+//!
+//! A fetcher appends to its partitions in turn, so it serves only one directory. A paused disk then delays no other.
 //!
 //! A job *claims* a partition before it changes the log. A claimed partition is neither fetched nor moved to
 //! another fetcher, so the response of a previous fetcher can never truncate records that the next one appended.
@@ -7,11 +9,12 @@
 //! Kafka's counterpart is `ReplicaFetcherManager`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
 
-use super::fetcher::{FetcherGroup, FetcherId, ReplicaFetcher};
+use super::fetcher::{FETCHERS_MAX, FetcherGroup, FetcherId, ReplicaFetcher};
 use super::remote_state::RebuildStatus;
 use crate::{FetchPlan, FetchPosition, PartitionKey};
 
@@ -26,9 +29,16 @@ pub(super) struct Assignment {
 
 pub(super) struct Followed {
     pub(super) assignment: Assignment,
-    /// The fetcher group that the partition belongs in. It differs from the group of the assigned
-    /// fetcher while a move is pending.
-    group: FetcherGroup,
+    /// The assigned fetcher is outside this while a move is pending.
+    placement: Placement,
+}
+
+/// Selects the fetchers that may serve a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Placement {
+    pub(super) group: FetcherGroup,
+    /// The position of the partition's log directory.
+    pub(super) directory: usize,
 }
 
 /// The followed partitions and their fetchers.
@@ -62,6 +72,21 @@ pub(super) struct FetcherSettings {
     /// The number of fetchers per group.
     pub(super) count: u8,
     pub(super) backoff: Duration,
+}
+
+impl FetcherSettings {
+    /// Returns the fetcher indexes of a log directory. Directories share them if a leader has too few channels.
+    fn indexes(self, directory: usize) -> Range<u8> {
+        let count = self.count.clamp(1, FETCHERS_MAX);
+        let ranges = FETCHERS_MAX / count;
+        let first = u8::try_from(directory % usize::from(ranges)).unwrap_or(0) * count;
+        first..first + count
+    }
+
+    fn allows(self, placement: Placement, fetcher: FetcherId) -> bool {
+        fetcher.group == placement.group
+            && self.indexes(placement.directory).contains(&fetcher.index)
+    }
 }
 
 impl Assignments {
@@ -130,17 +155,17 @@ impl Assignments {
     pub(super) fn follow(
         &mut self,
         key: PartitionKey,
-        group: FetcherGroup,
+        placement: Placement,
         position: FetchPosition,
     ) {
         let previous = self.get(key).map(|previous| previous.fetcher);
-        let kept = previous.filter(|id| id.group == group && id.index < self.settings.count);
+        let kept = previous.filter(|id| self.settings.allows(placement, *id));
         self.forget(key);
-        let fetcher = kept.unwrap_or_else(|| self.least_loaded(group));
+        let fetcher = kept.unwrap_or_else(|| self.least_loaded(placement));
         self.next_serial += 1;
         let (leader_epoch, serial) = (position.leader_epoch, self.next_serial);
         let assignment = Assignment { key, fetcher, leader_epoch, serial };
-        self.followed.insert(key, Followed { assignment, group });
+        self.followed.insert(key, Followed { assignment, placement });
         let create = || ReplicaFetcher::new(fetcher, self.settings.backoff);
         let fetcher = self.fetchers.entry(fetcher).or_insert_with(create);
         fetcher.revision += 1;
@@ -166,8 +191,10 @@ impl Assignments {
         self.fetchers.get(&id).map_or(0, |fetcher| fetcher.session.len())
     }
 
-    fn least_loaded(&self, group: FetcherGroup) -> FetcherId {
-        let all = (0..self.settings.count).map(|index| FetcherId { group, index });
+    fn least_loaded(&self, placement: Placement) -> FetcherId {
+        let group = placement.group;
+        let all =
+            self.settings.indexes(placement.directory).map(|index| FetcherId { group, index });
         all.min_by_key(|id| self.load(*id)).unwrap_or(FetcherId { group, index: 0 })
     }
 
@@ -181,20 +208,33 @@ impl Assignments {
         let is_resized = std::mem::replace(&mut self.settings, settings).count != settings.count;
         let mut candidates = Vec::new();
         for (key, followed) in &mut self.followed {
-            followed.group.is_synced = is_synced(*key);
-            if is_resized || followed.group != followed.assignment.fetcher.group {
+            followed.placement.group.is_synced = is_synced(*key);
+            if is_resized || followed.placement.group != followed.assignment.fetcher.group {
                 candidates.push(*key);
             }
         }
         candidates.into_iter().for_each(|key| self.rebalance(key));
     }
 
+    /// Moves the partitions whose log has moved to the fetchers of their new directory.
+    pub(super) fn follow_moves(&mut self, directory_of: impl Fn(PartitionKey) -> Option<usize>) {
+        let mut moved = Vec::new();
+        for (key, followed) in &mut self.followed {
+            let directory = directory_of(*key).unwrap_or(followed.placement.directory);
+            if directory != followed.placement.directory {
+                followed.placement.directory = directory;
+                moved.push(*key);
+            }
+        }
+        moved.into_iter().for_each(|key| self.rebalance(key));
+    }
+
     /// Moves a partition if its fetcher is obsolete or has at least two partitions more than another.
     fn rebalance(&mut self, key: PartitionKey) {
         let Some(followed) = self.followed.get(&key) else { return };
-        let (from, group) = (followed.assignment.fetcher, followed.group);
-        let is_valid = from.group == group && from.index < self.settings.count;
-        if is_valid && self.load(from) <= self.load(self.least_loaded(group)) + 1 {
+        let (from, placement) = (followed.assignment.fetcher, followed.placement);
+        let is_valid = self.settings.allows(placement, from);
+        if is_valid && self.load(from) <= self.load(self.least_loaded(placement)) + 1 {
             return;
         }
         if self.claimed.contains(&key) {
@@ -202,7 +242,7 @@ impl Assignments {
         } else if let Some(position) = self.fetcher_of(key).and_then(|f| f.session.position(key)) {
             let is_unopened = self.unopened.contains(&key);
             self.forget(key);
-            self.follow(key, group, position);
+            self.follow(key, placement, position);
             self.unopened.extend(is_unopened.then_some(key));
         }
     }
@@ -240,7 +280,7 @@ impl Assignments {
     pub(super) fn restart(&mut self, assignment: Assignment, position: FetchPosition) {
         let followed = self.followed.get(&assignment.key);
         if let Some(followed) = followed.filter(|followed| followed.assignment == assignment) {
-            self.follow(assignment.key, followed.group, position);
+            self.follow(assignment.key, followed.placement, position);
         }
         self.end_claim(assignment, |_| {});
     }

@@ -42,7 +42,7 @@ pub(super) struct FetcherGroup {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FetcherId {
     pub(super) group: FetcherGroup,
-    /// Below `num.replica.fetchers`, except while a fetcher is drained after a resize.
+    /// Each log directory has its own range of `num.replica.fetchers` indexes.
     pub(super) index: u8,
 }
 

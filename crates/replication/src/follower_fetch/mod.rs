@@ -1,4 +1,4 @@
-//! The follower's fetch loop: `num.replica.fetchers` fetchers per leader, each with one Fetch in flight.
+//! The follower's fetch loop: `num.replica.fetchers` fetchers per leader and log directory, each with one Fetch in flight.
 //!
 //! A fetcher holds one response at a time, so the responses take at most the number of fetchers times
 //! `replica.fetch.response.max.bytes`, plus one partition's records for each segment roll that awaits an fsync.
@@ -40,7 +40,7 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionInd
 use ottla_rpc::{Route, Sender, TrafficClass};
 use ottla_runtime::{LogLimit, MetadataCache};
 
-use self::assignment::{Assignments, FetcherSettings};
+use self::assignment::{Assignments, FetcherSettings, Placement};
 use self::config::FetchConfig;
 use self::fetcher::{FETCHERS_MAX, FetcherGroup, FetcherId, ReplicaFetcher};
 use crate::partition::{FollowerLog, Partition};
@@ -144,7 +144,9 @@ impl ReplicaManager {
                 continue;
             }
             let is_synced = local.as_deref().is_some_and(is_synced);
-            state.follow(*key, FetcherGroup { leader: *leader, is_synced }, position);
+            let group = FetcherGroup { leader: *leader, is_synced };
+            let directory = self.directory_position(*key).unwrap_or(0);
+            state.follow(*key, Placement { group, directory }, position);
             state.unopened.extend(local.is_none().then_some(*key));
         }
         drop(state);
@@ -210,11 +212,18 @@ impl ReplicaManager {
         Some(NewLeader { key, leader, leader_epoch: partition.leader_epoch, local })
     }
 
+    /// Returns the position of a local replica's directory among those that hold partitions.
+    fn directory_position(&self, key: PartitionKey) -> Option<usize> {
+        let directory = self.partitions.get(key.topic_id, key.index.0)?.directory();
+        self.logs.directories().iter().position(|other| other.id == directory.id)
+    }
+
     /// Stops fetching the replicas in offline log directories, so that their leaders drop them from the ISR.
-    /// Lists every partition in the next fetch if a directory became, or stopped being, full or hung.
+    /// Lists every partition in the next fetch if a directory became, or stopped being, full or hung, or has received a moved log.
     fn check_directories(&self, state: &mut Assignments) {
         let directories = self.logs.directories();
         if directories.iter().filter(|dir| dir.changed.take_condition()).count() > 0 {
+            state.follow_moves(|key| self.directory_position(key));
             state.resend_all();
         }
         let failed = directories.iter().filter(|dir| dir.offline().is_some()).count();

@@ -15,13 +15,13 @@ use ottla_protocol::messages::fetch_request::{
     FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
 };
 
-use super::assignment::Assignments;
+use super::assignment::{Assignment, Assignments};
 use super::config::FetchConfig;
 use super::fetch_size::FetchSize;
 use super::fetcher::FetcherId;
 use super::remote_state::REBUILD_WAIT_MS;
 use super::{Fetched, Truncation};
-use crate::partition::{FetchPrerequisite, Partition};
+use crate::partition::{FetchPrerequisite, PAUSE_PATIENCE, Partition};
 use crate::{FetchPlan, PartitionKey, ReplicaManager, ReplicationJob, Side};
 
 /// The Fetch version that followers send. Brokers use it from `metadata.version` level 21 on.
@@ -30,7 +30,7 @@ const FETCH_VERSION: i16 = 17;
 /// The partitions that a request cannot list as its fetcher knows them.
 #[derive(Default)]
 struct Findings {
-    /// The partitions that must wait for a flush or a truncation.
+    /// The partitions that must wait for a flush, a truncation or their lock.
     unready: BTreeMap<PartitionKey, (Arc<Partition>, FetchPrerequisite)>,
     new_log_starts: Vec<(PartitionKey, Offset)>,
 }
@@ -89,11 +89,15 @@ impl ReplicaManager {
             }
         };
         let truncations = findings.apply(&mut state);
+        let restarts = findings.begin_restarts(&mut state);
         let plan = state.plan(id, now, |key| findings.unready.contains_key(&key));
         let planned = plan.and_then(|plan| self.complete_plan(&state, id, plan, now));
         let next = state.fetcher(id).map_or(Monotonic::NEVER, |fetcher| fetcher.next_deadline());
         drop(state);
         truncations.into_iter().for_each(|job| self.runtime.submit(ReplicationJob::Truncate(job)));
+        if !restarts.is_empty() {
+            self.restart_if_leader_responds(id, restarts);
+        }
         if let Some(planned) = planned {
             let request = self.build_request(&planned);
             self.send_to_leader(id, FETCH_VERSION, &request, move |manager, response| {
@@ -109,6 +113,10 @@ impl ReplicaManager {
         let mut findings = Findings::default();
         for &(key, known_start) in listed {
             let Some(local) = self.partitions.get(key.topic_id, key.index.0) else { continue };
+            if local.is_paused(|path| self.runtime.disk_stall(path), PAUSE_PATIENCE) {
+                findings.unready.insert(key, (local, FetchPrerequisite::Lock));
+                continue;
+            }
             match local.check_fetchable() {
                 Ok(start) if start == known_start => {}
                 Ok(start) => findings.new_log_starts.push((key, start)),
@@ -198,6 +206,20 @@ impl Findings {
             state.truncating.insert(*key).then(job)
         });
         truncations.collect()
+    }
+
+    /// Records the pending restarts of first copies. Returns those that were not pending yet.
+    fn begin_restarts(&self, state: &mut Assignments) -> Vec<(Assignment, Arc<Partition>)> {
+        let mut restarts = Vec::new();
+        for (key, (local, prerequisite)) in &self.unready {
+            if matches!(prerequisite, FetchPrerequisite::Restart)
+                && let Some(assignment) = state.get(*key)
+                && state.truncating.insert(*key)
+            {
+                restarts.push((assignment, Arc::clone(local)));
+            }
+        }
+        restarts
     }
 }
 

@@ -229,11 +229,12 @@ impl ReplicaManager {
             return truncated.inspect(|log| self.log_truncation(key, partition, before, log));
         }
         let leader = change.leader_offsets();
-        let (log, flush) = partition.append_as_follower(records(data), &leader, now)?;
-        if flush {
+        let replicated = partition.append_as_follower(records(data), &leader, now)?;
+        self.log_new_start(partition, replicated.previous_start, &replicated.log);
+        if replicated.needs_flush {
             self.runtime.submit(ReplicationJob::Flush(Arc::clone(partition)));
         }
-        Ok(log)
+        Ok(replicated.log)
     }
 
     /// Records the log's new position, and ends the claim.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_metadata::LeaderRecovery;
 use ottla_protocol::ids::Offset;
+use ottla_runtime::{LogSubject, info_if};
 
 use super::assignment::Assignment;
 use super::fetcher::FetcherId;
@@ -15,6 +16,10 @@ use super::position;
 use super::remote_state::Rebuilt;
 use crate::partition::{FollowerLog, Partition};
 use crate::{PartitionKey, ReplicaManager, ReplicationJob};
+
+const TRUNCATIONS: LogSubject = LogSubject::per_ten_seconds("truncations", 50);
+/// Kafka Streams deletes the records of its repartition topics twice a minute.
+const FOLLOWED_DELETIONS: LogSubject = LogSubject::per_minute("deletions on followers", 10);
 
 /// The input of [`ReplicationJob::Truncate`]: a replica that cannot fetch from its log end offset.
 pub struct Truncation {
@@ -70,6 +75,29 @@ impl ReplicaManager {
         });
     }
 
+    /// Empties the logs of replicas that must start their first copy again, once their leader responds in its epoch. Until
+    /// then, the leader may be dead, and such a log the last copy of its records.
+    pub(super) fn restart_if_leader_responds(
+        &self,
+        from: FetcherId,
+        partitions: Vec<(Assignment, Arc<Partition>)>,
+    ) {
+        let all = partitions.iter().map(|(assignment, partition)| (*assignment, &**partition));
+        let request = list_offsets(self.cache.node_id(), all, LATEST);
+        self.send_to_leader(from, LIST_OFFSETS_VERSION, &request, move |manager, response| {
+            let ends = ListedOffsets::new(response);
+            for (assignment, partition) in partitions {
+                let job = if ends.offset(&partition).is_ok() {
+                    Truncation::up_to(Offset::ZERO, assignment, partition)
+                } else {
+                    let change = LogChange::Range { range: None, released_end: None };
+                    Truncation { assignment, partition, change }
+                };
+                manager.runtime.submit(ReplicationJob::Truncate(job));
+            }
+        });
+    }
+
     /// Truncates a replica into its leader's offset range after OFFSET_OUT_OF_RANGE, or rebuilds it after
     /// OFFSET_MOVED_TO_TIERED_STORAGE. Then resumes fetching.
     pub(crate) fn run_truncation(&self, job: Truncation) {
@@ -109,7 +137,7 @@ impl ReplicaManager {
             return self.back_off(assignment);
         }
         let Assignment { key, fetcher, leader_epoch, .. } = assignment;
-        let before = partition.follower_log().end;
+        let before = partition.follower_log();
         let stale = partition.begin_truncation(None, end, leader_epoch);
         let result = if stale.is_none_or(|directory| self.logs.checkpoint_directory(&directory)) {
             partition.truncate_to_range(start, end, released_end, leader_epoch)
@@ -118,7 +146,8 @@ impl ReplicaManager {
         };
         match result {
             Ok(log) => {
-                self.log_truncation(key, partition, before, &log);
+                self.log_truncation(key, partition, before.end, &log);
+                self.log_new_start(partition, before.start, &log);
                 self.fetchers.state.lock().restart(assignment, position(&log, leader_epoch));
             }
             Err(error) => {
@@ -128,6 +157,25 @@ impl ReplicaManager {
                 self.fetchers.log_failure(partition, fetcher.group.leader, &error, now);
             }
         }
+    }
+
+    /// Logs the offsets that the leader's log start offset removed from a log that began at `previous_start`.
+    pub(super) fn log_new_start(
+        &self,
+        partition: &Partition,
+        previous_start: Offset,
+        log: &FollowerLog,
+    ) {
+        if log.start <= previous_start {
+            return;
+        }
+        let (name, start) = (&partition.name, log.start);
+        info_if!(
+            self.cache.log_limits().allows(FOLLOWED_DELETIONS, name.topic_id, self.runtime.monotonic()),
+            partition = %name,
+            "deleted offsets {previous_start} to {}, as the leader did; the log start offset is {start}",
+            start.0 - 1
+        );
     }
 
     /// Logs the offsets that a truncation removed. `end` is the log end offset before the truncation.
@@ -156,7 +204,8 @@ impl ReplicaManager {
                 "{range} are lost: the leader does not have them after an unclean leader election"
             );
         } else {
-            tracing::info!(
+            info_if!(
+                self.cache.log_limits().allows(TRUNCATIONS, key.topic_id, self.runtime.monotonic()),
                 partition = %partition.name,
                 "truncated {range}, which the leader does not have"
             );

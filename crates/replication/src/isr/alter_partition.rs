@@ -18,8 +18,8 @@ use ottla_rpc::ControllerReply;
 use ottla_runtime::wait::Promise;
 use ottla_runtime::{LogLimit, MetadataCache};
 
+use super::paused::PausedChecks;
 use crate::partition::{Partition, PartitionId};
-use crate::partitions::Partitions;
 use crate::{IsrMember, IsrProposal, ReplicaManager};
 
 /// The backoff after a request with a rejected or undecided proposal, in milliseconds.
@@ -29,6 +29,8 @@ const RETRY_BACKOFF_MS: i64 = 50;
 #[derive(Default)]
 pub(crate) struct Proposals {
     state: Mutex<State>,
+    /// This is locked before `state`.
+    paused: Mutex<PausedChecks>,
     log_limit: LogLimit,
 }
 
@@ -36,6 +38,8 @@ pub(crate) struct Proposals {
 struct State {
     /// The partitions to check for an ISR change when the next request is built.
     candidates: BTreeSet<PartitionId>,
+    /// When the check of a candidate was skipped because its disk had paused.
+    skipped_at: BTreeMap<PartitionId, Monotonic>,
     /// The proposals of the request in flight, or those to send again.
     undecided: BTreeMap<PartitionId, PartitionData>,
     in_flight: Option<Arc<Promise<ControllerReply>>>,
@@ -70,12 +74,22 @@ impl Outcome {
 }
 
 impl State {
-    fn complete(&mut self, result: &ControllerReply, partitions: &Partitions, now: Monotonic) {
+    fn complete(
+        &mut self,
+        result: &ControllerReply,
+        manager: &ReplicaManager,
+        paused: &mut PausedChecks,
+        now: Monotonic,
+    ) {
         let errors = alter_partition_errors(result);
         for (id, proposal) in std::mem::take(&mut self.undecided) {
-            let Some(partition) = partitions.get(id.0, id.1.0) else { continue };
+            let Some(partition) = manager.partitions.get(id.0, id.1.0) else { continue };
             match Outcome::of(errors.get(&id).copied()) {
                 Outcome::AwaitMetadata => continue,
+                // The controller rejects the proposal again later.
+                Outcome::Rejected if paused.skips(manager, &partition, now) => {
+                    self.undecided.insert(id, proposal);
+                }
                 Outcome::Rejected => {
                     partition
                         .isr_rejected(LeaderEpoch(proposal.leader_epoch), proposal.partition_epoch);
@@ -94,13 +108,42 @@ impl Proposals {
         self.state.lock().candidates.extend(ids);
     }
 
+    /// Queues an ISR check for each partition with a follower that may lag.
+    pub(super) fn check_lag(&self, manager: &ReplicaManager, now: Monotonic) {
+        let mut paused = self.paused.lock();
+        let mut lagging = Vec::new();
+        for partition in manager.partitions.all() {
+            if !paused.skips(manager, &partition, now) && partition.expire_followers(now) {
+                lagging.push((partition.name.topic_id, partition.name.index));
+            }
+        }
+        self.add_candidates(lagging);
+    }
+
     /// Handles the controller's response and sends the next request. Returns the next deadline.
     pub(crate) fn tick(&self, manager: &ReplicaManager, now: Now) -> Monotonic {
+        let mut paused = self.paused.lock();
+        paused.resume(manager, now.monotonic, |partition, skipped_at| {
+            partition.expire_followers(skipped_at);
+            let id = (partition.name.topic_id, partition.name.index);
+            let mut state = self.state.lock();
+            state.candidates.insert(id);
+            state.skipped_at.insert(id, skipped_at);
+        });
+        self.send_proposals(manager, &mut paused, now).min(paused.next_retry())
+    }
+
+    fn send_proposals(
+        &self,
+        manager: &ReplicaManager,
+        paused: &mut PausedChecks,
+        now: Now,
+    ) -> Monotonic {
         let mut state = self.state.lock();
         if let Some(in_flight) = &state.in_flight {
             let Some(result) = in_flight.try_take() else { return Monotonic::NEVER };
             state.in_flight = None;
-            state.complete(&result, &manager.partitions, now.monotonic);
+            state.complete(&result, manager, paused, now.monotonic);
         }
         if state.candidates.is_empty() && state.undecided.is_empty() {
             return Monotonic::NEVER;
@@ -110,14 +153,20 @@ impl Proposals {
         }
         state.undecided.retain(|(topic, index), sent| {
             manager.partitions.get(*topic, index.0).is_some_and(|partition| {
-                partition.is_proposing_isr(LeaderEpoch(sent.leader_epoch), sent.partition_epoch)
+                paused.skips(manager, &partition, now.monotonic)
+                    || partition
+                        .is_proposing_isr(LeaderEpoch(sent.leader_epoch), sent.partition_epoch)
             })
         });
         let image = manager.cache.image();
         for id @ (topic, index) in std::mem::take(&mut state.candidates) {
+            let checked_at = state.skipped_at.remove(&id).unwrap_or(now.monotonic);
             let Some(partition) = manager.partitions.get(topic, index.0) else { continue };
+            if paused.skips(manager, &partition, checked_at) {
+                continue;
+            }
             let may_join = |follower| image.may_join(id, follower);
-            if let Some((epoch, proposal)) = partition.propose_isr(now.monotonic, may_join) {
+            if let Some((epoch, proposal)) = partition.propose_isr(checked_at, may_join) {
                 self.log(manager, &partition, &proposal, now);
                 state.undecided.insert(id, partition_data(manager, index, epoch, &proposal));
             }

@@ -4,6 +4,7 @@
 mod alter_partition;
 mod idle_fetches;
 mod leader;
+mod paused;
 mod shrink_expand;
 
 pub(crate) use alter_partition::Proposals;

@@ -129,10 +129,7 @@ impl ReplicaManager {
 
     /// Queues a follower lag check, for the next tick, on each led partition that is not fully replicated.
     pub fn maybe_shrink_isr(&self, now: Now) {
-        let all = self.partitions.all();
-        let led = all.iter().filter(|partition| partition.expire_followers(now.monotonic));
-        let ids: Vec<_> = led.map(|led| (led.name.topic_id, led.name.index)).collect();
-        self.proposals.add_candidates(ids);
+        self.proposals.check_lag(self, now.monotonic);
     }
 
     /// Queues an ISR check on each under-replicated partition that this broker leads, so that its high

@@ -11,7 +11,7 @@ use ottla_storage::{
     VerificationGuard,
 };
 
-use super::{APPENDS_PER_WAKE, Partition, PartitionError, State};
+use super::{APPENDS_PER_WAKE, Offsets, Partition, PartitionError, State};
 
 /// The result of a leader append, and the work left for the caller.
 pub struct AppendOutcome {
@@ -200,7 +200,11 @@ impl Partition {
                 return Err(PartitionError::NotLeader);
             }
             state.latest_time = state.latest_time.max(now.monotonic);
-            append(&mut state, &mut wakes).map_err(|error| self.append_failed(error))?
+            let offsets = Offsets { log_start: state.log.consumer_start(), ..state.offsets() };
+            *self.offsets_during_append.lock() = Some(offsets);
+            let result = append(&mut state, &mut wakes);
+            *self.offsets_during_append.lock() = None;
+            result.map_err(|error| self.append_failed(error))?
         };
         wakes.deliver();
         Ok(outcome)

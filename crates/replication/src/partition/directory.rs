@@ -33,6 +33,8 @@ pub struct Directory {
     is_hung: AtomicBool,
     /// The same for any operation, including an fsync that no request waits for.
     is_sync_hung: AtomicBool,
+    /// Whether the ISR check has been unable to lock one of its partitions for seconds.
+    blocks_partition: AtomicBool,
     offline: OnceLock<String>,
     on_failure: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// Whether shutdown stopped waiting before every log was synced.
@@ -165,6 +167,7 @@ impl Directory {
             is_low: AtomicBool::new(false),
             is_hung: AtomicBool::new(false),
             is_sync_hung: AtomicBool::new(false),
+            blocks_partition: AtomicBool::new(false),
             offline: OnceLock::new(),
             on_failure: OnceLock::new(),
             unclean: AtomicBool::new(false),
@@ -221,6 +224,16 @@ impl Directory {
     /// Marks the directory as hung or not. Returns whether the state changed.
     pub fn set_hung(&self, is_hung: bool) -> bool {
         self.set_condition(&self.is_hung, is_hung)
+    }
+
+    /// Whether a disk operation has held the lock of one of the directory's partitions for seconds.
+    #[doc(hidden)]
+    pub fn blocks_partition(&self) -> bool {
+        self.blocks_partition.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_blocks_partition(&self, blocks: bool) {
+        self.blocks_partition.store(blocks, Ordering::Release);
     }
 
     /// Marks the directory's fsyncs as hung or not. Returns whether the state changed.

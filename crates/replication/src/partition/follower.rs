@@ -21,6 +21,15 @@ pub(crate) struct FollowerLog {
     pub(crate) start: Offset,
 }
 
+/// The result of [`Partition::append_as_follower`].
+pub(crate) struct Replicated {
+    pub(crate) log: FollowerLog,
+    /// The log start offset before the leader's was adopted.
+    pub(crate) previous_start: Offset,
+    /// Whether the caller must submit a flush job.
+    pub(crate) needs_flush: bool,
+}
+
 /// The leader's offsets from a fetch response.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LeaderOffsets {
@@ -36,6 +45,10 @@ pub(crate) enum FetchPrerequisite {
     Flush,
     /// The log must be truncated to this offset.
     Truncation(Offset),
+    /// The log must be emptied, to start its first copy again.
+    Restart,
+    /// A paused disk operation must release the partition's lock.
+    Lock,
 }
 
 impl Partition {
@@ -46,7 +59,7 @@ impl Partition {
     pub(crate) fn check_fetchable(&self) -> Result<Offset, FetchPrerequisite> {
         let state = self.state.lock();
         if state.restarts_copy {
-            return Err(FetchPrerequisite::Truncation(Offset::ZERO));
+            return Err(FetchPrerequisite::Restart);
         }
         if state.has_unverifiable_tail {
             return Err(FetchPrerequisite::Truncation(state.high_watermark));
@@ -74,8 +87,7 @@ impl Partition {
             || state.log.may_sync_as_follower(records, now)
     }
 
-    /// Appends the leader's batches and adopts its high watermark and log start offset. Returns the
-    /// new position, and whether the caller must submit a flush job.
+    /// Appends the leader's batches and adopts its high watermark and log start offset.
     ///
     /// # Errors
     /// The leader epoch has changed, the directory is offline, or the log rejects the batches.
@@ -84,7 +96,7 @@ impl Partition {
         records: &[u8],
         leader: &LeaderOffsets,
         now: Now,
-    ) -> Result<(FollowerLog, bool), PartitionError> {
+    ) -> Result<Replicated, PartitionError> {
         self.check_online()?;
         lock_and_wake(&self.state, |state, wakes| {
             state.check_following(leader.leader_epoch)?;
@@ -93,7 +105,8 @@ impl Partition {
             if headers.any(|header| header.partition_leader_epoch > leader.leader_epoch) {
                 return Err(PartitionError::NotLeader);
             }
-            if leader.log_start > state.log.log_start_offset() {
+            let previous_start = state.log.log_start_offset();
+            if leader.log_start > previous_start {
                 state.log.set_low_on_space(self.directory.load().is_low_on_space());
             }
             let mut flush = Ok(false);
@@ -120,7 +133,7 @@ impl Partition {
                 state.take_waiters(wakes);
                 self.directory.load().changed.high_watermark();
             }
-            Ok((state.follower_log(), flush?))
+            Ok(Replicated { log: state.follower_log(), previous_start, needs_flush: flush? })
         })
     }
 

@@ -28,10 +28,12 @@ pub(crate) use follower::{FetchPrerequisite, FollowerLog, LeaderOffsets};
 pub use locked::LockedPartition;
 #[doc(hidden)]
 pub use mirror::MirrorAppendError;
+#[doc(hidden)]
+pub use pause::PAUSE_PATIENCE;
 pub use read::{Isolation, Read, ReadOutcome};
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
@@ -132,6 +134,10 @@ pub struct Partition {
     is_loading_cold: AtomicBool,
     /// When a reader gave up waiting for the lock, until another one finds it free. Otherwise [`Monotonic::NEVER`].
     paused_since: AtomicU64,
+    /// The number of operations during which readers gave up, since one found the lock free.
+    failed_waits: AtomicU32,
+    /// See [`Partition::offsets_during_append`]. No other lock is taken while this one is held.
+    offsets_during_append: parking_lot::Mutex<Option<Offsets>>,
     /// Whether the log had lost all its records when it was opened.
     pub(crate) was_emptied: AtomicBool,
     /// Whether the log's leader epoch was above the metadata's at the last change of role or epoch.
@@ -236,6 +242,8 @@ impl Partition {
             config: ArcSwap::new(config),
             is_loading_cold: AtomicBool::new(false),
             paused_since: AtomicU64::new(Monotonic::NEVER.0),
+            failed_waits: AtomicU32::new(0),
+            offsets_during_append: parking_lot::Mutex::new(None),
             was_emptied: AtomicBool::new(false),
             is_ahead_of_metadata: AtomicBool::new(false),
             mirror_idle_since: AtomicU64::new(Monotonic::NEVER.0),

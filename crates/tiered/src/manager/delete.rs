@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ottla_config::keys;
 use ottla_protocol::ids::Monotonic;
 use ottla_replication::PartitionKey;
+use ottla_runtime::{LogSubject, info_if};
 
 use super::RemoteLogManager;
 use super::slots::Slots;
@@ -30,6 +31,8 @@ const SUBJECT: &str = "deletions";
 /// How long that problem stays open without a new failure, beyond one task interval. By then another broker
 /// has taken the work over.
 const FAILURE_TIMEOUT_MS: i64 = 120_000;
+
+const REMOTE_DELETIONS: LogSubject = LogSubject::per_ten_seconds("deleted remote segments", 50);
 
 /// The reason for a deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -200,10 +203,13 @@ impl RemoteLogManager {
                     if let Err(error) = result {
                         return then(this, Err(error.with_remedy()));
                     }
+                    let (limits, now) =
+                        (this.deps.cache.log_limits(), this.deps.runtime.monotonic());
                     for segment in &segments {
                         let is_abandoned = segment.state == SegmentState::CopyStarted;
                         let reason = if is_abandoned { "their copy was abandoned" } else { reason };
-                        tracing::info!("deleted the objects of remote {segment}: {reason}");
+                        let is_allowed = limits.allows(REMOTE_DELETIONS, &segment.topic, now);
+                        info_if!(is_allowed, "deleted the objects of remote {segment}: {reason}");
                     }
                     // A deletion also succeeds in a store that was unmounted since the first check.
                     let verified = |this: &Self, found: Result<_, _>| then(this, found.map(drop));

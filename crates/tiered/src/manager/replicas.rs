@@ -9,6 +9,7 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
 use ottla_replication::PartitionKey;
 use ottla_replication::partition::{Offsets, Partition, PartitionName};
+use ottla_runtime::{LogSubject, info_if};
 use ottla_storage::Log;
 
 use super::RemoteLogManager;
@@ -21,6 +22,8 @@ use crate::{Lineage, PartitionStatus, ProblemKind, RemoteLog, RemoteSegment, Seg
 
 /// How soon a replica is checked again while its metadata is loading.
 const LOADING_RETRY_MS: i64 = 500;
+
+const REMOTE_RETENTION: LogSubject = LogSubject::per_ten_seconds("remote retention", 50);
 
 /// How long local retention waits after tiering was disabled and enabled again, while segments from before
 /// remain. A deletion that began in between may still mark them, until its confirmation lapses and its
@@ -197,7 +200,9 @@ impl RemoteLogManager {
             (start > offsets.log_start).then(|| (Lineage::of(log), start))
         });
         if let Ok(Some((lineage, start))) = found {
-            self.advance_log_start(partition, &lineage, start);
+            let Retention { ms, bytes } = Retention::of(&partition.topic_settings());
+            let reason = format!("they exceed retention.ms={ms} or retention.bytes={bytes}");
+            self.advance_log_start(partition, &lineage, start, &reason);
         }
     }
 
@@ -283,13 +288,23 @@ impl RemoteLogManager {
         self.report_gap(&partition.name, plan.gap);
         self.scrub.track(key, listed, leader.lineage.clone());
         self.report_discarded(&partition.name, &remote, leader);
-        if self.advance_log_start(partition, &leader.lineage, plan.log_start) {
+        let reason = match plan.exceeded {
+            Some((setting, limit)) => &format!("they exceed {setting}={limit}"),
+            None => "an earlier leader deleted their remote segments",
+        };
+        if self.advance_log_start(partition, &leader.lineage, plan.log_start, reason) {
             self.request_deletion(key, plan.obsolete, Reason::Retention);
         }
     }
 
     /// Returns false if the log has followed another leader since the snapshot `lineage` was taken.
-    fn advance_log_start(&self, partition: &Arc<Partition>, lineage: &Lineage, to: Offset) -> bool {
+    fn advance_log_start(
+        &self,
+        partition: &Arc<Partition>,
+        lineage: &Lineage,
+        to: Offset,
+        reason: &str,
+    ) -> bool {
         if to <= lineage.log_start {
             return true;
         }
@@ -304,7 +319,14 @@ impl RemoteLogManager {
         });
         let has_advanced = advanced.unwrap_or(false);
         if has_advanced {
-            tracing::info!(partition = %partition.name, "retention moved the log start offset to {to}");
+            let now = self.deps.runtime.monotonic();
+            info_if!(
+                self.deps.cache.log_limits().allows(REMOTE_RETENTION, partition.name.topic_id, now),
+                partition = %partition.name,
+                "deleted offsets {} to {}: {reason}; the log start offset is {to}",
+                lineage.log_start,
+                to.0 - 1
+            );
             self.deps.logs.request_retention(partition);
         }
         has_advanced
