@@ -186,6 +186,10 @@ impl Env for World {
         self.state.lock().paused_dir.is_some()
     }
 
+    fn may_write_inline(&self, log_dir: &Path) -> bool {
+        self.state.lock().paused_dir.as_ref().is_none_or(|(dir, _)| dir != log_dir)
+    }
+
     fn send(&self, call: Call) {
         self.state.lock().calls.push(call);
     }

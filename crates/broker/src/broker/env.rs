@@ -92,6 +92,12 @@ pub trait Env: Send + Sync + 'static {
         false
     }
 
+    /// See [`ottla_runtime::Runtime::may_write_inline`].
+    #[doc(hidden)]
+    fn may_write_inline(&self, _log_dir: &Path) -> bool {
+        true
+    }
+
     /// Sends a request to another node, and passes the response or error to [`Call::complete`]. An
     /// environment without a network drops the request.
     fn send(&self, _call: Call) {}

@@ -183,11 +183,19 @@ impl Broker {
         self.coordinators.transactional_ids()
     }
 
-    /// Counts the records of share groups that wait for a retry on this broker, by group and topic.
+    /// Whether a paused disk holds the partition's lock, so that a report on all partitions must omit it.
     #[doc(hidden)]
     #[must_use]
-    pub fn waiting_share_records(&self) -> BTreeMap<(String, String), i64> {
-        self.shares.waiting_records(self.env().monotonic())
+    pub fn is_paused(&self, partition: &crate::Partition) -> bool {
+        let patience = ottla_replication::partition::PAUSE_PATIENCE;
+        partition.is_paused(|path| self.env().disk_stall(path), patience)
+    }
+
+    /// Returns the status of the share partitions that this broker leads, by group and topic.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn share_queues(&self) -> BTreeMap<(String, String), crate::share::QueueStatus> {
+        self.shares.queues(self.env().monotonic())
     }
 
     /// Returns the current health issues, the most severe first.
@@ -234,6 +242,13 @@ impl Broker {
     #[must_use]
     pub fn has_authorizer(&self) -> bool {
         self.client_state.security.has_authorizer()
+    }
+
+    /// Whether the node's image has every change of ACLs and credentials from before the node started.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_current_metadata(&self) -> bool {
+        self.client_state.security.is_current(&self.quorum, &self.image())
     }
 
     /// Whether no ACL can restrict a console user: it is a super user, or there is no authorizer.

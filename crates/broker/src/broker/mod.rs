@@ -209,6 +209,7 @@ impl Broker {
         self.publisher.mirrors.report(&self.partitions, &self.observability.health, now);
         self.tiered.report_problems(&self.observability.health, now);
         self.coordinators.check_health(now);
+        self.shares.check_dead_letter_topics(now);
         topic_limits::report(&self.cache, self.quorum.leader_id(), &self.observability.health, now);
         internal_topics::check_health(
             &self.cache,
@@ -216,6 +217,12 @@ impl Broker {
             self.quorum.is_alone(),
             now,
         );
+    }
+
+    /// Logs how many lines the rate limits suppressed in the windows that have ended at `now`.
+    fn flush_log_limits(&self, now: Monotonic) {
+        self.cache.log_limits().flush(now);
+        self.observability.audit_log.log_suppressed(now);
     }
 
     /// Fails pending requests, resigns the leaderships, closes the logs and marks the shutdown as clean.
@@ -237,6 +244,7 @@ impl Broker {
             tracing::warn!("failed to close the metadata log cleanly: {error}");
         }
         self.logs.close_directories();
+        self.flush_log_limits(Monotonic::NEVER);
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) fn report(
 fn problem(cache: &MetadataCache, active: BrokerId) -> Option<String> {
     let (config, image) = (cache.config(), cache.image());
     let set: Vec<_> = KEYS.into_iter().filter(|key| config.is_set(key)).collect();
-    if set.is_empty() {
+    if set.is_empty() || !image.is_loaded() {
         return None;
     }
     let limits = set.join(" and ");

@@ -91,6 +91,10 @@ impl Window {
         }
     }
 
+    pub(super) const fn has_topics(&self) -> bool {
+        !self.topics.is_empty()
+    }
+
     pub(super) fn merge(&mut self, other: &Self) {
         other.slots.iter().for_each(|(slot, counts)| self.add(*slot, *counts));
         other.topics.iter().for_each(|(slot, topic)| self.add_topic(*slot, topic));

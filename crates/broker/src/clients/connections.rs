@@ -43,7 +43,7 @@ pub struct ConnectionStats {
 #[derive(Debug, Default)]
 struct Recent {
     window: Window,
-    /// The totals that `window` includes.
+    /// The totals that `window` includes, or that count for a console user instead.
     counted: Counts,
 }
 
@@ -124,9 +124,25 @@ impl ConnectionStats {
         let mut recent = self.recent.lock();
         let totals =
             [&self.received, &self.sent, &self.requests].map(|it| it.load(Ordering::Relaxed));
-        let ([a, b, c], [x, y, z]) = (totals, std::mem::replace(&mut recent.counted, totals));
-        recent.window.add(self.slot.load(Ordering::Relaxed), [a - x, b - y, c - z]);
+        let mut increase = totals;
+        for (increase, counted) in increase.iter_mut().zip(&mut recent.counted) {
+            *increase = increase.saturating_sub(*counted);
+            *counted += *increase;
+        }
+        recent.window.add(self.slot.load(Ordering::Relaxed), increase);
         recent
+    }
+
+    /// Leaves the traffic of a request that this connection has carried for a console user out of its rates.
+    pub(crate) fn exclude(&self, carried: &Self) {
+        let counts = carried.settle().counted;
+        let mut recent = self.recent.lock();
+        recent.counted.iter_mut().zip(counts).for_each(|(counted, count)| *counted += count);
+    }
+
+    /// Whether the client has recently produced or consumed records.
+    pub(crate) fn has_topics(&self) -> bool {
+        self.recent.lock().window.has_topics()
     }
 
     pub(crate) fn record_response(&self, bytes: u64) {
@@ -192,6 +208,13 @@ impl Clients {
             let identity = stats.identity.lock().clone();
             stripe.closed.add(identity, &stats.settle().window, now);
         }
+    }
+
+    /// Keeps the traffic of a console user, who has no connection of its own.
+    pub(crate) fn add_console_traffic(&self, stats: &ConnectionStats, now: Monotonic) {
+        let identity = stats.identity.lock().clone();
+        let window = stats.settle().window.clone();
+        self.stripe(0).lock().closed.add(identity, &window, now);
     }
 
     /// Returns the recent traffic of each user and client id that has any, including that of closed connections.

@@ -5,10 +5,12 @@
 use ottla_config::{BrokerConfig, Key, TopicSettings, keys};
 use ottla_coordinator::{
     Assignor, ConsumerGroupSettings, GroupCoordinatorAction, GroupCoordinatorConfig,
-    GroupCoordinatorShard, GroupOperation, GroupTime, ShareGroupSettings, StreamsGroupSettings,
+    GroupCoordinatorShard, GroupEventKind, GroupOperation, GroupTime, ShareGroupSettings,
+    StreamsGroupSettings,
 };
 use ottla_metadata::Image;
 use ottla_protocol::records::Compression;
+use ottla_runtime::{LogSubject, info_if};
 
 pub use crate::compat::shards::Groups;
 use crate::coordinator::Coordinators;
@@ -18,6 +20,10 @@ use crate::log::topic_config;
 
 /// The internal topic that stores group metadata and committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+const REBALANCES: LogSubject = LogSubject::per_ten_seconds("rebalances", 50);
+const REMOVALS: LogSubject = LogSubject::per_ten_seconds("removed group members", 50);
+const EXPIRATIONS: LogSubject = LogSubject::per_ten_seconds("expired offsets and groups", 50);
 
 /// The group coordinator's shards on this broker.
 pub(crate) type GroupCoordinator = CoordinatorRuntime<GroupCoordinatorShard>;
@@ -55,6 +61,21 @@ impl Coordinator for GroupCoordinatorShard {
         }
     }
 
+    fn log_events(&mut self, coordinators: &Coordinators) {
+        for event in self.take_events() {
+            let subject = match event.kind() {
+                GroupEventKind::Rebalance => REBALANCES,
+                GroupEventKind::Removal => REMOVALS,
+                GroupEventKind::Expiration => EXPIRATIONS,
+            };
+            let now = coordinators.runtime.monotonic();
+            info_if!(
+                coordinators.cache.log_limits().allows(subject, event.group(), now),
+                "{event}"
+            );
+        }
+    }
+
     fn copy_to_overtake<'a>(
         command: &GroupOperation,
         mut slow: impl Iterator<Item = &'a GroupOperation>,
@@ -67,6 +88,17 @@ impl Coordinator for GroupCoordinatorShard {
             _ => false,
         };
         (!slow.any(has_same_group)).then(|| command.clone())
+    }
+
+    fn rarely_writes(command: &GroupOperation) -> bool {
+        matches!(
+            command,
+            GroupOperation::Heartbeat(_)
+                | GroupOperation::ConsumerGroupHeartbeat { .. }
+                | GroupOperation::ShareGroupHeartbeat(_)
+                | GroupOperation::StreamsGroupHeartbeat(_)
+                | GroupOperation::OffsetFetch { .. }
+        )
     }
 
     fn is_large_read(command: &GroupOperation) -> bool {

@@ -19,6 +19,7 @@ use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex, Timestamp};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_protocol::private_tags::RECORD_TIMES;
+use ottla_replication::partition::PAUSE_PATIENCE;
 pub use ottla_replication::partition::PartitionId;
 use ottla_rpc::{CallError, RequestPurpose, Sender, broker_address};
 use ottla_runtime::wait::Promise;
@@ -212,7 +213,11 @@ impl Coordinators {
     }
 
     fn local_offsets(&self, (topic_id, index): PartitionId) -> Option<LeaderOffsets> {
-        let offsets = self.partitions.get(topic_id, index.0)?.offsets(None).ok()?;
+        let partition = self.partitions.get(topic_id, index.0)?;
+        if partition.is_paused(|path| self.runtime.disk_stall(path), PAUSE_PATIENCE) {
+            return None;
+        }
+        let offsets = partition.offsets(None).ok()?;
         // A new leader's high watermark may be behind the previous leader's (KIP-207).
         (!offsets.is_young).then(|| LeaderOffsets {
             log_start: offsets.log_start.0,

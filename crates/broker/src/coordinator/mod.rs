@@ -41,7 +41,7 @@ use self::runtime::{AnyCoordinator, Coordinator, CoordinatorRuntime};
 use self::share::ShareCoordinator;
 use self::share_persister::Persister;
 use self::transaction::TransactionCoordinator;
-use self::transaction_markers::UncommittedMarkers;
+use self::transaction_markers::{MarkerStep, UncommittedMarkers};
 use crate::log::FlushListener;
 use crate::observability::health::{HealthIssues, NodeCause};
 
@@ -57,6 +57,8 @@ pub(crate) enum CoordinatorJob {
     Backlog(Arc<Partition>, Arc<Directory>),
     /// Acknowledges the transaction markers that have been committed.
     FinishMarkers,
+    /// Appends or checks one marker in a partition whose disk must not delay the markers of other disks.
+    Marker(Arc<Partition>, Box<MarkerStep>),
     /// Tells the group coordinator that a share partition's state has been initialized.
     ShareStateInitialized(ShareKey),
     /// Tells the group coordinator that a share partition's state epoch is newer than the group's, because an

@@ -63,6 +63,11 @@ pub trait Coordinator: Machine + 'static {
         false
     }
 
+    /// Whether the command usually writes no record, so that it need not wait for a slow disk.
+    fn rarely_writes(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// Returns a copy of `command` to prepare ahead of the `slow` ones; `None` if it needs no preparation, or must
     /// not overtake one of them.
     fn copy_to_overtake<'a>(
@@ -77,6 +82,11 @@ pub trait Coordinator: Machine + 'static {
 
     /// Logs what the last [`Machine::tick`] did. Called under the shard's lock.
     fn log_tick(&self, _coordinators: &Coordinators) {}
+
+    /// Logs the events of the last load, command or tick, whose records are replayed. Called under the shard's lock,
+    /// which keeps a group's lines in order.
+    #[doc(hidden)]
+    fn log_events(&mut self, _coordinators: &Coordinators) {}
 }
 
 /// All shards of one coordinator on this broker, by partition index.
@@ -84,7 +94,7 @@ pub struct CoordinatorRuntime<M: Machine> {
     shards: RwLock<BTreeMap<i32, Arc<Shard<M>>>>,
     count: ShardCount,
     loads: Mutex<Loads>,
-    /// Rate-limits the shards' log lines, such as those of [`Coordinator::log_tick`].
+    /// Rate-limits the log lines about the shards' backlogs.
     pub(super) log_limit: LogLimit,
     /// The metadata image that each state machine receives when it is loaded and when the image changes.
     image: RwLock<Arc<Image>>,
@@ -339,6 +349,7 @@ impl<M: Coordinator> CoordinatorRuntime<M> {
             loaded_end: position.log_end,
         });
         let effects = active.apply_output(partition, output, None, now);
+        active.machine.log_events(coordinators);
         let deadline = active.deadline();
         *state = State::Active(active);
         drop(state);
@@ -365,14 +376,25 @@ impl<M: Coordinator> CoordinatorRuntime<M> {
     #[must_use]
     pub fn loaded_indexes(&self) -> Vec<i32> {
         let shards = self.shards.read().clone().into_iter();
-        let loaded = shards.filter(|(_, shard)| matches!(*shard.state.lock(), State::Active(_)));
+        let loaded = shards.filter(|(_, shard)| shard.is_loaded());
         loaded.map(|(index, _)| index).collect()
     }
 
     /// Calls `inspect` on each loaded state machine in turn and collects the results, for metrics.
-    pub fn inspect<T>(&self, mut inspect: impl FnMut(&M) -> T) -> Vec<T> {
+    pub fn inspect<T>(&self, inspect: impl FnMut(&M) -> T) -> Vec<T> {
+        self.inspect_unless(|_| false, inspect)
+    }
+
+    /// Like [`Self::inspect`], but omits the shards whose partition `is_skipped` selects.
+    #[doc(hidden)]
+    pub fn inspect_unless<T>(
+        &self,
+        is_skipped: impl Fn(&Partition) -> bool,
+        mut inspect: impl FnMut(&M) -> T,
+    ) -> Vec<T> {
         let shards: Vec<_> = self.shards.read().values().cloned().collect();
-        let results = shards.iter().filter_map(|shard| match &*shard.state.lock() {
+        let shards = shards.iter().filter(|shard| !is_skipped(&shard.partition));
+        let results = shards.filter_map(|shard| match &*shard.state.lock() {
             State::Active(active) => Some(inspect(&active.machine)),
             State::Loading | State::Unloaded(_) => None,
         });
@@ -407,6 +429,7 @@ impl<M: Coordinator> CoordinatorRuntime<M> {
         let output = step(&active.machine);
         let effects =
             active.apply_output(&shard.partition, output, None, coordinators.runtime.now());
+        active.machine.log_events(coordinators);
         let deadline = active.deadline();
         drop(state);
         shard.apply_effects(coordinators, effects, deadline);
@@ -433,6 +456,11 @@ impl<M: Coordinator> CoordinatorRuntime<M> {
         let outcome = shard.partition.append_marker(marker, bumped, now)?;
         active.machine.replay_end_marker(marker.producer_id, marker.end == TxnEnd::Commit);
         Ok(outcome)
+    }
+
+    /// Returns the id of the log directory that stores a shard.
+    pub(super) fn directory_id(&self, index: i32) -> Option<ottla_protocol::Uuid> {
+        Some(self.shard(index)?.partition.directory().id)
     }
 
     fn shard(&self, index: i32) -> Option<Arc<Shard<M>>> {
@@ -474,6 +502,7 @@ impl<M: Coordinator> Shard<M> {
             let output = active.machine.tick(now);
             effects.add(active.apply_output(&self.partition, output, None, now));
             active.machine.log_tick(coordinators);
+            active.machine.log_events(coordinators);
         }
         let deadline = active.deadline();
         drop(state);

@@ -6,6 +6,7 @@ use ottla_coordinator::{
 };
 use ottla_metadata::Image;
 use ottla_protocol::records::Compression;
+use ottla_runtime::{LogSubject, info_if};
 
 pub use crate::compat::shards::Transactions;
 use crate::coordinator::Coordinators;
@@ -18,6 +19,9 @@ pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// The feature that selects the transaction protocol version (KIP-890).
 const FEATURE: &str = "transaction.version";
+
+const TIMEOUTS: LogSubject = LogSubject::per_ten_seconds("transaction timeouts", 10);
+const EXPIRATIONS: LogSubject = LogSubject::per_ten_seconds("expired transactional ids", 10);
 
 /// The transaction coordinator's shards on this broker.
 pub(crate) type TransactionCoordinator = CoordinatorRuntime<TransactionCoordinatorShard>;
@@ -51,18 +55,23 @@ impl Coordinator for TransactionCoordinatorShard {
     }
 
     fn log_tick(&self, coordinators: &Coordinators) {
-        if let Some(txn) = self.timed_out()
-            && coordinators
-                .transactions
-                .log_limit
-                .allows("transaction timeouts", coordinators.runtime.monotonic())
-        {
-            tracing::info!(
+        let (limits, now) = (coordinators.cache.log_limits(), coordinators.runtime.monotonic());
+        if let Some(txn) = self.timed_out() {
+            info_if!(
+                limits.allows(TIMEOUTS, &txn.transactional_id, now),
                 "aborting the transaction of transactional id {} (producer id {}): it exceeded \
                  transaction.timeout.ms={}",
                 quoted(&txn.transactional_id),
                 txn.producer_id.0,
                 txn.timeout_ms
+            );
+        }
+        for id in self.expired_ids() {
+            info_if!(
+                limits.allows(EXPIRATIONS, id, now),
+                "deleted transactional id {}: it was unused for transactional.id.expiration.ms={}",
+                quoted(id),
+                coordinators.cache.config().get(keys::TRANSACTIONAL_ID_EXPIRATION_MS)
             );
         }
     }

@@ -5,6 +5,9 @@
 //! when the high watermark passes the marker, at once or in [`CoordinatorJob::FinishMarkers`]. The shard
 //! retries failures.
 //!
+//! A marker for another log directory than the shard's is appended by a job of that directory. Otherwise a pause of that
+//! disk would stop all transactions of the shard.
+//!
 //! Kafka's counterpart is `TransactionMarkerChannelManager`.
 
 use std::collections::BTreeMap;
@@ -18,7 +21,7 @@ use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
-use ottla_replication::partition::{Partition, PartitionError};
+use ottla_replication::partition::{PAUSE_PATIENCE, Partition, PartitionError};
 use ottla_runtime::wait::{Waiter, Wake};
 use ottla_runtime::{LogLimit, Scheduler};
 use ottla_storage::{TxnEnd, TxnMarker};
@@ -74,10 +77,29 @@ impl AppendedMarker {
     }
 }
 
-struct UncommittedMarker {
+pub(crate) struct UncommittedMarker {
     number: u64,
     appended: AppendedMarker,
     origin: MarkerOrigin,
+}
+
+/// The work of [`CoordinatorJob::Marker`].
+pub(crate) enum MarkerStep {
+    Write(MarkerWrite),
+    Poll(Arc<UncommittedMarker>),
+}
+
+/// A marker that has yet to be appended to a local partition.
+pub(crate) struct MarkerWrite {
+    marker: TxnMarker,
+    bumped: bool,
+    origin: MarkerOrigin,
+}
+
+enum WriteProgress {
+    Done(MarkerOutcome),
+    /// The caller must poll the marker.
+    Uncommitted(Arc<UncommittedMarker>),
 }
 
 /// Identifies a marker when its result is reported to the transaction shard.
@@ -124,7 +146,11 @@ impl Coordinators {
     #[must_use]
     pub(crate) fn transactional_ids(&self) -> BTreeMap<&'static str, usize> {
         let mut all = BTreeMap::new();
-        let shards = self.transactions.inspect(TransactionCoordinatorShard::ids_by_state);
+        let is_paused = |partition: &Partition| {
+            partition.is_paused(|path| self.runtime.disk_stall(path), PAUSE_PATIENCE)
+        };
+        let shards =
+            self.transactions.inspect_unless(is_paused, TransactionCoordinatorShard::ids_by_state);
         for (state, count) in shards.into_iter().flatten() {
             *all.entry(state).or_default() += count;
         }
@@ -147,6 +173,7 @@ impl Coordinators {
         // Use the shards' image: the metadata cache may still have an older one when a shard loads. There a
         // new topic would look deleted, and its marker would be skipped.
         let image = self.transactions.image();
+        let shard_directory = self.transactions.directory_id(shard);
         for topic_partition in &markers.partitions {
             let target = Target::find(&image, topic_partition.clone());
             if let Some(target) = target.filter(|target| target.leader != self.cache.node_id()) {
@@ -156,20 +183,26 @@ impl Coordinators {
             let outcome = match self.marker_target(&image, topic_partition) {
                 Ok(None) => MarkerOutcome::Deleted,
                 Err(error) => MarkerOutcome::Failed(error),
-                Ok(Some(partition)) => match self.append_marker(&partition, &marker, bumped) {
-                    Ok(None) => MarkerOutcome::Written,
-                    Err(error) => MarkerOutcome::Failed(ErrorCode::from(&error)),
-                    Ok(Some(appended)) => {
-                        let origin = MarkerOrigin {
-                            shard,
-                            id: markers.id,
-                            transactional_id: markers.transactional_id.clone(),
-                            topic_partition: topic_partition.clone(),
-                        };
-                        uncommitted.push(self.markers.state.lock().add(appended, origin));
+                Ok(Some(partition)) => {
+                    let origin = MarkerOrigin {
+                        shard,
+                        id: markers.id,
+                        transactional_id: markers.transactional_id.clone(),
+                        topic_partition: topic_partition.clone(),
+                    };
+                    let write = MarkerWrite { marker, bumped, origin };
+                    if shard_directory != Some(partition.directory().id) {
+                        self.submit_marker_step(partition, MarkerStep::Write(write));
                         continue;
                     }
-                },
+                    match self.write_marker(&partition, &write) {
+                        WriteProgress::Done(outcome) => outcome,
+                        WriteProgress::Uncommitted(marker) => {
+                            uncommitted.push(marker);
+                            continue;
+                        }
+                    }
+                }
             };
             results.push((topic_partition.clone(), outcome));
         }
@@ -180,6 +213,32 @@ impl Coordinators {
         uncommitted.iter().for_each(|marker| self.poll_marker(marker));
         if !remote.is_empty() {
             transaction_rpc::send_markers(self, shard, markers, remote);
+        }
+    }
+
+    fn write_marker(&self, partition: &Arc<Partition>, write: &MarkerWrite) -> WriteProgress {
+        match self.append_marker(partition, &write.marker, write.bumped) {
+            Ok(None) => WriteProgress::Done(MarkerOutcome::Written),
+            Err(error) => WriteProgress::Done(MarkerOutcome::Failed(ErrorCode::from(&error))),
+            Ok(Some(appended)) => {
+                let marker = self.markers.state.lock().add(appended, write.origin.clone());
+                WriteProgress::Uncommitted(marker)
+            }
+        }
+    }
+
+    fn submit_marker_step(&self, partition: Arc<Partition>, step: MarkerStep) {
+        self.runtime.submit(CoordinatorJob::Marker(partition, Box::new(step)));
+    }
+
+    /// Runs [`CoordinatorJob::Marker`].
+    pub(crate) fn run_marker_step(&self, partition: &Arc<Partition>, step: MarkerStep) {
+        match step {
+            MarkerStep::Poll(marker) => self.poll_marker(&marker),
+            MarkerStep::Write(write) => match self.write_marker(partition, &write) {
+                WriteProgress::Done(outcome) => self.report_marker(write.origin, outcome),
+                WriteProgress::Uncommitted(marker) => self.poll_marker(&marker),
+            },
         }
     }
 
@@ -236,7 +295,14 @@ impl Coordinators {
     /// Reports the results of the local markers that have been committed or have failed.
     pub(crate) fn finish_markers(&self) {
         let woken = std::mem::take(&mut self.markers.state.lock().woken);
-        woken.iter().for_each(|marker| self.poll_marker(marker));
+        for marker in woken {
+            let partition = &marker.appended.partition;
+            if partition.may_be_paused(|path| self.runtime.disk_stall(path)) {
+                self.submit_marker_step(Arc::clone(partition), MarkerStep::Poll(marker));
+            } else {
+                self.poll_marker(&marker);
+            }
+        }
     }
 
     /// Reports a marker's result, or else makes the next change of its partition wake it.
@@ -256,7 +322,11 @@ impl Coordinators {
         if self.markers.state.lock().by_number.remove(&marker.number).is_none() {
             return;
         }
-        let MarkerOrigin { shard, id, transactional_id, topic_partition } = marker.origin.clone();
+        self.report_marker(marker.origin.clone(), outcome);
+    }
+
+    fn report_marker(&self, origin: MarkerOrigin, outcome: MarkerOutcome) {
+        let MarkerOrigin { shard, id, transactional_id, topic_partition } = origin;
         let results = vec![(topic_partition, outcome)];
         self.report_markers(shard, MarkerResults { id, transactional_id, results });
     }

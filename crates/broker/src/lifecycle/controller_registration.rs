@@ -37,7 +37,7 @@ impl ControllerRegistration {
     pub(super) fn tick(&self, node: &NodeLifecycle, now: Now) -> Monotonic {
         let image = node.cache.image();
         let incarnation = image.controller(node.cache.node_id()).map(|known| known.incarnation);
-        if image.features().next().is_none() || incarnation == Some(self.request.incarnation_id) {
+        if !image.is_loaded() || incarnation == Some(self.request.incarnation_id) {
             // No timer is needed: publishing the next image triggers a tick.
             return Monotonic::NEVER;
         }

@@ -56,7 +56,9 @@ impl DiskHealth {
         let mut report = DiskReport { condition, stalled: Vec::new() };
         for directory in node.logs.directories() {
             let stall = node.runtime.disk_stall(&directory.path);
-            let blocks = stall >= timeout / 2 && node.runtime.disk_stall_blocks(&directory.path);
+            let blocks = stall >= timeout / 2
+                && (node.runtime.disk_stall_blocks(&directory.path)
+                    || directory.blocks_partition());
             directory.set_hung(blocks);
             report_hung(node, directory, stall >= timeout / 2, now);
             // Report a stall long before acting on it, so that the controller knows of those that began

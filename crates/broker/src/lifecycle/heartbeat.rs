@@ -186,7 +186,7 @@ impl State {
                 self.next_at = Monotonic::NEVER;
                 let timeout = node.cache.config().get(keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
                 self.deadline = now.monotonic.plus_millis(i64::from(timeout));
-                node.quorum.has_caught_up().then_some(Stage::Registering)
+                node.quorum.has_joined().then_some(Stage::Registering)
             }
             Stage::Registering => self.register(node, now),
             Stage::Joining if node.logs.proof.is_refuted() => self.register(node, now),

@@ -70,7 +70,7 @@ impl NodeLifecycle {
     /// The reason why this node's startup waits for the controllers; `None` if it does not wait.
     pub(crate) fn startup_wait(&self) -> Option<StartupWait> {
         let Some(broker) = &self.broker else {
-            return (!self.quorum.has_caught_up()).then(|| self.quorum_view().explain());
+            return (!self.quorum.has_joined()).then(|| self.quorum_view().explain());
         };
         let (summary, progress) = match self.stage() {
             Stage::CatchingUp => return Some(self.quorum_view().explain()),

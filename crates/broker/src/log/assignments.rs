@@ -20,6 +20,9 @@ use super::moves::MoveTable;
 /// The backoff after a failed AssignReplicasToDirs request, in milliseconds.
 const RETRY_BACKOFF_MS: i64 = 500;
 
+/// A request ends with the topic that reaches this many replicas, so that it holds the quorum's lock only briefly.
+const REPLICAS_PER_REQUEST: usize = 20_000;
+
 /// The topics whose AssignReplicasToDirs request failed, and the time to send it again.
 struct Retry {
     at: Monotonic,
@@ -86,12 +89,22 @@ impl Assignments {
             return;
         }
         let mut by_directory: BTreeMap<Uuid, Vec<TopicData>> = BTreeMap::new();
+        let mut replicas = 0;
         for topic in topics {
             for (directory_id, partitions) in self.unreported_replicas(topic) {
+                replicas += partitions.len();
                 let topic = TopicData { topic_id: topic.id, partitions, ..TopicData::default() };
                 by_directory.entry(directory_id).or_default().push(topic);
             }
+            if replicas >= REPLICAS_PER_REQUEST {
+                self.send_directories(std::mem::take(&mut by_directory));
+                replicas = 0;
+            }
         }
+        self.send_directories(by_directory);
+    }
+
+    fn send_directories(&self, by_directory: BTreeMap<Uuid, Vec<TopicData>>) {
         if by_directory.is_empty() {
             return;
         }

@@ -13,6 +13,7 @@ use ottla_config::{BrokerConfig, TopicSettings, keys};
 use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 use ottla_replication::partition::{Partition, PartitionError};
+use ottla_runtime::{LogSubject, info_if};
 use ottla_storage::{
     CleanBacklog, CleanError, CleanRules, CleanWork, Cleaning, DeleteWork, Installing, Replication,
     StorageError,
@@ -29,6 +30,8 @@ use super::retention::{Retention, Scope};
 use super::tasks::Task;
 use super::throttle::Throttle;
 use super::{STEPS_PER_SECOND, id};
+
+const COMPACTIONS: LogSubject = LogSubject::per_minute("compactions", 3);
 
 /// The maximum number of bytes read in one step.
 const STEP_BYTES_MAX: f64 = 4_194_304.0;
@@ -242,11 +245,19 @@ impl Cleaner {
             }
             Ok(Cleaning::Finished) => {
                 let (partition, progress) = (&current.partition, current.work.progress());
-                tracing::debug!(partition = %partition.name, "compacted the log up to offset {}", progress.first_dirty);
+                let (name, stats) = (&partition.name, current.work.stats());
+                info_if!(
+                    self.ctx.cache.log_limits().allows(COMPACTIONS, name.topic_id, now.monotonic),
+                    partition = %name,
+                    "compacted the log below offset {}: read {} bytes and wrote {}",
+                    progress.first_dirty,
+                    stats.read_bytes,
+                    stats.written_bytes
+                );
                 self.checkpoints.set_cleaner_offset(partition, Some(progress));
                 let (monitor, took) =
                     (&self.monitor, self.ctx.runtime.monotonic().since(current.began));
-                monitor.on_finished(current.worker, current.work.stats(), took);
+                monitor.on_finished(current.worker, stats, took);
                 monitor.resolve(now, |log, _| log == id(partition));
             }
             Err(reason) => {

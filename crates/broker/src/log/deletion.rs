@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ottla_config::keys;
 use ottla_protocol::ids::{Monotonic, PartitionIndex};
 use ottla_replication::partition::{Directory, Partition, RemovalReason};
+use ottla_runtime::{LogSubject, info_if};
 use ottla_storage::{DeleteWork, dirs, is_out_of_files, is_temporary};
 
 use super::claims::{LogName, log_name};
@@ -15,6 +16,8 @@ use super::tasks::{DirectoryState, Task};
 
 /// The backoff before a deletion that failed for lack of disk space or file descriptors is retried.
 const RETRY_BACKOFF_MS: i64 = 10_000;
+
+const DELETED_REPLICAS: LogSubject = LogSubject::per_ten_seconds("deleted replicas", 50);
 
 /// Renames discarded logs and segments, and removes them after a delay.
 pub(crate) struct Deleter {
@@ -36,6 +39,7 @@ impl Deleter {
         unload: impl Fn(&Partition),
     ) {
         for partition in partitions {
+            self.log_deletion(partition, reason);
             partition.mark_removed(reason);
             unload(partition);
         }
@@ -53,6 +57,21 @@ impl Deleter {
                 self.delete_logs(directory, &names);
             }
         }
+    }
+
+    /// Names no offsets, because a hung disk may hold the partition's lock.
+    fn log_deletion(&self, partition: &Partition, reason: RemovalReason) {
+        let reason = match reason {
+            RemovalReason::TopicDeleted => "the topic was deleted",
+            RemovalReason::MovedAway => "the partition was reassigned to other brokers",
+        };
+        let (name, now) = (&partition.name, self.ctx.runtime.monotonic());
+        info_if!(
+            self.ctx.cache.log_limits().allows(DELETED_REPLICAS, name.topic_id, now),
+            partition = %name,
+            topic_id = %name.topic_id,
+            "deleting the replica with all its records: {reason}"
+        );
     }
 
     /// Whether the deletion of a log with this name waits for a hung directory.

@@ -220,14 +220,17 @@ impl LogManager {
             Err(dirs::DirsError::Malformed { .. }) => None,
             read => read?.map(|metadata| metadata.topic_id),
         };
-        let is_foreign = found.is_some_and(|id| id != topic.id);
+        let is_foreign = match found {
+            Some(id) => id != topic.id,
+            None => !is_new && self.known_topics.has_predecessor(topic) && self.log_bytes(path) > 0,
+        };
         // A log without a topic id may belong to a deleted topic, unless a checkpoint or the metadata log rules that out. If
         // this replica is outside the ISR and ELR, set the log aside and fetch from the leader. Otherwise
         // keep the log: it may be the last copy, because the leader may have crashed too.
         let node = self.ctx.cache.node_id();
         let is_unknown = found.is_none()
             && !recovery.log_starts_by_id.as_ref().is_some_and(|by_id| by_id.lists(topic, index))
-            && !self.known_topics.identifies(topic.id, directory.id, state.directory_of(node));
+            && !self.known_topics.identifies(topic, directory.id, state.directory_of(node));
         let is_redundant =
             state.leader().is_some() && !state.isr.contains(&node) && !state.elr.contains(&node);
         let is_stray = !is_new && is_unknown && is_redundant && self.log_bytes(path) > 0;

@@ -22,7 +22,7 @@ use ottla_storage::ProducerState;
 
 use super::append::Failure;
 
-/// At this many pairs of partition and producer, the older half is dropped.
+/// At this many pairs of partition and producer, [`evict`] drops some.
 const ENTRIES_MAX: usize = 100_000;
 
 /// A producer has at most this many batches in flight behind another (KIP-98).
@@ -86,6 +86,15 @@ struct Rejection {
     at: Monotonic,
     /// How many later batches have got the error since that attempt.
     repeats: u32,
+    /// The latest of those batches.
+    round: Option<Round>,
+}
+
+/// Batches with ascending sequences. A producer that retries begins each round with its oldest batch.
+#[derive(Clone, Copy)]
+struct Round {
+    last: i32,
+    batches: u32,
 }
 
 impl Rejections {
@@ -110,13 +119,18 @@ impl Rejections {
         let mut entries = self.entries.write();
         self.may_have_entries.store(true, Ordering::Release);
         if entries.len() >= ENTRIES_MAX {
-            let mut ages: Vec<_> = entries.iter().map(|(key, entry)| (entry.at, key)).collect();
-            let (median_at, median_key) = *ages.select_nth_unstable(ENTRIES_MAX / 2).1;
-            let median_key = median_key.clone();
-            entries.retain(|key, entry| (entry.at, key) >= (median_at, &median_key));
+            evict(&mut entries);
         }
         let (epoch, sequence) = (batch.producer_epoch, batch.base_sequence);
-        let new = Rejection { epoch, first: sequence, last: sequence, error, at: now, repeats: 0 };
+        let new = Rejection {
+            epoch,
+            first: sequence,
+            last: sequence,
+            error,
+            at: now,
+            repeats: 0,
+            round: None,
+        };
         let entry =
             entries.entry(Key { producer_id: batch.producer_id, index, topic }).or_insert(new);
         if epoch > entry.epoch {
@@ -149,29 +163,44 @@ impl Rejections {
         batch: &BatchHeader,
         now: Monotonic,
     ) -> Result<(), Failure> {
-        if !self.has_producer(partition, batch) {
-            if partition.may_lack_earlier_batches(batch) {
-                // The caller records this rejection, so the retry passes.
-                return Err(Failure::Rejected(PartitionError::NotLeader));
-            }
-            return Ok(());
+        let was_rejected =
+            self.has_producer(partition, batch) && self.check_entries(partition, batch, now)?;
+        if !was_rejected && partition.may_lack_earlier_batches(batch) {
+            // The caller records this rejection, so the retry passes.
+            return Err(Failure::Rejected(PartitionError::NotLeader));
         }
+        Ok(())
+    }
+
+    /// Returns whether `batch` follows a rejection that has made its producer retry in order.
+    fn check_entries(
+        &self,
+        partition: &Partition,
+        batch: &BatchHeader,
+        now: Monotonic,
+    ) -> Result<bool, Failure> {
         let state = partition
             .with_log(None, |log, _| log.producer(batch.producer_id).cloned())
             .map_err(Failure::Rejected)?;
         let mut entries = self.entries.write();
+        let mut was_rejected = false;
         for key in keys(partition, batch) {
             let Some(entry) = entries.get_mut(&key) else { continue };
-            let Some(sequence) = entry.awaited(state.as_ref(), now) else {
+            let Some(sequence) = entry.awaited(state.as_ref()) else {
                 entries.remove(&key);
                 continue;
             };
-            if batch.producer_epoch == entry.epoch && is_after(batch.base_sequence, sequence) {
-                entry.repeats = entry.repeats.saturating_add(1);
+            if batch.producer_epoch != entry.epoch || !is_after(batch.base_sequence, sequence) {
+                was_rejected |= batch.producer_epoch <= entry.epoch;
+            } else if entry.is_given_up(batch.base_sequence, now) {
+                was_rejected |= entry.round.is_some();
+                entries.remove(&key);
+            } else {
+                entry.repeat(batch.base_sequence);
                 return Err(Failure::BehindRejected { sequence, error: entry.error });
             }
         }
-        Ok(())
+        Ok(was_rejected)
     }
 
     /// Drops the entries whose last attempt was at least `expiry_ms` ago.
@@ -183,16 +212,32 @@ impl Rejections {
 }
 
 impl Rejection {
-    /// Returns the first rejected sequence that the log lacks, unless the producer will not retry it. The log's
-    /// `state` decides, because another leader may have accepted the retry.
-    fn awaited(&self, state: Option<&ProducerState>, now: Monotonic) -> Option<i32> {
+    /// Records that a later batch has got the error.
+    fn repeat(&mut self, sequence: i32) {
+        let continued = self.round.filter(|round| is_after(sequence, round.last));
+        let batches = continued.map_or(0, |round| round.batches).saturating_add(1);
+        self.round = Some(Round { last: sequence, batches });
+        self.repeats = self.repeats.saturating_add(1);
+    }
+
+    /// Whether the later batch at `sequence` may pass, because the producer will not retry the rejected one. It must not
+    /// overtake the batches of its round either, unless that is longer than any producer's batches in flight.
+    fn is_given_up(&self, sequence: i32, now: Monotonic) -> bool {
         let timeout_ms = if self.repeats >= BATCHES_BEHIND_MAX {
             RETRY_TIMEOUT_MS
         } else {
             REJECTION_LIFETIME_MS
         };
-        let is_given_up = now >= self.at.plus_millis(timeout_ms);
-        if is_given_up || state.is_some_and(|state| state.epoch > self.epoch) {
+        let is_within_round = self.round.is_some_and(|round| {
+            is_after(sequence, round.last) && round.batches <= BATCHES_BEHIND_MAX
+        });
+        now >= self.at.plus_millis(timeout_ms) && !is_within_round
+    }
+
+    /// Returns the first rejected sequence that the log lacks. The log's `state` decides, because another leader may
+    /// have accepted the retry.
+    fn awaited(&self, state: Option<&ProducerState>) -> Option<i32> {
+        if state.is_some_and(|state| state.epoch > self.epoch) {
             return None;
         }
         let next = state
@@ -201,6 +246,20 @@ impl Rejection {
             .filter(|next| is_after(*next, self.first))
             .unwrap_or(self.first);
         (!is_after(next, self.last)).then_some(next)
+    }
+}
+
+/// Drops the older half of the entries with topic ids, or of those with names, whichever are more. An unknown topic id
+/// passes no authorization, so such entries must not displace those of authorized producers.
+fn evict(entries: &mut BTreeMap<Key, Rejection>) {
+    let has_id = |key: &Key| matches!(key.topic, RejectedTopic::Id(_));
+    let evicts_ids = entries.keys().filter(|key| has_id(key)).count() >= entries.len() / 2;
+    let candidates = entries.iter().filter(|(key, _)| has_id(key) == evicts_ids);
+    let mut by_age: Vec<_> = candidates.map(|(key, entry)| (entry.at, key.clone())).collect();
+    let half = by_age.len() / 2;
+    let (older, _, _) = by_age.select_nth_unstable(half);
+    for (_, key) in older {
+        entries.remove(key);
     }
 }
 
@@ -226,9 +285,27 @@ mod tests {
     #[test]
     fn an_old_rejection_awaits_no_retry() {
         let (epoch, error, at) = (ProducerEpoch(0), ErrorCode::NotLeaderOrFollower, Monotonic(0));
-        let rejection = Rejection { epoch, first: 7, last: 7, error, at, repeats: 0 };
-        let awaited = [299_000, 300_000].map(|ms| rejection.awaited(None, at.plus_millis(ms)));
-        assert_eq!(awaited, [Some(7), None]);
+        let rejection = Rejection { epoch, first: 7, last: 7, error, at, repeats: 0, round: None };
+        let is_given_up = [299_000, 300_000].map(|ms| rejection.is_given_up(8, at.plus_millis(ms)));
+        assert_eq!(is_given_up, [false, true]);
+    }
+
+    #[test]
+    fn unknown_topic_ids_do_not_displace_a_topic_name() {
+        let rejections = Rejections::default();
+        let mut batch = BatchHeader::parse(&ottla_testkit::raw::empty_batch(0, 0)).unwrap();
+        for producer in 0..=i64::try_from(ENTRIES_MAX).unwrap() {
+            batch.producer_id = ProducerId(producer);
+            let topic = match producer {
+                0 => RejectedTopic::Name("t".into()),
+                _ => RejectedTopic::Id(Uuid::ZERO),
+            };
+            let now = Monotonic(0).plus_millis(producer);
+            rejections.record(topic, PartitionIndex(0), &batch, ErrorCode::UnknownTopicId, now);
+        }
+        let entries = rejections.entries.read();
+        assert!(entries.len() < ENTRIES_MAX);
+        assert_eq!(entries.keys().next().unwrap().producer_id, ProducerId(0));
     }
 
     #[test]

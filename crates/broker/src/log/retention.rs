@@ -1,11 +1,14 @@
 //! Deletes segments by `retention.*` or `local.retention.*`, and expires idle producers.
 
+mod report;
+
 use std::sync::{Arc, OnceLock};
 
 use ottla_protocol::Uuid;
 use ottla_replication::partition::{Directory, Partition, PartitionError, PartitionId};
 use ottla_storage::{Log, RetentionWait};
 
+use self::report::{Deletion, Extent};
 use super::checkpoints::Checkpoints;
 use super::claims::{CLAIM_TIMEOUT, log_name};
 use super::context::LogContext;
@@ -156,6 +159,7 @@ impl Retention {
             self.checkpoints.checkpoint_log_starts(&partition.directory());
         }
         let retired = partition.update_log(|log, offsets| {
+            let before = Extent::of(log);
             let retired = if is_stalled {
                 log.enforce_retention_on_full_disk(offsets.high_watermark, now)?
             } else if scope == Scope::DeletedRecords {
@@ -163,21 +167,13 @@ impl Retention {
             } else {
                 log.enforce_retention(offsets.high_watermark, now)?
             };
-            if let Some(first) =
-                log.segment_bases().next().filter(|_| retired.is_some() && log.is_tiered())
-            {
-                let reason = match first > log.log_start_offset() {
-                    true => "they exceed the local retention and are in remote storage",
-                    false => "they are below the log start offset",
-                };
-                tracing::info!(
-                    partition = %partition.name,
-                    "deleting the local segments below offset {first}: {reason}"
-                );
-            }
-            Ok(retired)
+            Ok((retired, Deletion::since(&before, log)))
         });
-        let Some(retired) = retired? else { return Ok(()) };
+        let (retired, deletion) = retired?;
+        if let Some(deletion) = deletion {
+            deletion.log(&partition.name, self.ctx.cache.log_limits(), now.monotonic);
+        }
+        let Some(retired) = retired else { return Ok(()) };
         let renamed = retired.names.run();
         // A full disk cannot wait for `file.delete.delay.ms`. Readers keep their open files.
         let is_full =

@@ -56,6 +56,9 @@ pub enum JobSequence {
     RestartProof,
     /// The backlog of the coordinator shard that a partition stores.
     Shard(PartitionId),
+    /// The transaction markers of a partition.
+    #[doc(hidden)]
+    Markers(PartitionId),
 }
 
 /// A unit of background work on one log directory, or one step of a cleaner or a mover.

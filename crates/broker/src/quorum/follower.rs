@@ -172,6 +172,7 @@ impl MetadataQuorum {
             FetchAction::Append => {
                 state.was_fetch_accepted = true;
                 if fetched.high_watermark > Offset::ZERO {
+                    state.leader_high_watermark = Some(fetched.high_watermark);
                     self.cache.confirm_committed_end(fetched.high_watermark, sent_at);
                 }
                 let valid = valid_prefix(&records, fetched.epoch);
@@ -248,10 +249,22 @@ impl MetadataQuorum {
         snapshot::remove_older(&*self.disk, &self.dir, id)
     }
 
-    /// Whether this node knows a high watermark and has applied the log up to it.
+    /// Whether this node has applied all metadata that was committed before it started.
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
-        self.state.status().has_caught_up
+        let status = self.state.status();
+        status.has_joined && status.initial_end.is_some_and(|end| status.committed_end >= end)
+    }
+
+    /// Whether this node has a high watermark and has applied the log up to it. It may still be far behind the leader.
+    pub(crate) fn has_joined(&self) -> bool {
+        self.state.status().has_joined
+    }
+
+    /// An offset below which lies all metadata that was committed before this node started; `None` until the node has
+    /// heard from an active leader or become one. It does not change afterwards.
+    pub(crate) fn initial_end(&self) -> Option<Offset> {
+        self.state.status().initial_end
     }
 
     /// The end offset of this node's committed metadata, which may not be published yet.
@@ -298,6 +311,12 @@ impl State {
     /// Truncates the uncommitted records from `end` on, which diverge from the leader's log.
     fn truncate(&mut self, end: Offset, effects: &mut Effects) -> Result<(), QuorumError> {
         let committed = self.committed_end();
+        let last = self.log.log_end_offset().0 - 1;
+        if last >= end.0 {
+            tracing::info!(
+                "truncating offsets {end} to {last} of the metadata log, which diverge from the leader's"
+            );
+        }
         let truncated = self.log.truncate_to(end);
         if truncated.is_err() && self.log.log_end_offset() > end {
             return Ok(truncated?);

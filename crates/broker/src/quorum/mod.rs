@@ -22,6 +22,7 @@ mod history;
 mod inspect;
 mod leader;
 mod open;
+mod pre_vote;
 #[doc(hidden)]
 pub mod recovery;
 mod requests;
@@ -293,11 +294,6 @@ impl MetadataQuorum {
         self.state.status().kraft_version
     }
 
-    /// Whether this node has lost twelve elections in a row, which takes about three seconds.
-    fn lacks_leader(&self) -> bool {
-        self.state.status().lost_elections >= 12
-    }
-
     /// Whether this node is the active controller, or about to be.
     pub(crate) fn is_leading(&self) -> bool {
         self.state.status().is_leading
@@ -426,6 +422,8 @@ struct State {
     quorum_state_dirty: bool,
     /// Whether the leader found no divergence in the latest fetch.
     was_fetch_accepted: bool,
+    /// The high watermark that a leader last reported. A follower's own is at most its log end.
+    leader_high_watermark: Option<Offset>,
     writes: WriteHealth,
     counters: QuorumCounters,
     sessions: SessionClock,

@@ -189,6 +189,7 @@ impl State {
             backoff_until: Monotonic(0),
             quorum_state_dirty: false,
             was_fetch_accepted: false,
+            leader_high_watermark: None,
             sessions: SessionClock::default(),
             silences: SessionClock::default(),
             needs_activation: false,

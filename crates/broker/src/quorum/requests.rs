@@ -32,14 +32,12 @@ const TOPIC: &str = "__cluster_metadata";
 const IN_FLIGHT_MAX: usize = 4;
 /// The first version of ApiVersions that lists `kraft.version`, whose minimum level is 0.
 const API_VERSIONS_VERSION: i16 = 4;
-/// The first version of Vote with pre-votes.
-const PRE_VOTE_VERSION: i16 = 2;
 
 /// A request to another voter. It counts as in flight until this value is dropped.
-struct Sent {
+pub(super) struct Sent {
     number: u64,
     to: BrokerId,
-    address: Address,
+    pub(super) address: Address,
     /// The epoch of a BeginQuorumEpoch request; `None` for other requests.
     begin_epoch: Option<LeaderEpoch>,
 }
@@ -174,28 +172,7 @@ impl MetadataQuorum {
         }
     }
 
-    /// Sends a pre-vote (KIP-996). Kafka 3.9 lacks pre-votes and disconnects instead. A disconnect counts as
-    /// a granted pre-vote only after a period without a leader, so that a healthy leader is not deposed.
-    fn send_pre_vote(&self, sent: Arc<Sent>, request: &VoteRequest, epoch: LeaderEpoch) {
-        let has_pre_votes = self.cache.image().metadata_version().has_pre_votes();
-        let (to, version) = (sent.address.clone(), PRE_VOTE_VERSION);
-        let on_response = move |quorum: &Self, response: Result<VoteResponse, CallError>| {
-            let code = response.as_ref().map(|response| response.error_code);
-            quorum.record_contact(sent.address.clone(), code);
-            let parsed = match response {
-                Ok(response) => parse_vote(&response),
-                Err(CallError::Disconnected(_)) if !has_pre_votes && quorum.lacks_leader() => {
-                    Some(RaftResponse { granted: true, ..voter_response(-1, epoch.0) })
-                }
-                Err(_) => None,
-            };
-            quorum.on_voter_response(&sent, parsed);
-        };
-        let timeout = self.election_request_timeout();
-        self.call_address(TrafficClass::Quorum, to, version, request, timeout, on_response);
-    }
-
-    fn on_voter_response(&self, sent: &Sent, response: Option<RaftResponse>) {
+    pub(super) fn on_voter_response(&self, sent: &Sent, response: Option<RaftResponse>) {
         let response = RequestOutcome { number: sent.number, from: sent.to, said: response };
         self.runtime.submit(QuorumJob::StepRaft(Input::Answered(response).into()));
     }
@@ -205,7 +182,7 @@ impl MetadataQuorum {
     }
 
     /// The timeout of a request whose response may wait for the other voter's disk.
-    fn election_request_timeout(&self) -> Duration {
+    pub(super) fn election_request_timeout(&self) -> Duration {
         self.request_timeout() + self.state.status().timeout_extension
     }
 
@@ -373,7 +350,7 @@ fn voter_response(leader_id: i32, epoch: i32) -> RaftResponse {
     RaftResponse { leader, address: None, epoch: LeaderEpoch(epoch), granted: false }
 }
 
-fn parse_vote(response: &VoteResponse) -> Option<RaftResponse> {
+pub(super) fn parse_vote(response: &VoteResponse) -> Option<RaftResponse> {
     let partition = response.topics.first()?.partitions.first()?;
     let (leader, epoch) = (partition.leader_id, partition.leader_epoch);
     let node = response.node_endpoints.iter().find(|node| node.node_id == leader);

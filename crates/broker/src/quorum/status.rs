@@ -15,7 +15,9 @@ use super::contacts::Contacts;
 pub(super) struct Status {
     pub(super) is_alone: bool,
     pub(super) is_leading: bool,
-    pub(super) has_caught_up: bool,
+    pub(super) has_joined: bool,
+    /// The first high watermark of an active leader that this process has learned.
+    pub(super) initial_end: Option<Offset>,
     pub(super) committed_end: Offset,
     pub(super) kraft_version: i16,
     pub(super) lost_elections: u32,
@@ -45,7 +47,11 @@ impl Status {
         Self {
             is_alone: raft.is_alone(),
             is_leading: raft.active_epoch().is_some(),
-            has_caught_up: raft.high_watermark().is_some_and(|end| state.committed_end() >= end),
+            has_joined: raft.high_watermark().is_some_and(|end| state.committed_end() >= end),
+            initial_end: raft
+                .active_epoch()
+                .and(raft.high_watermark())
+                .or(state.leader_high_watermark),
             committed_end: state.committed_end(),
             kraft_version: raft.voters().kraft_version(),
             lost_elections: raft.defeats(),
@@ -54,6 +60,12 @@ impl Status {
             leader_address: raft.leader_address(),
             write_failing_since: state.writes.failing_since(),
         }
+    }
+
+    fn update(status: &Mutex<Self>, state: &State) {
+        let new = Self::of(state);
+        let mut status = status.lock();
+        *status = Self { initial_end: status.initial_end.or(new.initial_end), ..new };
     }
 }
 
@@ -90,14 +102,14 @@ impl StateLock {
 impl StateGuard<'_> {
     /// Releases the lock while `work` runs.
     pub(super) fn unlocked<T>(&mut self, work: impl FnOnce() -> T) -> T {
-        *self.status.lock() = Status::of(&self.state);
+        Status::update(self.status, &self.state);
         MutexGuard::unlocked(&mut self.state, work)
     }
 }
 
 impl Drop for StateGuard<'_> {
     fn drop(&mut self) {
-        *self.status.lock() = Status::of(&self.state);
+        Status::update(self.status, &self.state);
     }
 }
 

@@ -75,9 +75,10 @@ impl Drop for AdmissionTicket {
     }
 }
 
-type DeferredHandler = Box<dyn FnOnce(&Context<'_>) -> ErasedReply + Send>;
+pub(super) type DeferredHandler = Box<dyn FnOnce(&Context<'_>) -> ErasedReply + Send>;
 
-enum Stage {
+/// A request whose handler runs later.
+pub(super) enum Stage {
     Deferred(DeferredHandler),
     /// The handler has parked the request. It holds no slot while it waits, and queues again for each poll.
     Waiting(Box<dyn ErasedWait>),
@@ -85,7 +86,11 @@ enum Stage {
 }
 
 impl Stage {
-    fn advance(&mut self, ctx: &Context<'_>, expired: bool) -> Result<Option<Response>, String> {
+    pub(super) fn advance(
+        &mut self,
+        ctx: &Context<'_>,
+        expired: bool,
+    ) -> Result<Option<Response>, String> {
         let mut wait = match std::mem::replace(self, Self::Done) {
             Self::Deferred(handle) => match handle(ctx) {
                 ErasedReply::Ready(response) => return Ok(Some(response)),

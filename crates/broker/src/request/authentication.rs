@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
+use ottla_metadata::{Image, ScramCredential};
 use ottla_protocol::codec::{Decoder, Message};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{
@@ -61,6 +62,30 @@ struct Session {
     expires_at: Monotonic,
     /// When the client last re-authenticated.
     renewed_at: Option<Monotonic>,
+    is_by_token: bool,
+    /// The stored credential of a user who authenticated with a SCRAM password.
+    credential: Option<Box<ScramCredential>>,
+}
+
+impl Session {
+    /// Whether the client authenticated with a SCRAM password that has since been changed or deleted.
+    fn has_revoked_password(&self, image: &Image) -> bool {
+        if self.is_by_token || !matches!(self.mechanism, Mechanism::Scram(_)) {
+            return false;
+        }
+        let current = scram_credential(image, self.mechanism, &self.principal);
+        current.is_none() || current != self.credential.as_deref()
+    }
+}
+
+fn scram_credential<'a>(
+    image: &'a Image,
+    mechanism: Mechanism,
+    principal: &str,
+) -> Option<&'a ScramCredential> {
+    let Mechanism::Scram(hash) = mechanism else { return None };
+    let (_, user) = ottla_security::principal::split(principal)?;
+    image.scram_credential(hash.code(), user)
 }
 
 /// The authenticator's decision about a request.
@@ -137,6 +162,7 @@ impl Authenticator {
         !is_authenticated
             || self.is_expired(now)
             || matches!(key, ApiKeys::SaslHandshake | ApiKeys::SaslAuthenticate)
+            || key == ApiKeys::CreateDelegationToken
     }
 
     /// Handles an intercepted request. Also returns the client's identity if authentication is now complete.
@@ -184,6 +210,14 @@ impl Authenticator {
                 // Use the same error message as Kafka.
                 let message = "SaslAuthenticate request received after successful authentication";
                 respond(ctx, &error_response(ErrorCode::IllegalSaslState, message))
+            }
+            // A new token would let a removed user open further connections.
+            (State::Authenticated, ApiKeys::CreateDelegationToken)
+                if self.session.as_ref().is_some_and(|it| it.has_revoked_password(&ctx.image)) =>
+            {
+                let reason = "the client requested a delegation token after its password was \
+                              changed or deleted";
+                Verdict::Close(reason.to_owned())
             }
             (State::Authenticated, _) => Verdict::Pass,
         };
@@ -352,6 +386,9 @@ impl Authenticator {
             principal: login.principal.clone(),
             expires_at: lifetime_ms.map_or(Monotonic::NEVER, |ms| now.monotonic.plus_millis(ms)),
             renewed_at: self.session.is_some().then_some(now.monotonic),
+            is_by_token: login.by_token,
+            credential: scram_credential(&ctx.image, mechanism, &login.principal)
+                .map(|credential| Box::new(credential.clone())),
         });
         self.state = State::Authenticated;
         Ok((challenge, Some(login)))

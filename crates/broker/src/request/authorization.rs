@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytestring::ByteString;
 use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_coordinator::TopicFilter;
 use ottla_protocol::ErrorCode;
@@ -13,6 +14,7 @@ use crate::observability::audit::{AuditEvent, AuditKind, AuditOutcome, AuditSink
 use crate::observability::health::{NodeCause, quoted};
 use crate::request::connection::{INSIDE, NODE_PRINCIPAL};
 use crate::request::context::Context;
+use crate::share::denial_message;
 
 impl Context<'_> {
     /// Like [`Self::authorize`], but returns a denial as the resource type's authorization error.
@@ -63,7 +65,7 @@ impl Context<'_> {
         };
         let (principal, host) = (self.connection.principal.clone(), self.connection.peer.ip());
         let (authorizer, image) = (Arc::clone(authorizer), Arc::clone(&self.image));
-        let has_acls = self.security.has_acls(self.quorum);
+        let has_acls = self.security.is_current(self.quorum, &self.image);
         TopicFilter::new(move |topic| {
             let (principal, host) = (&*principal, host.to_canonical());
             let (operation, resource) = (Operation::Describe, Resource::Topic(topic));
@@ -98,6 +100,14 @@ impl Context<'_> {
         decided.is_ok()
     }
 
+    /// The error message of a denial if another node sent the request, which names that node's principal.
+    pub(super) fn denial_for_node(&self) -> Option<ByteString> {
+        let has_node_id = self.request.client_id.parse::<i32>().is_ok();
+        let is_node =
+            has_node_id && self.authorize_quietly(Operation::ClusterAction, Resource::Cluster);
+        is_node.then(|| denial_message(&self.connection.principal).into())
+    }
+
     /// Writes a denied operation to the audit log.
     pub(super) fn audit_denial(&self, operation: Operation, resource: Resource<'_>) {
         let event = AuditEvent {
@@ -120,7 +130,7 @@ impl Context<'_> {
     pub(super) fn authorize_by_type(&self, operation: Operation, kind: ResourceType) -> bool {
         let Some(authorizer) = self.security.authorizer() else { return true };
         let query = self.acl_query(operation, Resource::new(kind, ""));
-        match self.security.has_acls(self.quorum) {
+        match self.security.is_current(self.quorum, &self.image) {
             true => authorizer.may_some(self.image.rules(), &query),
             false => authorizer.is_super(query.principal),
         }

@@ -29,12 +29,13 @@ use crate::request::authentication::{Authenticator, Verdict};
 use crate::request::burst::Burst;
 use crate::request::context::{Context, RequestInfo};
 use crate::request::coordinator_lookups::CoordinatorLookups;
+use crate::request::disconnections::Cause;
 use crate::request::forward::forward;
 use crate::request::resolved::Resolved;
 use crate::request::router::{RouteError, Routed};
 use crate::request::throttle::Usage;
 use crate::request::transaction_watch::TransactionWatch;
-use crate::request::{api, router};
+use crate::request::{api, produce_head, router};
 
 /// The maximum number of requests per connection that are running or whose response has not been taken.
 pub const IN_FLIGHT_MAX: usize = 128;
@@ -59,7 +60,7 @@ pub struct Response {
 
 impl Response {
     /// Returns the response's length in bytes.
-    fn len(&self) -> u64 {
+    pub(super) fn len(&self) -> u64 {
         let len = |part: &Part| match part {
             Part::Bytes(bytes) => bytes.len() as u64,
             Part::Slice(slice) => slice.len.into(),
@@ -236,6 +237,24 @@ impl Connection {
         self.authenticator.as_ref().map_or(u32::MAX, Authenticator::frame_bytes_max)
     }
 
+    /// If the frame that begins with `head` is likely to be a Produce request for a slow log directory, returns the
+    /// position of that directory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn slow_directory(&self, head: &[u8]) -> Option<usize> {
+        if !self.broker.env().has_blocked_threads() {
+            return None;
+        }
+        let components = self.broker.components();
+        let local = produce_head::LocalReplicas {
+            env: self.broker.env(),
+            cache: components.cache,
+            partitions: components.partitions,
+            directories: self.broker.directories(),
+        };
+        produce_head::slow_directory(&local, head, &self.resolved.lock().topic_ids())
+    }
+
     /// Takes one complete request frame, without its 4-byte size.
     pub fn frame(&mut self, frame: Bytes, now: Now) {
         let Some(sasl) = self.authenticator.as_ref().filter(|sasl| sasl.is_costly(&frame)) else {
@@ -290,6 +309,7 @@ impl Connection {
             }
             Err(error) => {
                 self.report_route_error(&error, now);
+                self.name_client(error.client_id());
                 self.close(error.to_string());
             }
         }
@@ -319,6 +339,9 @@ impl Connection {
             self.resolved = Mutex::default();
             self.info.is_by_token = login.by_token;
             self.info.trail.set_identity(&self.info.principal, &self.client_id);
+        }
+        if matches!(verdict, Verdict::Reject(..) | Verdict::Close(_)) {
+            self.name_client(&request.client_id);
         }
         let ready = |response| InFlight {
             request,
@@ -357,10 +380,39 @@ impl Connection {
         self.broker.components().health.on_invalid_frame_size(&self.info, size, max, now);
     }
 
+    /// Logs that the network layer has closed the connection, unless the connection itself asked for that.
+    #[doc(hidden)]
+    pub fn log_network_close(&self, reason: &str) {
+        self.log_close(Cause::Error(reason));
+    }
+
+    /// Like [`Connection::log_network_close`], for `connections.max.idle.ms`.
+    #[doc(hidden)]
+    pub fn log_idle_close(&self, reason: &str) {
+        self.log_close(Cause::Idle(reason));
+    }
+
+    fn log_close(&self, cause: Cause<'_>) {
+        if self.closing.is_none() && self.info.id != INSIDE {
+            self.broker.log_disconnection(&self.info, &self.client_id, cause);
+        }
+    }
+
+    /// Keeps the client id of a request that is rejected before it starts, for the line about the disconnection.
+    fn name_client(&mut self, client_id: &str) {
+        if !client_id.is_empty() {
+            self.client_id = ByteString::from(client_id);
+        }
+    }
+
     /// Notifies the components that the connection has closed.
     pub fn closed(&self, now: Now) {
         let components = self.broker.components();
         components.clients.closed(self.info.id, now.monotonic);
+        let is_console = self.info.id == INSIDE && self.info.principal != NODE_PRINCIPAL;
+        if is_console && self.info.trail.has_topics() {
+            components.clients.add_console_traffic(&self.info.trail, now.monotonic);
+        }
         if self.info.listener.kind == ListenerKind::Broker {
             components.shares.on_connection_closed(self.info.peer, now);
         }
@@ -550,6 +602,7 @@ impl Connection {
         self.deferred_read = None;
         let Routed { mut request, forwarded, body } = routed;
         if self.is_withdrawn(request.row.api) {
+            self.name_client(&request.client_id);
             return self.close("this broker is fenced because of a disk failure".to_owned());
         }
         // Do not forward an oversized request: the local decoder rejects it.
@@ -611,7 +664,7 @@ impl Connection {
             Ok(ErasedReply::Close(reason)) => self.close(reason),
             Err(error) => {
                 let name = request.row.name();
-                self.close(format!("{name} v{}: {error}", request.version));
+                self.close(format!("failed to parse {name} v{}: {error}", request.version));
             }
         }
     }
@@ -628,6 +681,7 @@ impl Connection {
 
     /// Marks the connection for closing. Drops the first parked request and all later ones.
     fn close(&mut self, reason: String) {
+        self.log_close(Cause::Error(&reason));
         self.held = None;
         self.queued_message = None;
         let completed = self.in_flight.iter().take_while(|request| !request.is_parked()).count();

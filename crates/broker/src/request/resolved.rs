@@ -36,6 +36,11 @@ struct ResolvedTopic {
 }
 
 impl Resolved {
+    /// The topics that the connection has used recently.
+    pub(super) fn topic_ids(&self) -> Vec<Uuid> {
+        self.topics.keys().copied().collect()
+    }
+
     fn topic(&mut self, image: &Arc<Image>, id: Uuid) -> Option<&mut ResolvedTopic> {
         if self.image.as_ptr() != Arc::as_ptr(image) {
             self.image = Arc::downgrade(image);

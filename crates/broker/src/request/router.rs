@@ -45,6 +45,18 @@ pub(super) enum RouteError {
     },
 }
 
+impl RouteError {
+    /// Returns the client id of the request; empty if it is unknown.
+    pub(super) fn client_id(&self) -> &str {
+        match self {
+            Self::Header(_) => "",
+            Self::UnknownApi { client_id, .. } | Self::UnsupportedVersion { client_id, .. } => {
+                client_id
+            }
+        }
+    }
+}
+
 /// Finds the row of a request frame.
 ///
 /// ApiVersions is routed even if its version is unsupported, so that the client gets UNSUPPORTED_VERSION in a

@@ -4,18 +4,23 @@
 //! a request slightly, and never changes its result.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_protocol::ids::PartitionIndex;
+use ottla_metadata::TopicImage;
+use ottla_protocol::ids::{Monotonic, PartitionIndex};
 use ottla_protocol::messages::ProduceRequest;
+use ottla_protocol::messages::produce_request::TopicProduceData;
 use ottla_replication::LocalLogs as _;
 use ottla_replication::partition::Partition;
 
-use crate::request::admission::AdmissionTicket;
+use crate::request::admission::{AdmissionTicket, DeferredHandler, Stage};
+use crate::request::api::{ErasedReply, ErasedWait};
+use crate::request::connection::Response;
 use crate::request::context::Context;
 
 /// A directory is slow while one of its operations has been running for this long.
-const SLOW_AFTER: Duration = Duration::from_millis(2);
+pub(super) const SLOW_AFTER: Duration = Duration::from_millis(2);
 
 /// A skipped read is repeated after this fraction of the pause so far, within the two limits.
 const RETRY_DIVISOR: u32 = 8;
@@ -46,24 +51,99 @@ pub(super) fn produce_ticket(
 }
 
 fn writes_to(ctx: &Context<'_>, request: &ProduceRequest, directory: &Path) -> bool {
+    produced_partitions(ctx, request).iter().any(|replica| replica.directory().path == directory)
+}
+
+/// Returns the request's partitions that this broker leads.
+pub(super) fn produced_partitions(
+    ctx: &Context<'_>,
+    request: &ProduceRequest,
+) -> Vec<Arc<Partition>> {
+    let mut replicas = Vec::new();
     for topic in &request.topic_data {
-        let found = match &*topic.name {
-            "" => ctx.image.topic_by_id(topic.topic_id),
-            name => ctx.image.topic(name),
-        };
-        let Some(found) = found else { continue };
+        let Some(found) = produced_topic(ctx, topic) else { continue };
         for data in &topic.partition_data {
             // The producer of a partition that another broker leads must learn that at once.
             let partition = found.partition(PartitionIndex(data.index));
-            if partition.is_some_and(|partition| partition.leader == ctx.cache.node_id())
-                && let Ok(replica) = ctx.local_replica(found, data.index)
-                && replica.directory().path == directory
-            {
-                return true;
+            if partition.is_some_and(|partition| partition.leader == ctx.cache.node_id()) {
+                replicas.extend(ctx.local_replica(found, data.index));
             }
         }
     }
-    false
+    replicas
+}
+
+fn produced_topic<'a>(ctx: &'a Context<'_>, topic: &TopicProduceData) -> Option<&'a TopicImage> {
+    if topic.name.is_empty() {
+        return ctx.image.topic_by_id(topic.topic_id);
+    }
+    ctx.image.topic(&topic.name)
+}
+
+/// Returns the local replicas of a topic's partitions, for [`super::api::ApiHandler::locked_partitions`].
+pub(super) fn replicas_of(
+    ctx: &Context<'_>,
+    topic: &str,
+    indexes: impl Iterator<Item = i32>,
+) -> Vec<Arc<Partition>> {
+    let Some(topic) = ctx.image.topic(topic) else { return Vec::new() };
+    indexes.filter_map(|index| ctx.partitions.get(topic.id, index)).collect()
+}
+
+/// Returns when to try again if a pause of a disk holds the lock of one of `partitions`.
+pub(super) fn retry_time(ctx: &Context<'_>, partitions: &[Arc<Partition>]) -> Option<Monotonic> {
+    let delay = partitions.iter().find_map(|partition| read_delay(ctx, partition))?;
+    Some(ctx.now.monotonic.plus(delay))
+}
+
+/// A request whose handler runs once no paused disk holds the locks that it takes.
+pub(super) struct AfterPause {
+    partitions: Vec<Arc<Partition>>,
+    retry_at: Monotonic,
+    stage: Stage,
+}
+
+impl AfterPause {
+    pub(super) fn park(
+        partitions: Vec<Arc<Partition>>,
+        retry_at: Monotonic,
+        handle: DeferredHandler,
+    ) -> ErasedReply {
+        ErasedReply::Wait(Box::new(Self { partitions, retry_at, stage: Stage::Deferred(handle) }))
+    }
+}
+
+impl ErasedWait for AfterPause {
+    fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Result<Option<Response>, String> {
+        if !matches!(self.stage, Stage::Deferred(_)) {
+            return self.stage.advance(ctx, expired);
+        }
+        if let Some(retry_at) = retry_time(ctx, &self.partitions) {
+            self.retry_at = retry_at;
+            return Ok(None);
+        }
+        self.partitions = Vec::new();
+        // The deadline that has passed is the retry's, not the request's.
+        self.stage.advance(ctx, false)
+    }
+
+    fn deadline(&self) -> Monotonic {
+        match &self.stage {
+            Stage::Waiting(wait) => wait.deadline(),
+            Stage::Deferred(_) | Stage::Done => self.retry_at,
+        }
+    }
+
+    fn holds_others(&self) -> bool {
+        match &self.stage {
+            Stage::Waiting(wait) => wait.holds_others(),
+            Stage::Deferred(_) | Stage::Done => true,
+        }
+    }
+
+    fn is_registered(&self) -> bool {
+        true
+    }
 }
 
 /// Returns when to try again if the partition's lock is held during a pause of its disk; `None` if it may be read now.

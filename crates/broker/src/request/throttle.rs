@@ -102,7 +102,9 @@ impl Context<'_> {
             return false;
         }
         self.count_time();
-        let (entity, counter) = (self.quota_entity(), &self.connection.trail.throttled_fetches);
+        // The statistics of a forwarded request end with it.
+        let trail = &self.forwarded_by.unwrap_or(self.connection).trail;
+        let (entity, counter) = (self.quota_entity(), &trail.throttled_fetches);
         let throttled = counter.swap(0, Ordering::Relaxed);
         if (throttled > 0 && !quotas.has_fetch_debt(entity, now))
             || (throttled >= THROTTLED_FETCHES_MAX

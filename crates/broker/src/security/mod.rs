@@ -7,7 +7,6 @@ mod kerberos;
 mod sasl;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use base64::Engine as _;
@@ -16,6 +15,7 @@ pub use kerberos::Kerberos;
 use ottla_config::{BrokerConfig, keys};
 use ottla_locks::Mutex;
 use ottla_metadata::{Image, token_hmac};
+use ottla_protocol::ids::Offset;
 use ottla_runtime::Runtime;
 use ottla_security::sasl::{Hash, ScramKeys};
 use ottla_security::{Ask, Authorizer, Reason, Secret, SuperUsersError};
@@ -37,8 +37,8 @@ const TOKEN_ITERATIONS: u32 = 4096;
 pub struct Security {
     /// The authorizer; `None` allows every operation.
     authorizer: Option<Arc<Authorizer>>,
-    /// Whether the node has caught up with the metadata; until then, ACLs may be missing.
-    has_acls: AtomicBool,
+    /// A copy of [`MetadataQuorum::initial_end`], which requests read without a lock.
+    initial_end: OnceLock<Offset>,
     /// A random secret for delegation token salts, and for the fake credentials that hide unknown users.
     decoy: Secret,
     /// `delegation.token.secret.key`.
@@ -68,7 +68,7 @@ impl Security {
         let decoy: Vec<u8> = (0..4).flat_map(|_| env.random().to_be_bytes()).collect();
         Ok(Self {
             authorizer: authorizer.map(Arc::new),
-            has_acls: AtomicBool::new(false),
+            initial_end: OnceLock::new(),
             decoy: decoy.into(),
             token_secret: config.delegation_token_key().map(Secret::from),
             token_keys: Mutex::default(),
@@ -141,20 +141,18 @@ impl Security {
         action: &Ask<'_>,
     ) -> Result<(), Option<Reason<'a>>> {
         let Some(authorizer) = &self.authorizer else { return Ok(()) };
-        if !self.has_acls(quorum) {
+        if !self.is_current(quorum, image) {
             return if authorizer.is_super(action.principal) { Ok(()) } else { Err(None) };
         }
         let decision = authorizer.decide(image.rules(), action);
         if decision.allowed { Ok(()) } else { Err(Some(decision.reason)) }
     }
 
-    /// Whether the ACLs are loaded. Until the metadata has caught up, only super users are allowed.
-    pub(crate) fn has_acls(&self, quorum: &MetadataQuorum) -> bool {
-        let known = &self.has_acls;
-        known.load(Ordering::Relaxed) || {
-            let has = quorum.has_caught_up();
-            known.store(has, Ordering::Relaxed);
-            has
-        }
+    /// Whether the image has every change of ACLs and credentials from before this node started. With an older image,
+    /// only super users are allowed.
+    pub(crate) fn is_current(&self, quorum: &MetadataQuorum, image: &Image) -> bool {
+        let learn = || quorum.initial_end().map(|end| self.initial_end.get_or_init(|| end));
+        let end = self.initial_end.get().or_else(learn);
+        end.is_some_and(|end| image.provenance().offset.plus(1) >= *end)
     }
 }

@@ -208,6 +208,13 @@ impl Sasl {
         &self.mechanisms
     }
 
+    /// Whether the listener has a PLAIN password for `user`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_plain_user(&self, user: &str) -> bool {
+        self.users.contains_key(user)
+    }
+
     /// The maximum session lifetime in milliseconds (KIP-368); `None` if unlimited.
     pub(crate) fn session_ms(&self, mechanism: Mechanism) -> Option<i64> {
         self.sessions_ms.get(&mechanism).copied().filter(|ms| *ms > 0)

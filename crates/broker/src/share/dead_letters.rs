@@ -11,23 +11,27 @@
 
 mod batch;
 mod content;
+mod denial;
 mod target;
 mod write;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ottla_coordinator::{DeadLetters, ShareKey};
 use ottla_locks::Mutex;
 use ottla_protocol::backoff::ExponentialBackoff;
-use ottla_protocol::ids::Monotonic;
+use ottla_protocol::ids::{Monotonic, Now};
 use ottla_runtime::Scheduler;
 
 use self::batch::Batches;
+pub(crate) use self::denial::denial_message;
+use self::denial::{Denial, Denials};
 use self::target::{Creation, Creations, Destination, Target};
 use self::write::InProgress;
-use super::{SharePartitionManager, SharedPartition};
+use super::{FailureCounts, SharePartitionManager, SharedPartition};
 use crate::observability::health::NodeCause;
+use crate::observability::names::shortened;
 
 const BACKOFF: ExponentialBackoff = ExponentialBackoff::from_millis(100, 5000);
 
@@ -53,6 +57,7 @@ enum Step {
 pub(super) struct DeadLetterWriter {
     writes: Mutex<BTreeMap<Destination, InProgress>>,
     creations: Creations,
+    denials: Denials,
 }
 
 /// The ranges that a share partition's [`Source`] has yet to take; `None` while it has no source.
@@ -68,10 +73,24 @@ struct Source {
     failing_since: Option<Monotonic>,
     /// Whether a batch has got a permanent error since the last successful write.
     was_rejected: bool,
+    /// Whether [`DeadLetterWriter::denials`] has this share partition.
+    is_denied: bool,
     /// Since when the keys and values cannot be read; `None` if the last read succeeded.
     unreadable_since: Option<Monotonic>,
     /// The creation of the dead-letter topic that this source waits for.
     creation: Option<Arc<Creation>>,
+    /// Whether the stored state had the first ranges. Kafka and earlier releases also archive transaction markers.
+    is_resumed: bool,
+    omitted: Omitted,
+}
+
+/// The offsets that a source's part of a batch covers without a dead letter.
+#[derive(Default)]
+struct Omitted {
+    /// The offsets that have no record.
+    absent: u64,
+    /// The records that the dead-letter topic cannot take.
+    discarded: u64,
 }
 
 /// The reason that dead letters were not written.
@@ -83,6 +102,8 @@ enum WriteError {
     Permanent(String),
     /// A retry may succeed.
     Retriable(String),
+    /// A retry succeeds once an operator has granted an ACL.
+    Denied(Denial),
 }
 
 impl DeadLetterWork {
@@ -92,14 +113,12 @@ impl DeadLetterWork {
         shared: &Arc<SharedPartition>,
         letters: Vec<DeadLetters>,
     ) {
-        if letters.is_empty() {
-            return;
-        }
-        match &mut *shared.new_dead_letters.0.lock() {
-            Some(new) => return new.extend(letters),
-            idle => *idle = Some(letters),
-        }
-        runtime.submit(Source::new(shared).into_work());
+        Source::new(shared).submit(runtime, letters);
+    }
+
+    /// Queues the dead letters of a share partition that has just been loaded.
+    pub(super) fn resume(runtime: &dyn Scheduler<Box<Self>>, shared: &Arc<SharedPartition>) {
+        Source { is_resumed: true, ..Source::new(shared) }.submit(runtime, shared.dead_letters());
     }
 
     /// Returns the first share partition whose records this step handles.
@@ -117,9 +136,24 @@ impl Source {
             failures: 0,
             failing_since: None,
             was_rejected: false,
+            is_denied: false,
             unreadable_since: None,
             creation: None,
+            is_resumed: false,
+            omitted: Omitted::default(),
         }
+    }
+
+    /// Starts this source, or passes `letters` to the one that its share partition has.
+    fn submit(self, runtime: &dyn Scheduler<Box<DeadLetterWork>>, letters: Vec<DeadLetters>) {
+        if letters.is_empty() {
+            return;
+        }
+        match &mut *self.shared.new_dead_letters.0.lock() {
+            Some(new) => return new.extend(letters),
+            idle => *idle = Some(letters),
+        }
+        runtime.submit(self.into_work());
     }
 
     fn into_work(self) -> Box<DeadLetterWork> {
@@ -152,6 +186,16 @@ impl Source {
     }
 }
 
+impl Omitted {
+    /// Counts the dead letters and the discarded records in the offset ranges that a write covered.
+    fn count_records(&self, ranges: &[(i64, i64)], is_written: bool) -> FailureCounts {
+        let offsets: u64 = ranges.iter().map(|(first, last)| last.abs_diff(*first) + 1).sum();
+        let records = offsets.saturating_sub(self.absent);
+        let dead_letters = if is_written { records.saturating_sub(self.discarded) } else { 0 };
+        FailureCounts { dead_letters, discarded: records - dead_letters, expired_locks: 0 }
+    }
+}
+
 impl SharePartitionManager {
     pub(crate) fn write_dead_letters(&self, work: DeadLetterWork) {
         match work.step {
@@ -171,7 +215,11 @@ impl SharePartitionManager {
     /// Starts a write to each destination of `sources`, or queues them behind the one in progress.
     fn dispatch(&self, mut sources: Vec<Source>) {
         // The next load of a stale or failed share partition resumes its dead letters.
-        sources.retain(|source| !source.shared.is_stale() && !source.shared.has_failed());
+        let has_ended =
+            |source: &mut Source| source.shared.is_stale() || source.shared.has_failed();
+        for mut source in sources.extract_if(.., has_ended) {
+            self.end_denial(&mut source);
+        }
         let mut by_destination: BTreeMap<_, Vec<_>> = BTreeMap::new();
         let mut again = Vec::new();
         for mut source in sources.into_iter().filter_map(Source::refill) {
@@ -215,6 +263,7 @@ impl SharePartitionManager {
         last: i64,
         result: &Result<(), WriteError>,
     ) -> Option<Source> {
+        let omitted = std::mem::take(&mut source.omitted);
         match result {
             Ok(()) | Err(WriteError::Disabled) => source.was_rejected = false,
             Err(WriteError::Permanent(reason)) => self.report_discarded(&source, reason),
@@ -222,15 +271,26 @@ impl SharePartitionManager {
                 self.retry_source(source, reason);
                 return None;
             }
+            Err(WriteError::Denied(denial)) => {
+                self.report_denial(&mut source, denial);
+                // A denial has its own health issue.
+                source.failing_since = None;
+                self.back_off(source, self.deps.runtime.monotonic());
+                return None;
+            }
         }
+        self.end_denial(&mut source);
         (source.failures, source.failing_since) = (0, None);
         let ranges = source.remove_through(last);
+        let counts = omitted.count_records(&ranges, result.is_ok());
+        self.failures.add(&source.shared.key, counts, self.deps.runtime.monotonic());
         if let Some(change) =
             source.shared.update_records(|records| records.archive_ranges(&ranges))
         {
             drop(self.persist(&source.shared, change));
         }
         if source.remaining.is_empty() {
+            source.is_resumed = false;
             self.evict_group(&source.shared.key.group, self.deps.runtime.monotonic());
         }
         Some(source)
@@ -252,18 +312,43 @@ impl SharePartitionManager {
                 )
             });
         }
-        let retry_at = now.monotonic.plus(BACKOFF.delay(source.failures));
+        self.back_off(source, now.monotonic);
+    }
+
+    fn back_off(&self, mut source: Source, now: Monotonic) {
+        let retry_at = now.plus(BACKOFF.delay(source.failures));
         source.failures = source.failures.saturating_add(1);
         self.deps.runtime.submit_at(retry_at, source.into_work());
     }
 
     fn report_discarded(&self, source: &Source, reason: &str) {
         let group = &source.shared.key.group;
-        self.deps.health.record(NodeCause::DeadLetters, group, self.deps.runtime.now(), || {
-            format!(
-                "share group {group} archives records without writing them to its dead-letter \
-                 topic: {reason}"
-            )
+        let now = self.deps.runtime.now();
+        let message = || discarded_message(group, reason);
+        self.deps.health.record(NodeCause::DeadLetters, group, now, message);
+    }
+
+    /// Reports the groups with a session whose dead-letter topic cannot work, before they lose a record.
+    pub(crate) fn check_dead_letter_topics(&self, now: Now) {
+        let mut unusable = BTreeSet::new();
+        for group in self.sessions.groups() {
+            if let Some(reason) = target::configuration_problem(&self.deps.cache, &group) {
+                let message = || discarded_message(&group, &reason);
+                self.deps.health.raise(NodeCause::DeadLetters, &group, now, message);
+                unusable.insert(shortened(&group).into_owned());
+            }
+        }
+        // An issue that counts discarded records outlasts its cause.
+        self.deps.health.resolve(now, |issue| {
+            issue.cause == NodeCause::DeadLetters
+                && issue.count == 0
+                && !unusable.contains(&issue.subject)
         });
     }
+}
+
+fn discarded_message(group: &str, reason: &str) -> String {
+    format!(
+        "share group {group} archives records without writing them to its dead-letter topic: {reason}"
+    )
 }

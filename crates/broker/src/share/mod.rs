@@ -7,19 +7,31 @@
 //!
 //! Kafka's counterpart is `SharePartitionManager`.
 
+mod batch_indexes;
+mod batches;
 mod dead_letters;
+mod failures;
 mod partition;
+mod scan;
 mod sessions;
+mod status;
+mod trimming;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use batch_indexes::BatchIndexes;
+pub(crate) use batches::Batches;
 use bytestring::ByteString;
 pub use dead_letters::DeadLetterWork;
 use dead_letters::DeadLetterWriter;
-use ottla_config::{GroupConfig, ShareRetryConfig};
+pub(crate) use dead_letters::denial_message;
+#[doc(hidden)]
+pub use failures::FailureCounts;
+use failures::Failures;
+use ottla_config::{GroupConfig, ShareRetryConfig, has_record_limit};
 use ottla_coordinator::{
     RetryBackoff, ShareChange, ShareKey, ShareLimits, ShareStateOperation, ShareStateRequest,
 };
@@ -29,13 +41,16 @@ use ottla_metadata::features::SHARE_VERSION;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_replication::Partitions;
-use ottla_replication::partition::Partition;
+use ottla_replication::partition::{PAUSE_PATIENCE, Partition};
 use ottla_rpc::{ControllerClient, PeerClient, Sender};
 use ottla_runtime::wait::Promise;
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_tiered::reader::RemoteReader;
-pub(crate) use partition::{AcquireRequest, AcquiredBatches, Batches, SharedPartition};
+pub(crate) use partition::{AcquireRequest, AcquiredBatches, SharedPartition};
 pub(crate) use sessions::{FINAL_EPOCH, INITIAL_EPOCH, Member, ShareSession, ShareSessions};
+pub(crate) use status::PartitionStatus;
+#[doc(hidden)]
+pub use status::QueueStatus;
 
 use crate::coordinator::Coordinators;
 use crate::log::LogManager;
@@ -69,6 +84,8 @@ pub(crate) struct SharePartitionManager {
     shared: Mutex<BTreeMap<ShareKey, Arc<SharedPartition>>>,
     sessions: ShareSessions,
     dead_letters: DeadLetterWriter,
+    indexes: BatchIndexes,
+    failures: Failures,
 }
 
 impl Sender for SharePartitionManager {
@@ -84,6 +101,8 @@ impl SharePartitionManager {
             shared: Mutex::default(),
             sessions: ShareSessions::default(),
             dead_letters: DeadLetterWriter::default(),
+            indexes: BatchIndexes::default(),
+            failures: Failures::default(),
         }
     }
 
@@ -94,19 +113,6 @@ impl SharePartitionManager {
     /// Returns the share partition for `key`, if it is in memory.
     pub(crate) fn get(&self, key: &ShareKey) -> Option<Arc<SharedPartition>> {
         self.shared.lock().get(key).cloned()
-    }
-
-    /// Counts the records that wait for a retry, by group and topic.
-    pub(crate) fn waiting_records(&self, now: Monotonic) -> BTreeMap<(String, String), i64> {
-        let all: Vec<_> = self.shared.lock().values().cloned().collect();
-        let mut counts = BTreeMap::new();
-        for shared in all {
-            if let Some(waiting) = shared.waiting_records(now) {
-                let key = (shared.key.group.to_string(), shared.partition.name.topic.to_string());
-                *counts.entry(key).or_default() += waiting.count;
-            }
-        }
-        counts
     }
 
     /// Evicts a share partition if it is idle, nothing else refers to it, and no session depends
@@ -184,6 +190,7 @@ impl SharePartitionManager {
                 break shared;
             }
         };
+        self.failures.add(key, FailureCounts::default(), self.deps.runtime.monotonic());
         let operation = ShareStateOperation::Read { leader_epoch: epoch.0 };
         let (loading, limits) =
             (Arc::clone(&shared), limits(&settings(&self.deps.cache, &key.group)));
@@ -193,7 +200,7 @@ impl SharePartitionManager {
         let coordinators = &self.deps.coordinators;
         coordinators.persister().submit(coordinators, command, move |response| {
             loading.on_loaded(&response, limits, backoff);
-            DeadLetterWork::submit(&*runtime, &loading, loading.dead_letters());
+            DeadLetterWork::resume(&*runtime, &loading);
         });
         shared
     }
@@ -218,6 +225,7 @@ impl SharePartitionManager {
         shared: &Arc<SharedPartition>,
         change: ShareChange,
     ) -> Arc<Promise<ErrorCode>> {
+        self.report_failures(shared);
         let promise = Promise::new();
         let operation = ShareStateOperation::Write {
             state_epoch: shared.state_epoch(),
@@ -248,9 +256,15 @@ impl SharePartitionManager {
     /// Returns the time of the next tick.
     pub(crate) fn tick(&self, now: Now) -> Monotonic {
         let all: Vec<_> = self.shared.lock().values().cloned().collect();
-        let mut next = self.dead_letters.tick(now.monotonic);
+        let mut next = self.dead_letters.tick(now.monotonic).min(self.indexes.tick(now.monotonic));
         for shared in all {
-            if shared.is_stale() {
+            if shared.partition.may_be_paused(|path| self.deps.runtime.disk_stall(path)) {
+                // Check the leadership later. A fetch that waits for the disk holds the share partition's lock too.
+                next = next.min(now.monotonic.plus(PAUSE_PATIENCE));
+                if shared.is_locked() {
+                    continue;
+                }
+            } else if shared.is_stale() {
                 shared.fail(ErrorCode::NotLeaderOrFollower);
                 self.remove(&shared);
                 continue;
@@ -310,6 +324,11 @@ pub(crate) fn retry_backoff(cache: &MetadataCache, group: &str) -> RetryBackoff 
     };
     let config = ShareRetryConfig::new(own, &cache.config());
     RetryBackoff { initial_ms: config.initial_ms, max_ms: config.max_ms }
+}
+
+/// Whether a group's members acquire no more records than they ask for, whichever mode they request.
+pub(crate) fn forces_record_limit(cache: &MetadataCache, group: &str) -> bool {
+    cache.image().config(&ConfigResource::group(group)).is_some_and(has_record_limit)
 }
 
 fn limits(config: &GroupConfig) -> ShareLimits {

@@ -1,43 +1,37 @@
 //! One share partition on its leader: loading its state, and acquiring and acknowledging its records.
 
 use std::cell::Cell;
-use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_config::{GroupConfig, OffsetReset};
 use ottla_coordinator::{
-    Acknowledge, Acquire, Acquired, DeadLetters, RetryBackoff, ShareChange, ShareKey, ShareLimits,
-    SharePartition, ShareState, WaitingRecords,
+    Acknowledge, Acquire, Acquired, DeadLetters, DeliveryFailures, RetryBackoff, ShareChange,
+    ShareKey, ShareLimits, SharePartition, ShareState, UnfinishedRecords, WaitingRecords,
 };
 use ottla_locks::Mutex;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
-use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader, WalkLimits, entry_bounds, upconvert};
 use ottla_replication::partition::{Isolation, Partition, PartitionError, Read};
 use ottla_runtime::wait::{WaitList, Waiter, lock_and_wake};
-use ottla_storage::{AbortedTxn, LogSlice};
+use ottla_storage::AbortedTxn;
 use ottla_tiered::reader::Poll;
 
+use super::batch_indexes::Indexer;
+use super::batches::{Batches, Entry};
 use super::dead_letters::NewDeadLetters;
+use super::scan::Scan;
+use super::trimming::trim;
 use super::{SharePartitionManager, limits, retry_backoff, to_client_error};
 use crate::log::time_search::{Searched, TimeQuery, TimeSearch};
 
 /// The idle time after which a share partition is evicted; the share coordinator still has its state.
 const IDLE_MS: i64 = 600_000;
 
-/// The maximum batches that one fetch reads from a partition.
-const BATCHES_MAX: usize = 1_000;
-
 /// The maximum bytes that one fetch reads from a partition in remote storage. The remote fetch quota is charged
 /// for all of them, even if other members hold some of the records.
 const REMOTE_BYTES_MAX: u32 = 1 << 20;
-
-/// Bounds the decompression of a message set of format 0 or 1.
-const LEGACY_LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 128 << 20 };
 
 /// The delivery state of one partition for one share group, valid while this broker stays its leader.
 pub(crate) struct SharedPartition {
@@ -61,7 +55,7 @@ struct State {
     reset_at: Option<Timestamp>,
     unstored_start: Option<UnstoredStart>,
     /// While no state is loaded, the last one if it has delays of the retry backoff.
-    delayed: Option<SharePartition>,
+    delayed: Option<Box<SharePartition>>,
 }
 
 impl State {
@@ -74,7 +68,7 @@ impl State {
     }
 
     fn waiting_records(&self, now: Monotonic) -> Option<WaitingRecords> {
-        self.load_state.records().or(self.delayed.as_ref())?.waiting(now)
+        self.load_state.records().or(self.delayed.as_deref())?.waiting(now)
     }
 }
 
@@ -82,7 +76,7 @@ impl State {
 #[derive(Default)]
 pub(super) struct Unstored {
     start: Option<UnstoredStart>,
-    delayed: Option<SharePartition>,
+    delayed: Option<Box<SharePartition>>,
 }
 
 /// A start offset that `share.auto.offset.reset` chose and no write has stored yet. It must survive
@@ -101,7 +95,7 @@ enum LoadState {
     /// The stored start offset is below -1, and so precedes every log. As in Kafka, the first fetch moves it to
     /// the log start offset and returns no records.
     OutOfRange,
-    Ready(SharePartition),
+    Ready(Box<SharePartition>),
     /// Reading or writing the stored state failed, or leadership was lost. The state must be read again.
     Failed(ErrorCode),
 }
@@ -125,65 +119,29 @@ impl LoadState {
 
 /// The records that a member acquired from one partition.
 pub(crate) struct AcquiredBatches {
-    /// The whole batches that contain the acquired records.
+    /// Batches that contain the acquired records, and perhaps others.
     pub(crate) batches: Batches,
     pub(crate) acquired: Vec<Acquired>,
 }
 
-/// Record batches from either tier.
-pub(crate) enum Batches {
-    Local(LogSlice),
-    Remote(Bytes),
+/// The result of one read of the log.
+struct Scanned {
+    batches: Batches,
+    /// The batches that contain the acquired records.
+    used: Result<Vec<Entry>, ErrorCode>,
+    acquired: Vec<Acquired>,
+    /// Archives the offsets that have no record to deliver.
+    change: Option<ShareChange>,
 }
 
-impl Batches {
-    /// Returns the size in bytes.
-    pub(crate) fn bytes(&self) -> u32 {
-        match self {
-            Self::Local(slice) => slice.len,
-            Self::Remote(bytes) => u32::try_from(bytes.len()).unwrap_or(u32::MAX),
+impl Scanned {
+    fn into_response(self, indexer: &Indexer<'_>) -> Result<Option<AcquiredBatches>, ErrorCode> {
+        let Self { batches, used, acquired, .. } = self;
+        let used = used?;
+        if acquired.is_empty() {
+            return Ok(None);
         }
-    }
-
-    /// Keeps the bytes in `range`, which starts with the batch at `base_offset`.
-    fn narrow(&mut self, range: Range<u32>, base_offset: Offset) {
-        match self {
-            Self::Local(slice) => {
-                slice.position += u64::from(range.start);
-                (slice.len, slice.base_offset) = (range.end - range.start, base_offset);
-            }
-            Self::Remote(bytes) => *bytes = bytes.slice(range.start as usize..range.end as usize),
-        }
-    }
-
-    /// Returns the header and the end position of the batch at position `at`; `None` if it is incomplete.
-    fn header_at(&self, at: u32) -> io::Result<Option<(BatchHeader, u32)>> {
-        let (mut buffer, left) = ([0; BATCH_HEADER_LEN], (self.bytes() - at) as usize);
-        let start =
-            self.read(buffer.get_mut(..left.min(BATCH_HEADER_LEN)).unwrap_or_default(), at)?;
-        let bounds = entry_bounds(start).map_err(io::Error::other)?;
-        let Some(bounds) = bounds.filter(|bounds| bounds.size <= left) else { return Ok(None) };
-        let header = if bounds.magic == 2 {
-            BatchHeader::parse(start)
-        } else {
-            // A compressed message set has its first offset in its payload.
-            let mut buffer = vec![0; bounds.size];
-            let batch = upconvert(self.read(&mut buffer, at)?, Offset::ZERO, &LEGACY_LIMITS);
-            BatchHeader::parse(&batch.map_err(io::Error::other)?)
-        };
-        Ok(Some((header.map_err(io::Error::other)?, at + bounds.size as u32)))
-    }
-
-    /// Returns as many bytes from position `at` as `buffer` holds.
-    fn read<'a>(&'a self, buffer: &'a mut [u8], at: u32) -> io::Result<&'a [u8]> {
-        let bytes = match self {
-            Self::Local(slice) => {
-                let read = slice.read_at(buffer, slice.position + u64::from(at))?;
-                (read == buffer.len()).then_some(&*buffer)
-            }
-            Self::Remote(bytes) => bytes.get(at as usize..at as usize + buffer.len()),
-        };
-        bytes.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+        Ok(Some(AcquiredBatches { batches: trim(batches, &used, &acquired, indexer), acquired }))
     }
 }
 
@@ -198,8 +156,11 @@ pub(crate) struct AcquireRequest<'a> {
     pub(crate) missing_bytes: Option<&'a Cell<u32>>,
     /// The configuration of the member's group.
     pub(crate) settings: &'a GroupConfig,
+    pub(crate) backoff: RetryBackoff,
     /// The earliest time at which a waiting record is due, or remote storage allows a read. No waiter fires then.
     pub(crate) retry_at: &'a Cell<Monotonic>,
+    /// The work that the fetch has spent on indexing batches.
+    pub(crate) indexed_bytes: &'a Cell<usize>,
     /// Set if the fetch must respond at once, even without records.
     pub(crate) is_urgent: &'a Cell<bool>,
 }
@@ -256,6 +217,16 @@ impl SharedPartition {
         self.state.lock().waiting_records(now)
     }
 
+    pub(super) fn unfinished_records(&self) -> Option<UnfinishedRecords> {
+        Some(self.state.lock().load_state.records()?.unfinished())
+    }
+
+    /// Returns the deliveries that have failed since the last call, if there are any.
+    pub(super) fn take_failures(&self) -> Option<DeliveryFailures> {
+        let LoadState::Ready(records) = &mut self.state.lock().load_state else { return None };
+        records.has_failures().then(|| records.take_failures())
+    }
+
     /// Records that a write succeeded; every write includes the start offset.
     pub(super) fn on_stored(&self) {
         self.state.lock().unstored_start = None;
@@ -268,6 +239,10 @@ impl SharedPartition {
     /// Whether another broker may have led the partition since the state was read.
     pub(super) fn is_stale(&self) -> bool {
         self.partition.offsets_if_led_since(self.epoch).is_err()
+    }
+
+    pub(super) fn is_locked(&self) -> bool {
+        self.state.is_locked()
     }
 
     /// Whether no records are acquired or waiting, and no member has fetched for [`IDLE_MS`].
@@ -303,7 +278,7 @@ impl SharedPartition {
                     if let Some(earlier) = delayed {
                         records.restore_delays(&earlier);
                     }
-                    LoadState::Ready(records)
+                    LoadState::Ready(Box::new(records))
                 }
                 error => LoadState::Failed(to_client_error(error)),
             };
@@ -415,7 +390,9 @@ impl SharedPartition {
         waiter: &Arc<Waiter>,
     ) -> Result<Option<AcquiredBatches>, ErrorCode> {
         let config = request.settings;
-        let (acquired, change) = {
+        let indexer =
+            shares.indexes.indexer(&*shares.deps.runtime, &self.key, request.indexed_bytes);
+        let (scanned, has_failures) = {
             let mut state = self.state.lock();
             let state = &mut *state;
             state.last_fetch = now.monotonic;
@@ -431,7 +408,7 @@ impl SharedPartition {
                 if let Some(start) = start {
                     state.unstored_start = Some(UnstoredStart { state_epoch, offset: start });
                     let records = SharePartition::new(limits(config), start.0, &[]);
-                    state.load_state = LoadState::Ready(records);
+                    state.load_state = LoadState::Ready(Box::new(records));
                 }
             }
             let records = match &mut state.load_state {
@@ -441,30 +418,30 @@ impl SharedPartition {
                     request.is_urgent.set(true);
                     if request.missing_bytes.is_none() {
                         state.load_state =
-                            LoadState::Ready(SharePartition::new(limits(config), 0, &[]));
+                            LoadState::Ready(Box::new(SharePartition::new(limits(config), 0, &[])));
                     }
                     return Ok(None);
                 }
                 LoadState::Ready(records) => records,
             };
-            records.set_limits(limits(config));
-            let isolation = match config.share_read_committed {
-                true => Isolation::Committed,
-                false => Isolation::Uncommitted,
-            };
-            self.acquire_from(shares, records, request, isolation, now, waiter)?
+            let scanned = self.acquire_from(shares, records, request, &indexer, now, waiter)?;
+            (scanned, records.has_failures())
         };
-        if let Some(change) = change {
+        if has_failures {
+            shares.report_failures(self);
+        }
+        let Some(mut scanned) = scanned else { return Ok(None) };
+        if let Some(change) = scanned.change.take() {
             drop(shares.persist(self, change));
-            if acquired.is_none() {
-                // The read found only aborted records or gaps, and the next one starts after them.
+            if scanned.acquired.is_empty() {
+                // The next read starts after the archived offsets.
                 waiter.fire();
             }
         }
-        if acquired.is_some() {
+        if !scanned.acquired.is_empty() {
             shares.deps.runtime.schedule(now.monotonic.plus_millis(limits(config).lock_ms));
         }
-        Ok(acquired)
+        scanned.into_response(&indexer)
     }
 
     fn acquire_from(
@@ -472,66 +449,53 @@ impl SharedPartition {
         shares: &SharePartitionManager,
         records: &mut SharePartition,
         request: &AcquireRequest<'_>,
-        isolation: Isolation,
+        indexer: &Indexer<'_>,
         now: Now,
         waiter: &Arc<Waiter>,
-    ) -> Result<(Option<AcquiredBatches>, Option<ShareChange>), ErrorCode> {
+    ) -> Result<Option<Scanned>, ErrorCode> {
         let offsets = self.partition.consumer_offsets().map_err(|error| ErrorCode::from(&error))?;
+        let limits = limits(request.settings);
+        records.set_limits(limits);
         records.log_starts_at(offsets.log_start.0);
         if records.next_due().is_some() {
             // A parked request's own settings may be older than the release.
             records.set_backoff(retry_backoff(&shares.deps.cache, &self.key.group));
             records.end_delays(now.monotonic);
             request.retry(records.next_due().unwrap_or(Monotonic::NEVER));
+        } else {
+            records.set_backoff(request.backoff);
         }
-        let Some(from) = records.next_offset() else { return Ok((None, None)) };
-        let outcome = match self.read(shares, Offset(from), request, isolation, waiter) {
+        let Some(from) = records.next_offset() else { return Ok(None) };
+        let outcome = match self.read(shares, Offset(from), request, waiter) {
             // The group's start offset is beyond the log end offset, so there is nothing to deliver yet.
-            Err(ErrorCode::OffsetOutOfRange) => return Ok((None, None)),
+            Err(ErrorCode::OffsetOutOfRange) => return Ok(None),
             outcome => outcome?,
         };
-        let Some((mut found, transactions)) = outcome else { return Ok((None, None)) };
+        let Some((batches, aborted)) = outcome else { return Ok(None) };
         if let Some(missing) = request.missing_bytes {
-            missing.set(match &found {
+            missing.set(match &batches {
                 Batches::Local(slice) if !slice.continues() => {
                     missing.get().saturating_sub(slice.len + slice.trimmed_bytes())
                 }
                 // Waiting cannot make this read longer.
-                Batches::Local(_) | Batches::Remote(_) => 0,
+                Batches::Local(_) | Batches::Memory(_) => 0,
             });
-            return Ok((None, None));
+            return Ok(None);
         }
-        // An empty batch can span millions of offsets, which a consumer would acknowledge one by one.
-        let is_skipped =
-            |header: &BatchHeader| header.records_count == 0 || is_aborted(header, &transactions);
-        // Only records beyond the in-flight window are certain to be available.
-        let mut missing = request.acquire.records_max;
-        let is_enough = |header: &BatchHeader| {
-            if header.base_offset.0 >= records.end() && !is_skipped(header) {
-                missing -= i64::from(header.last_offset_delta) + 1;
-            }
-            missing <= 0
+        let scan = Scan {
+            batches: &batches,
+            aborted: &aborted,
+            first_offset: from,
+            distance_max: limits.window,
         };
-        let batches = headers(&found, is_enough).map_err(|error| {
+        let mut acquisition =
+            records.begin_acquisition(request.member, &request.acquire, now.monotonic);
+        let used = scan.run(&mut acquisition, indexer).map_err(|error| {
             tracing::warn!("failed to read {} for share groups: {error}", self.partition.name);
             ErrorCode::KafkaStorageError
-        })?;
-        let (undeliverable, deliverable): (Vec<_>, Vec<_>) =
-            batches.iter().partition(|(header, _)| is_skipped(header));
-        let range = |header: &BatchHeader| (header.base_offset.0, header.last_offset().0);
-        let mut skipped = gaps(from, batches.iter().map(|(header, _)| range(header)));
-        skipped.extend(undeliverable.iter().map(|(header, _)| range(header)));
-        skipped.sort_unstable();
-        let change = records.give_up(&skipped);
-        let deliverable: Vec<_> = deliverable.iter().map(|(header, _)| range(header)).collect();
-        let acquired =
-            records.acquire(request.member, &request.acquire, &deliverable, now.monotonic);
-        let batch_of = |offset| batches.iter().find(|(header, _)| header.last_offset().0 >= offset);
-        let first = acquired.first().and_then(|acquired| batch_of(acquired.first));
-        let last = acquired.last().and_then(|acquired| batch_of(acquired.last));
-        let Some(((header, first), (_, last))) = first.zip(last) else { return Ok((None, change)) };
-        found.narrow(first.start..last.end, header.base_offset);
-        Ok((Some(AcquiredBatches { batches: found, acquired }), change))
+        });
+        let (acquired, change) = acquisition.finish();
+        Ok(Some(Scanned { batches, used, acquired, change }))
     }
 
     /// Reads batches and the aborted transactions that overlap them; `None` if there are none, or if they must
@@ -541,9 +505,10 @@ impl SharedPartition {
         shares: &SharePartitionManager,
         offset: Offset,
         request: &AcquireRequest<'_>,
-        isolation: Isolation,
         waiter: &Arc<Waiter>,
     ) -> Result<Option<(Batches, Vec<AbortedTxn>)>, ErrorCode> {
+        let is_committed = request.settings.share_read_committed;
+        let isolation = if is_committed { Isolation::Committed } else { Isolation::Uncommitted };
         let &AcquireRequest { bytes_max, at_least_one_batch, .. } = request;
         let read = Read {
             waits: false,
@@ -564,7 +529,7 @@ impl SharedPartition {
                 let polled = reader.read_until(&self.partition, &read, wanted_end, waiter);
                 match polled.map_err(|error| ErrorCode::from(&error))? {
                     Poll::Ready(found) if !found.records.is_empty() => {
-                        Ok(Some((Batches::Remote(found.records), found.aborted)))
+                        Ok(Some((Batches::Memory(found.records), found.aborted)))
                     }
                     Poll::Ready(_) | Poll::Pending => Ok(None),
                     Poll::Throttled(until) => {
@@ -611,58 +576,5 @@ impl SharedPartition {
                 None
             }
         })
-    }
-}
-
-/// Returns the first and last offset of each range from `from` on that compaction has left between `batches`.
-/// Unless they are archived, the share partition's start offset never passes them.
-fn gaps(from: i64, batches: impl Iterator<Item = (i64, i64)>) -> Vec<(i64, i64)> {
-    let (mut next, mut gaps) = (from, Vec::new());
-    for (first, last) in batches {
-        if first > next {
-            gaps.push((next, first - 1));
-        }
-        next = next.max(last.saturating_add(1));
-    }
-    gaps
-}
-
-fn is_aborted(header: &BatchHeader, aborted: &[AbortedTxn]) -> bool {
-    header.is_transactional()
-        && !header.is_control()
-        && aborted.iter().any(|txn| {
-            txn.producer_id == header.producer_id
-                && (txn.first_offset..=txn.last_offset).contains(&header.base_offset)
-        })
-}
-
-/// Returns the header and byte range of each whole batch, up to the first for which `is_enough` holds.
-fn headers(
-    batches: &Batches,
-    mut is_enough: impl FnMut(&BatchHeader) -> bool,
-) -> io::Result<Vec<(BatchHeader, Range<u32>)>> {
-    let (mut found, mut at) = (Vec::new(), 0);
-    while found.len() < BATCHES_MAX
-        && at < batches.bytes()
-        && let Some((header, end)) = batches.header_at(at)?
-    {
-        found.push((header, at..end));
-        if is_enough(&header) {
-            break;
-        }
-        at = end;
-    }
-    Ok(found)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_offsets_before_and_between_batches_are_gaps() {
-        let batches = [(5, 9), (10, 12), (20, 20), (22, 30)];
-        assert_eq!(gaps(3, batches.into_iter()), [(3, 4), (13, 19), (21, 21)]);
-        assert_eq!(gaps(7, batches.into_iter()), [(13, 19), (21, 21)]);
     }
 }

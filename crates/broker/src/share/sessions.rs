@@ -127,6 +127,13 @@ impl ShareSessions {
         self.open.lock().range(first..).next().is_some_and(|(member, _)| member.group == *group)
     }
 
+    /// Returns the groups that have a session.
+    pub(super) fn groups(&self) -> Vec<ByteString> {
+        let mut groups: Vec<_> = self.open.lock().keys().map(|it| it.group.clone()).collect();
+        groups.dedup();
+        groups
+    }
+
     /// Removes and returns the sessions that a connection opened.
     pub(super) fn remove_by_connection(
         &self,

@@ -643,13 +643,12 @@ fn a_node_that_wants_to_vote_is_told_that_this_quorum_has_one_voter() {
     assert_eq!(answer.error_code, ErrorCode::InvalidRequest.code());
 }
 
-/// Sets 300 settings of 30 KB each in one request; its error.
+/// Sets 300 settings with names of 30 KB in one request, and returns its error.
 fn configure(node: &Node, client: &mut Client) -> i16 {
     use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-    let value = "x".repeat(30_000);
     let config = |number: i32| AlterableConfig {
-        name: format!("my.setting.{number}").into(),
-        value: Some(value.as_str().into()),
+        name: long_name(number).into(),
+        value: Some("value".into()),
         ..AlterableConfig::default()
     };
     let resource = AlterConfigsResource {
@@ -661,6 +660,10 @@ fn configure(node: &Node, client: &mut Client) -> i16 {
     let request =
         m::IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
     client.call(node, 1, &request).responses[0].error_code
+}
+
+fn long_name(number: i32) -> String {
+    format!("my.setting.{number}.{}", "x".repeat(30_000))
 }
 
 #[test]
@@ -681,7 +684,7 @@ fn a_change_of_several_batches_that_the_disk_does_not_take_whole_is_not_taken_at
     assert_eq!(configure(&node, &mut client), 0, "there is room again");
     let node = Node::start(&disk.crash_keep_all()).unwrap();
     assert!(node.broker.image().topic("after").is_some());
-    assert_eq!(node.broker.config().text("my.setting.7").map(str::len), Some(30_000));
+    assert_eq!(node.broker.config().text(&long_name(7)), Some("value"));
 }
 
 #[test]

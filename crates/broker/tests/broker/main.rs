@@ -10,6 +10,7 @@
 mod admin;
 mod burst;
 mod busy_logs;
+mod captured_log;
 mod cluster;
 mod compaction;
 mod concurrency;
@@ -22,6 +23,7 @@ mod dynamic_config;
 mod fetch;
 mod fetch_boundaries;
 mod groups;
+mod log_lines;
 mod mirror_control;
 mod moves;
 mod quorum_disks;

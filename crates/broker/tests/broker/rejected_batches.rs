@@ -147,6 +147,29 @@ fn a_producer_that_gives_up_a_batch_gets_the_usual_response() {
 }
 
 #[test]
+fn an_old_rejection_ends_between_two_rounds_of_batches_and_never_within_one() {
+    for seconds in [60, 299] {
+        let rig = Rig::new(formatted(), &[]);
+        // Another leader has since accepted this batch, and its records are deleted.
+        rig.reject(1);
+        (0..seconds).for_each(|_| rig.node.pass(1000));
+        assert_eq!(rig.send([39, 40]), [STORAGE; 2], "after {seconds} s");
+        rig.node.pass(2000);
+        assert_eq!(rig.send([41, 42, 43]), [STORAGE; 3], "after {seconds} s");
+        assert_eq!(rig.send([39, 40, 41, 42, 43]), [OK; 5], "after {seconds} s");
+    }
+}
+
+#[test]
+fn a_producer_that_retries_nothing_is_not_held_back_for_long() {
+    let rig = Rig::new(formatted(), &[]);
+    rig.reject(1);
+    (0..6).for_each(|_| rig.node.pass(1000));
+    assert_eq!(rig.send([2, 3, 4, 5, 6]), [STORAGE; 5]);
+    assert_eq!(rig.send([7, 8]), [OK; 2]);
+}
+
+#[test]
 fn a_batch_for_a_log_that_is_not_open_yet_is_not_overtaken() {
     let disk = formatted();
     disk.fail(Fault::on(OpKind::Write).path("*/t-0/partition.metadata*").error(Errno::NoSpace));

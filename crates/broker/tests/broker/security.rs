@@ -650,3 +650,20 @@ fn a_changed_acl_applies_to_a_connections_next_produce_and_fetch() {
         }
     }
 }
+
+#[test]
+fn a_follower_lists_offsets_with_only_cluster_action() {
+    use m::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+    const CLUSTER_ACTION: i8 = 9;
+    let node = Node::start_with(&formatted(), &SETTINGS).unwrap();
+    assert_eq!(create_topic(&node, &mut connect(&node, "admin"), "t"), 0);
+    allow(&node, "node", CLUSTER_ACTION, (4, "kafka-cluster"));
+    let denied = ErrorCode::TopicAuthorizationFailed.code();
+    for (user, replica_id, want) in [("node", 2, 0), ("node", -1, denied), ("bob", 2, denied)] {
+        let partitions = vec![ListOffsetsPartition { timestamp: -2, ..Default::default() }];
+        let topics = vec![ListOffsetsTopic { name: "t".into(), partitions, ..Default::default() }];
+        let request = m::ListOffsetsRequest { replica_id, topics, ..Default::default() };
+        let response = connect(&node, user).call(&node, 9, &request);
+        assert_eq!(response.topics[0].partitions[0].error_code, want, "{user} {replica_id}");
+    }
+}

@@ -1,6 +1,7 @@
 //! Share groups on the leader of a partition, with requests as members send them.
 
 mod backoff;
+mod queue;
 
 use ottla_broker::observability::health::Cause;
 use ottla_protocol::codec::ApiRequest;
@@ -9,6 +10,12 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, r
 use ottla_protocol::{Records, Uuid, frame};
 use ottla_test_node::node::{Client, Node, formatted};
 use ottla_testkit::{MemDisk, OpKind};
+
+const SETTINGS: [(&str, &str); 3] = [
+    ("share.coordinator.state.topic.num.partitions", "1"),
+    ("share.coordinator.state.topic.replication.factor", "1"),
+    ("share.coordinator.state.topic.min.isr", "1"),
+];
 
 fn call<R: ApiRequest>(node: &Node, version: i16, request: &R) -> R::Response {
     let mut client = node.connect();
@@ -23,15 +30,7 @@ fn start() -> (Node, Uuid) {
 }
 
 fn start_on(disk: &MemDisk) -> (Node, Uuid) {
-    let node = Node::start_with(
-        disk,
-        &[
-            ("share.coordinator.state.topic.num.partitions", "1"),
-            ("share.coordinator.state.topic.replication.factor", "1"),
-            ("share.coordinator.state.topic.min.isr", "1"),
-        ],
-    );
-    let node = node.unwrap();
+    let node = Node::start_with(disk, &SETTINGS).unwrap();
     let topic = m::create_topics_request::CreatableTopic {
         name: "t".into(),
         num_partitions: 1,
@@ -458,4 +457,24 @@ fn a_start_offset_that_is_not_stored_yet_lasts_until_the_group_is_reset() {
         take(&node, &mut node.connect(), 0, false)
     });
     assert_eq!(acquired, [1, 1, 0]);
+}
+
+#[test]
+fn records_that_reach_the_delivery_limit_are_logged() {
+    let (node, _) = start();
+    let rules = [("share.auto.offset.reset", "earliest"), ("share.delivery.count.limit", "2")];
+    configure(&node, (32, "g"), &rules);
+    let mut request = crate::fetch::produce();
+    request.topic_data[0].partition_data.truncate(1);
+    assert_eq!(call(&node, 9, &request).responses[0].partition_responses[0].error_code, 0);
+    join(&node);
+    let log = crate::captured_log::CapturedLog::start();
+    let mut client = node.connect();
+    for epoch in 0..2 {
+        assert_eq!(log.take("archiving"), [""; 0]);
+        assert_eq!(take(&node, &mut client, epoch, false), 1);
+        (0..31).for_each(|_| node.pass(1000));
+    }
+    let line = r#"share group "g": archiving offsets 0 to 0: their deliveries reached share.delivery.count.limit=2 partition=t-0"#;
+    assert_eq!(log.take("archiving"), [line]);
 }

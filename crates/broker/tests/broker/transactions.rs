@@ -19,7 +19,10 @@ const GROUP: &str = "g";
 
 /// A node with two topics of two partitions, and loaded coordinators.
 fn node(settings: &[(&str, &str)]) -> (MemDisk, Node) {
-    let disk = formatted();
+    node_on(formatted(), settings)
+}
+
+fn node_on(disk: MemDisk, settings: &[(&str, &str)]) -> (MemDisk, Node) {
     let node = Node::start_with(&disk, settings).unwrap();
     let topics = [TOPIC, OTHER].map(|name| m::create_topics_request::CreatableTopic {
         name: name.into(),
@@ -243,6 +246,38 @@ fn a_committed_transaction_is_seen_whole_and_an_open_one_not_at_all() {
         let committed = Seen { batches: 1, aborted: vec![], last_stable: 2, high_watermark: 2 };
         assert_eq!(look(&node, topic), committed);
     }
+}
+
+#[test]
+fn only_a_job_of_its_own_log_directory_waits_for_the_partition_of_a_marker() {
+    let settings = [("log.dirs", "/data,/more"), ("transaction.state.log.num.partitions", "1")];
+    let (_disk, node) =
+        node_on(ottla_test_node::node::formatted_with(&["/data", "/more"]), &settings);
+    let all = node.broker.partitions.all();
+    let shard = all.iter().find(|it| it.name.topic == "__transaction_state").unwrap();
+    let is_on_other_disk = |partition: &ottla_broker::Partition| {
+        partition.name.topic == TOPIC && partition.directory().id != shard.directory().id
+    };
+    let paused = all.iter().find(|it| is_on_other_disk(it)).unwrap();
+    let producer = Producer::init(&node, "a");
+    call(&node, 12, &producer.produce_request(TOPIC, paused.name.index.0, -1));
+    let commit = m::EndTxnRequest {
+        transactional_id: "a".into(),
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        committed: true,
+        ..Default::default()
+    };
+    let mut client = node.connect();
+    // This thread holds the lock, so it would hang if the request appended the marker.
+    let end_transaction = |_: &mut ottla_replication::partition::LockedPartition<'_>| {
+        client.connection.frame(frame(5, &commit), ottla_broker::Env::now(&*node.world));
+        Ok::<_, ErrorCode>(())
+    };
+    paused.locked(end_transaction).unwrap();
+    client.settle(&node);
+    assert_eq!(state(&node, "a"), "CompleteCommit");
+    assert_eq!(paused.offsets(None).unwrap().last_stable.0, 2);
 }
 
 #[test]

@@ -47,6 +47,7 @@ impl fmt::Debug for BrokerJob {
                 }
                 CoordinatorJob::Backlog(partition, _) => write!(f, "backlog of {}", partition.name),
                 CoordinatorJob::FinishMarkers => f.write_str("finish markers"),
+                CoordinatorJob::Marker(partition, _) => write!(f, "marker in {}", partition.name),
                 CoordinatorJob::ShareStateInitialized(key) => write!(f, "begun {key}"),
                 CoordinatorJob::ShareStateFenced(key) => write!(f, "forget {key}"),
             },

@@ -102,6 +102,9 @@ impl BrokerJob {
             Work::Coordinator(CoordinatorJob::Backlog(partition, _)) => {
                 JobSequence::Shard(id(partition))
             }
+            Work::Coordinator(CoordinatorJob::Marker(partition, _)) => {
+                JobSequence::Markers(id(partition))
+            }
             Work::Replication(ReplicationJob::Replicate(fetched)) => match fetched.may_sync() {
                 true => JobSequence::FetcherSyncs(fetched.leader(), fetched.fetcher()),
                 false => JobSequence::Fetcher(fetched.leader(), fetched.fetcher()),
@@ -128,7 +131,8 @@ impl BrokerJob {
             | Work::Coordinator(
                 CoordinatorJob::Flush(partition)
                 | CoordinatorJob::Committed(partition)
-                | CoordinatorJob::LoadShard(partition),
+                | CoordinatorJob::LoadShard(partition)
+                | CoordinatorJob::Marker(partition, _),
             ) => Some(partition.directory()),
             Work::Coordinator(CoordinatorJob::Backlog(_, directory)) => Some(Arc::clone(directory)),
             Work::Log(LogJob::Task(task)) => task.directory().cloned(),

@@ -65,6 +65,9 @@ impl Broker {
             CoordinatorJob::Committed(partition) => coordinators.on_committed(&partition),
             CoordinatorJob::Backlog(partition, _) => coordinators.run_backlog(&partition),
             CoordinatorJob::FinishMarkers => coordinators.finish_markers(),
+            CoordinatorJob::Marker(partition, step) => {
+                coordinators.run_marker_step(&partition, *step)
+            }
             CoordinatorJob::ShareStateInitialized(key) => coordinators.share_state_initialized(key),
             CoordinatorJob::ShareStateFenced(key) => coordinators.share_state_fenced(&key),
         }
@@ -78,7 +81,7 @@ impl Broker {
                 self.logs.submit_all(DirectoryWork::Repair);
                 let now = self.env().now();
                 self.check_health(now);
-                self.observability.audit_log.log_suppressed(now);
+                self.flush_log_limits(now.monotonic);
             }
             NodeJob::Report(request, promise) => {
                 promise.complete(self.env().report(self, &request))

@@ -194,7 +194,13 @@ impl<M: Coordinator> Shard<M> {
     /// Runs the timers that are due and returns the next deadline, or leaves both to the job.
     pub(super) fn tick_or_defer(&self, coordinators: &Coordinators, now: Now) -> Monotonic {
         if let Some(state) = self.lock_if_idle() {
-            return self.tick(coordinators, state, now);
+            if self.may_write_inline(coordinators) {
+                return self.tick(coordinators, state, now);
+            }
+            let State::Active(active) = &*state else { return Monotonic::NEVER };
+            if active.deadline() > now.monotonic {
+                return active.deadline();
+            }
         }
         let mut queue = self.backlog.0.lock();
         if !std::mem::replace(&mut queue.has_tick, true) {
@@ -202,6 +208,11 @@ impl<M: Coordinator> Shard<M> {
         }
         self.ensure_job(coordinators, queue);
         Monotonic::NEVER
+    }
+
+    /// Whether the calling thread may append to the shard's partition, or must leave that to the job.
+    pub(super) fn may_write_inline(&self, coordinators: &Coordinators) -> bool {
+        coordinators.runtime.may_write_inline(&self.partition.directory().path)
     }
 
     /// Takes the shard's lock. If that takes long, another thread takes over this thread's connections.
@@ -295,6 +306,12 @@ impl<M: Coordinator> Shard<M> {
         submission.context.now = now;
         self.handle(coordinators, state, submission, promise);
         None
+    }
+
+    /// Only a loaded shard holds its lock for long, as in an assignment or a write to a paused disk.
+    pub(super) fn is_loaded(&self) -> bool {
+        let state = self.state.try_lock_for(LOCK_WAIT_MAX);
+        state.is_none_or(|state| matches!(*state, State::Active(_)))
     }
 
     /// Takes the shard's lock, unless the job has work or the lock stays taken.

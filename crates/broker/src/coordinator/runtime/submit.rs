@@ -1,6 +1,7 @@
 //! The path of a command to its shard's state machine.
 //!
-//! The submitting thread handles a cheap command itself. An expensive one, or one for a busy shard, goes to `backlog`.
+//! The submitting thread handles a cheap command itself. An expensive one, one for a busy shard, or a write to a slow
+//! disk goes to `backlog`.
 
 use std::sync::Arc;
 
@@ -65,7 +66,8 @@ impl<M: Coordinator> Shard<M> {
             let state = self.lock_off_network_thread(&*coordinators.runtime);
             return self.handle(coordinators, state, submission, promise);
         }
-        if let Some(state) = self.lock_if_idle()
+        if (M::rarely_writes(command) || self.may_write_inline(coordinators))
+            && let Some(state) = self.lock_if_idle()
             && !matches!(&*state, State::Active(active) if active.machine.is_expensive(command, context))
         {
             return self.handle(coordinators, state, submission, promise);
@@ -109,6 +111,7 @@ impl<M: Coordinator> Shard<M> {
             let promise = active.promises.remove(&ticket);
             effects.responses.extend(promise.map(|promise| (promise, response)));
         }
+        active.machine.log_events(coordinators);
         active.machine.finished(coordinators.runtime.now());
         let deadline = active.deadline();
         drop(state);

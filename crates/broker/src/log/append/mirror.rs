@@ -1,5 +1,6 @@
 //! Validates a mirror's batches, appends them to their partition and updates the traffic metrics.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_protocol::append_condition::AppendCondition;
@@ -7,6 +8,7 @@ use ottla_protocol::ids::{Now, Offset};
 use ottla_protocol::mirror::WRONG_STATE;
 use ottla_protocol::records::{RecordError, WalkLimits};
 use ottla_replication::partition::{AppendOutcome, MirrorAppendError, Partition};
+use ottla_runtime::{LogSubject, info_if};
 use ottla_storage::{BatchRules, InvalidBatch, MirrorBatches, ProduceError};
 
 use super::{BatchValidator, Failure, INLINE_INFLATED_BYTES_MAX, within_memory};
@@ -15,6 +17,8 @@ use crate::log::{LogJob, LogManager};
 /// The error message for any writer to a mirror topic but the mirror.
 pub(crate) const READ_ONLY: &str = "the topic is a read-only mirror topic; write to its source \
                                     cluster, or make it writable with `ottla mirror promote`";
+
+const MIRRORED_DELETIONS: LogSubject = LogSubject::per_minute("mirrored deletions", 10);
 
 const NOT_ACTIVE: &str = "the topic is not an active mirror topic; see `ottla mirror status`";
 
@@ -33,9 +37,15 @@ impl LogManager {
         let batches = self.validate_mirrored(validator, partition, bytes, condition.log_end);
         let batches = batches.map_err(|error| Failure::Invalid(with_message(&error)))?;
         let flush = || self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
+        let previous_start = partition.offsets(None).map_or(log_start, |offsets| offsets.log_start);
         match partition.append_mirrored(condition, &batches, log_start, now, flush) {
             Ok(outcome) => {
                 self.count_traffic(partition, bytes.len(), batches.records);
+                self.log_mirrored_deletion(
+                    partition,
+                    previous_start..outcome.appended.log_start_offset,
+                    now,
+                );
                 Ok(Some(outcome))
             }
             Err(MirrorAppendError::ConditionFailed) => Ok(None),
@@ -44,6 +54,20 @@ impl LogManager {
             }
             Err(MirrorAppendError::Partition(error)) => Err(Failure::Rejected(error)),
         }
+    }
+
+    fn log_mirrored_deletion(&self, partition: &Partition, deleted: Range<Offset>, now: Now) {
+        if deleted.is_empty() {
+            return;
+        }
+        let (name, start) = (&partition.name, deleted.end);
+        info_if!(
+            self.ctx.cache.log_limits().allows(MIRRORED_DELETIONS, name.topic_id, now.monotonic),
+            partition = %name,
+            "deleted offsets {} to {}, as the mirror's source did; the log start offset is {start}",
+            deleted.start,
+            start.0 - 1
+        );
     }
 
     fn validate_mirrored<'a>(

@@ -15,8 +15,8 @@ pub use event::{AuditActor, AuditEvent, AuditKind, AuditOutcome, Forwarder};
 use indexmap::IndexMap;
 use ottla_locks::Mutex;
 use ottla_protocol::Errors;
-use ottla_protocol::ids::{Monotonic, Now};
-use ottla_runtime::Runtime;
+use ottla_protocol::ids::Monotonic;
+use ottla_runtime::{LogLimit, LogSubject, Runtime, info_if};
 pub(crate) use requested::RequestedChanges;
 pub(crate) use results::report;
 use sha2::{Digest, Sha256};
@@ -29,9 +29,7 @@ pub(crate) const GROUP: &str = "group";
 pub(crate) const BROKER: &str = "broker";
 pub(crate) const CONTROLLER: &str = "controller";
 
-/// The limit on process log lines per [`WINDOW_MS`].
-const LINES_MAX: u32 = 100;
-const WINDOW_MS: i64 = 10_000;
+const CHANGES: LogSubject = LogSubject::per_ten_seconds("administrative changes", 100);
 
 /// The shortest time between two reports of a client that commits offsets without group membership.
 const COMMIT_REPORT_MS: i64 = 10 * 60_000;
@@ -47,7 +45,7 @@ pub(crate) trait AuditSink: Runtime {
 /// The rate limits for reporting changes in the process log.
 #[derive(Debug, Default)]
 pub(crate) struct AuditLog {
-    window: Mutex<RateWindow>,
+    limit: LogLimit,
     /// Rate-limits the reports of offset commits by non-members. Maps each group and client to the time of
     /// its last report and the number of commits since then. The key is a digest: separately allocated names
     /// would each keep a page of a past burst resident.
@@ -55,18 +53,9 @@ pub(crate) struct AuditLog {
 }
 
 impl AuditLog {
-    fn log(&self, now: Now, line: std::fmt::Arguments<'_>) {
-        let (is_allowed, suppressed) = self.window.lock().allow(now.monotonic);
-        log_suppressed_count(suppressed);
-        if is_allowed {
-            tracing::info!("{line}");
-        }
-    }
-
     /// Logs the number of suppressed lines, if the rate limit's window has ended.
-    pub(crate) fn log_suppressed(&self, now: Now) {
-        let suppressed = self.window.lock().roll(now.monotonic);
-        log_suppressed_count(suppressed);
+    pub(crate) fn log_suppressed(&self, now: Monotonic) {
+        self.limit.flush(CHANGES, now);
     }
 
     /// Counts an offset commit. If a report is due, returns how many earlier commits went unreported.
@@ -138,7 +127,9 @@ impl AuditContext {
     /// Reports a completed change of a resource (type and name). `what` reads like `topic "t" deleted`.
     pub(crate) fn report(&self, resource: (&str, &str), what: impl std::fmt::Display) {
         let what = what.to_string();
-        self.log.log(self.sink.now(), format_args!("{what} {}", self.suffix));
+        let source = (&self.principal, self.address);
+        let is_allowed = self.log.limit.allows_from(CHANGES, source, self.sink.monotonic());
+        info_if!(is_allowed, "{what} {}", self.suffix);
         self.audit(AuditOutcome::Success, resource, what.trim_end_matches(','));
     }
 
@@ -191,53 +182,9 @@ impl AuditContext {
     }
 }
 
-#[derive(Debug, Default)]
-struct RateWindow {
-    ends: Monotonic,
-    lines: u32,
-    suppressed: u64,
-}
-
-impl RateWindow {
-    /// Counts a line. Returns whether to log it, and the number of suppressed lines if a window just ended.
-    fn allow(&mut self, now: Monotonic) -> (bool, u64) {
-        let suppressed = self.roll(now);
-        self.lines += 1;
-        let is_allowed = self.lines <= LINES_MAX;
-        self.suppressed += u64::from(!is_allowed);
-        (is_allowed, suppressed)
-    }
-
-    fn roll(&mut self, now: Monotonic) -> u64 {
-        if now < self.ends {
-            return 0;
-        }
-        self.ends = now.plus_millis(WINDOW_MS);
-        self.lines = 0;
-        std::mem::take(&mut self.suppressed)
-    }
-}
-
-fn log_suppressed_count(suppressed: u64) {
-    if suppressed > 0 {
-        tracing::info!("suppressed log lines for {suppressed} more changes");
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_hundred_changes_have_lines_and_the_others_are_counted() {
-        let (mut window, at) =
-            (RateWindow::default(), |seconds: u64| Monotonic(seconds * 1_000_000));
-        let logged = (0..250).filter(|_| window.allow(at(1)).0).count();
-        assert_eq!(logged, 100);
-        assert_eq!(window.roll(at(5)), 0, "the span is not over");
-        assert_eq!(window.allow(at(11)), (true, 150));
-        assert_eq!(window.roll(at(30)), 0, "they are told of once");
-    }
 
     #[test]
     fn repeated_commits_are_counted_and_reported_every_ten_minutes() {

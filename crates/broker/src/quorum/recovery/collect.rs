@@ -146,7 +146,7 @@ impl ReplicaReader<'_> {
         let topic_id = stored_topic_id(self.disk, &path)?.or_else(|| {
             let topic = self.image.topic(&log.topic)?;
             let assigned = topic.partition(log.partition)?.directory_of(self.id);
-            self.known.identifies(topic.id, directory_id, assigned).then_some(topic.id)
+            self.known.identifies(topic, directory_id, assigned).then_some(topic.id)
         });
         let mut in_records = None;
         let on_batch: OnBatch<'_> =

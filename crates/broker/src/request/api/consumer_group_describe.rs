@@ -1,9 +1,12 @@
 //! ConsumerGroupDescribe (KIP-848): describes consumer groups and their members.
 
+use std::sync::Arc;
+
 use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::consumer_group_describe_response::{DescribedGroup, Member};
 use ottla_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
+use ottla_replication::partition::Partition;
 use ottla_security::Resource;
 
 use super::describe_groups::submit_describe;
@@ -17,6 +20,13 @@ impl ApiHandler for ConsumerGroupDescribe {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);
     const COST: usize = super::limits::UNKNOWN_COST;
+
+    fn locked_partitions(
+        ctx: &Context<'_>,
+        request: &ConsumerGroupDescribeRequest,
+    ) -> Vec<Arc<Partition>> {
+        group::shard_partitions(ctx, request.group_ids.iter())
+    }
 
     fn handle(
         ctx: &Context<'_>,

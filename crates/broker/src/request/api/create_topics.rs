@@ -34,7 +34,7 @@ impl ApiHandler for CreateTopics {
             request.topics.retain(|topic| {
                 let checked = ctx.check(Operation::Create, Resource::Topic(&topic.name));
                 denied.extend(checked.err().map(|error| CreatableTopicResult {
-                    error_message: Some(NOT_AUTHORIZED.into()),
+                    error_message: ctx.denial_for_node().or_else(|| Some(NOT_AUTHORIZED.into())),
                     ..failed(topic.name.clone(), error)
                 }));
                 checked.is_ok()

@@ -19,6 +19,7 @@ use super::{ApiHandler, Operation, Reply, Rule, wait_until};
 use crate::observability::audit::TOPIC;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
+use crate::request::slow_disks;
 
 /// The request offset that means the high watermark.
 const TO_HIGH_WATERMARK: i64 = -1;
@@ -29,6 +30,17 @@ impl ApiHandler for DeleteRecords {
     type Request = DeleteRecordsRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const RULE: Rule = Rule::EachTopic(Operation::Delete);
+
+    fn locked_partitions(ctx: &Context<'_>, request: &DeleteRecordsRequest) -> Vec<Arc<Partition>> {
+        let replicas = request.topics.iter().flat_map(|topic| {
+            slow_disks::replicas_of(
+                ctx,
+                &topic.name,
+                topic.partitions.iter().map(|it| it.partition_index),
+            )
+        });
+        replicas.collect()
+    }
 
     fn handle(ctx: &Context<'_>, request: DeleteRecordsRequest) -> Reply<DeleteRecordsResponse> {
         let topics = request.topics.into_iter().map(|topic| {
@@ -138,10 +150,15 @@ fn delete(ctx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Del
         .map_err(|error| ErrorCode::from(&error))?;
     // Delete the segments below the new log start offset now, not at the next retention check.
     ctx.logs.retention.request_after_trim(&partition);
+    let range = if to > offsets.log_start {
+        format!("offsets {} to {}", offsets.log_start, to.0 - 1)
+    } else {
+        "no new offsets".to_owned()
+    };
     ctx.audit_context().report(
         (TOPIC, topic),
         format_args!(
-            "records of topic {} partition {index} below offset {start} deleted",
+            "records of topic {} partition {index} below offset {start} ({range}) deleted",
             quoted(topic)
         ),
     );

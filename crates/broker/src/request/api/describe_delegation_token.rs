@@ -9,6 +9,7 @@ use ottla_protocol::messages::describe_delegation_token_response::{
 use ottla_protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 use ottla_security::{Resource, principal};
 
+use super::delegation_token::names_principal;
 use super::{ApiHandler, Operation, Reply, Rule, delegation_token, error_response};
 use crate::request::context::Context;
 
@@ -54,12 +55,6 @@ impl ApiHandler for DescribeDelegationToken {
             ..DescribeDelegationTokenResponse::default()
         })
     }
-}
-
-fn names_principal(token: &DelegationToken, principal: &str) -> bool {
-    token.owner == principal
-        || token.requester == principal
-        || token.renewers.iter().any(|renewer| renewer == principal)
 }
 
 fn is_visible(ctx: &Context<'_>, id: &str, token: &DelegationToken) -> bool {

@@ -7,6 +7,7 @@ use bytestring::ByteString;
 use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
+use ottla_replication::partition::Partition;
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
@@ -20,6 +21,13 @@ impl ApiHandler for DescribeGroups {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=6;
     const RULE: Rule = Rule::Group(Operation::Describe);
     const COST: usize = super::limits::UNKNOWN_COST;
+
+    fn locked_partitions(
+        ctx: &Context<'_>,
+        request: &DescribeGroupsRequest,
+    ) -> Vec<Arc<Partition>> {
+        group::shard_partitions(ctx, request.groups.iter())
+    }
 
     fn handle(ctx: &Context<'_>, request: DescribeGroupsRequest) -> Reply<DescribeGroupsResponse> {
         let operations = request.include_authorized_operations;

@@ -1,6 +1,7 @@
 //! DescribeLogDirs (KIP-113, 827): lists the log directories and the local size of each replica.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_protocol::codec::UnknownTaggedField;
@@ -17,6 +18,7 @@ use ottla_tiered::RemoteLogManager;
 use super::{ApiHandler, Operation, Reply, Rule};
 use crate::observability::health::REPORT_TAG;
 use crate::request::context::Context;
+use crate::request::slow_disks;
 
 pub(super) struct DescribeLogDirs;
 
@@ -27,6 +29,17 @@ impl ApiHandler for DescribeLogDirs {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=5;
     const RULE: Rule = Rule::Cluster(Operation::Describe);
     const COST: usize = super::limits::UNKNOWN_COST;
+
+    fn locked_partitions(
+        ctx: &Context<'_>,
+        request: &DescribeLogDirsRequest,
+    ) -> Vec<Arc<Partition>> {
+        let Some(topics) = &request.topics else { return ctx.partitions.all() };
+        let replicas = topics.iter().flat_map(|topic| {
+            slow_disks::replicas_of(ctx, &topic.topic, topic.partitions.iter().copied())
+        });
+        replicas.collect()
+    }
 
     fn handle(
         ctx: &Context<'_>,

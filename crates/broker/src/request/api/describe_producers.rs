@@ -1,14 +1,18 @@
 //! DescribeProducers (KIP-664): lists a partition's idempotent and transactional producers.
 
+use std::sync::Arc;
+
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
 use ottla_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
+use ottla_replication::partition::Partition;
 use ottla_security::Resource;
 
 use super::{ApiHandler, Operation, Reply, Rule};
 use crate::request::context::Context;
+use crate::request::slow_disks;
 use crate::security::NOT_AUTHORIZED;
 
 pub(super) struct DescribeProducers;
@@ -18,6 +22,16 @@ impl ApiHandler for DescribeProducers {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const RULE: Rule = Rule::EachTopic(Operation::Read);
     const COST: usize = super::limits::UNKNOWN_COST;
+
+    fn locked_partitions(
+        ctx: &Context<'_>,
+        request: &DescribeProducersRequest,
+    ) -> Vec<Arc<Partition>> {
+        let replicas = request.topics.iter().flat_map(|topic| {
+            slow_disks::replicas_of(ctx, &topic.name, topic.partition_indexes.iter().copied())
+        });
+        replicas.collect()
+    }
 
     fn handle(
         ctx: &Context<'_>,

@@ -15,6 +15,7 @@ use ottla_protocol::messages::{
 use ottla_protocol::private_tags::OTHER_CREDENTIALS;
 use ottla_security::{Resource, principal};
 
+use super::delegation_token::names_principal;
 use super::{ApiHandler, Operation, Reply, Rule};
 use crate::request::context::Context;
 
@@ -89,9 +90,10 @@ fn add_other_credentials(ctx: &Context<'_>, response: &mut DescribeUserScramCred
     let Some(listeners) = ctx.security.plain_listeners(&result.user) else { return };
     let field = |data: Vec<u8>| UnknownTaggedField { tag: OTHER_CREDENTIALS, data: data.into() };
     let user = principal::user(&result.user);
-    let tokens = ctx.image.delegation_tokens().filter(|(_, token)| {
-        token.expires > ctx.now.wall.0 && (token.owner == user || token.requester == user)
-    });
+    let tokens = ctx
+        .image
+        .delegation_tokens()
+        .filter(|(_, token)| token.expires > ctx.now.wall.0 && names_principal(token, &user));
     let mut own = u32::try_from(tokens.count()).unwrap_or(u32::MAX).to_be_bytes().to_vec();
     own.extend_from_slice(listeners.join(",").as_bytes());
     result.unknown_tagged_fields.push(field(own));

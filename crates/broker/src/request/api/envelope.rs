@@ -173,9 +173,31 @@ fn unwrap_request(
         false => request.row.forwarded,
     };
     let body = body.filter(|_| is_allowed).ok_or(ErrorCode::InvalidRequest)?;
-    let connection =
+    let mut connection =
         ConnectionInfo { peer, principal: principal.into(), is_by_token, ..ctx.connection.clone() };
+    if carries_records(&request) {
+        connection.trail = Arc::default();
+        // Copy the id: the request's string keeps its whole frame alive.
+        connection.trail.set_identity(&connection.principal, &(&*request.client_id).into());
+        connection.trail.record_request(request.size, ctx.now);
+    }
     Ok((Inner { request, connection }, body))
+}
+
+/// Whether an embedded request reads or writes records. Only a console sends those, and they count for its user.
+fn carries_records(request: &RequestInfo) -> bool {
+    matches!(request.row.api, ApiKeys::Fetch | ApiKeys::Produce)
+}
+
+/// Moves the traffic of a completed request from the node that forwarded it to the console user.
+fn count_for_user(inner: &Context<'_>, response: &Response) {
+    let Some(sender) = inner.forwarded_by.filter(|_| carries_records(inner.request)) else {
+        return;
+    };
+    let stats = &inner.connection.trail;
+    stats.record_response(response.len());
+    sender.trail.exclude(stats);
+    inner.clients.add_console_traffic(stats, inner.now.monotonic);
 }
 
 /// The error for an embedded request that cannot be parsed. UNSUPPORTED_VERSION makes a Kafka broker
@@ -280,6 +302,7 @@ fn wrap_response(inner: &Context<'_>, response: Response) -> EnvelopeResponse {
     if inner.is_not_controller.get() {
         return error_response(ErrorCode::NotController);
     }
+    count_for_user(inner, &response);
     let mut data = BytesMut::new();
     for part in response.parts {
         match part {

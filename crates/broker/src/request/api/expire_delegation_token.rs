@@ -1,4 +1,4 @@
-//! ExpireDelegationToken (KIP-48): lets a token's owner or renewers expire it.
+//! ExpireDelegationToken (KIP-48): lets a token's owner, its renewers or a super user expire it.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};

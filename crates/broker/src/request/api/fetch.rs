@@ -136,6 +136,8 @@ struct DelayedFetch<R> {
     linger_until: Option<Monotonic>,
     /// When to read again, if the last pass has skipped a partition on a paused disk.
     retry_at: Option<Monotonic>,
+    /// Whether the last pass cannot become a response, because it lacks a partition on a paused disk.
+    awaits_skipped_partition: bool,
     remote: RemoteWait,
     /// Whether records exist but none is in the page cache. The request then waits until they are loaded from
     /// disk, even beyond `max_wait_ms`.
@@ -181,6 +183,7 @@ impl<R: FetchRules> DelayedFetch<R> {
             deadline: ctx.deadline(request.max_wait_ms),
             linger_until: None,
             retry_at: None,
+            awaits_skipped_partition: false,
             remote: RemoteWait::IDLE,
             is_cold: false,
             cold_loads: 0,
@@ -217,7 +220,7 @@ impl<R: FetchRules> DelayedFetch<R> {
         pass: ReadPass,
         is_expired: bool,
     ) -> Option<FetchResponse> {
-        if self.awaits_skipped_partition() {
+        if self.awaits_skipped_partition {
             return None;
         }
         if !pass.is_enough() && (!is_expired || self.is_cold) {
@@ -236,12 +239,6 @@ impl<R: FetchRules> DelayedFetch<R> {
             return self.try_complete(ctx, pass, is_expired);
         }
         Some(R::respond(self, ctx, pass))
-    }
-
-    /// Whether the response needs a partition that the last pass has skipped. Only an incremental response may omit one.
-    fn awaits_skipped_partition(&self) -> bool {
-        let is_incremental = self.session.as_ref().is_some_and(|session| session.is_incremental);
-        self.retry_at.is_some() && !is_incremental
     }
 
     /// Makes the session, if any, wake the request. Returns false if a partition has changed since the last pass.
@@ -284,14 +281,14 @@ impl<R: FetchRules> Wait<FetchResponse> for DelayedFetch<R> {
             return Some(error_response(error));
         }
         let pass = self.read(ctx, Some(ctx.waiter));
-        let is_expired = ctx.now.monotonic >= self.remote.deadline().unwrap_or(self.deadline);
+        let is_expired = ctx.now.monotonic >= self.remote.deadline(self.deadline);
         self.try_complete(ctx, pass, is_expired)
     }
 
     fn deadline(&self) -> Monotonic {
         let deadline = match self.linger_until {
             Some(until) => until,
-            None if self.is_cold || self.awaits_skipped_partition() => Monotonic::NEVER,
+            None if self.is_cold || self.awaits_skipped_partition => Monotonic::NEVER,
             None => self.remote.next_poll(self.deadline),
         };
         deadline.min(self.retry_at.unwrap_or(Monotonic::NEVER))

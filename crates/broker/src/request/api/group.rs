@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use bytestring::ByteString;
 use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
+use ottla_replication::partition::Partition;
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 use ottla_storage::VerificationGuard;
@@ -12,6 +14,7 @@ use super::{Operation, Reply};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::runtime::Submission;
 use crate::request::context::Context;
+use crate::request::slow_disks;
 
 /// Returns the group's coordinator shard: the `__consumer_offsets` partition that owns the group.
 ///
@@ -45,6 +48,15 @@ pub(super) fn submit_guarded(
         }
         Err(error) => Promise::completed(command.refuse(error)),
     }
+}
+
+/// Returns the local partitions of `__consumer_offsets` that store these groups.
+pub(super) fn shard_partitions<'a>(
+    ctx: &Context<'_>,
+    group_ids: impl Iterator<Item = &'a ByteString>,
+) -> Vec<Arc<Partition>> {
+    let indexes = group_ids.filter_map(|group_id| shard_of(ctx, group_id).ok());
+    slow_disks::replicas_of(ctx, OFFSETS_TOPIC, indexes)
 }
 
 /// Checks Read on the group, submits a member's command and waits. `extract` unwraps the response;

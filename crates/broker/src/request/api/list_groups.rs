@@ -1,12 +1,17 @@
 //! ListGroups (KIP-518, 848): lists the groups that this broker coordinates.
 
+use std::sync::Arc;
+
 use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
+use ottla_replication::partition::Partition;
 use ottla_security::Resource;
 
 use super::{ApiHandler, Operation, Reply, Rule, group};
+use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::request::context::Context;
+use crate::request::slow_disks;
 
 pub(super) struct ListGroups;
 
@@ -15,6 +20,11 @@ impl ApiHandler for ListGroups {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=5;
     const RULE: Rule = Rule::FilterEach(Operation::Describe);
     const COST: usize = super::limits::UNKNOWN_COST;
+
+    fn locked_partitions(ctx: &Context<'_>, _: &ListGroupsRequest) -> Vec<Arc<Partition>> {
+        let indexes = ctx.coordinators.groups().indexes();
+        slow_disks::replicas_of(ctx, OFFSETS_TOPIC, indexes.into_iter())
+    }
 
     fn handle(ctx: &Context<'_>, request: ListGroupsRequest) -> Reply<ListGroupsResponse> {
         let shards = ctx.coordinators.groups().indexes();

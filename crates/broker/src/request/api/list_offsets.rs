@@ -27,6 +27,7 @@ use crate::log::RecordTimes;
 use crate::log::time_search::{Searched, TimeQuery, TimeSearch};
 use crate::request::admission::AdmissionTicket;
 use crate::request::context::Context;
+use crate::request::slow_disks;
 
 /// The special timestamps, with the version that introduced each.
 const LATEST: i64 = -1;
@@ -83,11 +84,23 @@ impl ApiHandler for ListOffsets {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=11;
     const RULE: Rule = Rule::EachTopic(Operation::Describe);
 
+    fn locked_partitions(ctx: &Context<'_>, request: &ListOffsetsRequest) -> Vec<Arc<Partition>> {
+        let replicas = request.topics.iter().flat_map(|topic| {
+            slow_disks::replicas_of(
+                ctx,
+                &topic.name,
+                topic.partitions.iter().map(|it| it.partition_index),
+            )
+        });
+        replicas.collect()
+    }
+
     fn handle(ctx: &Context<'_>, request: ListOffsetsRequest) -> Reply<ListOffsetsResponse> {
         let first = request.topics.iter().flat_map(|topic| &topic.partitions).next();
-        let is_from_coordinator = first
-            .is_some_and(|p| read_tag(&p.unknown_tagged_fields).is_some())
+        let has_tag = first.is_some_and(|p| read_tag(&p.unknown_tagged_fields).is_some());
+        let is_from_broker = (has_tag || request.replica_id >= 0)
             && ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster);
+        let is_from_coordinator = has_tag && is_from_broker;
         let timeout_ms = match request.timeout_ms {
             timeout_ms @ 1.. => i64::from(timeout_ms),
             _ => ctx.cache.config().get(keys::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS),
@@ -98,7 +111,7 @@ impl ApiHandler for ListOffsets {
             ticket: reads_records.then(|| AdmissionTicket::new(Arc::clone(ctx.timestamp_lookups))),
             results: vec![None; requested_partitions(&request).count()],
             request,
-            is_from_coordinator,
+            is_from_broker,
             cold_loads: 0,
             remote_deadline: ctx.now.monotonic.plus_millis(timeout_ms),
             poll_at: Monotonic::NEVER,
@@ -118,7 +131,7 @@ struct Lookup {
     /// The result of each requested partition, in the order of the request; `None` while its lookup waits.
     results: Vec<Option<Result<Listed, ErrorCode>>>,
     /// Whether a broker sent the request. It may read every partition as a follower, so it needs no topic ACL.
-    is_from_coordinator: bool,
+    is_from_broker: bool,
     /// Set for lookups by timestamp, each of which decompresses a batch of unknown size.
     ticket: Option<AdmissionTicket>,
     cold_loads: u32,
@@ -178,7 +191,7 @@ impl Lookup {
             if result.is_some() {
                 continue;
             }
-            let allowed = match self.is_from_coordinator {
+            let allowed = match self.is_from_broker {
                 true => Ok(()),
                 false => ctx.check_records(Operation::Describe, topic),
             };

@@ -92,7 +92,7 @@ mod share_group_describe;
 mod share_group_heartbeat;
 mod share_group_offsets;
 mod share_states;
-mod share_waiting;
+mod share_status;
 mod streams_group_describe;
 mod streams_group_heartbeat;
 mod streams_group_topology_description_update;
@@ -109,6 +109,9 @@ mod write_txn_markers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use ottla_replication::partition::Partition;
 
 use ottla_protocol::codec::{ApiRequest, DecodeError, Decoder, Message};
 use ottla_protocol::ids::Monotonic;
@@ -122,12 +125,13 @@ pub use crate::compat::apis::{Handler, ResponseOf, TABLE, row};
 use crate::observability::metrics::{Latencies, Metrics};
 use crate::request::connection::{Part, Response};
 use crate::request::context::Context;
+use crate::request::slow_disks::{self, AfterPause};
 use crate::security::NOT_AUTHORIZED;
 
 /// The handler of one API, with its supported versions and its authorization rule.
 pub(crate) trait ApiHandler: 'static {
     /// The request type, which determines the API key and the response type.
-    type Request: ApiRequest;
+    type Request: ApiRequest + Send;
     /// The supported request versions.
     const VERSIONS: RangeInclusive<i16>;
     /// The authorization rule.
@@ -143,6 +147,12 @@ pub(crate) trait ApiHandler: 'static {
     /// the request. A request with a high cost waits for admission and does not run on a network thread.
     fn cost(_ctx: &Context<'_>, _request: &Self::Request) -> usize {
         Self::COST
+    }
+
+    /// Returns the local partitions whose locks the handler takes. While a paused disk holds one of them, the request
+    /// waits without a thread.
+    fn locked_partitions(_ctx: &Context<'_>, _request: &Self::Request) -> Vec<Arc<Partition>> {
+        Vec::new()
     }
 
     /// Builds the response for a client that lacks the cluster permission in `RULE`; `None` closes the
@@ -592,6 +602,17 @@ fn run<R: ApiRequest + 'static>(
 }
 
 fn handle<H: ApiHandler>(ctx: &Context<'_>, request: H::Request) -> ErasedReply {
+    let partitions = H::locked_partitions(ctx, &request);
+    if !partitions.is_empty()
+        && let Some(retry_at) = slow_disks::retry_time(ctx, &partitions)
+    {
+        let handle = Box::new(move |ctx: &Context<'_>| handle_now::<H>(ctx, request));
+        return AfterPause::park(partitions, retry_at, handle);
+    }
+    handle_now::<H>(ctx, request)
+}
+
+fn handle_now<H: ApiHandler>(ctx: &Context<'_>, request: H::Request) -> ErasedReply {
     let checked = match H::RULE {
         Rule::Cluster(operation) => ctx.check(operation, Resource::Cluster),
         Rule::ClusterEither(_, other) if ctx.authorize_quietly(other, Resource::Cluster) => Ok(()),

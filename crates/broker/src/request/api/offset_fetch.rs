@@ -1,6 +1,7 @@
 //! OffsetFetch (KIP-447, 709, 848, 1241): returns the committed offsets of groups.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_coordinator::{
@@ -14,6 +15,7 @@ use ottla_protocol::messages::offset_fetch_response::{
     OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
 use ottla_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+use ottla_replication::partition::Partition;
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
@@ -37,6 +39,12 @@ impl ApiHandler for OffsetFetch {
         let wants_all =
             request.topics.is_none() || request.groups.iter().any(|group| group.topics.is_none());
         if wants_all { super::limits::UNKNOWN_COST } else { 0 }
+    }
+
+    fn locked_partitions(ctx: &Context<'_>, request: &OffsetFetchRequest) -> Vec<Arc<Partition>> {
+        let group_ids = request.groups.iter().map(|group| &group.group_id);
+        let only_group_id = request.groups.is_empty().then_some(&request.group_id);
+        group::shard_partitions(ctx, group_ids.chain(only_group_id))
     }
 
     fn handle(ctx: &Context<'_>, request: OffsetFetchRequest) -> Reply<OffsetFetchResponse> {

@@ -2,6 +2,8 @@
 //!
 //! Kafka's counterpart is `ReplicaManager.lastOffsetForLeaderEpoch`.
 
+use std::sync::Arc;
+
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::LeaderEpoch;
 use ottla_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
@@ -9,10 +11,12 @@ use ottla_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use ottla_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use ottla_replication::partition::Partition;
 use ottla_security::Resource;
 
 use super::{ApiHandler, Operation, Reply, Rule};
 use crate::request::context::Context;
+use crate::request::slow_disks;
 
 pub(super) struct OffsetForLeaderEpoch;
 
@@ -20,6 +24,20 @@ impl ApiHandler for OffsetForLeaderEpoch {
     type Request = OffsetForLeaderEpochRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 2..=4;
     const RULE: Rule = Rule::EachTopic(Operation::Describe);
+
+    fn locked_partitions(
+        ctx: &Context<'_>,
+        request: &OffsetForLeaderEpochRequest,
+    ) -> Vec<Arc<Partition>> {
+        let replicas = request.topics.iter().flat_map(|topic| {
+            slow_disks::replicas_of(
+                ctx,
+                &topic.topic,
+                topic.partitions.iter().map(|it| it.partition),
+            )
+        });
+        replicas.collect()
+    }
 
     fn handle(
         ctx: &Context<'_>,

@@ -57,6 +57,14 @@ impl ApiHandler for Produce {
     // A transactional request also needs Write on its transactional id.
     const RULE: Rule = Rule::EachTopic(Operation::Write);
 
+    fn locked_partitions(ctx: &Context<'_>, request: &ProduceRequest) -> Vec<Arc<Partition>> {
+        // The verification of a transaction takes the locks before the request can queue for its directory.
+        if request.transactional_id.is_none() || !ctx.env.has_blocked_threads() {
+            return Vec::new();
+        }
+        slow_disks::produced_partitions(ctx, request)
+    }
+
     fn handle(ctx: &Context<'_>, mut request: ProduceRequest) -> Reply<ProduceResponse> {
         let is_conditional = is_conditional(&request);
         if is_conditional {
@@ -235,6 +243,7 @@ impl RequestState {
             failed: results.failed,
             waits: if request.acks == 0 { SmallVec::new() } else { results.waits },
             deadline: ctx.deadline(request.timeout_ms),
+            retry_at: Monotonic::NEVER,
         })
     }
 
@@ -244,7 +253,10 @@ impl RequestState {
             let request = std::mem::take(&mut verifying.request);
             let mut guards = std::mem::take(&mut verifying.guards);
             guards.apply(results);
-            *self = Self::begin(ctx, request, guards, verifying.ticket.take());
+            // The disk may have paused during the verification.
+            let ticket =
+                verifying.ticket.take().or_else(|| slow_disks::produce_ticket(ctx, &request));
+            *self = Self::begin(ctx, request, guards, ticket);
         }
         if let Self::Queued(queued) = self {
             let Queued { request, guards, ticket } = &mut **queued;
@@ -271,7 +283,9 @@ impl Wait<ProduceResponse> for DelayedProduce {
             RequestState::Verifying(verifying) => verifying.verification.deadline(),
             RequestState::Queued(_) => Monotonic::NEVER,
             RequestState::InBurst(_) => Monotonic(0),
-            RequestState::Acknowledging(acknowledge) => acknowledge.deadline,
+            RequestState::Acknowledging(acknowledge) => {
+                acknowledge.deadline.min(acknowledge.retry_at)
+            }
         }
     }
 
@@ -486,6 +500,10 @@ impl Results {
             Some(BatchState::ConditionFailed) => {
                 return partition_error(data.index, CONDITION_FAILED);
             }
+            Some(BatchState::NotFound(error @ ErrorCode::TopicAuthorizationFailed)) => {
+                let error_message = ctx.denial_for_node();
+                PartitionProduceResponse { error_message, ..partition_error(data.index, error) }
+            }
             Some(BatchState::NotFound(error)) => partition_error(data.index, error),
             Some(BatchState::Unverified(error)) => produce_txn::unverified(data.index, error),
             Some(BatchState::Done(partition, Ok(outcome))) => {
@@ -648,22 +666,40 @@ struct AckWait {
     failed: bool,
     waits: SmallVec<[Pending; 1]>,
     deadline: Monotonic,
+    /// When to look again at a partition whose lock a paused disk holds.
+    retry_at: Monotonic,
+}
+
+impl Pending {
+    /// Whether the batch may be acknowledged. If not, the request is woken when the high watermark advances.
+    fn is_acknowledged(&self, ctx: &Context<'_>, acks_all: bool) -> Result<bool, ErrorCode> {
+        self.partition.locked(|partition| {
+            let is_done = if acks_all {
+                partition.offsets_if_led_since(self.epoch)?.high_watermark >= self.end
+            } else {
+                partition.satisfies_acks_one(self.end)?
+            };
+            if !is_done {
+                partition.on_commit(ctx.waiter);
+            }
+            Ok(is_done)
+        })
+    }
 }
 
 impl AckWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<ProduceResponse> {
+        let expired =
+            expired && (self.retry_at == Monotonic::NEVER || ctx.now.monotonic >= self.deadline);
+        self.retry_at = Monotonic::NEVER;
         let response = &mut self.response;
         self.waits.retain(|wait| {
-            let done = wait.partition.locked(|partition| {
-                let is_done = match self.acks_all {
-                    true => partition.offsets_if_led_since(wait.epoch)?.high_watermark >= wait.end,
-                    false => partition.satisfies_acks_one(wait.end)?,
-                };
-                if !is_done {
-                    partition.on_commit(ctx.waiter);
-                }
-                Ok(is_done)
-            });
+            let done = if let Some(delay) = slow_disks::read_delay(ctx, &wait.partition) {
+                self.retry_at = self.retry_at.min(ctx.now.monotonic.plus(delay));
+                Ok(false)
+            } else {
+                wait.is_acknowledged(ctx, self.acks_all)
+            };
             let error = match done {
                 Ok(true) => return false,
                 Ok(_) if expired => ErrorCode::RequestTimedOut,

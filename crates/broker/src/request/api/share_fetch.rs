@@ -3,9 +3,10 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_config::{GroupConfig, keys};
-use ottla_coordinator::{Acknowledge, Acquire, AcquireMode, ShareKey};
+use ottla_coordinator::{Acknowledge, Acquire, AcquireMode, RetryBackoff, ShareKey};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
@@ -18,9 +19,10 @@ use super::fetch::is_unreadable;
 use super::share::{Acknowledgements, PartitionId, current_leader, member};
 use super::{ApiHandler, Operation, Reply, Rule, Wait, error_response};
 use crate::request::context::Context;
+use crate::request::slow_disks;
 use crate::share::{
     AcquireRequest, AcquiredBatches, Batches, FINAL_EPOCH, INITIAL_EPOCH, Member, ShareSession,
-    SharedPartition, settings,
+    SharedPartition, forces_record_limit, retry_backoff, settings,
 };
 
 /// The error while the share coordinator moves to another broker. Clients treat it as fatal, so they get an
@@ -87,6 +89,8 @@ struct Target {
 struct ShareFetchWait {
     member: Member,
     targets: Vec<Target>,
+    /// The partitions that become targets once a paused disk releases their lock.
+    paused: Vec<PartitionId>,
     acknowledged: Acknowledgements,
     acquire: Acquire,
     bytes_min: u32,
@@ -94,6 +98,7 @@ struct ShareFetchWait {
     /// Whether the response lists every partition, as a session's first response does.
     is_initial: bool,
     settings: GroupConfig,
+    backoff: RetryBackoff,
     deadline: Monotonic,
     /// When a waiting record is due, or a remote read that was throttled or deferred may be retried.
     retry_at: Monotonic,
@@ -117,6 +122,7 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait
         epoch => sessions.resume(&member, epoch)?,
     };
     let settings = settings(ctx.cache, &member.group);
+    let acquire = acquire_limits(ctx, &member, &request);
     let mut acknowledged = Acknowledgements::default();
     let mut session = session.lock();
     for topic in request.topics {
@@ -148,21 +154,18 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait
     session.partitions.retain(|id| !forgotten.contains(id));
     let acquires = epoch != FINAL_EPOCH && !request.is_renew_ack && request.max_records > 0;
 
-    let target = |id| Target { id, found: find(ctx, &member, id) };
-    let targets = if acquires { session.rotate().map(target).collect() } else { Vec::new() };
+    let wanted: Vec<_> = if acquires { session.rotate().collect() } else { Vec::new() };
+    let (targets, paused) = find_unless_paused(ctx, &member, wanted);
     evict_unknown_partitions(ctx, &mut session);
     let bytes_max = request.max_bytes.min(ctx.cache.config().get(keys::FETCH_MAX_BYTES));
     let bytes_max = u32::try_from(bytes_max).unwrap_or(0).min(ctx.fetch_bytes_max());
-    let is_record_limit = request.share_acquire_mode == RECORD_LIMIT;
     Ok(ShareFetchWait {
+        backoff: retry_backoff(ctx.cache, &member.group),
         member,
         targets,
+        paused,
         acknowledged,
-        acquire: Acquire {
-            mode: if is_record_limit { AcquireMode::Records } else { AcquireMode::Batches },
-            records_max: request.max_records.into(),
-            batch_size: i64::from(request.batch_size.max(1)),
-        },
+        acquire,
         bytes_min: u32::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
         bytes_max,
         is_initial: epoch == INITIAL_EPOCH,
@@ -170,6 +173,16 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait
         deadline: ctx.deadline(if acquires { request.max_wait_ms } else { 0 }),
         retry_at: Monotonic::NEVER,
     })
+}
+
+fn acquire_limits(ctx: &Context<'_>, member: &Member, request: &ShareFetchRequest) -> Acquire {
+    let is_record_limit =
+        request.share_acquire_mode == RECORD_LIMIT || forces_record_limit(ctx.cache, &member.group);
+    Acquire {
+        mode: if is_record_limit { AcquireMode::Records } else { AcquireMode::Batches },
+        records_max: request.max_records.into(),
+        batch_size: i64::from(request.batch_size.max(1)),
+    }
 }
 
 /// Bounds a large session by evicting the partitions that do not exist.
@@ -180,6 +193,29 @@ fn evict_unknown_partitions(ctx: &Context<'_>, session: &mut ShareSession) {
         });
         session.partitions.shrink_to_fit();
     }
+}
+
+/// Returns the targets of the `wanted` partitions, and those partitions whose lock a paused disk holds.
+fn find_unless_paused(
+    ctx: &Context<'_>,
+    member: &Member,
+    wanted: Vec<PartitionId>,
+) -> (Vec<Target>, Vec<PartitionId>) {
+    let mut targets = Vec::new();
+    let mut paused = Vec::new();
+    for id in wanted {
+        if pause_delay(ctx, id).is_some() {
+            paused.push(id);
+        } else {
+            targets.push(Target { id, found: find(ctx, member, id) });
+        }
+    }
+    (targets, paused)
+}
+
+/// Returns when to try again if a paused disk holds the partition's lock.
+fn pause_delay(ctx: &Context<'_>, (topic_id, index): PartitionId) -> Option<Duration> {
+    slow_disks::read_delay(ctx, &*ctx.partitions.get(topic_id, index)?)
 }
 
 fn find(
@@ -232,11 +268,22 @@ impl ShareFetchWait {
         missing_bytes: Option<&Cell<u32>>,
     ) -> (Vec<(PartitionId, AcquiredBatches)>, bool) {
         let retry_at = Cell::new(Monotonic::NEVER);
+        let retry_after = |delay| retry_at.set(retry_at.get().min(ctx.now.monotonic.plus(delay)));
+        for id in std::mem::take(&mut self.paused) {
+            if let Some(delay) = pause_delay(ctx, id) {
+                retry_after(delay);
+                self.paused.push(id);
+            } else {
+                self.targets.push(Target { id, found: find(ctx, &self.member, id) });
+            }
+        }
+        let indexed_bytes = Cell::new(0);
         let mut left = self.acquire;
         let mut bytes_left = self.bytes_max;
         let mut taken: Vec<(PartitionId, AcquiredBatches)> = Vec::new();
-        let mut is_urgent = self.targets.iter().all(|target| is_unreadable(&target.found))
-            || self.acknowledged.partitions().next().is_some();
+        let has_nothing_to_await = self.paused.is_empty()
+            && self.targets.iter().all(|target| is_unreadable(&target.found));
+        let mut is_urgent = has_nothing_to_await || self.acknowledged.partitions().next().is_some();
         for target in &mut self.targets {
             let shared = match &target.found {
                 Ok(shared) if left.records_max > 0 && (bytes_left > 0 || taken.is_empty()) => {
@@ -248,6 +295,10 @@ impl ShareFetchWait {
                     continue;
                 }
             };
+            if let Some(delay) = pause_delay(ctx, target.id) {
+                retry_after(delay);
+                continue;
+            }
             let wanted = AcquireRequest {
                 member: &self.member.id,
                 acquire: left,
@@ -255,7 +306,9 @@ impl ShareFetchWait {
                 at_least_one_batch: taken.is_empty(),
                 missing_bytes,
                 settings: &self.settings,
+                backoff: self.backoff,
                 retry_at: &retry_at,
+                indexed_bytes: &indexed_bytes,
                 is_urgent: Cell::from_mut(&mut is_urgent),
             };
             match shared.acquire(ctx.shares, &wanted, ctx.now, ctx.waiter) {
@@ -288,6 +341,7 @@ impl ShareFetchWait {
         let mut taken: BTreeMap<PartitionId, AcquiredBatches> = taken.into_iter().collect();
         let mut partitions: BTreeMap<PartitionId, Option<ErrorCode>> =
             self.acknowledged.partitions().map(|id| (id, None)).collect();
+        partitions.extend(self.paused.iter().map(|id| (*id, None)));
         let targets = self.targets.iter();
         partitions.extend(targets.map(|target| (target.id, target.found.as_ref().err().copied())));
         for (id, error) in partitions {
@@ -313,7 +367,7 @@ impl ShareFetchWait {
                 }
                 data.records = Some(match fetched.batches {
                     Batches::Local(slice) => ctx.attach(slice),
-                    Batches::Remote(bytes) => ctx.attach_bytes(bytes),
+                    Batches::Memory(bytes) => ctx.attach_bytes(bytes),
                 });
                 let acquired = fetched.acquired.iter().map(|acquired| AcquiredRecords {
                     first_offset: acquired.first,

@@ -25,7 +25,7 @@ use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
 use super::gather::{gather, gather_then, gather_with};
-use super::{ApiHandler, Operation, Reply, Rule, error_with_message, group, share_waiting};
+use super::{ApiHandler, Operation, Reply, Rule, error_with_message, group, share_status};
 use crate::coordinator::lag::{self, Found};
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::observability::audit::GROUP;
@@ -123,9 +123,8 @@ impl ApiHandler for DescribeShareGroupOffsets {
         mut request: DescribeShareGroupOffsetsRequest,
     ) -> Reply<DescribeShareGroupOffsetsResponse> {
         super::dedup_by_key(&mut request.groups, |group| group.group_id.clone());
-        if request.groups.first().is_some_and(share_waiting::is_requested) {
-            let groups =
-                request.groups.into_iter().map(|group| share_waiting::describe(ctx, group));
+        if request.groups.first().is_some_and(share_status::is_requested) {
+            let groups = request.groups.into_iter().map(|group| share_status::describe(ctx, group));
             return Reply::Now(DescribeShareGroupOffsetsResponse {
                 groups: groups.collect(),
                 ..Default::default()

@@ -1,9 +1,12 @@
 //! StreamsGroupDescribe (KIP-1071): describes streams groups with their topology and members.
 
+use std::sync::Arc;
+
 use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::streams_group_describe_response::DescribedGroup;
 use ottla_protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
+use ottla_replication::partition::Partition;
 use ottla_security::Resource;
 
 use super::describe_groups::submit_describe;
@@ -21,6 +24,13 @@ impl ApiHandler for StreamsGroupDescribe {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
     const RULE: Rule = Rule::Group(Operation::Describe);
     const COST: usize = super::limits::UNKNOWN_COST;
+
+    fn locked_partitions(
+        ctx: &Context<'_>,
+        request: &StreamsGroupDescribeRequest,
+    ) -> Vec<Arc<Partition>> {
+        group::shard_partitions(ctx, request.group_ids.iter())
+    }
 
     fn handle(
         ctx: &Context<'_>,

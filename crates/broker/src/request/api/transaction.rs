@@ -63,9 +63,10 @@ pub(super) fn check_not_late(
         return Ok(());
     }
     let api = ctx.request.row.name();
-    let reason = format!("rejected a late {api}, which its producer sent before it reconnected");
-    tracing::info!("{reason}; the transactional id is {}", quoted(transactional_id));
-    Err(reason)
+    Err(format!(
+        "rejected a late {api}, which its producer sent before it reconnected; the transactional id is {}",
+        quoted(transactional_id)
+    ))
 }
 
 /// Like [`submit`], but first checks Write on the transactional id.

@@ -10,7 +10,7 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions, Record, RecordHeader};
 
 use super::content::Contents;
 use super::target::Target;
-use super::{Source, WriteError};
+use super::{Omitted, Source, WriteError};
 use crate::share::{SharePartitionManager, SharedPartition};
 
 /// The maximum size of a batch with several records. It fits the smallest segment.
@@ -89,16 +89,28 @@ impl SharePartitionManager {
             .flat_map(|range| (range.first..=range.last).map(|offset| (offset, *range)));
         let letters: BTreeMap<_, _> = letters.take(RECORDS_MAX).collect();
         let overhead = OVERHEAD_BYTES + source.shared.key.group.len();
-        let mut contents = Contents::missing(if target.copy_records { -1 } else { i64::MAX });
+        let is_compacted = source.shared.partition.topic_settings().cleanup_policy.compact;
+        let reads_log = target.copy_records || is_compacted || source.is_resumed;
+        let mut contents = Contents::missing(if reads_log { -1 } else { i64::MAX });
+        source.omitted = Omitted::default();
         let mut last = None;
         for (&offset, range) in &letters {
             if !contents.covers(offset) {
-                let Some(read) = self.read_contents(source, offset, &letters, now) else { break };
+                let Some(read) = self.read_contents(source, target, offset, &letters, now) else {
+                    break;
+                };
                 contents = read;
+            }
+            // A member that rejects a record expects its dead letter, whatever compaction has done since.
+            if contents.is_marker(offset) || (contents.is_removed(offset) && !range.rejected) {
+                source.omitted.absent += 1;
+                last = Some(offset);
+                continue;
             }
             // Omit a key and value that exceed the topic's limits.
             let content = contents
                 .take(offset)
+                .filter(|_| target.copy_records)
                 .filter(|content| overhead + content.bytes() <= target.record_bytes_max);
             let content = content.unwrap_or_default();
             let bytes = batch.builder.uncompressed_size() + overhead + content.bytes();
@@ -119,8 +131,10 @@ impl SharePartitionManager {
                 let topic = &target.partition.topic;
                 let reason = format!("a record has no key; set cleanup.policy=delete on {topic}");
                 self.report_discarded(source, &reason);
+                source.omitted.discarded += 1;
             } else if let Err(error) = batch.builder.append_record(&record) {
                 self.report_discarded(source, &error.to_string());
+                source.omitted.discarded += 1;
             }
             last = Some(offset);
         }

@@ -1,19 +1,20 @@
-//! Reads the keys and values that dead letters copy from their source records.
+//! Reads the source records of dead letters: whether they exist, and their keys and values.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_coordinator::DeadLetters;
 use ottla_protocol::ids::{Now, Offset};
-use ottla_protocol::records::{WalkLimits, batches, records, upconvert_all};
+use ottla_protocol::records::{BatchView, WalkLimits, batches, records, upconvert_all};
 use ottla_replication::partition::{Isolation, Partition, PartitionError, Read};
 use ottla_runtime::wait::{Waiter, Wake};
 use ottla_tiered::reader::Poll;
 
 use super::Source;
 use super::batch::BATCH_BYTES_MAX;
+use super::target::Target;
 use crate::observability::health::NodeCause;
 use crate::share::SharePartitionManager;
 
@@ -21,6 +22,9 @@ use crate::share::SharePartitionManager;
 /// written without key and value.
 const LOCAL_WAIT_MS: i64 = 15_000;
 const REMOTE_WAIT_MS: i64 = 120_000;
+
+/// The same if the read only shows whether the records exist.
+const EXISTENCE_WAIT_MS: i64 = 5_000;
 
 /// The bytes per read of the source partition. A larger batch is still read whole.
 const READ_BYTES: u32 = 1 << 20;
@@ -38,6 +42,9 @@ pub(super) struct Content {
 pub(super) struct Contents {
     /// The records by offset; those removed by compaction or retention are missing.
     found: BTreeMap<i64, Content>,
+    markers: BTreeSet<i64>,
+    /// The offsets whose records compaction has evidently removed. A failed read adds none.
+    removed: BTreeSet<i64>,
     /// The last offset that the read covered.
     until: i64,
 }
@@ -50,7 +57,7 @@ impl Content {
 
 impl Contents {
     pub(super) const fn missing(until: i64) -> Self {
-        Self { found: BTreeMap::new(), until }
+        Self { found: BTreeMap::new(), markers: BTreeSet::new(), removed: BTreeSet::new(), until }
     }
 
     pub(super) const fn covers(&self, offset: i64) -> bool {
@@ -61,34 +68,91 @@ impl Contents {
         self.found.remove(&offset)
     }
 
+    pub(super) fn is_marker(&self, offset: i64) -> bool {
+        self.markers.contains(&offset)
+    }
+
+    pub(super) fn is_removed(&self, offset: i64) -> bool {
+        self.removed.contains(&offset)
+    }
+
     /// Extracts the `wanted` records from offset `first` on, until they would fill a batch.
     fn parse(bytes: &[u8], first: i64, wanted: &BTreeMap<i64, DeadLetters>) -> Self {
-        let (mut contents, mut copied) = (Self::missing(first), 0);
+        let mut parser = Parser { contents: Self::missing(first), wanted, next: first, copied: 0 };
         // Ignore an incomplete last batch: the read may end inside one.
         let converted = upconvert_all(bytes, &LIMITS).unwrap_or_default();
         for batch in batches(&converted).map_while(Result::ok) {
-            contents.until = batch.header().last_offset().0.max(first);
-            let next = wanted.range(batch.header().base_offset.0..).next();
-            if next.is_none_or(|(offset, _)| *offset > contents.until) {
-                continue;
-            }
-            // An unreadable record gets a dead letter without key and value.
-            for record in records(&batch, &LIMITS).into_iter().flatten().map_while(Result::ok) {
-                let offset = record.offset.0;
-                if offset >= first && wanted.contains_key(&offset) {
-                    let content = Content {
-                        key: record.key.map(Cow::into_owned),
-                        value: record.value.map(Cow::into_owned),
-                    };
-                    copied += content.bytes();
-                    contents.found.insert(offset, content);
-                    if copied >= BATCH_BYTES_MAX {
-                        return Self { until: offset, ..contents };
-                    }
-                }
+            parser.add_batch(&batch);
+            if parser.is_full() {
+                break;
             }
         }
-        contents
+        Self { until: first.max(parser.next - 1), ..parser.contents }
+    }
+}
+
+struct Parser<'a> {
+    contents: Contents,
+    wanted: &'a BTreeMap<i64, DeadLetters>,
+    /// The first offset that has not been passed.
+    next: i64,
+    copied: usize,
+}
+
+impl Parser<'_> {
+    const fn is_full(&self) -> bool {
+        self.copied >= BATCH_BYTES_MAX
+    }
+
+    fn add_batch(&mut self, batch: &BatchView<'_>) {
+        let header = batch.header();
+        let end = header.next_offset().0;
+        self.pass_removed(header.base_offset.0);
+        let is_wanted = self.wanted.range(self.next..).next().is_some_and(|(at, _)| *at < end);
+        if is_wanted && !self.add_records(batch) {
+            return;
+        }
+        self.next = self.next.max(end);
+    }
+
+    /// Returns `false` if the contents are full before the batch ends. A corrupt batch proves nothing, and its records
+    /// get dead letters without key and value.
+    fn add_records(&mut self, batch: &BatchView<'_>) -> bool {
+        let Ok(records) = records(batch, &LIMITS) else { return true };
+        if batch.verify_crc().is_err() {
+            return true;
+        }
+        for record in records {
+            let Ok(record) = record else { return true };
+            let offset = record.offset.0;
+            if offset < self.next {
+                continue;
+            }
+            self.pass_removed(offset);
+            self.next = offset + 1;
+            if batch.header().is_control() {
+                self.contents.markers.insert(offset);
+            } else if self.wanted.contains_key(&offset) {
+                let key = record.key.map(Cow::into_owned);
+                let content = Content { key, value: record.value.map(Cow::into_owned) };
+                self.copied += content.bytes();
+                self.contents.found.insert(offset, content);
+            }
+            if self.is_full() {
+                return false;
+            }
+        }
+        self.pass_removed(batch.header().next_offset().0);
+        true
+    }
+
+    /// Notes that the log has no record before `end`.
+    fn pass_removed(&mut self, end: i64) {
+        if self.next < end {
+            let removed = self.wanted.range(self.next..end).map(|(offset, _)| *offset);
+            self.contents.removed.extend(removed);
+            self.next = end;
+        }
     }
 }
 
@@ -97,6 +161,7 @@ impl SharePartitionManager {
     pub(super) fn read_contents(
         &self,
         source: &mut Source,
+        target: &Target,
         first: i64,
         wanted: &BTreeMap<i64, DeadLetters>,
         now: Now,
@@ -125,9 +190,14 @@ impl SharePartitionManager {
             }
             Err(cause) => cause,
         };
+        let wait_ms = if target.copy_records { wait_ms } else { EXISTENCE_WAIT_MS };
         if now.monotonic < source.unreadable_since.get_or_insert(now.monotonic).plus_millis(wait_ms)
         {
             return None;
+        }
+        let missing = Contents::missing(wanted.get(&first).map_or(first, |range| range.last));
+        if !target.copy_records {
+            return Some(missing);
         }
         let (group, name) = (&source.shared.key.group, &partition.name);
         self.deps.health.record(NodeCause::DeadLetters, group, now, || {
@@ -136,7 +206,7 @@ impl SharePartitionManager {
                  offset {first} of {name} within {wait_ms} ms: {cause}"
             )
         });
-        Some(Contents::missing(wanted.get(&first).map_or(first, |range| range.last)))
+        Some(missing)
     }
 
     fn read_remote(&self, partition: &Arc<Partition>, read: &Read) -> Result<Bytes, String> {

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use ottla_config::keys;
+use ottla_config::{BrokerConfig, keys};
 use ottla_coordinator::TopicPartition;
 use ottla_locks::Mutex;
-use ottla_metadata::{ControllerCommand, ControllerResponse};
+use ottla_metadata::{ControllerCommand, ControllerResponse, Image};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_rpc::ControllerReply;
+use ottla_runtime::MetadataCache;
 
+use super::denial::Denial;
 use super::{Source, WriteError};
 use crate::log::topic_config;
 use crate::share::{SharePartitionManager, settings};
@@ -55,21 +57,9 @@ impl SharePartitionManager {
             return Err(WriteError::Disabled);
         }
         let config = self.deps.cache.config();
-        let prefix = config.get(keys::ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX);
-        if !name.starts_with(prefix) {
-            return Err(WriteError::Permanent(format!(
-                "errors.deadletterqueue.topic.name={name} does not start with {prefix}, which \
-                 errors.deadletterqueue.topic.name.prefix requires"
-            )));
-        }
         let image = self.deps.cache.image();
+        check_topic(&name, &image, &config).map_err(WriteError::Permanent)?;
         let Some(topic) = image.topic(&name) else {
-            if !config.get(keys::ERRORS_DEADLETTERQUEUE_AUTO_CREATE_TOPICS_ENABLE) {
-                return Err(WriteError::Permanent(format!(
-                    "topic {name} does not exist; create it with \
-                     errors.deadletterqueue.group.enable=true"
-                )));
-            }
             if let Some(Some(error)) = creation.as_deref().and_then(OnceLock::get) {
                 return Err(error.clone());
             }
@@ -77,12 +67,6 @@ impl SharePartitionManager {
             return Err(WriteError::Retriable(format!("topic {name} does not exist yet")));
         };
         let settings = topic_config::resolve(&image, &config, &name);
-        if !settings.errors_deadletterqueue_group_enable {
-            return Err(WriteError::Permanent(format!(
-                "topic {name} is not enabled as a dead-letter topic; set \
-                 errors.deadletterqueue.group.enable=true on it"
-            )));
-        }
         let count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX).max(1);
         let index = PartitionIndex(shared.key.partition.rem_euclid(count));
         let led =
@@ -132,10 +116,48 @@ impl SharePartitionManager {
     }
 }
 
+/// Returns why a group's dead-letter topic cannot work, if the group has one.
+pub(super) fn configuration_problem(cache: &MetadataCache, group: &str) -> Option<String> {
+    let name = settings(cache, group).share_dead_letter_topic;
+    if name.is_empty() {
+        return None;
+    }
+    check_topic(&name, &cache.image(), &cache.config()).err()
+}
+
+/// Fails unless a topic accepts dead letters, or will be created for them.
+fn check_topic(name: &str, image: &Image, config: &BrokerConfig) -> Result<(), String> {
+    let prefix = config.get(keys::ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX);
+    if !name.starts_with(prefix) {
+        return Err(format!(
+            "errors.deadletterqueue.topic.name={name} does not start with {prefix}, which \
+             errors.deadletterqueue.topic.name.prefix requires"
+        ));
+    }
+    if image.topic(name).is_none() {
+        if config.get(keys::ERRORS_DEADLETTERQUEUE_AUTO_CREATE_TOPICS_ENABLE) {
+            return Ok(());
+        }
+        return Err(format!(
+            "topic {name} does not exist; create it with errors.deadletterqueue.group.enable=true"
+        ));
+    }
+    if !topic_config::resolve(image, config, name).errors_deadletterqueue_group_enable {
+        return Err(format!(
+            "topic {name} is not enabled as a dead-letter topic; set \
+             errors.deadletterqueue.group.enable=true on it"
+        ));
+    }
+    Ok(())
+}
+
 fn creation_error(result: &ControllerReply) -> Option<WriteError> {
     let Ok(ControllerResponse::CreateTopics(response)) = result else { return None };
     let topic = response.topics.first().filter(|topic| topic.error_code != 0)?;
     let error = ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
+    if let Some(denial) = Denial::of("create", &topic.name, error, topic.error_message.as_deref()) {
+        return Some(WriteError::Denied(denial));
+    }
     let cause = topic.error_message.as_deref().map_or_else(|| error.to_string(), str::to_owned);
     Some(WriteError::new(error, format!("failed to create topic {}: {cause}", topic.name)))
 }

@@ -16,6 +16,7 @@ use ottla_runtime::Scheduler;
 use ottla_runtime::wait::{Waiter, Wake};
 
 use super::batch::{Batches, Parts};
+use super::denial::Denial;
 use super::target::{Destination, Target};
 use super::{DeadLetterWork, DeadLetterWriter, Source, Step, WriteError};
 use crate::log::append::{BatchValidator, Failure};
@@ -314,7 +315,7 @@ impl Wake for CommitWake {
 }
 
 impl WriteError {
-    /// Classifies the error of a Produce or CreateTopics request.
+    /// Classifies the error of a Produce or CreateTopics request, other than a [`Denial`].
     pub(super) fn new(error: ErrorCode, reason: String) -> Self {
         match error {
             ErrorCode::InvalidReplicationFactor
@@ -354,9 +355,11 @@ fn produce_result(
     match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(()),
         error => {
-            let message =
-                result.error_message.as_deref().map_or_else(|| error.to_string(), str::to_owned);
-            Err(WriteError::new(error, message))
+            let message = result.error_message.as_deref();
+            if let Some(denial) = Denial::of("write", &to.topic, error, message) {
+                return Err(WriteError::Denied(denial));
+            }
+            Err(WriteError::new(error, message.map_or_else(|| error.to_string(), str::to_owned)))
         }
     }
 }

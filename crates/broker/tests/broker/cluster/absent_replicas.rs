@@ -186,6 +186,21 @@ fn a_first_copy_starts_again_under_a_new_leader() {
 }
 
 #[test]
+fn a_first_copy_is_kept_until_the_new_leader_responds() {
+    let mut cluster = with_unevenly_compacted_replicas(&[2, 3]);
+    cluster.holds = |from, call| from == 4 && is_replica_fetch(call);
+    cluster.begin_reassignment("t", &[2, 3, 4], true);
+    cluster.copy_one_record();
+    cluster.holds = |from, call| from == 4 && call.to.port.is_multiple_of(10);
+    cluster.stop_replica(2);
+    cluster.run_without_responses(3000);
+    assert_eq!((cluster.leader("t"), cluster.stored(4, "deleted")), (3, vec![true]));
+    cluster.heal();
+    cluster.await_isr(4);
+    assert!(!cluster.has_value(4, "deleted"));
+}
+
+#[test]
 fn a_first_copy_continues_after_a_restart_under_the_same_leader() {
     let mut cluster = with_unevenly_compacted_replicas(&[2, 3]);
     cluster.holds = |from, call| from == 4 && is_replica_fetch(call);

@@ -74,6 +74,19 @@ fn a_topic_that_is_recreated_while_a_broker_is_down_inherits_nothing() {
 }
 
 #[test]
+fn the_only_replica_of_a_recreated_topic_inherits_no_log_that_lost_its_topic_id() {
+    let mut cluster = Cluster::start(2);
+    cluster.create("t", &[2]);
+    assert_eq!(cluster.produce(2, "t", "old"), Some((0, 0)));
+    cluster.kill(2);
+    cluster.disks[1].put("/data/t-0/partition.metadata", b"");
+    recreate(&cluster, "t", &[2]);
+    cluster.start_node(2);
+    assert_eq!(cluster.log_end(2, "t"), Offset(0));
+    assert!(cluster.disks[1].tree().iter().any(|path| path.contains("-stray")));
+}
+
+#[test]
 fn a_log_of_a_known_topic_is_kept_when_a_crash_loses_its_topic_id() {
     let mut cluster = Cluster::start(2);
     cluster.create("t", &[1, 2]);

@@ -33,6 +33,74 @@ fn begin_move(cluster: &mut Cluster) {
     cluster.ask(2, 2, &m::AlterReplicaLogDirsRequest { dirs, ..Default::default() }).unwrap();
 }
 
+fn share_directory(cluster: &Cluster, topic: &str, other: &str) -> bool {
+    cluster.replica(2, topic).directory().id == cluster.replica(2, other).directory().id
+}
+
+/// Runs `steps` while a write holds the lock of broker 2's replica of `topic`. Anything that waits for that lock hangs.
+fn during_pause(cluster: &mut Cluster, topic: &str, steps: impl FnOnce(&mut Cluster)) {
+    let paused = cluster.replica(2, topic);
+    cluster.node(2).world.set_paused_dir(Some(paused.directory().path.clone()));
+    cluster.node(2).world.advance(200);
+    let run = |_: &mut ottla_replication::partition::LockedPartition<'_>| {
+        steps(cluster);
+        Ok::<_, ErrorCode>(())
+    };
+    paused.locked(run).unwrap();
+    cluster.node(2).world.set_paused_dir(None);
+}
+
+#[test]
+fn the_isr_check_skips_a_locked_partition_and_returns_to_it() {
+    let mut cluster = with_two_directories();
+    cluster.overrides.push((2, "replica.lag.time.max.ms", "2000"));
+    cluster.restart_with(2, "log.dir.failure.timeout.ms", "600000");
+    cluster.create("paused", &[2, 1]);
+    cluster.create("t", &[2, 1]);
+    assert!(!share_directory(&cluster, "paused", "t"));
+    cluster.holds =
+        |from, call| from == 1 && is_api(call, ApiKeys::Fetch) && call.to.port % 10 == 0;
+    cluster.run_for(600);
+    for topic in ["paused", "t"] {
+        cluster.ask(2, 9, &ProduceRequest { acks: 1, ..produce_request(topic, "x") }).unwrap();
+    }
+    let directory = cluster.replica(2, "paused").directory();
+    during_pause(&mut cluster, "paused", |cluster| {
+        // The jobs of the paused directory would wait, so only the timers run.
+        for _ in 0..4 {
+            cluster.node(2).world.advance(1000);
+            cluster.node(2).broker.tick_data();
+        }
+        assert!(cluster.replica(2, "t").has_undecided_isr_proposal());
+        assert!(directory.blocks_partition());
+    });
+    cluster.until(|cluster| cluster.isr("t") == [2] && cluster.isr("paused") == [2], "shrunk");
+    assert!(!directory.blocks_partition());
+}
+
+#[test]
+fn each_log_directory_has_its_own_fetcher_also_after_a_move() {
+    let mut cluster = with_two_directories();
+    cluster.create("t", &[1, 2]);
+    cluster.create("other", &[1, 2]);
+    assert!(!share_directory(&cluster, "t", "other"));
+    assert_eq!(cluster.produce(1, "t", "x"), Some((0, 0)));
+    // The fetcher of the second directory makes no progress, as if it waited for its disk.
+    let second: fn(i32, &Call) -> bool =
+        |from, call| from == 2 && is_api(call, ApiKeys::Fetch) && call.channel.0 == 1;
+    cluster.holds = second;
+    cluster.run_for(600);
+    assert_eq!(cluster.produce(1, "other", "x"), Some((0, 0)));
+    assert_eq!(cluster.produce(1, "t", "x"), None);
+    cluster.heal();
+    begin_move(&mut cluster);
+    cluster.until(|cluster| share_directory(cluster, "t", "other"), "moved");
+    cluster.run_for(2000);
+    cluster.holds = second;
+    cluster.run_for(600);
+    assert_eq!(cluster.produce(1, "t", "x"), Some((0, 2)));
+}
+
 fn serves_clients(cluster: &Cluster, id: i32) -> bool {
     let mut client = cluster.node(id).connect();
     client.ask(cluster.node(id), 12, &MetadataRequest::default());

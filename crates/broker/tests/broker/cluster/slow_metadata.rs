@@ -78,3 +78,58 @@ fn a_deposed_leader_commits_nothing_under_a_lower_min_isr_that_it_learns_at_the_
     let offsets = replica.with_replica(|_, it| (it.high_watermark.0, it.log_end.0)).unwrap();
     assert_eq!(offsets, (0, 1), "broker 3 is eligible, and lacks the record");
 }
+
+#[test]
+fn a_node_that_catches_up_honors_no_revoked_acl() {
+    use ottla_security::{Operation, Resource};
+    let mut cluster = Cluster::stopped(2, 1);
+    for id in [1, 2] {
+        let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        cluster.overrides.extend([
+            (id, "authorizer.class.name", authorizer),
+            (id, "super.users", "User:ANONYMOUS"),
+            (id, "controller.quorum.fetch.max.bytes", "1"),
+        ]);
+    }
+    cluster.start_node(1);
+    let creations = vec![m::create_acls_request::AclCreation {
+        resource_type: 2,
+        resource_name: "t".into(),
+        resource_pattern_type: 3,
+        principal: "User:alice".into(),
+        host: "*".into(),
+        operation: 3,
+        permission_type: 3,
+        ..Default::default()
+    }];
+    cluster.ask(1, 3, &m::CreateAclsRequest { creations, ..Default::default() }).unwrap();
+    let filters = vec![m::delete_acls_request::DeleteAclsFilter {
+        resource_type_filter: 1,
+        resource_name_filter: None,
+        pattern_type_filter: 1,
+        principal_filter: None,
+        host_filter: None,
+        operation: 1,
+        permission_type: 1,
+        ..Default::default()
+    }];
+    cluster.ask(1, 3, &m::DeleteAclsRequest { filters, ..Default::default() }).unwrap();
+
+    cluster.prepare(2);
+    let broker = cluster.node(2).broker.clone();
+    let alice = ottla_broker::ForwardedClient {
+        principal: "User:alice".into(),
+        is_by_token: false,
+        address: [127, 0, 0, 1].into(),
+    };
+    let mut had_acl = false;
+    for _ in 0..200 {
+        cluster.node(2).pass(1);
+        cluster.carry();
+        let has_acl = !broker.image().rules().is_empty();
+        had_acl |= has_acl;
+        assert!(!broker.may(&alice, Operation::Read, Resource::Topic("t")));
+        assert!(!(has_acl && broker.quorum.has_caught_up()));
+    }
+    assert!(had_acl && broker.quorum.has_caught_up() && broker.has_current_metadata());
+}

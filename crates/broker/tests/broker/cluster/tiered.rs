@@ -143,3 +143,19 @@ fn a_follower_regains_the_leader_epochs_from_its_log_start_offset() {
     assert_ne!(epochs(), whole);
     cluster.until(|_| epochs() == whole, "repaired");
 }
+
+#[test]
+fn local_and_remote_retention_name_their_limits() {
+    let log = crate::captured_log::CapturedLog::start();
+    let mut cluster = Cluster::start_tiered(&Arc::new(TestStore::default()));
+    let local = log.take("deleted the local segments of offsets 0 to 1");
+    assert_eq!(local.len(), 3);
+    let reason = "they exceed local.retention.bytes=40000 and are in remote storage";
+    assert!(local[0].contains(reason), "{local:?}");
+    cluster.configure(TOPIC, &[("retention.bytes", "40000")]);
+    cluster.run_for(5000);
+    let line =
+        "deleted offsets 0 to 1: they exceed retention.bytes=40000; the log start offset is 2";
+    assert_eq!(log.take(line).len(), 1);
+    assert_eq!(log.take("deleted the objects of remote").len(), 1);
+}

@@ -55,6 +55,75 @@ fn a_follower_that_diverged_below_the_log_start_offset_drops_its_producer_state(
     }
 }
 
+/// Sends broker 3 the Fetch of broker 2, whose log has one record of epoch 0. Returns the diverging end offset.
+fn fetch_as_follower(cluster: &mut Cluster, topic: &'static str) -> i64 {
+    let partition = m::fetch_request::FetchPartition {
+        current_leader_epoch: -1,
+        fetch_offset: 1,
+        last_fetched_epoch: 0,
+        log_start_offset: 0,
+        partition_max_bytes: 1 << 20,
+        ..Default::default()
+    };
+    let topics = vec![m::fetch_request::FetchTopic {
+        topic: topic.into(),
+        partitions: vec![partition],
+        ..Default::default()
+    }];
+    let request = m::FetchRequest { replica_id: 2, topics, ..Default::default() };
+    cluster.ask(3, 12, &request).unwrap().responses[0].partitions[0].diverging_epoch.end_offset
+}
+
+#[test]
+fn a_follower_that_must_restart_its_log_does_not_join_the_isr_by_an_earlier_fetch() {
+    let mut cluster = Cluster::start(3);
+    for topic in ["t", "other"] {
+        cluster.create(topic, &[2, 3]);
+        assert_eq!(cluster.produce(2, topic, "shared"), Some((0, 0)));
+    }
+    cluster.fail_over(2, 3);
+    cluster.holds = |from, call| {
+        (from == 2 && call.to.port.is_multiple_of(10)) || is_api(call, ApiKeys::AlterPartition)
+    };
+    cluster.start_node(2);
+    cluster.run_for(200);
+    // The proposal for "t" waits behind the one for "other".
+    assert_eq!(["other", "t"].map(|topic| fetch_as_follower(&mut cluster, topic)), [-1, -1]);
+    cluster.delete_records(3, "t", 1);
+    assert_eq!(fetch_as_follower(&mut cluster, "t"), 0);
+
+    cluster.holds = |from, call| from == 2 && call.to.port.is_multiple_of(10);
+    cluster.fail_held(CallError::NoAnswer);
+    cluster.until(|cluster| cluster.isr("other").contains(&2), "in sync");
+    cluster.run_for(1000);
+    assert_eq!(cluster.isr("t"), [3]);
+}
+
+#[test]
+fn unclean_recovery_prefers_a_trimmed_last_leader_to_a_longer_log_that_has_diverged() {
+    let mut cluster = Cluster::start(3);
+    cluster.create("t", &[2, 3]);
+    assert_eq!(cluster.produce(2, "t", "shared"), Some((0, 0)));
+    cluster.holds = |from, call| from == 3 && call.to.port.is_multiple_of(10);
+    cluster.run_for(600);
+    for _ in 0..3 {
+        cluster.ask(2, 9, &ProduceRequest { acks: 1, ..produce_request("t", "lost") }).unwrap();
+    }
+    cluster.fail_over(2, 3);
+    assert_eq!(cluster.produce(3, "t", "committed"), Some((0, 1)));
+    assert_eq!(cluster.delete_records(3, "t", 2), (0, 2));
+    // The last leader must still know its epoch after the first restart has rewritten its checkpoints.
+    for _ in 0..2 {
+        cluster.run_for(61_000);
+        cluster.kill(3);
+        cluster.until(|cluster| cluster.leader("t") == -1, "offline");
+        cluster.start_node(3);
+    }
+    cluster.start_node(2);
+    cluster.until(|cluster| cluster.isr("t").len() == 2, "in sync");
+    assert_eq!([2, 3].map(|id| cluster.log_end(id, "t")), [Offset(2); 2]);
+}
+
 #[test]
 fn a_follower_keeps_the_producer_state_of_deleted_records_that_it_shares_with_the_leader() {
     let mut cluster = Cluster::start(4);
@@ -123,4 +192,20 @@ fn a_small_segment_of_deleted_records_is_freed_once_its_disk_is_low_on_space() {
     assert!(size(&cluster, 1) > 0 && size(&cluster, 2) > 0);
     cluster.run_for(11_000);
     assert_eq!([1, 2].map(|id| size(&cluster, id)), [0, 0]);
+}
+
+#[test]
+fn the_leader_and_its_follower_log_deleted_records() {
+    let mut cluster = Cluster::start(3);
+    cluster.create("t", &[2, 3]);
+    (0..3).for_each(|offset| assert_eq!(cluster.produce(2, "t", "v"), Some((0, offset))));
+    let log = crate::captured_log::CapturedLog::start();
+    assert_eq!(cluster.delete_records(2, "t", 2), (0, 2));
+    assert_eq!(
+        log.take(r#"records of topic "t" partition 0 below offset 2 (offsets 0 to 1) deleted by"#)
+            .len(),
+        1
+    );
+    let line = "deleted offsets 0 to 1, as the leader did; the log start offset is 2 partition=t-0";
+    assert_eq!(log.take("deleted"), [line]);
 }

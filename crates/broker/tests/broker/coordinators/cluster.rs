@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ottla_broker::{Call, CallError, Channel, ListenerKind, Stage, TrafficClass};
+use ottla_broker::{Call, CallError, Channel, Listener, ListenerKind, Stage, TrafficClass};
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::ids::Timestamp;
 use ottla_protocol::messages as m;
@@ -35,6 +35,8 @@ pub(crate) struct Cluster {
     pub(crate) stalled: fn(Link) -> bool,
     /// Links whose requests fail.
     pub(crate) broken: fn(Link) -> bool,
+    /// The principal of each link's sender.
+    pub(crate) principal: fn(Link) -> &'static str,
     /// Requests sent on [`TrafficClass::Transactions`].
     pub(crate) coordinator_requests: usize,
 }
@@ -49,18 +51,24 @@ pub(crate) struct Sent<R> {
 
 impl Cluster {
     pub(crate) fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    /// Gives every node further settings.
+    pub(crate) fn start_with(more: &[(&str, &str)]) -> Self {
         let mut cluster = Self {
             nodes: BTreeMap::new(),
             connections: BTreeMap::new(),
             stalled: |_| false,
             broken: |_| false,
+            principal: |_| ottla_broker::ANONYMOUS,
             coordinator_requests: 0,
         };
-        (1..=4).for_each(|id| cluster.start_node(id));
+        (1..=4).for_each(|id| cluster.start_node(id, more));
         cluster
     }
 
-    fn start_node(&mut self, id: i32) {
+    fn start_node(&mut self, id: i32, more: &[(&str, &str)]) {
         let mut listeners = format!("PLAINTEXT://localhost:90{id}0");
         if id == 1 {
             listeners += &format!(",CONTROLLER://localhost:{CONTROLLER_PORT}");
@@ -79,7 +87,8 @@ impl Cluster {
             ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "100"),
         ];
         let disk = formatted_for(id, id == 1);
-        let (node, mut tasks) = Node::prepare(&disk, &settings, usize::MAX).unwrap();
+        let (node, mut tasks) =
+            Node::prepare(&disk, &[&settings[..], more].concat(), usize::MAX).unwrap();
         let broker = node.broker.clone();
         self.nodes.insert(id, node);
         if broker.stage() != Stage::Registered {
@@ -130,10 +139,8 @@ impl Cluster {
             let mut response = Err(CallError::NoAnswer("connection lost".to_owned()));
             if let Some(target) = self.nodes.get(&link.to).filter(|_| !(self.broken)(link)) {
                 let client = client.get_or_insert_with(|| {
-                    let mut client = match call.to.port {
-                        CONTROLLER_PORT => target.connect_controller(),
-                        port => target.connect_to("PLAINTEXT", ListenerKind::Broker, port),
-                    };
+                    let mut client =
+                        target.connect_as((self.principal)(link), listener(call.to.port));
                     client.send(target, call.frame.slice(4..));
                     client
                 });
@@ -212,6 +219,14 @@ impl Cluster {
         let partition = broker.partitions.get(broker.image().topic(topic).unwrap().id, 0);
         partition.unwrap().log_end_offset().0
     }
+}
+
+fn listener(port: u16) -> Listener {
+    let (name, kind) = match port {
+        CONTROLLER_PORT => ("CONTROLLER", ListenerKind::Controller),
+        _ => ("PLAINTEXT", ListenerKind::Broker),
+    };
+    Listener { name: name.to_owned(), kind, advertised: None, port, gateway: None, sasl: None }
 }
 
 pub(crate) fn code(code: i16) -> ErrorCode {

@@ -1,9 +1,9 @@
-//! Dead letters of share partitions on node 1, which is also their coordinator.
+//! Dead letters of share partitions whose coordinator is node 1. Unless a test says otherwise, it also leads them.
 
 use ottla_broker::TrafficClass;
 use ottla_broker::coordinator::group::OFFSETS_TOPIC;
 use ottla_broker::observability::health::Cause;
-use ottla_protocol::ids::Timestamp;
+use ottla_protocol::ids::{PartitionIndex, Timestamp};
 use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, records};
 use ottla_protocol::{Records, messages as m};
 
@@ -39,12 +39,16 @@ fn create_dead_letter_topic(cluster: &mut Cluster, name: &str, replicas: &[i32])
     configure(cluster, (TOPIC, name), "errors.deadletterqueue.group.enable", "true");
 }
 
-/// Each record of topic `t` has its offset as its value. Only the first has no key.
 fn start(replicas: &[i32]) -> Cluster {
-    let mut cluster = Cluster::start();
-    for topic in [OFFSETS_TOPIC, "__share_group_state", "t"] {
+    prepare(Cluster::start(), 1, replicas)
+}
+
+/// Each record of topic `t` has its offset as its value. Only the first has no key.
+fn prepare(mut cluster: Cluster, source_leader: i32, replicas: &[i32]) -> Cluster {
+    for topic in [OFFSETS_TOPIC, "__share_group_state"] {
         cluster.create(topic, &[1]);
     }
+    cluster.create("t", &[source_leader]);
     create_dead_letter_topic(&mut cluster, DLQ, replicas);
     for first in (0..RECORDS).step_by(10) {
         let mut batch = BatchBuilder::new(BatchOptions::default());
@@ -55,9 +59,14 @@ fn start(replicas: &[i32]) -> Cluster {
         let mut request = produce_request("t", BatchOptions::default());
         request.topic_data[0].partition_data[0].records =
             Some(Records::Bytes(batch.build().unwrap().into()));
-        cluster.call(1, 9, &request);
+        cluster.call(source_leader, 9, &request);
     }
     cluster
+}
+
+fn source_leader(cluster: &Cluster) -> i32 {
+    let image = cluster.node(1).broker.image();
+    image.topic("t").unwrap().partition(PartitionIndex(0)).unwrap().leader().unwrap().0
 }
 
 /// The only member of a group. It has acquired all records.
@@ -109,7 +118,7 @@ impl Member {
             ..Default::default()
         };
         self.session_epoch += 1;
-        let found = &cluster.call(1, 1, &request).responses[0].partitions[0];
+        let found = &cluster.call(source_leader(cluster), 1, &request).responses[0].partitions[0];
         (found.error_code, found.acknowledge_error_code)
     }
 
@@ -143,7 +152,7 @@ fn written(cluster: &mut Cluster, leader: i32) -> Vec<Vec<i64>> {
 }
 
 fn is_reported(cluster: &Cluster, text: &str) -> bool {
-    let issues = cluster.node(1).broker.health_issues();
+    let issues = cluster.node(source_leader(cluster)).broker.health_issues();
     issues.iter().any(|issue| issue.cause == Cause::DeadLetters && issue.sentence.contains(text))
 }
 
@@ -323,4 +332,57 @@ fn an_offset_reset_applies_while_dead_letters_are_pending() {
     }
     member.acknowledge(&mut cluster, 0, &[ACCEPT; RECORDS as usize]);
     assert_eq!(member.lag(&mut cluster), 0);
+}
+
+/// Allows `User:broker` an operation on a resource.
+fn grant(cluster: &mut Cluster, operation: i8, (resource_type, name): (i8, &str)) {
+    let creations = vec![m::create_acls_request::AclCreation {
+        resource_type,
+        resource_name: name.into(),
+        resource_pattern_type: 3,
+        principal: "User:broker".into(),
+        host: "*".into(),
+        operation,
+        permission_type: 3,
+        ..Default::default()
+    }];
+    let request = m::CreateAclsRequest { creations, ..Default::default() };
+    assert_eq!(cluster.call(1, 3, &request).results[0].error_code, 0);
+}
+
+#[test]
+fn denied_dead_letters_are_kept_until_each_missing_acl_is_granted() {
+    const WRITE: i8 = 4;
+    const CREATE: i8 = 5;
+    const CLUSTER_ACTION: i8 = 9;
+    let cluster = Cluster::start_with(&[
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", "User:ANONYMOUS"),
+        ("errors.deadletterqueue.auto.create.topics.enable", "true"),
+    ]);
+    let mut cluster = prepare(cluster, 2, &[3]);
+    grant(&mut cluster, CLUSTER_ACTION, (4, "kafka-cluster"));
+    cluster.pass(100);
+    cluster.principal = |_| "User:broker";
+    let mut members = [("a", DLQ), ("b", "dlq.new")]
+        .map(|(group, topic)| Member::new(&mut cluster, group, topic));
+    for member in &mut members {
+        member.acknowledge(&mut cluster, 0, &[REJECT; RECORDS as usize]);
+    }
+    cluster.pass(20_000);
+    assert!(is_reported(&cluster, "`ottla acl add 'User:broker' write topic dlq.t`"));
+    assert!(is_reported(&cluster, "`ottla acl add 'User:broker' create topic dlq.new`"));
+    assert_eq!(members.each_ref().map(|member| member.lag(&mut cluster)), [RECORDS; 2]);
+
+    grant(&mut cluster, WRITE, (TOPIC, DLQ));
+    cluster.pass(7000);
+    assert_eq!(written(&mut cluster, 3).concat(), Vec::from_iter(0..RECORDS));
+    assert!(!is_reported(&cluster, DLQ) && is_reported(&cluster, "dlq.new"));
+
+    for operation in [WRITE, CREATE] {
+        grant(&mut cluster, operation, (TOPIC, "dlq.new"));
+    }
+    cluster.pass(18_000);
+    assert_eq!(members.map(|member| member.lag(&mut cluster)), [0, 0]);
+    assert!(!is_reported(&cluster, ""));
 }

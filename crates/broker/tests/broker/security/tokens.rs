@@ -26,14 +26,17 @@ fn create(node: &Node, requester: &str) -> m::CreateDelegationTokenResponse {
 /// Whether the token's HMAC under `key` authenticates.
 fn authenticates(node: &Node, id: &str, key: &str) -> bool {
     let password = STANDARD.encode(token_hmac(&key.into(), id)).as_str().into();
-    let credentials = Credentials::Password { user: id.to_owned(), password, is_token: true };
+    log_in(node, &Credentials::Password { user: id.to_owned(), password, is_token: true }).is_some()
+}
+
+fn log_in(node: &Node, credentials: &Credentials) -> Option<Client> {
     let mechanism = Mechanism::Scram(Hash::Sha256);
-    let mut sasl = SaslClient::new(mechanism, &credentials, ("nonce".to_owned(), 0)).unwrap();
+    let mut sasl = SaslClient::new(mechanism, credentials, ("nonce".to_owned(), 0)).unwrap();
     let mut client = unauthenticated(node, &[]);
     handshake(node, &mut client, mechanism.name());
-    let Some(first) = authenticate(node, &mut client, sasl.first()) else { return false };
+    let first = authenticate(node, &mut client, sasl.first())?;
     let last = sasl.step(&first.auth_bytes).unwrap().unwrap();
-    authenticate(node, &mut client, last).is_some_and(|response| response.error_code == 0)
+    (authenticate(node, &mut client, last)?.error_code == 0).then_some(client)
 }
 
 #[test]
@@ -102,4 +105,71 @@ fn an_expired_token_can_only_be_removed() {
     assert_eq!(expire("alice", HOUR_MS), ErrorCode::DelegationTokenExpired);
     assert_eq!(expire("bob", -1), ErrorCode::DelegationTokenOwnerMismatch);
     assert_eq!(expire("alice", -1), ErrorCode::None);
+}
+
+#[test]
+fn a_super_user_can_only_shorten_the_life_of_anothers_token() {
+    let node = start("key");
+    let token = create(&node, "alice");
+    let expire = |expiry_time_period_ms| {
+        let hmac = token.hmac.clone();
+        let request =
+            m::ExpireDelegationTokenRequest { hmac, expiry_time_period_ms, ..Default::default() };
+        let response = connect(&node, "admin").call(&node, 2, &request);
+        assert_eq!(response.error_code, 0);
+        (response.expiry_timestamp_ms - token.issue_timestamp_ms) / HOUR_MS
+    };
+    assert_eq!([100, 2, 3].map(|hours| expire(hours * HOUR_MS)), [24, 2, 2]);
+    let renew = m::RenewDelegationTokenRequest { hmac: token.hmac.clone(), ..Default::default() };
+    let error = connect(&node, "admin").call(&node, 2, &renew).error_code;
+    assert_eq!(error, ErrorCode::DelegationTokenOwnerMismatch.code());
+    assert!(authenticates(&node, &token.token_id, "key"));
+    expire(-1);
+    assert!(!authenticates(&node, &token.token_id, "key"));
+}
+
+#[test]
+fn a_revoked_password_gets_no_token_and_completes_no_exchange() {
+    use m::alter_user_scram_credentials_request as r;
+    let set = |password: &[u8]| m::AlterUserScramCredentialsRequest {
+        upsertions: vec![r::ScramCredentialUpsertion {
+            name: "alice".into(),
+            mechanism: 1,
+            iterations: 4096,
+            salt: Bytes::from_static(b"salt"),
+            salted_password: Hash::Sha256.salted_password(password, b"salt", 4096).into(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let deletions = vec![r::ScramCredentialDeletion {
+        name: "alice".into(),
+        mechanism: 1,
+        ..Default::default()
+    }];
+    let delete = m::AlterUserScramCredentialsRequest { deletions, ..Default::default() };
+    let credentials =
+        Credentials::Password { user: "alice".to_owned(), password: "old".into(), is_token: false };
+    for revocation in [set(b"new"), delete] {
+        let node = start("key");
+        connect(&node, "admin").call(&node, 0, &set(b"old"));
+        let mut client = log_in(&node, &credentials).unwrap();
+        let request = m::CreateDelegationTokenRequest::default();
+        assert_eq!(client.call(&node, 3, &request).error_code, 0);
+        let mechanism = Mechanism::Scram(Hash::Sha256);
+        let mut sasl = SaslClient::new(mechanism, &credentials, ("nonce".to_owned(), 0)).unwrap();
+        let mut halfway = unauthenticated(&node, &[]);
+        handshake(&node, &mut halfway, mechanism.name());
+        let first = authenticate(&node, &mut halfway, sasl.first()).unwrap();
+        connect(&node, "admin").call(&node, 0, &revocation);
+        let last =
+            authenticate(&node, &mut halfway, sasl.step(&first.auth_bytes).unwrap().unwrap());
+        assert!(
+            last.is_none_or(|response| response.error_code != 0),
+            "an exchange that began earlier"
+        );
+        client.ask(&node, 3, &request);
+        assert!(client.connection.should_close().is_some(), "{revocation:?}");
+        assert_eq!(node.broker.image().delegation_tokens().count(), 1);
+    }
 }

@@ -47,7 +47,7 @@ impl Holder {
     }
 
     fn waiting(&self) -> i64 {
-        self.node.broker.waiting_share_records().values().sum()
+        self.node.broker.share_queues().values().map(|queue| queue.waiting).sum()
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Offset;
-use ottla_replication::partition::{Partition, Read, ReadOutcome};
+use ottla_replication::partition::{Isolation, Partition, Read, ReadOutcome};
 use ottla_runtime::wait::Waiter;
 use smallvec::SmallVec;
 
@@ -70,6 +70,9 @@ impl<R: FetchRules> DelayedFetch<R> {
         let may_estimate = std::mem::take(&mut self.may_estimate);
         let mut pass = self.begin_pass(ctx);
         self.retry_at = None;
+        self.awaits_skipped_partition = false;
+        let is_incremental = self.session.as_ref().is_some_and(|session| session.is_incremental);
+        let mut withholds_records = false;
         let cold_loads_max = self.targets.len().saturating_mul(COLD_LOADS_MAX);
         for target in &mut self.targets {
             let read = Read {
@@ -85,8 +88,16 @@ impl<R: FetchRules> DelayedFetch<R> {
                 && let Some(delay) = slow_disks::read_delay(ctx, partition)
             {
                 self.retry_at = Some(ctx.now.monotonic.plus(delay));
+                // Only an incremental response may omit a partition.
+                let result =
+                    if is_incremental { Fetched::Skipped } else { unread(partition, &read) };
+                if let Fetched::Data(outcome) = &result {
+                    withholds_records |= read.offset < read.isolation.upper_bound(&outcome.offsets);
+                } else if !is_incremental {
+                    self.awaits_skipped_partition = true;
+                }
                 target.skip();
-                pass.results.push(Ok(Fetched::Skipped));
+                pass.results.push(Ok(result));
                 continue;
             }
             let own = target.waiter.take();
@@ -120,6 +131,8 @@ impl<R: FetchRules> DelayedFetch<R> {
             }
             pass.results.push(result);
         }
+        // A consumer gets at least one batch (KIP-74).
+        self.awaits_skipped_partition |= withholds_records && pass.bytes == 0;
         R::end_pass(&mut pass);
         self.is_cold = pass.has_cold && pass.is_empty();
         self.remote.update(ctx, &pass.remote, pass.is_empty());
@@ -144,6 +157,20 @@ impl<R: FetchRules> DelayedFetch<R> {
             remote: RemotePass::EMPTY,
             is_estimate: false,
         }
+    }
+}
+
+/// Returns the result for a partition whose lock a paused disk holds, in a full response.
+///
+/// A consumer gets no records, as when the response is full. A follower would apply the high watermark without a check for
+/// divergence, so its request waits.
+fn unread(partition: &Partition, read: &Read) -> Fetched {
+    if read.isolation == Isolation::Replica {
+        return Fetched::Skipped;
+    }
+    match partition.offsets_during_append() {
+        Some(offsets) => Fetched::Data(ReadOutcome::nothing(offsets)),
+        None => Fetched::Skipped,
     }
 }
 

@@ -1,8 +1,9 @@
 //! Serves the partitions of a Fetch request whose offset is only in remote storage (KIP-405).
 //!
-//! A request that has nothing else to return waits for its downloads for up to `remote.fetch.max.wait.ms`,
-//! whatever its `max_wait_ms`. It waits in the same way after throttling or an error, which the client would
-//! otherwise retry in a busy loop. Downloads outlive the request, so the next one finds their results.
+//! A request that has nothing else to return waits for its downloads until both its `max_wait_ms` and
+//! `remote.fetch.max.wait.ms` have passed, because some clients skip an offset after an empty response. It waits in
+//! the same way after throttling. An error waits only for `remote.fetch.max.wait.ms`, so that the client does not
+//! retry in a busy loop. Downloads outlive the request, so the next one finds their results.
 //!
 //! Kafka's counterpart is `DelayedRemoteFetch`.
 
@@ -50,6 +51,8 @@ impl RemoteOutcome {
 pub(super) struct RemotePass {
     /// Whether a partition has remote records that this pass could not return.
     pub(super) is_pending: bool,
+    /// Whether the read of a partition has failed.
+    has_failed: bool,
     /// When a throttled read may succeed.
     retry_at: Monotonic,
     /// The bytes of remote records read so far.
@@ -57,7 +60,8 @@ pub(super) struct RemotePass {
 }
 
 impl RemotePass {
-    pub(super) const EMPTY: Self = Self { is_pending: false, retry_at: Monotonic::NEVER, bytes: 0 };
+    pub(super) const EMPTY: Self =
+        Self { is_pending: false, has_failed: false, retry_at: Monotonic::NEVER, bytes: 0 };
 
     /// Reads a partition from remote storage, without waiting for it. A read that has set `last_error` is not repeated.
     ///
@@ -71,8 +75,7 @@ impl RemotePass {
         read: &Read,
     ) -> Result<RemoteOutcome, ErrorCode> {
         if let Some(error) = *last_error {
-            self.is_pending = true;
-            return Ok(RemoteOutcome::Failed(error));
+            return Ok(self.fail(error));
         }
         // Take at most half of the free budget, so that one client that stops reading cannot exhaust it.
         let budget = u32::try_from(ctx.admission.free_response_bytes() / 2).unwrap_or(u32::MAX);
@@ -101,10 +104,15 @@ impl RemotePass {
             Err(error) if needs_client_action(error) => Err(error),
             Err(error) => {
                 *last_error = Some(error);
-                self.is_pending = true;
-                Ok(RemoteOutcome::Failed(error))
+                Ok(self.fail(error))
             }
         }
+    }
+
+    const fn fail(&mut self, error: ErrorCode) -> RemoteOutcome {
+        self.is_pending = true;
+        self.has_failed = true;
+        RemoteOutcome::Failed(error)
     }
 
     fn retry(&mut self, at: Monotonic) -> RemoteOutcome {
@@ -119,30 +127,41 @@ pub(super) struct RemoteWait {
     until: Option<Monotonic>,
     /// Whether the last pass found nothing to return but pending remote records.
     is_awaited: bool,
+    /// Whether the last pass has an error to return.
+    has_failed: bool,
     retry_at: Monotonic,
 }
 
 impl RemoteWait {
     pub(super) const IDLE: Self =
-        Self { until: None, is_awaited: false, retry_at: Monotonic::NEVER };
+        Self { until: None, is_awaited: false, has_failed: false, retry_at: Monotonic::NEVER };
 
     /// Records a pass. `is_empty` means that it found nothing to return.
     pub(super) fn update(&mut self, ctx: &Context<'_>, pass: &RemotePass, is_empty: bool) {
-        (self.is_awaited, self.retry_at) = (pass.is_pending && is_empty, pass.retry_at);
+        self.is_awaited = pass.is_pending && is_empty;
+        self.has_failed = pass.has_failed;
+        self.retry_at = pass.retry_at;
         if self.is_awaited && self.until.is_none() {
             let wait_ms = ctx.cache.config().get(keys::REMOTE_FETCH_MAX_WAIT_MS);
             self.until = Some(ctx.deadline(wait_ms));
         }
     }
 
-    /// Returns the deadline that replaces `max_wait_ms` while the request awaits only remote records.
-    pub(super) fn deadline(&self) -> Option<Monotonic> {
-        self.until.filter(|_| self.is_awaited)
+    /// Returns when a request expires whose `max_wait_ms` ends at `max_wait`.
+    pub(super) fn deadline(&self, max_wait: Monotonic) -> Monotonic {
+        let Some(until) = self.until else { return max_wait };
+        if !self.is_awaited {
+            max_wait
+        } else if self.has_failed {
+            until
+        } else {
+            until.max(max_wait)
+        }
     }
 
-    /// Returns when to poll a request whose `max_wait_ms` ends at `deadline`.
-    pub(super) fn next_poll(&self, deadline: Monotonic) -> Monotonic {
-        self.deadline().unwrap_or(deadline).min(self.retry_at)
+    /// Returns when to poll a request whose `max_wait_ms` ends at `max_wait`.
+    pub(super) fn next_poll(&self, max_wait: Monotonic) -> Monotonic {
+        self.deadline(max_wait).min(self.retry_at)
     }
 }
 
@@ -167,13 +186,15 @@ mod tests {
         let (never, until) = (Monotonic::NEVER, Some(Monotonic(500)));
         for (name, is_awaited, retry_at, max_wait, want) in [
             ("beyond max_wait_ms", true, never, 100, 500),
-            ("before max_wait_ms", true, never, 900, 500),
+            ("before max_wait_ms", true, never, 900, 900),
             ("local records", false, never, 100, 100),
             ("throttled", true, Monotonic(200), 100, 200),
             ("throttled for longer", true, Monotonic(700), 100, 500),
         ] {
-            let wait = RemoteWait { until, is_awaited, retry_at };
+            let wait = RemoteWait { until, is_awaited, has_failed: false, retry_at };
             assert_eq!(wait.next_poll(Monotonic(max_wait)), Monotonic(want), "{name}");
         }
+        let failed = RemoteWait { until, is_awaited: true, has_failed: true, retry_at: never };
+        assert_eq!(failed.next_poll(Monotonic(900)), Monotonic(500));
     }
 }
