@@ -254,8 +254,7 @@ impl Env for RealEnv {
     }
 
     fn disk_stall_blocks(&self, log_dir: &Path) -> bool {
-        // Ignore a slow fsync unless it blocks the timer thread. That happens if the fsync holds a
-        // partition's lock, because the timer's ISR check takes every partition's lock.
+        // Ignore a slow fsync unless it blocks the timer thread. The ISR check reports one that holds a partition's lock.
         let stall = self.disk.monitor(log_dir).stall_without_syncs(Instant::now());
         stall.max(self.timer.stall()) >= BLOCKED_AFTER
     }
@@ -266,6 +265,13 @@ impl Env for RealEnv {
 
     fn has_blocked_threads(&self) -> bool {
         self.stalls.as_ref().is_some_and(|stalls| stalls.has_blocked_threads())
+    }
+
+    fn may_write_inline(&self, log_dir: &Path) -> bool {
+        if timer::is_timer_thread() {
+            return false;
+        }
+        !self.has_blocked_threads() || self.disk_pause(log_dir).is_zero()
     }
 
     fn send(&self, call: Call) {

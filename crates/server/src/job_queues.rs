@@ -7,7 +7,7 @@
 //! The queues need no size limit, because the code that submits jobs limits them. At most one flush and one
 //! read per partition, one flush and one snapshot of the metadata log, one load and one backlog per shard and
 //! one run of each periodic job per log directory are queued. There is one removal per deleted segment or directory,
-//! and a node waits for each console report before it requests the next.
+//! and one job per marker of a transaction that is ending. A node waits for each console report before it requests the next.
 
 mod backlog;
 mod pool;

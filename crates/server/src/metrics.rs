@@ -17,15 +17,14 @@ mod reference;
 mod registry;
 mod remote;
 mod replicas;
+mod telemetry;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_broker::Broker;
 use ottla_broker::clients::quotas::{Quota, Usage};
-use ottla_broker::clients::telemetry::SampleKind;
 use ottla_broker::observability::metrics::TopicCounts;
 use ottla_lag::Detail;
 use ottla_metadata::Image;
@@ -34,9 +33,8 @@ use ottla_protocol::ids::Timestamp;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
-use self::declared::Kind;
 use self::latency::QuantileWindow;
-use self::page::{Labels, Page, PushedFamily};
+use self::page::{Labels, Page};
 use self::rates::RateWindow;
 use self::remote::RemoteTotals;
 use crate::peers::RaftTraffic;
@@ -122,7 +120,7 @@ fn render(status: &NodeStatus, scrapes: &ScrapeState) -> String {
     registry::render(&mut page, status);
     transactions(&mut page, &status.broker);
     quotas(&mut page, &status.broker);
-    clients(&mut page, &status.broker);
+    telemetry::render(&mut page, &status.broker);
     page.single(declared::AUDIT_EVENTS_DROPPED, status.audit.dropped());
     process(&mut page);
     page.into_text()
@@ -217,6 +215,9 @@ fn transactions(page: &mut Page, broker: &Broker) {
     let before = Timestamp(now.0 - i64::from(timeout) - LATE_MS);
     let (mut producers, mut late) = (0, 0);
     for partition in broker.partitions.all() {
+        if broker.is_paused(&partition) {
+            continue;
+        }
         let read = partition
             .with_log(None, |log, _| (log.producer_count(), log.has_transaction_since(before)));
         let (count, is_late) = read.unwrap_or_default();
@@ -226,54 +227,6 @@ fn transactions(page: &mut Page, broker: &Broker) {
     page.single(declared::PRODUCER_IDS, producers);
     page.single(declared::LATE_TRANSACTIONS, late);
     page.family(declared::TRANSACTIONAL_IDS).samples(broker.transactional_ids());
-}
-
-/// Renders the metrics that clients push (KIP-714). For example,
-/// `org.apache.kafka.producer.record.send.total` becomes `kafka_client_producer_record_send_total`.
-fn clients(page: &mut Page, broker: &Broker) {
-    const OWN: [&str; 5] = [
-        "client_instance_id",
-        "client_id",
-        "client_software_name",
-        "client_software_version",
-        "client_source_address",
-    ];
-    let mut families: BTreeMap<String, PushedFamily> = BTreeMap::new();
-    broker.telemetry.samples(broker.env().monotonic(), &mut |sample| {
-        let short = sample.name.strip_prefix("org.apache.kafka.").unwrap_or(sample.name);
-        let (id, facts) = (sample.client.to_string(), sample.facts);
-        let address = facts.address.ip().to_string();
-        let values =
-            [&id, &facts.client_id, &facts.software_name, &facts.software_version, &address];
-        let mut labels: Vec<_> =
-            OWN.map(str::to_owned).into_iter().zip(values.map(String::as_str)).collect();
-        for (attribute, value) in sample.attributes {
-            let attribute = sanitize_name(attribute);
-            if labels.iter().all(|(label, _)| *label != attribute) {
-                labels.push((attribute, value));
-            }
-        }
-        let kind = if sample.kind == SampleKind::Counter { Kind::Counter } else { Kind::Gauge };
-        let entry = families.entry(sanitize_name(short));
-        entry
-            .or_insert_with_key(|name| PushedFamily::new(name, kind))
-            .sample(&labels, sample.value);
-    });
-    families.values().for_each(|family| page.pushed(family));
-    let (known, series, dropped) = broker.telemetry.counts();
-    page.single(declared::TELEMETRY_CLIENTS, known);
-    page.single(declared::TELEMETRY_SERIES, series);
-    page.single(declared::TELEMETRY_DROPPED, dropped);
-}
-
-/// Converts `text` to a valid Prometheus metric or label name.
-fn sanitize_name(text: &str) -> String {
-    let letter = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '_' };
-    let name: String = text.chars().map(letter).collect();
-    if name.starts_with(|first: char| first.is_ascii_digit()) || name.is_empty() {
-        return format!("_{name}");
-    }
-    name
 }
 
 /// Renders the standard process metrics of Prometheus' client libraries, without those that the system does not

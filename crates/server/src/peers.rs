@@ -134,6 +134,7 @@ impl Peers {
             raft_traffic: Arc::clone(&self.raft_traffic),
             client: None,
             reauthenticate_at: None,
+            subject_version: 0,
             address_checked: Instant::now(),
             last_response: None,
             logged_error: None,
@@ -198,6 +199,8 @@ struct PeerConnection {
     client: Option<Client>,
     /// When to replace the connection, ahead of the expiry of its SASL session.
     reauthenticate_at: Option<Instant>,
+    /// The [`TlsKeys::subject_version`] with which the connection was opened.
+    subject_version: u64,
     address_checked: Instant,
     last_response: Option<Instant>,
     /// The last authentication error that was logged, to avoid repeating it.
@@ -260,7 +263,11 @@ impl PeerConnection {
         if self.only_connects {
             return Box::pin(self.prober.probe(&self.dns, &self.to)).await.map(|()| Bytes::new());
         }
-        if self.reauthenticate_at.is_some_and(|at| at <= now) || self.has_peer_moved(now) {
+        let has_new_subject = self.subject_version != self.keys.subject_version();
+        if has_new_subject
+            || self.reauthenticate_at.is_some_and(|at| at <= now)
+            || self.has_peer_moved(now)
+        {
             self.client = None;
         }
         let is_retriable = self.client.is_some()
@@ -318,6 +325,7 @@ impl PeerConnection {
 
     /// Connects, and performs the TLS handshake and SASL authentication that the remote listener requires.
     async fn connect(&mut self, broker: &Weak<Broker>) -> Result<Client, CallError> {
+        self.subject_version = self.keys.subject_version();
         let config = broker.upgrade().map(|broker| broker.config());
         let connect_timeout =
             config.as_ref().map_or(IDLE_MAX, |config| setup_timeout(config, self.failed_connects));
@@ -448,6 +456,7 @@ mod tests {
             raft_traffic: Arc::default(),
             client: None,
             reauthenticate_at: None,
+            subject_version: 0,
             address_checked: Instant::now(),
             last_response: None,
             logged_error: None,

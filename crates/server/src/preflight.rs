@@ -109,6 +109,9 @@ fn run(loaded: &Loaded, report: &mut Report<'_>) -> Option<Result<Prepared, Star
 
     let stores = uses(config, [Ssl, SaslSsl]).then_some("key and trust stores");
     let keys = report.check_machine("TLS", stores, || TlsKeys::open(config));
+    for warning in keys.iter().flat_map(|keys| keys.warnings(config)) {
+        report.add("TLS", Verdict::Warning, Some(&warning));
+    }
     let modules = uses(config, [SaslPlaintext, SaslSsl]).then_some("login modules and their keys");
     let authentication = report.check_machine("SASL", modules, || Authentication::load(config));
     if let (Some(keys), Some(_)) = (&keys, &authentication) {

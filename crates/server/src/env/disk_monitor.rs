@@ -62,7 +62,8 @@ impl DiskMonitor {
 
     /// Returns the time in which an operation other than a sync was slow.
     pub(crate) fn blocked_time(&self) -> Duration {
-        self.pauses.blocked_time()
+        let now = Instant::now();
+        self.pauses.blocked_time(self.stall_without_syncs(now), now)
     }
 
     /// Begins an operation. `name` describes it in the log, as in "a write".

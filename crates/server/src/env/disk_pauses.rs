@@ -1,4 +1,4 @@
-//! Reports the slow operations of one data directory, once they have returned.
+//! Reports the slow operations of one data directory.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -22,9 +22,17 @@ pub(super) struct DiskPauses {
 #[derive(Debug, Default)]
 struct State {
     blocked_time: Duration,
-    /// When the latest counted operation returned.
+    /// The end of the latest counted time.
     counted_until: Option<Instant>,
     logged_at: Option<Instant>,
+}
+
+impl State {
+    fn count(&mut self, started: Instant, now: Instant) {
+        let uncounted_from = self.counted_until.map_or(started, |until| until.max(started));
+        self.blocked_time += now.saturating_duration_since(uncounted_from);
+        self.counted_until = self.counted_until.max(Some(now));
+    }
 }
 
 impl DiskPauses {
@@ -32,9 +40,15 @@ impl DiskPauses {
         Self { directory: Some(directory), state: Mutex::default() }
     }
 
-    /// Returns the time in which at least one slow operation was running.
-    pub(super) fn blocked_time(&self) -> Duration {
-        self.state.lock().blocked_time
+    /// Returns the time in which at least one slow operation was running. `stall` is the age of the oldest current one.
+    pub(super) fn blocked_time(&self, stall: Duration, now: Instant) -> Duration {
+        let mut state = self.state.lock();
+        if stall >= COUNTED_FROM
+            && let Some(started) = now.checked_sub(stall)
+        {
+            state.count(started, now);
+        }
+        state.blocked_time
     }
 
     /// Records an operation that has just returned.
@@ -42,11 +56,7 @@ impl DiskPauses {
         if now.saturating_duration_since(started) < COUNTED_FROM {
             return;
         }
-        let mut state = self.state.lock();
-        let uncounted_from = state.counted_until.map_or(started, |until| until.max(started));
-        state.blocked_time += now.saturating_duration_since(uncounted_from);
-        state.counted_until = state.counted_until.max(Some(now));
-        drop(state);
+        self.state.lock().count(started, now);
         self.log_if_long(operation, started, now);
     }
 
@@ -82,6 +92,15 @@ mod tests {
         for (started, ended) in [(0, 1), (10, 310), (20, 311), (400, 420)] {
             pauses.record("a write", at(started), at(ended));
         }
-        assert_eq!(pauses.blocked_time(), Duration::from_millis(321));
+        assert_eq!(pauses.blocked_time(Duration::ZERO, at(500)), Duration::from_millis(321));
+    }
+
+    #[test]
+    fn an_operation_counts_while_it_runs_and_not_again_when_it_returns() {
+        let (pauses, origin) = (DiskPauses::default(), Instant::now());
+        let millis = Duration::from_millis;
+        assert_eq!(pauses.blocked_time(millis(100), origin + millis(100)), millis(100));
+        pauses.record("a write", origin, origin + millis(300));
+        assert_eq!(pauses.blocked_time(Duration::ZERO, origin + millis(400)), millis(300));
     }
 }

@@ -1,5 +1,6 @@
 //! A thread that calls one part of [`Broker::tick`] when its next deadline is due.
 
+use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 use std::thread;
@@ -11,6 +12,14 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::clock::Clock;
 use crate::fail_stop::FailStop;
+
+thread_local! {
+    static IS_TIMER_THREAD: Cell<bool> = const { Cell::new(false) };
+}
+
+pub(super) fn is_timer_thread() -> bool {
+    IS_TIMER_THREAD.get()
+}
 
 /// A timer thread and its next deadline, which other threads can move earlier.
 pub(crate) struct Timer {
@@ -61,6 +70,7 @@ impl Timer {
         let builder = thread::Builder::new().name(self.name.to_owned()).stack_size(1 << 20);
         let thread = builder.spawn(move || {
             ottla_platform::register_thread_heap();
+            IS_TIMER_THREAD.set(true);
             timer.run(&broker);
         })?;
         self.state.lock().thread = Some(thread);

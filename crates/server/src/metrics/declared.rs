@@ -205,7 +205,7 @@ metrics! {
         CONNECTION_PANICS: Counter "ottla_connection_panics_total" ["listener"]
             "Connections closed by an internal error.";
         CERTIFICATE_DAYS: Gauge "ottla_certificate_days" ["listener"]
-            "Days until the certificate of a listener expires.";
+            "Days until the first certificate expires that the connections of a listener, or the next start, need.";
     }
 
     /// The rates and the average cover the last 30 to 60 s.
@@ -253,6 +253,15 @@ metrics! {
         SHARE_WAITING_RECORDS: Gauge "ottla_share_group_waiting_records" ["consumergroup", "topic"]
             "Released records that wait for a share group's retry backoff, in the partitions that this broker leads; \
              absent if there are none.";
+        SHARE_ACQUIRED_RECORDS: Gauge "ottla_share_group_acquired_records" ["consumergroup", "topic"]
+            "Records in flight: those that the members of a share group hold, in the partitions that this broker leads.";
+        SHARE_EXPIRED_LOCKS: Counter "ottla_share_group_expired_locks_total" ["consumergroup", "topic"]
+            "Records whose acquisition lock expired before their member acknowledged them.";
+        SHARE_DEAD_LETTERS: Counter "ottla_share_group_dead_letters_total" ["consumergroup", "topic"]
+            "Records of a topic that were written to the share group's dead-letter topic.";
+        SHARE_DISCARDED_RECORDS: Counter "ottla_share_group_discarded_records_total" ["consumergroup", "topic"]
+            "Failed records without a dead letter: they were rejected, reached the delivery count limit, or were deleted \
+             before their retry.";
         TRANSACTIONAL_IDS: Gauge "ottla_transactional_ids" ["state"]
             "Transactional ids that this broker coordinates, by state.";
         PRODUCER_IDS: Gauge "kafka_server_replicamanager_produceridcount" []
@@ -277,8 +286,7 @@ metrics! {
         DIRECTORY_SIZE_BYTES: Gauge "ottla_log_directory_size_bytes" ["directory"]
             "Size of the file system of a log directory, in bytes.";
         DIRECTORY_BLOCKED_SECONDS: Counter "ottla_log_directory_blocked_seconds_total" ["directory"]
-            "Time in which a log directory had a disk operation of 2 ms or more, other than an fsync. An operation \
-             counts when it returns.";
+            "Time in which a log directory had a disk operation of 2 ms or more, other than an fsync.";
         OFFLINE_DIRECTORIES: Gauge "kafka_log_logmanager_offlinelogdirectorycount" []
             "Offline log directories.";
         SCRUB_BYTES: Counter "ottla_log_scrub_bytes_total" []
@@ -397,8 +405,8 @@ metrics! {
     /// The time lag is also unknown if the record has no timestamp, if the disk needs more than half a second,
     /// beyond 100,000 distinct offsets per coordinator, and if the leader runs Apache Kafka or a release up to
     /// 6812379 and the coordinator has no replica. Groups that an Apache Kafka broker coordinates have no series. A
-    /// share group's stored start offset trails its last acknowledgement. Its lag in records allows for that, but
-    /// its time lag can be too high: it is the age of the record at that offset.
+    /// share group's time lag is the age of its oldest unfinished record. It can be too high if the share
+    /// coordinator runs Apache Kafka or a release up to 0.2.2, whose start offset trails the acknowledgements.
     section "Consumer lag" {
         GROUP_LAG: Gauge "kafka_consumergroup_lag" ["consumergroup", "topic", "partition"]
             "Consumer lag of a group on a partition, in records; absent while unknown.";
@@ -487,7 +495,8 @@ metrics! {
     /// A quota's series omit `user` or `clientId` if the quota does not depend on it.
     ///
     /// Clients name the metrics that they push (KIP-714): `org.apache.kafka.producer.record.send.total` becomes
-    /// `kafka_client_producer_record_send_total`.
+    /// `kafka_client_producer_record_send_total`. Attributes become labels. Those that Prometheus reserves (`le`, `quantile` and names that
+    /// start with `__`) get the prefix `attribute_`. Of the labels or series that end up with the same name, only the first appears.
     section "Quotas and client telemetry" {
         QUOTA_BYTE_RATE: Gauge "kafka_server_quota_byte_rate" ["resource", "user", "clientId"]
             "Byte rate of clients with a quota, in bytes per second.";

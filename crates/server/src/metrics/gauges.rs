@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ottla_broker::share::QueueStatus;
 use ottla_broker::{Broker, Partition};
 use ottla_health::version;
 
@@ -64,7 +65,12 @@ fn logs(page: &mut Page, broker: &Broker) {
         });
         Some((Labels::new([&partition.name.topic, &partition.name.index.0.to_string()]), log.ok()?))
     };
-    let logs: Vec<_> = partitions.iter().take(SERIES_MAX).filter_map(read).collect();
+    let logs: Vec<_> = partitions
+        .iter()
+        .take(SERIES_MAX)
+        .filter(|it| !broker.is_paused(it))
+        .filter_map(read)
+        .collect();
     page.rows(declared::LOG_SIZE, &logs, |log| Some(log.bytes));
     page.rows(declared::LOG_START_OFFSET, &logs, |log| Some(log.start));
     page.rows(declared::LOG_END_OFFSET, &logs, |log| Some(log.end));
@@ -72,15 +78,32 @@ fn logs(page: &mut Page, broker: &Broker) {
 
 fn groups(page: &mut Page, broker: &Broker) {
     let mut states: BTreeMap<&str, usize> = BTreeMap::new();
-    for shard in broker.group_coordinator().inspect(|shard| shard.groups_by_state()) {
+    let is_paused = |partition: &Partition| broker.is_paused(partition);
+    for shard in
+        broker.group_coordinator().inspect_unless(is_paused, |shard| shard.groups_by_state())
+    {
         shard.into_iter().for_each(|(state, count)| *states.entry(state).or_default() += count);
     }
     page.family(declared::GROUPS).samples(states);
-    let waiting = broker.waiting_share_records();
-    let mut family = page.family(declared::SHARE_WAITING_RECORDS);
-    for ((group, topic), count) in waiting.iter().take(SERIES_MAX) {
-        family.sample([group.as_str(), topic.as_str()], *count);
-    }
+    share_queues(page, broker);
+}
+
+fn share_queues(page: &mut Page, broker: &Broker) {
+    let queues = broker.share_queues();
+    let mut add = |metric, value: fn(&QueueStatus) -> Option<u64>| {
+        let mut family = page.family(metric);
+        let values = queues.iter().filter_map(|(names, queue)| Some((names, value(queue)?)));
+        for ((group, topic), value) in values.take(SERIES_MAX) {
+            family.sample([group.as_str(), topic.as_str()], value);
+        }
+    };
+    add(declared::SHARE_ACQUIRED_RECORDS, |queue| Some(queue.acquired.unsigned_abs()));
+    add(declared::SHARE_WAITING_RECORDS, |queue| {
+        (queue.waiting > 0).then_some(queue.waiting.unsigned_abs())
+    });
+    add(declared::SHARE_EXPIRED_LOCKS, |queue| Some(queue.failures.expired_locks));
+    add(declared::SHARE_DEAD_LETTERS, |queue| Some(queue.failures.dead_letters));
+    add(declared::SHARE_DISCARDED_RECORDS, |queue| Some(queue.failures.discarded));
 }
 
 fn cleaner(page: &mut Page, broker: &Broker) {

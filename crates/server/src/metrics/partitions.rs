@@ -124,7 +124,12 @@ impl<'a> Row<'a> {
     ) -> Self {
         let offline = Self::offline(topic, index, partition);
         let Some(local) = broker.partitions.get(topic.id, index.0) else { return offline };
-        let Ok(offsets) = local.offsets(None) else { return offline };
+        let offsets = if broker.is_paused(&local) && local.directory().offline().is_none() {
+            None
+        } else {
+            let Ok(offsets) = local.offsets(None) else { return offline };
+            Some((offsets.log_start.0, offsets.high_watermark.0))
+        };
         let (in_sync, replicas) = (partition.isr.len(), partition.replicas.len());
         let min_isr = usize::try_from(local.topic_settings().min_insync_replicas).unwrap_or(1);
         Self {
@@ -134,7 +139,7 @@ impl<'a> Row<'a> {
             // Replicas that a reassignment is adding do not make the partition under-replicated.
             is_under_replicated: in_sync + partition.adding.len() < replicas,
             min_isr: min_isr.min(replicas),
-            offsets: Some((offsets.log_start.0, offsets.high_watermark.0)),
+            offsets,
             ..offline
         }
     }

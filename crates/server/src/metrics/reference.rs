@@ -74,7 +74,11 @@ fn declarations_are_unique_and_valid() {
         assert!(names.insert(name), "{name} is declared twice");
         assert!(!name.starts_with("kafka_client_"), "{name} has the prefix of pushed metrics");
         for word in labels.iter().chain([&name]) {
-            assert_eq!(super::sanitize_name(word), *word, "{name} has an invalid name or label");
+            assert_eq!(
+                super::telemetry::sanitize_name(word),
+                *word,
+                "{name} has an invalid name or label"
+            );
         }
         assert!(!help.contains(['\\', '\n', '|']), "the help text of {name} needs escaping");
     }

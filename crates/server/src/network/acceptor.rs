@@ -58,7 +58,10 @@ impl Acceptor for BrokerAcceptor {
         }
         let principal = match principal {
             Ok(principal) => principal,
-            Err(reason) => return Box::new(RejectedConnection(reason)),
+            Err(reason) => {
+                self.broker.log_rejected_connection(info.peer, &self.listener.name, &reason);
+                return Box::new(RejectedConnection(reason));
+            }
         };
         let info = ConnectionInfo {
             id: info.id,
@@ -94,6 +97,12 @@ impl Acceptor for BrokerAcceptor {
 
     fn handshake_failed(&self, peer: SocketAddr, reason: &str) {
         self.audit_tls(peer, Err(reason));
+        let reason = format!("the TLS handshake failed: {reason}");
+        self.broker.log_rejected_connection(peer, &self.listener.name, &reason);
+    }
+
+    fn handshake_timed_out(&self, peer: SocketAddr, reason: &str) {
+        self.broker.log_rejected_connection(peer, &self.listener.name, reason);
     }
 
     fn full(&self) {
@@ -158,9 +167,7 @@ impl ottla_net::Connection for RejectedConnection {
         Some(self.0.clone())
     }
 
-    fn closed(&mut self, _: &CloseReason) {
-        tracing::info!("closed a client connection: {}", self.0);
-    }
+    fn closed(&mut self, _: &CloseReason) {}
 }
 
 #[deny(clippy::missing_trait_methods)]
@@ -171,6 +178,10 @@ impl ottla_net::Connection for BrokerConnection {
 
     fn frame_bytes_max(&self) -> u32 {
         self.connection.frame_bytes_max()
+    }
+
+    fn slow_disk(&self, head: &[u8]) -> Option<usize> {
+        self.connection.slow_directory(head)
     }
 
     fn frame(&mut self, frame: Bytes, now: Instant) {
@@ -220,8 +231,33 @@ impl ottla_net::Connection for BrokerConnection {
         if let CloseReason::FrameSize { size, max } = reason {
             self.connection.frame_refused(*size, *max, now);
         }
+        self.log_close(reason);
         self.connection.closed(now);
         tracing::debug!("connection closed: {reason}");
+    }
+}
+
+impl BrokerConnection {
+    /// Logs a close that this node decided on.
+    fn log_close(&self, reason: &CloseReason) {
+        match reason {
+            CloseReason::Peer
+            | CloseReason::Socket(_)
+            | CloseReason::Shutdown
+            | CloseReason::Aborted => {}
+            CloseReason::Idle(_) => {
+                self.connection.log_idle_close(&format!("{reason} (connections.max.idle.ms)"));
+            }
+            CloseReason::WriteStalled(_) => {
+                self.connection
+                    .log_network_close(&format!("{reason}, while memory for responses is short"));
+            }
+            CloseReason::Requested(_)
+            | CloseReason::FrameSize { .. }
+            | CloseReason::FrameStalled { .. }
+            | CloseReason::FileTooShort { .. }
+            | CloseReason::File(_) => self.connection.log_network_close(&reason.to_string()),
+        }
     }
 }
 

@@ -18,6 +18,9 @@ const FALLBACK_AFTER: Duration = Duration::from_millis(200);
 /// How often the name of a connected node is resolved again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How long a failed lookup stands for later ones. With a pod's search path, each takes eight queries.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(1);
+
 type LookupResult = Result<Vec<SocketAddr>, String>;
 type Lookup = watch::Receiver<Option<LookupResult>>;
 type LookupFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
@@ -33,8 +36,19 @@ pub(crate) struct DnsCache {
 struct Entry {
     cached: Vec<SocketAddr>,
     running: Option<(Instant, Lookup)>,
+    /// The error of the last lookup.
+    failure: Option<String>,
     /// When the last lookup ended.
     refreshed: Option<Instant>,
+}
+
+impl Entry {
+    fn recent_failure(&self) -> Option<String> {
+        if self.refreshed?.elapsed() >= FAILURE_LIFETIME {
+            return None;
+        }
+        self.failure.clone()
+    }
 }
 
 impl Default for DnsCache {
@@ -96,6 +110,10 @@ impl DnsCache {
         if let Some((since, lookup)) = &entry.running {
             return (*since, lookup.clone(), entry.cached.clone());
         }
+        if let Some(error) = entry.recent_failure() {
+            let (_, lookup) = watch::channel(Some(Err(error)));
+            return (Instant::now(), lookup, entry.cached.clone());
+        }
         let (done, lookup) = watch::channel(None);
         let since = Instant::now();
         entry.running = Some((since, lookup.clone()));
@@ -112,6 +130,7 @@ impl DnsCache {
         if let Some(entry) = self.entries.lock().get_mut(host) {
             entry.running = None;
             entry.refreshed = Some(Instant::now());
+            entry.failure = result.as_ref().err().cloned();
             if let Ok(found) = result {
                 entry.cached.clone_from(found);
             }
@@ -128,7 +147,7 @@ pub(crate) fn is_not_found(error: &str) -> bool {
 mod tests {
     use super::*;
     use std::future::pending;
-    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
     static IS_SILENT: AtomicBool = AtomicBool::new(false);
 
@@ -155,6 +174,24 @@ mod tests {
         assert!(new.await.is_err(), "it has to be asked for");
         let removed = dns.resolve("removed", 9093).await.unwrap_err();
         assert!(is_not_found(&removed.to_string()));
+    }
+
+    #[tokio::test]
+    async fn a_failed_lookup_is_repeated_only_after_its_lifetime() {
+        static LOOKUPS: AtomicU32 = AtomicU32::new(0);
+        let resolver = |_| -> LookupFuture {
+            LOOKUPS.fetch_add(1, Ordering::Relaxed);
+            Box::pin(async { Err(io::Error::other("Name or service not known")) })
+        };
+        let dns = Arc::new(DnsCache { resolver, ..DnsCache::default() });
+        for lookups in 1..3 {
+            for _ in 0..10 {
+                assert!(is_not_found(&dns.resolve("node", 9093).await.unwrap_err().to_string()));
+            }
+            assert_eq!(LOOKUPS.load(Ordering::Relaxed), lookups);
+            dns.entries.lock().get_mut("node").unwrap().refreshed =
+                Some(Instant::now() - FAILURE_LIFETIME);
+        }
     }
 
     #[tokio::test]

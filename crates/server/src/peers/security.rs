@@ -81,7 +81,7 @@ impl PeerSecurity {
         let has_tls = matches!(protocol, Some(Ssl | SaslSsl));
         let has_sasl = matches!(protocol, Some(SaslPlaintext | SaslSsl));
         Ok(Self {
-            tls: has_tls.then(|| keys.client(listener)).transpose()?,
+            tls: has_tls.then(|| keys.client(config, listener)).transpose()?,
             login: has_sasl.then(|| credentials(config, listener, key, cache)).transpose()?,
         })
     }

@@ -128,6 +128,7 @@ struct Process {
 
 impl Process {
     fn new(launch: &Launch) -> Result<Self, StartError> {
+        ottla_platform::limit_heaps(crate::memory::usable_bytes());
         let is_ready = Arc::new(AtomicBool::new(false));
         let orphaned =
             launch.exit_with_parent.then(|| parent::watch(Arc::clone(&is_ready))).transpose()?;

@@ -2,39 +2,51 @@
 //!
 //! A listener's key, certificate and trust store are replaced together or not at all.
 
+mod config_file;
+mod issues;
+mod next_start;
+mod review;
 mod source;
 #[cfg(test)]
 mod tests;
+mod usage;
+mod watcher;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
-use ottla_broker::Broker;
-use ottla_broker::observability::health::EXPIRED_SUFFIX;
 use ottla_client::java;
 use ottla_config::{BrokerConfig, SecurityProtocol};
 use ottla_net::ListenerTls;
-use ottla_security::tls::{
-    ClientAuth, Files, Lifetime, MappingRules, Names, Server, Settings, TlsError,
-};
+use ottla_security::tls::{CertificateRequests, Expiry, MappingRules, TlsError};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
-use rustls::pki_types::UnixTime;
 
-use self::source::{Provided, Source, prefixed, read_files};
+use self::review::{LoadedKeys, Review};
+use self::source::{Provided, Source, prefixed};
+use self::usage::{Peers, Usage};
+pub(crate) use self::watcher::KeyWatcher;
 use crate::error::StartError;
 
-/// How often the key files are checked. A change takes effect once two checks agree, so that a file is not
-/// read while it is being written.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
-
-/// A certificate becomes a health issue when it expires within this many days and is also in the last quarter
-/// of its lifetime.
-const EXPIRY_WARNING_DAYS: i64 = 30;
+/// How long a node warns of new keys that its previous ones would reject. Whether its peers have followed is
+/// unknown, because open connections continue.
+const CAUTION_TIME: Duration = Duration::from_mins(10);
 
 /// The keys of every TLS listener that this node serves or connects to on other nodes.
 #[derive(Default)]
-pub(crate) struct TlsKeys(Vec<ListenerKeys>);
+pub(crate) struct TlsKeys {
+    listeners: Vec<ListenerKeys>,
+    standing: Mutex<Standing>,
+}
+
+/// What the checks need to know about the node's place in the cluster.
+#[derive(Clone, Copy, Default)]
+struct Standing {
+    peers: Peers,
+    /// Whether the node has yet to join. Until then, no peer relies on the names in its certificates.
+    is_starting: bool,
+}
 
 struct ListenerKeys {
     listener: String,
@@ -42,10 +54,15 @@ struct ListenerKeys {
     server: Option<ListenerTls>,
     /// Whether this node connects to this listener on other nodes.
     connects: bool,
+    /// Whether those nodes request this node's certificate.
+    requests: Arc<CertificateRequests>,
+    /// How often a reload has changed the subject that this node presents.
+    subject_changes: AtomicU64,
     state: Mutex<State>,
 }
 
 struct State {
+    keys: Arc<LoadedKeys>,
     /// The fingerprint of the settings and files that the keys in use came from.
     fingerprint: u64,
     /// The fingerprint at the last check.
@@ -56,93 +73,18 @@ struct State {
     provided: Provided,
     /// The last error of a provider, so that it is logged once.
     provider_error: Option<String>,
-    names: Option<Names>,
-    lifetime: Option<Lifetime>,
-    client: Result<Arc<ClientConfig>, String>,
     /// The error that keeps the current settings and files from being used.
     problem: Option<String>,
-}
-
-/// The TLS configurations built from one listener's settings and files.
-struct LoadedKeys {
-    server: Option<Server>,
-    lifetime: Option<Lifetime>,
-    client: Result<Arc<ClientConfig>, TlsError>,
-    settings: Settings,
-    files: Files,
-}
-
-/// The ways in which this node uses a TLS listener.
-#[derive(Clone, Copy)]
-struct Usage<'a> {
-    listener: &'a str,
-    serves: bool,
-    connects: bool,
-}
-
-impl<'a> Usage<'a> {
-    fn all(config: &'a BrokerConfig) -> Vec<Self> {
-        let bound = config.broker_listeners().iter().chain(config.controller_listeners());
-        let own: Vec<&str> = bound.map(|listener| listener.name.as_str()).collect();
-        let peers = peer_listeners(config);
-        let names = own.iter().chain(peers.iter().filter(|name| !own.contains(name))).copied();
-        let has_tls = |name: &&str| {
-            matches!(config.protocol(name), Some(SecurityProtocol::Ssl | SecurityProtocol::SaslSsl))
-        };
-        let usage = |listener| Self {
-            listener,
-            serves: own.contains(&listener),
-            connects: peers.contains(&listener),
-        };
-        names.filter(has_tls).map(usage).collect()
-    }
-
-    /// Whether the node must verify other nodes. A single combined node connects to none.
-    fn verifies_peers(self, config: &BrokerConfig) -> bool {
-        let is_alone =
-            config.is_broker() && config.is_controller() && config.quorum_voters().len() < 2;
-        self.connects && !is_alone
-    }
-
-    /// Runs the checks of [`ListenerKeys::open`] whose outcome depends on no file and no secret.
-    fn check_settings(self, config: &BrokerConfig) -> Result<(), TlsError> {
-        let settings = match Source::new(config, self.listener).settings() {
-            // Whether a password may be set depends on whether it is empty.
-            Err(error) if error.setting.ends_with(".password") => {
-                let is_set = config.listener_text(self.listener, &error.setting).is_some();
-                return if is_set { Ok(()) } else { Err(error) };
-            }
-            read => read?,
-        };
-        let [keys, trusted] = settings.locations();
-        let is_certain = |error: &TlsError| match error.setting.as_str() {
-            "ssl.cipher.suites" => true,
-            "ssl.keystore.location" => keys.is_none(),
-            "ssl.truststore.location" => trusted.is_none(),
-            _ => false,
-        };
-        let verifies_clients = self.serves && settings.client_auth != ClientAuth::None;
-        let verifies = verifies_clients || self.verifies_peers(config);
-        let server = self.serves.then(|| settings.server(&Files::default()).err());
-        let client = verifies.then(|| settings.client(&Files::default()).err());
-        let mut errors = [server, client].into_iter().flatten().flatten();
-        let Some(mut error) = errors.find(is_certain) else { return Ok(()) };
-        if verifies_clients && error.setting == "ssl.truststore.location" {
-            "not set, but ssl.client.auth requires a trust store to verify client certificates"
-                .clone_into(&mut error.problem);
-        }
-        Err(error)
-    }
-
-    fn error(self, config: &BrokerConfig, error: &TlsError) -> StartError {
-        StartError::Tls(describe_error(config, self.listener, error))
-    }
+    /// When the keys in use were loaded, and why some peers may reject them.
+    caution: Option<(Instant, String)>,
+    /// The further certificates that the next start needs, because a dynamic setting hides them now.
+    hidden: Vec<Expiry>,
 }
 
 /// Checks the settings of all TLS listeners as far as that needs no file and no secret.
 pub(crate) fn check_settings(config: &BrokerConfig) -> Result<(), StartError> {
     for usage in Usage::all(config) {
-        usage.check_settings(config).map_err(|error| usage.error(config, &error))?;
+        usage.check_settings(config).map_err(|error| start_error(config, usage, &error))?;
         if usage.serves {
             mapping_rules(config, usage.listener)?;
         }
@@ -153,75 +95,81 @@ pub(crate) fn check_settings(config: &BrokerConfig) -> Result<(), StartError> {
 impl TlsKeys {
     /// Loads the keys of all TLS listeners. Fails if one is unusable, or if nodes would reject each other.
     pub(crate) fn open(config: &BrokerConfig) -> Result<Self, StartError> {
-        let mut all = Vec::new();
+        let mut listeners = Vec::new();
         for usage in Usage::all(config) {
             let entry = ListenerKeys::open(config, usage);
-            all.push(entry.map_err(|error| usage.error(config, &error))?);
+            listeners.push(entry.map_err(|error| start_error(config, usage, &error))?);
         }
-        if !all.is_empty() {
+        if !listeners.is_empty() {
             check_system_properties(&java::property).map_err(StartError::Tls)?;
         }
-        Ok(Self(all))
+        let standing = Standing { peers: Peers::configured(config), is_starting: false };
+        Ok(Self { listeners, standing: Mutex::new(standing) })
     }
 
     /// The server configuration of a listener, if this node serves it with TLS.
     pub(crate) fn listener(&self, name: &str) -> Option<ListenerTls> {
-        self.0.iter().find(|entry| entry.listener == name)?.server.clone()
+        self.entry(name)?.server.clone()
     }
 
     /// The client configuration for connecting to the listener `name` on other nodes. Fails if the
     /// listener did not use TLS at startup, or has no usable trust store.
-    pub(crate) fn client(&self, name: &str) -> Result<Arc<ClientConfig>, String> {
-        let entry = self.0.iter().find(|entry| entry.listener == name);
+    pub(crate) fn client(
+        &self,
+        config: &BrokerConfig,
+        name: &str,
+    ) -> Result<Arc<ClientConfig>, String> {
+        let entry = self.entry(name);
         let entry = entry.ok_or_else(|| format!("listener {name} did not use TLS at startup"))?;
-        entry.state.lock().client.clone()
+        entry.keys().client.clone().map_err(|error| describe_error(config, name, &error))
+    }
+
+    /// A number that changes with the subject that this node presents. An open connection keeps its principal.
+    pub(crate) fn subject_version(&self) -> u64 {
+        self.listeners.iter().map(|entry| entry.subject_changes.load(Ordering::Relaxed)).sum()
     }
 
     /// Checks that a listener's keys under a proposed configuration are usable and may replace those in use.
     pub(crate) fn check(&self, config: &BrokerConfig, listener: &str) -> Result<(), String> {
-        let is_match = |entry: &&ListenerKeys| entry.listener.eq_ignore_ascii_case(listener);
-        let Some(entry) = self.0.iter().find(is_match) else { return Ok(()) };
+        let Some(entry) = self.entry(listener) else { return Ok(()) };
         let source = entry.source(config);
         if source.fingerprint() == entry.state.lock().fingerprint {
             return Ok(());
         }
-        let loaded = entry.load_replacement(&source).map(drop);
+        let standing = Standing { is_starting: false, ..self.standing() };
+        let loaded = entry.load_replacement(config, &source, standing).map(drop);
         loaded.map_err(|error| describe_error(config, &entry.listener, &error))
     }
 
     /// Reloads the keys at once after a dynamic configuration change.
     pub(crate) fn apply(&self, config: &BrokerConfig) {
-        self.0.iter().for_each(|entry| entry.reload(config, true));
+        self.listeners.iter().for_each(|entry| entry.reload(config, self.standing(), true));
     }
 
-    /// Reloads changed key files, and reports reload failures and expiring certificates as health issues.
-    pub(crate) fn poll(&self, broker: &Broker) {
-        let config = broker.config();
-        for entry in &self.0 {
-            entry.reload(&config, false);
-            let listener = &entry.listener;
-            let problem = entry.state.lock().problem.clone();
-            let message = problem.map(|problem| {
-                format!(
-                    "failed to reload the TLS keys of listener {listener}: {problem}; the previous \
-                     keys remain in use"
-                )
-            });
-            broker.report_certificate(listener, message);
-            let has_expired = entry.days_to_expiry().is_some_and(|days| days < 0);
-            let warning = entry.expiry_warning();
-            let (expiring, expired) = if has_expired { (None, warning) } else { (warning, None) };
-            broker.report_certificate(&format!("{listener}{EXPIRED_SUFFIX}"), expired);
-            broker.report_certificate(&format!("{listener} (expiry)"), expiring);
-        }
+    /// The messages of the health issues that a node with these keys would report.
+    pub(crate) fn warnings(&self, config: &BrokerConfig) -> Vec<String> {
+        let peers = self.standing().peers;
+        let all = self.listeners.iter().flat_map(|entry| issues::of_listener(entry, config, peers));
+        all.map(|issue| config.redact(&issue.message)).collect()
     }
 
-    /// The days until the certificate of each served listener expires.
+    /// For each listener, the days until the first certificate expires that a connection or a restart needs.
     pub(crate) fn days_to_expiry(&self) -> Vec<(&str, i64)> {
-        let served = self.0.iter().filter(|entry| entry.server.is_some());
-        served
-            .filter_map(|entry| Some((entry.listener.as_str(), entry.days_to_expiry()?)))
-            .collect()
+        let mut all = Vec::new();
+        for entry in &self.listeners {
+            let state = entry.state.lock();
+            let days = issues::days_left(state.keys.expiries.iter().chain(&state.hidden));
+            all.extend(days.map(|days| (entry.listener.as_str(), days)));
+        }
+        all
+    }
+
+    fn entry(&self, listener: &str) -> Option<&ListenerKeys> {
+        self.listeners.iter().find(|entry| entry.listener.eq_ignore_ascii_case(listener))
+    }
+
+    fn standing(&self) -> Standing {
+        *self.standing.lock()
     }
 }
 
@@ -247,34 +195,47 @@ fn check_system_properties(property: &dyn Fn(&str) -> Option<String>) -> Result<
 
 impl ListenerKeys {
     fn open(config: &BrokerConfig, usage: Usage<'_>) -> Result<Self, TlsError> {
-        let Usage { listener, serves, connects } = usage;
+        let Usage { listener, connects, .. } = usage;
         let source = Source::new(config, listener);
-        let fingerprint = source.fingerprint();
-        let loaded = load(&source, serves)?;
-        for warning in &loaded.settings.warnings {
+        let (fingerprint, requests) = (source.fingerprint(), Arc::default());
+        let keys = LoadedKeys::load(&source, usage, &requests)?;
+        for warning in &keys.settings.warnings {
             tracing::warn!(listener, "{warning}");
         }
-        if connects {
-            loaded.settings.trust_each_other(&loaded.files, UnixTime::now())?;
-            if usage.verifies_peers(config)
-                && let Err(error) = &loaded.client
-            {
-                return Err(error.clone());
-            }
+        let review = Review { config, usage, peers: Peers::configured(config), is_requested: None };
+        review.check_start(&keys)?;
+        if let Some(error) = review.warning_for_later_peers(&keys) {
+            let error = describe_error(config, listener, &error);
+            tracing::warn!(
+                "{}. This matters once the cluster has a second node",
+                config.redact(&error)
+            );
         }
-        let state = State {
+        let server =
+            keys.server.as_ref().map(|server| ListenerTls::new(Arc::clone(&server.config)));
+        let state = Mutex::new(State {
+            keys: Arc::new(keys),
             fingerprint,
             seen: fingerprint,
             tried: fingerprint,
             provided: Provided::new(),
             provider_error: None,
-            names: loaded.server.as_ref().map(|server| server.names.clone()),
-            lifetime: loaded.lifetime,
-            client: loaded.client.map_err(|error| describe_error(config, listener, &error)),
             problem: None,
-        };
-        let server = loaded.server.map(|server| ListenerTls::new(server.config));
-        Ok(Self { listener: listener.to_owned(), server, connects, state: Mutex::new(state) })
+            caution: None,
+            hidden: Vec::new(),
+        });
+        Ok(Self {
+            listener: listener.to_owned(),
+            server,
+            connects,
+            requests,
+            subject_changes: AtomicU64::new(0),
+            state,
+        })
+    }
+
+    fn keys(&self) -> Arc<LoadedKeys> {
+        Arc::clone(&self.state.lock().keys)
     }
 
     fn source<'a>(&'a self, config: &'a BrokerConfig) -> Source<'a> {
@@ -282,23 +243,31 @@ impl ListenerKeys {
         Source::new(config, &self.listener).refreshed(&in_use)
     }
 
+    fn review<'a>(&'a self, config: &'a BrokerConfig, peers: Peers) -> Review<'a> {
+        let Self { listener, server, connects, requests, .. } = self;
+        let usage = Usage { listener, serves: server.is_some(), connects: *connects };
+        Review { config, usage, peers, is_requested: requests.latest() }
+    }
+
     /// Loads the keys from the current settings and files, and checks that they may replace those in use.
-    fn load_replacement(&self, source: &Source<'_>) -> Result<LoadedKeys, TlsError> {
-        let loaded = load(source, self.server.is_some())?;
-        if let (Some(old), Some(new)) = (&self.state.lock().names, &loaded.server) {
-            let allowed = old.may_become(&new.names, loaded.settings.changes);
-            let setting = "the new certificate".to_owned();
-            allowed.map_err(|problem| TlsError { setting, problem })?;
+    fn load_replacement(
+        &self,
+        config: &BrokerConfig,
+        source: &Source<'_>,
+        standing: Standing,
+    ) -> Result<LoadedKeys, TlsError> {
+        let (review, old) = (self.review(config, standing.peers), self.keys());
+        let new = LoadedKeys::load(source, review.usage, &self.requests)?;
+        if !standing.is_starting {
+            review.check_names_kept(&old, &new)?;
         }
-        if self.connects {
-            loaded.settings.trust_each_other(&loaded.files, UnixTime::now())?;
-        }
-        Ok(loaded)
+        review.check_replacement(&old, &new)?;
+        Ok(new)
     }
 
     /// Reloads the keys if their fingerprint has changed. Unless `immediately` is set, waits until two
     /// consecutive checks see the same fingerprint. Retries after a failure: a certificate may not be valid yet.
-    fn reload(&self, config: &BrokerConfig, immediately: bool) {
+    fn reload(&self, config: &BrokerConfig, standing: Standing, immediately: bool) {
         let (listener, source) = (&*self.listener, self.source(config));
         let now = source.fingerprint();
         {
@@ -318,73 +287,41 @@ impl ListenerKeys {
                 return;
             }
         }
-        let loaded = self.load_replacement(&source);
+        let loaded = self.load_replacement(config, &source, standing);
+        let review = self.review(config, standing.peers);
+        let caution = loaded.as_ref().ok().filter(|_| !standing.is_starting);
+        let caution = caution.and_then(|new| review.caution(&self.keys(), new));
         let mut state = self.state.lock();
+        if now == state.fingerprint {
+            // A dynamic change and the watcher have loaded the same keys. The second must not erase the caution.
+            return;
+        }
         let is_retry = std::mem::replace(&mut state.tried, now) == now;
         match loaded {
-            Ok(loaded) => {
-                if let (Some(tls), Some(new)) = (&self.server, loaded.server) {
-                    let days = days_until(new.names.not_after);
-                    tracing::info!(
-                        listener,
-                        days,
-                        "reloaded the certificate; new connections use it"
-                    );
-                    tls.replace(new.config);
-                    (state.names, state.lifetime) = (Some(new.names), loaded.lifetime);
+            Ok(new) => {
+                if let (Some(tls), Some(server)) = (&self.server, &new.server) {
+                    tls.replace(Arc::clone(&server.config));
                 }
-                state.client =
-                    loaded.client.map_err(|error| describe_error(config, listener, &error));
+                let days = issues::days_left(&new.expiries);
+                tracing::info!(listener, days, "reloaded the certificate; new connections use it");
+                let subject =
+                    |keys: &LoadedKeys| keys.credential.names().map(|names| names.subject);
+                if self.connects && subject(&state.keys) != subject(&new) {
+                    self.subject_changes.fetch_add(1, Ordering::Relaxed);
+                }
+                state.keys = Arc::new(new);
+                state.caution = caution.map(|message| (Instant::now(), message));
                 (state.fingerprint, state.provided, state.problem) = (now, source.provided, None);
             }
-            // Keep the first message: it may contain the time, and each new one is logged.
+            // Keep the first message, because each new one is logged.
             Err(_) if is_retry => {}
             Err(error) => state.problem = Some(describe_error(config, listener, &error)),
         }
     }
-
-    fn days_to_expiry(&self) -> Option<i64> {
-        self.state.lock().names.as_ref().map(|names| days_until(names.not_after))
-    }
-
-    fn expiry_warning(&self) -> Option<String> {
-        let is_overdue = self.state.lock().lifetime?.is_renewal_overdue(now_seconds());
-        let days =
-            self.days_to_expiry().filter(|days| is_overdue && *days < EXPIRY_WARNING_DAYS)?;
-        let listener = &self.listener;
-        let when = match days {
-            ..0 => "has expired, and clients reject it".to_owned(),
-            0 => "expires within a day".to_owned(),
-            1 => "expires in a day".to_owned(),
-            _ => format!("expires in {days} days"),
-        };
-        Some(format!(
-            "the certificate of listener {listener} {when}; replace it. Ottla reloads key files \
-             without a restart, but not its configuration file or environment"
-        ))
-    }
 }
 
-fn now_seconds() -> i64 {
-    i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX)
-}
-
-fn days_until(seconds: i64) -> i64 {
-    (seconds - now_seconds()).div_euclid(24 * 60 * 60)
-}
-
-/// The listeners on other nodes that this node connects to: the controller and inter-broker listeners.
-fn peer_listeners(config: &BrokerConfig) -> Vec<&str> {
-    let controllers = config.controller_listener_names().first().map(String::as_str);
-    controllers.into_iter().chain([config.inter_broker_listener()]).collect()
-}
-
-fn load(source: &Source<'_>, serves: bool) -> Result<LoadedKeys, TlsError> {
-    let settings = source.settings()?;
-    let files = read_files(&settings)?;
-    let served = serves.then(|| settings.server_with_lifetime(&files)).transpose()?;
-    let (server, lifetime) = served.unzip();
-    Ok(LoadedKeys { server, lifetime, client: settings.client(&files), settings, files })
+fn start_error(config: &BrokerConfig, usage: Usage<'_>, error: &TlsError) -> StartError {
+    StartError::Tls(describe_error(config, usage.listener, error))
 }
 
 /// Formats an error with the listener's name. A setting that was set with a listener prefix is shown with it.

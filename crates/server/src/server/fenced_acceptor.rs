@@ -32,6 +32,10 @@ impl<A: Acceptor> Acceptor for Fenced<A> {
         self.inner.handshake_failed(peer, reason);
     }
 
+    fn handshake_timed_out(&self, peer: SocketAddr, reason: &str) {
+        self.inner.handshake_timed_out(peer, reason);
+    }
+
     fn full(&self) {
         self.inner.full();
     }
@@ -53,6 +57,10 @@ impl Connection for Fenced<Box<dyn Connection>> {
 
     fn frame(&mut self, frame: Bytes, now: Instant) {
         self.inner.frame(frame, now);
+    }
+
+    fn slow_disk(&self, head: &[u8]) -> Option<usize> {
+        self.inner.slow_disk(head)
     }
 
     fn begin_burst(&mut self) {

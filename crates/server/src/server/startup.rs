@@ -1,8 +1,8 @@
 //! Starts a node's components in order, up to the point where it serves clients.
 
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 
 use ottla_broker::{Broker, Env, OpenTask, Stage, StartBroker};
 use ottla_config::{BrokerConfig, keys};
@@ -32,7 +32,7 @@ use crate::network::acceptor::BrokerAcceptor;
 use crate::network::listeners::{self, Binding, Bindings};
 use crate::preflight::{self, Prepared};
 use crate::registry::RegistryListener;
-use crate::security::tls::{self, TlsKeys};
+use crate::security::tls::{KeyWatcher, TlsKeys};
 use crate::status::NodeStatus;
 use crate::testing::Fixture;
 
@@ -40,6 +40,7 @@ use crate::testing::Fixture;
 struct Resources {
     config: Arc<BrokerConfig>,
     keys: Arc<TlsKeys>,
+    key_watcher: KeyWatcher,
     bound: Bindings,
     admin: Option<TcpListener>,
     registry: Option<TcpListener>,
@@ -131,7 +132,11 @@ fn prepare(
         watcher: Mutex::default(),
     };
     let supervisor = Supervisor::new(services, controller_runtime)?;
-    Ok((supervisor, Resources { config, keys, bound, admin, registry, descriptors, disk, dirs }))
+    let key_watcher = KeyWatcher::new(&keys, &loaded.config, loaded.file.as_deref());
+    Ok((
+        supervisor,
+        Resources { config, keys, key_watcher, bound, admin, registry, descriptors, disk, dirs },
+    ))
 }
 
 /// Opens the broker and starts the services. Returns once the node accepts clients.
@@ -142,7 +147,8 @@ fn launch(
     is_ready: &Arc<AtomicBool>,
     is_fixture: bool,
 ) -> Result<Arc<NodeStatus>, StartError> {
-    let Resources { config, keys, bound, admin, registry, descriptors, disk, dirs } = resources;
+    let Resources { config, keys, key_watcher, bound, admin, registry, descriptors, disk, dirs } =
+        resources;
     let services = &*supervisor.services;
     let env = &services.env;
     let audit = env.audit.start(config.get(keys::OTTLA_AUDIT_LOG_FILE), config.node_id());
@@ -161,6 +167,8 @@ fn launch(
     let status = NodeStatus::new(&broker, &services.net, &keys, is_ready, &env.audit);
     env.set_health_monitor(&status.health);
     env.console.set(&status);
+    // Watch the keys from now on: a node that its peers reject waits below until the operator replaces them.
+    key_watcher.start(&broker, is_ready, runtime);
     let registry =
         registry.map(|socket| RegistryListener::start(socket, &status, &bound.broker, descriptors));
     *services.registry.lock() = registry.transpose()?;
@@ -192,7 +200,6 @@ fn launch(
     is_ready.store(true, Ordering::Release);
     node.serve(&services.net, bound.broker, &listeners::budget(&node.config), runtime)?;
     node.serve_controllers(controllers)?;
-    runtime.spawn(watch_keys(keys, Arc::downgrade(&broker)));
     let history = History::start(&node.status)?;
     *services.history.lock() = Some(history);
     lifecycle::check_running(&env.fail_stop)?;
@@ -273,19 +280,6 @@ impl Starting<'_> {
 
 fn advertised_controller(config: &BrokerConfig, bound: &Bindings) -> Vec<ottla_config::Listener> {
     listeners::advertised(config.advertised_controller_listeners(), &bound.controller)
-}
-
-/// Polls for changed TLS keys until the node stops.
-async fn watch_keys(keys: Arc<TlsKeys>, broker: Weak<Broker>) {
-    loop {
-        let (keys, broker) = (Arc::clone(&keys), Weak::clone(&broker));
-        let poll = move || broker.upgrade().map(|broker| keys.poll(&broker));
-        // Stop polling if the broker was dropped (`None`) or the runtime is shutting down (an error).
-        if !matches!(tokio::task::spawn_blocking(poll).await, Ok(Some(()))) {
-            return;
-        }
-        tokio::time::sleep(tls::POLL_INTERVAL).await;
-    }
 }
 
 /// Warns if a replication setting needs more brokers than the cluster has, which would make clients wait.

@@ -78,6 +78,18 @@ impl<'a> Source<'a> {
         hasher.finish()
     }
 
+    /// Whether both name the same key store and the same trust store.
+    pub(super) fn has_stores_of(&self, other: &Source<'_>) -> bool {
+        [
+            "ssl.keystore.location",
+            "ssl.keystore.key",
+            "ssl.truststore.location",
+            "ssl.truststore.certificates",
+        ]
+        .iter()
+        .all(|key| self.get(key) == other.get(key))
+    }
+
     fn get(&self, key: &str) -> Option<&str> {
         let Self { config, listener, provided, .. } = self;
         // Without a listener prefix, `ssl.client.auth` applies only to SSL listeners, not to SASL_SSL.
@@ -114,7 +126,7 @@ fn read_settings<'a>(get: impl Fn(&str) -> Option<&'a str>) -> Result<Settings, 
 }
 
 /// [`LocalHost`] without pipes and devices, on which a second read may block.
-struct RegularFiles;
+pub(super) struct RegularFiles;
 
 impl Host for RegularFiles {
     fn read(&self, path: &Path) -> Result<Vec<u8>, String> {

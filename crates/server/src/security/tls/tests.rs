@@ -1,3 +1,5 @@
+mod roles;
+
 use std::path::PathBuf;
 
 use ottla_client::providers::LocalHost;
@@ -45,9 +47,13 @@ impl Node {
             std::fs::write(self.dir.join("new"), text).unwrap();
             std::fs::rename(self.dir.join("new"), self.dir.join(file)).unwrap();
         }
-        (0..2).for_each(|_| self.keys.0[0].reload(&self.config, false));
-        let state = self.keys.0[0].state.lock();
-        (1970 + state.names.as_ref().unwrap().not_after / 31_556_952, state.problem.is_some())
+        (0..2)
+            .for_each(|_| self.keys.listeners[0].reload(&self.config, self.keys.standing(), false));
+        let state = self.keys.listeners[0].state.lock();
+        (
+            1970 + state.keys.credential.names().unwrap().not_after / 31_556_952,
+            state.problem.is_some(),
+        )
     }
 }
 
@@ -69,9 +75,9 @@ fn a_failed_provider_keeps_its_last_value_and_blocks_no_other_change() {
     node.renew(&renewed);
     std::fs::remove_file(node.dir.join("tls.key")).unwrap();
     let bundle = renewed[2].1.clone() + &issue(2103)[2].1;
-    let before = node.keys.client("PLAINTEXT").unwrap();
+    let before = node.keys.client(&node.config, "PLAINTEXT").unwrap();
     assert_eq!(node.renew(&[("ca.crt", bundle)]), (2102, false));
-    assert!(!Arc::ptr_eq(&before, &node.keys.client("PLAINTEXT").unwrap()));
+    assert!(!Arc::ptr_eq(&before, &node.keys.client(&node.config, "PLAINTEXT").unwrap()));
 }
 
 #[test]
