@@ -98,6 +98,13 @@ pub fn tests_frozen_leader(seed: u64) -> bool {
     Topology::of_seed(seed, Profile::Cluster { is_3_9: false }).0.tests_frozen_leader
 }
 
+/// Whether the seed begins with a node whose connections are rejected. This does not run the seed.
+#[doc(hidden)]
+#[must_use]
+pub fn has_rejected_node(seed: u64) -> bool {
+    Topology::of_seed(seed, Profile::Cluster { is_3_9: false }).0.has_rejected_node
+}
+
 /// Runs a seed.
 ///
 /// # Errors

@@ -127,6 +127,8 @@ pub(crate) struct Topology {
     pub(crate) tests_frozen_leader: bool,
     /// Whether the run has a fault that hits all nodes alike.
     pub(crate) has_correlated_fault: bool,
+    /// Whether the run begins with a node whose connections are rejected.
+    pub(crate) has_rejected_node: bool,
     /// Whether unclean recovery stops waiting for absent replicas, which may have the last copy of a record.
     pub(crate) has_recovery_timeout: bool,
     pub(crate) traffic: Traffic,
@@ -148,7 +150,11 @@ impl Topology {
         let mut rng = Rng::new(seed ^ 0x636c_7573_7465_7273);
         let topology = Self::new(profile, &mut rng).with_operations(profile, &mut Rng::new(seed));
         let is_busy = seed >= FIRST_BUSY_SEED && !profile.is_single_node();
-        let topology = if is_busy { topology.with_load(profile, &mut rng) } else { topology };
+        let topology = if is_busy {
+            topology.with_load(profile, &mut rng)
+        } else {
+            topology.with_rejected_node(profile, seed)
+        };
         let edge_cases = EdgeCases::of_seed(seed, profile, is_busy);
         (topology.with_edge_cases(edge_cases, profile, &mut rng), rng)
     }
@@ -187,6 +193,7 @@ impl Topology {
             tests_fast_failover: false,
             tests_frozen_leader: false,
             has_correlated_fault: false,
+            has_rejected_node: false,
             has_recovery_timeout: false,
             traffic: Traffic::default(),
             edge_cases: EdgeCases::default(),
@@ -232,6 +239,7 @@ impl Topology {
             tests_fast_failover: false,
             tests_frozen_leader: false,
             has_correlated_fault: false,
+            has_rejected_node: false,
             has_recovery_timeout: false,
             traffic: Traffic::default(),
             edge_cases: EdgeCases::default(),
@@ -298,6 +306,19 @@ impl Topology {
             has_recovery_timeout: is_plain_cluster && rng.chance(1, 5),
             ..drawn
         }
+    }
+
+    /// Gives a rejected node to some of the runs whose other voters are a majority. A separate generator keeps
+    /// this draw from changing a seed's others.
+    fn with_rejected_node(self, profile: Profile, seed: u64) -> Self {
+        let has_spare_voter = self.controllers >= 3 && !self.is_changing;
+        let has_exact_faults =
+            self.tests_fast_failover || self.tests_frozen_leader || self.has_correlated_fault;
+        let has_rejected_node = matches!(profile, Profile::Cluster { .. })
+            && has_spare_voter
+            && !has_exact_faults
+            && Rng::new(seed ^ 0x7265_6a65_6374).chance(1, 4);
+        Self { has_rejected_node, ..self }
     }
 
     /// Makes the run busy. Busy runs are few, so more of them have the options that operators use.

@@ -87,6 +87,10 @@ pub enum ViolationKind {
     DeadlineMissed,
     /// A share group received a released record before its retry backoff had ended, without a change of leader.
     RetryTooEarly,
+    /// A member of a share group acquired an offset for which it received no record.
+    AcquiredWithoutRecord,
+    /// A share group has a dead letter for a record that was neither rejected nor out of delivery attempts.
+    WrongDeadLetter,
 }
 
 /// The details of a violation.

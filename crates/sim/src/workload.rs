@@ -294,7 +294,7 @@ impl Workload {
             );
         }
         if self.has(Activity::RetryBackoff) {
-            all.push(Box::new(RetryingConsumer::new(rng)));
+            all.push(Box::new(RetryingConsumer::new(self.transactions.is_some(), rng)));
         }
         all
     }

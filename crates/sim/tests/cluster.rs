@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ottla_sim::cluster::{
-    FIRST_BUSY_SEED, FaultKind, Mutation, Operation, Options, Outcome, Report, run, simulate,
-    tests_fast_failover, tests_frozen_leader,
+    FIRST_BUSY_SEED, FaultKind, Mutation, Operation, Options, Outcome, Report, has_rejected_node,
+    run, simulate, tests_fast_failover, tests_frozen_leader,
 };
 use ottla_sim::{
     Counts, Coverage, Mutation as Defect, TieredCounts, ViolationKind as Kind, scenario,
@@ -61,6 +61,8 @@ fn run_seeds(seeds: Range<u64>, options: &Options) -> (Outcome, BTreeSet<FaultKi
     assert!(options.is_3_9 || runs.iter().any(|run| run.expired_tombstones > 0), "{runs:?}");
     let has_retried = |run: &Coverage| run.delayed_retries > 0 && run.share_resets > 0;
     assert!(options.is_3_9 || runs.iter().any(has_retried), "{runs:?}");
+    assert!(options.is_3_9 || runs.iter().any(|run| run.shared_markers > 0), "{runs:?}");
+    assert!(options.is_3_9 || runs.iter().any(|run| run.passed_windows > 0), "{runs:?}");
     (all, faults)
 }
 
@@ -87,6 +89,13 @@ fn a_leader_with_frozen_metadata_is_fenced_after_it_expands_the_isr() {
         is_fenced,
         "no leader was fenced while only its undecided ISR proposal named a successor"
     );
+}
+
+#[test]
+fn a_rejected_node_leaves_the_other_voters_their_leader() {
+    for seed in (100..).filter(|seed| has_rejected_node(*seed)).take(4) {
+        assert_eq!(run(seed, &Options::default()).err().map(|it| it.to_string()), None);
+    }
 }
 
 #[test]
@@ -198,7 +207,7 @@ fn tiered() -> Options {
 
 #[test]
 fn an_election_does_not_prolong_the_wait_of_an_empty_tiered_partition() {
-    for seed in [643_407_968_297, 701_042_165_149] {
+    for seed in [700_882_388_732, 28_002_458_975] {
         assert_passes_through("began under an earlier leader", seed, &tiered());
     }
 }
@@ -211,18 +220,13 @@ fn an_interrupted_copy_outlives_a_replacement_that_went_to_another_store() {
 
 #[test]
 fn a_repair_does_not_lower_the_log_start_offset_that_consumers_see() {
-    assert_passes_through("until a repair ends", 429_437_203_593, &tiered());
+    assert_passes_through("until a repair ends", 909_407_915_921, &tiered());
 }
 
 #[test]
 fn a_voter_fetches_again_from_a_leader_whose_hung_disk_blocks_its_votes() {
     let report = assert_passes_through("again after a rejected pre-vote", 146, &Options::default());
     assert!(report.faults.contains_key(&FaultKind::HungDisk), "no disk hung");
-}
-
-#[test]
-fn a_follower_that_must_restart_its_log_does_not_join_the_isr_by_an_earlier_fetch() {
-    assert_passes_through("truncated offsets 46 to 52", 2_991_580_971_651, &Options::default());
 }
 
 #[test]

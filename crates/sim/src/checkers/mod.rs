@@ -15,6 +15,7 @@ mod open_transactions;
 pub(crate) mod quorum;
 pub(crate) mod readded_replicas;
 mod recovery;
+pub(crate) mod rejected_node;
 mod responses;
 pub(crate) mod restart;
 pub(crate) mod tiered;

@@ -71,6 +71,9 @@ struct Queue {
     batches: VecDeque<Batch>,
     /// Whether a batch has failed. If so, the queued batches are sent again once none is in flight.
     rewind: bool,
+    /// Whether the last acknowledged batch was a retry whose first try the leader may not know. It then appends the batch
+    /// again, and expects that batch's successor next.
+    may_have_repeated: bool,
 }
 
 struct Batch {
@@ -78,6 +81,8 @@ struct Batch {
     sequence: i32,
     bytes: Bytes,
     first_sent_at: u64,
+    /// The lowest offset at which the log can have this batch.
+    offset_min: i64,
     in_flight: Option<i32>,
     tries: u32,
     /// The number of batches created after this one for the same partition.
@@ -186,12 +191,15 @@ impl Producer {
         let timestamp = if is_competing { cx.wall } else { cx.timestamp() };
         let bytes = records::padded_batch(&ids, timestamp, identity, codec, padding);
         let first_sent_at = cx.now;
+        let history = cx.model.ledger.partitions.get(&partition_id);
+        let offset_min = history.map_or(0, |history| history.next_offset_min());
         queue.batches.iter_mut().for_each(|batch| batch.newer += 1);
         queue.batches.push_back(Batch {
             ids,
             sequence,
             bytes,
             first_sent_at,
+            offset_min,
             in_flight: None,
             tries: 0,
             newer: 0,
@@ -294,6 +302,8 @@ impl Producer {
         if response.error_code == 0 {
             let Some(batch) = queue.batches.remove(position) else { return };
             queue.batches.iter_mut().take(position).for_each(|batch| batch.is_implied = true);
+            queue.may_have_repeated =
+                batch.tries > 1 && !cx.model.keeps_batch(partition_id, batch.offset_min);
             cx.model.counts.acknowledged += batch.ids.len() as u64;
             cx.model.coverage.pipelined_failovers += u64::from(
                 batch.newer + 1 == IN_FLIGHT_MAX && batch.first_broker != Some(request.broker),
@@ -418,7 +428,9 @@ impl Producer {
         partition_id: PartitionId,
         batch: &Batch,
     ) {
-        if !cx.model.survives(partition_id) {
+        if !cx.model.keeps_batch(partition_id, batch.offset_min)
+            || self.queues[&partition_id].may_have_repeated
+        {
             return;
         }
         if self.is_compacted_retry(cx, broker, partition_id, batch) {

@@ -75,6 +75,8 @@ impl Simulation {
             let is_false = |issue: &HealthIssue| {
                 matches!(issue.cause_name(), "corrupt-batch" | "stale-metadata" | "unopened-log")
                     && !issue.sentence.contains("failed to read it")
+                    // The summary of further issues names no batch.
+                    && !issue.sentence.ends_with("further ones are only counted")
             };
             if let Some(issue) = issues.find(is_false) {
                 self.model.violate(ViolationKind::RecordCorrupt.with(issue.sentence));

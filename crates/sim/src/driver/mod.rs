@@ -37,6 +37,7 @@ use crate::checkers::invariants::InvariantChecker;
 use crate::checkers::lost_deletes::LostDeletes;
 use crate::checkers::quorum::QuorumChecker;
 use crate::checkers::readded_replicas::Removals;
+use crate::checkers::rejected_node::RejectedNodeChecker;
 use crate::checkers::restart::RestartChecker;
 use crate::checkers::tiered::TieredChecker;
 use crate::faults::disaster::Disaster;
@@ -110,6 +111,7 @@ pub(crate) struct Simulation {
     pub(crate) quorum: QuorumChecker,
     pub(crate) availability: AvailabilityChecker,
     pub(crate) failover: FailoverChecker,
+    pub(crate) rejected_node: RejectedNodeChecker,
     pub(crate) tiered: TieredChecker,
     pub(crate) deadlines: DeadlineChecker,
     pub(crate) record_ages: RecordAges,
@@ -183,6 +185,7 @@ impl Simulation {
             quorum: QuorumChecker::new(topology, mutation),
             availability: AvailabilityChecker::new(topology),
             failover: FailoverChecker::default(),
+            rejected_node: RejectedNodeChecker::default(),
             tiered: TieredChecker::default(),
             deadlines: DeadlineChecker::default(),
             record_ages: RecordAges::default(),
@@ -312,6 +315,7 @@ impl Simulation {
         self.check_repair()?;
         self.check_fast_failover()?;
         self.check_correlated()?;
+        self.check_rejected_node()?;
         self.check_progress()
     }
 

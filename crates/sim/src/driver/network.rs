@@ -6,7 +6,8 @@ use bytes::Bytes;
 use ottla_broker::ListenerKind;
 use ottla_protocol::ApiKeys;
 use ottla_protocol::codec::Message;
-use ottla_protocol::messages::VoteRequest;
+use ottla_protocol::frame::{decode_response, response_frame};
+use ottla_protocol::messages::{ApiVersionsRequest, VoteRequest};
 use ottla_testkit::Rng;
 
 use super::peers::PeerKey;
@@ -99,11 +100,21 @@ pub(crate) struct NetworkPartition {
     pub(crate) until: u64,
 }
 
+/// A node whose connections to or from the other nodes are accepted, and closed at each request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Rejection {
+    pub(crate) node: NodeId,
+    pub(crate) is_outgoing: bool,
+    pub(crate) is_incoming: bool,
+    pub(crate) until: u64,
+}
+
 #[derive(Default)]
 pub(crate) struct Network {
     pub(crate) sockets: BTreeMap<ConnectionId, Socket>,
     pub(crate) next_connection: ConnectionId,
     pub(crate) partitions: Vec<NetworkPartition>,
+    pub(crate) rejection: Option<Rejection>,
     /// Connections between nodes are refused until this time.
     pub(crate) refuses_until: u64,
     /// The closed connections that may still deliver an EndTxn or a TxnOffsetCommit below version 5.
@@ -209,10 +220,12 @@ impl Network {
             };
         }
         let latency_max = *rng.pick(&[0, 100, 2_000, 2_000, 20_000, 20_000, 100_000]);
+        let flakiness = *rng.pick(&[None, None, None, None, Some(1000), Some(150)]);
         let network = Self {
             latency_min: latency_max / 4,
             latency_max,
-            flakiness: *rng.pick(&[None, None, None, None, Some(1000), Some(150)]),
+            // With lost packets, any voter may start an election, so a rejected node could not be blamed for one.
+            flakiness: flakiness.filter(|_| !topology.has_rejected_node),
             legacy_voters: topology
                 .controllers()
                 .filter(|_| topology.is_3_9 && rng.chance(1, 2))
@@ -241,6 +254,37 @@ impl Network {
         self.legacy_voters.contains(&node)
             && api_of(frame) == ApiKeys::Vote
             && frame[2..4] == newest
+    }
+
+    pub(crate) const fn has_legacy_voters(&self) -> bool {
+        !self.legacy_voters.is_empty()
+    }
+
+    /// Removes pre-votes from the ApiVersions response of a node that imitates Kafka 3.9. Returns any other
+    /// response unchanged.
+    pub(crate) fn response_of(&self, node: NodeId, request: &[u8], response: Bytes) -> Bytes {
+        if !self.legacy_voters.contains(&node) || api_of(request) != ApiKeys::ApiVersions {
+            return response;
+        }
+        let version = i16::from_be_bytes([request[2], request[3]]);
+        let correlation_id = correlation_of(&response);
+        let (_, mut body) =
+            decode_response::<ApiVersionsRequest>(response, version).expect("a valid response");
+        for api in body.api_keys.iter_mut().filter(|api| api.api_key == ApiKeys::Vote.key()) {
+            api.max_version -= 1;
+        }
+        let frame = response_frame(ApiKeys::ApiVersions, version, correlation_id, &body);
+        frame.expect("a valid response").bytes.slice(4..)
+    }
+
+    /// Whether the server closes this connection instead of reading a request.
+    pub(crate) fn is_rejected(&self, id: ConnectionId, now: u64) -> bool {
+        let Some(rejection) = self.rejection.filter(|it| now < it.until) else { return false };
+        let Some(socket) = self.sockets.get(&id) else { return false };
+        let Origin::Node(client, _) = socket.origin else { return false };
+        let is_outgoing = rejection.is_outgoing && client == rejection.node;
+        let is_incoming = rejection.is_incoming && socket.to.node == rejection.node;
+        is_outgoing || is_incoming
     }
 
     /// The travel time of a packet. It is never zero, so that time passes in every exchange.

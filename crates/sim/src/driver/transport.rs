@@ -175,8 +175,10 @@ impl Simulation {
             };
             process.connections.insert(id, accepted);
         }
-        let is_known = !self.network.is_unknown_to(to.node, &frame);
-        let Some(accepted) = self.accepted(to.node, id).filter(|_| is_known) else {
+        if self.network.is_unknown_to(to.node, &frame) || self.network.is_rejected(id, self.now) {
+            return self.transmit(id, Direction::ToClient, Packet::Close);
+        }
+        let Some(accepted) = self.accepted(to.node, id) else {
             return self.transmit(id, Direction::ToClient, Packet::Close);
         };
         let api = api_of(&frame);
@@ -296,6 +298,7 @@ impl Simulation {
             if let Err(violation) = self.quorum.check_vote(node, &request, &frame) {
                 self.model.violate(violation);
             }
+            let frame = self.network.response_of(node, &request, frame);
             self.transmit(id, Direction::ToClient, Packet::Frame(frame));
             self.trigger(id, Trigger { api: api_of(&request), direction: Direction::ToClient });
         } else {

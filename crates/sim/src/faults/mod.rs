@@ -5,6 +5,7 @@ mod correlated;
 pub(crate) mod disaster;
 mod edge_cases;
 mod file_damage;
+pub(crate) mod rejection;
 pub(crate) mod schedule;
 pub(crate) mod tiered;
 mod wrong_store;
@@ -76,6 +77,9 @@ impl Simulation {
         self.clients.run_at_full_speed(4 * SECOND);
         let mut faults = schedule::draw(self.topology, &self.workload, &mut self.rng);
         faults.extend(edge_cases::draw(self.topology, &mut self.rng));
+        if self.topology.has_rejected_node {
+            rejection::add(&mut faults, self.topology, &mut self.rng);
+        }
         for (at, fault) in faults {
             self.faults.until = self.faults.until.max(at + AFTERMATH);
             self.at(at, Event::Fault(fault));
@@ -246,6 +250,7 @@ impl Simulation {
                 machine.slow_until = machine.slow_until.max(end);
                 self.network.slow_until.insert(id, end);
             }
+            Variant::RejectedConnections(rejected) => self.reject_connections(id, rejected, end),
             Variant::FullMetadataLog => {
                 machine.storage.set_fault(Some(DiskFault::FullMetadataLog));
                 return FollowUp::Repair;

@@ -4,6 +4,7 @@ use ottla_protocol::ApiKeys;
 use ottla_testkit::Rng;
 
 use super::correlated::{self, Correlated};
+use super::rejection::Rejected;
 use crate::driver::network::Direction;
 use crate::time::SECOND;
 use crate::topology::{NodeId, Topology};
@@ -144,6 +145,8 @@ pub(crate) enum Variant {
     Isolation,
     /// The node is slow, and its peers' responses take up to a second longer to reach it.
     SlowLinks,
+    /// The node's connections to or from the others are closed at their first request.
+    RejectedConnections(Rejected),
     /// The metadata log has no space.
     FullMetadataLog,
     /// A fault on all nodes, and whether no other fault overlaps it.

@@ -199,6 +199,8 @@ impl Assignments {
 pub(crate) struct DeadLetters {
     /// Whether all brokers know the group's dead-letter topic.
     pub(crate) is_enabled: bool,
+    /// The records for which a rejection was sent, and those among them for which it was confirmed.
+    pub(crate) requested: BTreeSet<(i32, i64)>,
     pub(crate) rejected: BTreeSet<(i32, i64)>,
     pub(crate) written: BTreeSet<(i32, i64)>,
 }

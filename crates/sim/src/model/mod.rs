@@ -209,6 +209,10 @@ pub struct Coverage {
     pub delayed_retries: u64,
     /// Resets of a share group's offset while records waited for their retry backoff.
     pub share_resets: u64,
+    /// Records that a share group acquired right after a transaction marker.
+    pub shared_markers: u64,
+    /// Records that a share group acquired more than its window after a record that waited for its retry backoff.
+    pub passed_windows: u64,
 }
 
 impl std::ops::AddAssign for Counts {
@@ -370,6 +374,13 @@ impl Model {
     pub(crate) fn survives(&self, (topic, index): PartitionId) -> bool {
         self.topics.get(&topic).is_none_or(|topic| !topic.retention)
             && self.ledger.partitions.get(&(topic, index)).is_some_and(Partition::is_complete)
+    }
+
+    /// Whether a broker must recognize every retry of a batch whose offset is at least `offset_min`.
+    pub(crate) fn keeps_batch(&self, partition_id: PartitionId, offset_min: i64) -> bool {
+        let history = self.ledger.partitions.get(&partition_id);
+        self.topics.get(&partition_id.0).is_none_or(|topic| !topic.retention)
+            && history.is_some_and(|history| history.keeps_batches_from(offset_min))
     }
 
     pub(crate) fn cleanup(&self, (topic, _): PartitionId) -> CleanupPolicy {

@@ -162,11 +162,21 @@ impl Partition {
         self.delete_requested.max(self.expired)
     }
 
+    /// The lowest offset that a new batch can get, unless records are lost.
+    pub(crate) fn next_offset_min(&self) -> i64 {
+        self.high_watermark.max(self.durable_end)
+    }
+
     /// Whether no acknowledged record may have been lost or deleted, except by compaction.
     pub(crate) fn is_complete(&self) -> bool {
+        self.keeps_batches_from(0)
+    }
+
+    /// Whether no acknowledged record may have been lost, and none from `offset` on deleted, except by compaction.
+    pub(crate) fn keeps_batches_from(&self, offset: i64) -> bool {
         (self.always_synced || self.durability == Durability::Replicated)
             && !self.has_lost_producers
-            && self.start_max() == 0
+            && self.start_max() <= offset
             && !self.may_end_before(i64::MAX)
     }
 

@@ -13,6 +13,9 @@ use crate::time::SECOND;
 use crate::violation::{Violation, ViolationKind};
 use crate::workload::{Activity, GROUP_MEMBERS};
 
+/// `group.share.delivery.count.limit` of the simulated brokers.
+const DELIVERY_COUNT_LIMIT: i16 = 10;
+
 /// The longest `transaction.timeout.ms` of a client, and the interval at which the coordinator checks it.
 const TRANSACTION_LIFETIME: u64 = 25 * SECOND;
 /// The longest pause of an erratic group member, and three of its heartbeats.
@@ -105,7 +108,18 @@ impl Simulation {
                     .zip(header(&record, "__dlq.errors.offset"));
                 let source = source
                     .ok_or_else(|| corrupt(format!("offset {} names no source", record.offset)))?;
-                self.model.dead_letters.written.insert(source);
+                let group: String = header(&record, "__dlq.errors.group").unwrap_or_default();
+                let count: i16 = header(&record, "__dlq.errors.delivery.count").unwrap_or(0);
+                let is_rejecting = group == Protocol::Share.group();
+                let is_rejected =
+                    is_rejecting && self.model.dead_letters.requested.contains(&source);
+                if !is_rejected && count < DELIVERY_COUNT_LIMIT {
+                    return Err(ViolationKind::WrongDeadLetter.with(format!(
+                        "{group} has a dead letter for offset {} of partition {} after {count} deliveries",
+                        source.1, source.0
+                    )));
+                }
+                self.model.dead_letters.written.extend(is_rejecting.then_some(source));
             }
             self.deadlines.dead_letters_read = batch.last_offset + 1;
         }

@@ -49,7 +49,9 @@ impl Simulation {
                 format!("{name} to {:?} without {:?}", partition.replicas, partition.removing);
             found.push(Operation::Reassignment.of(subject, replicas, catch_up));
         } else if partition.leader != preferred && partition.isr.contains(&preferred) {
-            let subject = format!("{name} to {preferred}");
+            // As in Kafka, a new active controller starts the interval again.
+            let subject =
+                format!("{name} to {preferred} after {} quorum elections", self.quorum.elections());
             found.push(Operation::LeaderBalance.of(subject, &[preferred], BALANCE_INTERVAL));
         }
     }

@@ -5,6 +5,7 @@ pub(crate) mod member;
 pub(crate) mod offset_committer;
 pub(crate) mod retrying_consumer;
 pub(crate) mod share_consumer;
+mod share_fetch;
 
 use bytes::Bytes;
 use ottla_protocol::messages::FindCoordinatorRequest;

@@ -1,5 +1,7 @@
 //! Consumes one partition for a share group with a retry backoff. It releases many records, closes its session, and
 //! resets the group's offset. No record may be lost or stuck, and none may come early from the same leader epoch.
+//!
+//! In half of the runs with transactions, it consumes a topic with markers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +10,11 @@ use ottla_protocol::messages as m;
 use ottla_protocol::messages::share_fetch_response::AcquiredRecords;
 use ottla_testkit::Rng;
 
+use super::share_fetch::check_records;
+use crate::clients::admin::settings::DEAD_LETTER_TOPIC_NAME;
 use crate::clients::{Client, Connections, Context};
-use crate::model::{BrokerNumber, GROUPS, Model, PartitionId, TOPIC};
+use crate::model::{BrokerNumber, DEAD_LETTERS, GROUPS, JOURNAL, Model, PartitionId, TOPIC};
+use crate::records::Entry;
 use crate::time::SECOND;
 use crate::violation::ViolationKind;
 
@@ -25,9 +30,12 @@ const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 /// Far below the delivery count limit, which lost responses use up too.
 const RELEASES_MAX: i16 = 3;
+/// `share.partition.max.record.locks`.
+const WINDOW: i64 = 100;
 
 pub(crate) struct RetryingConsumer {
     connections: Connections,
+    topic: &'static str,
     initial_ms: u64,
     max_ms: u64,
     /// The request in flight, or else the next one.
@@ -44,6 +52,8 @@ pub(crate) struct RetryingConsumer {
     released: BTreeMap<i64, (i16, u64)>,
     /// The offsets whose latest delivery the consumer has accepted.
     accepted: BTreeSet<i64>,
+    /// The offsets whose acceptance has failed. It may still be stored, even after the release of a later delivery.
+    unconfirmed: BTreeSet<i64>,
     /// The highest offset that a reset has requested. The group may never receive earlier ones.
     floor: i64,
     has_recovered: bool,
@@ -66,10 +76,11 @@ enum Step {
 }
 
 impl RetryingConsumer {
-    pub(crate) fn new(rng: &mut Rng) -> Self {
+    pub(crate) fn new(has_transactions: bool, rng: &mut Rng) -> Self {
         let initial_ms = rng.between(50, 1500);
         Self {
             connections: Connections::default(),
+            topic: if has_transactions && initial_ms.is_multiple_of(2) { JOURNAL } else { TOPIC },
             initial_ms,
             max_ms: rng.between(initial_ms, 4000),
             step: Step::Configure,
@@ -81,13 +92,15 @@ impl RetryingConsumer {
             sent_at: 0,
             released: BTreeMap::new(),
             accepted: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
             floor: 0,
             has_recovered: false,
         }
     }
 
     fn send(&mut self, cx: &mut Context<'_>) {
-        let leader = (cx.model.leaders.leader(TOPIC, 0), cx.model.leaders.leader_epoch(TOPIC, 0));
+        let leader =
+            (cx.model.leaders.leader(self.topic, 0), cx.model.leaders.leader_epoch(self.topic, 0));
         if leader != self.leader {
             self.leader = leader;
             self.restart();
@@ -118,14 +131,16 @@ impl RetryingConsumer {
 
     fn configure(&mut self, cx: &mut Context<'_>) {
         use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+        let has_dead_letters = !cx.model.partitions_of(DEAD_LETTERS).is_empty();
         let settings = [
-            (BACKOFF, self.initial_ms),
-            ("ottla.share.retry.backoff.max.ms", self.max_ms),
-            ("share.partition.max.record.locks", 100),
+            (BACKOFF, self.initial_ms.to_string()),
+            ("ottla.share.retry.backoff.max.ms", self.max_ms.to_string()),
+            ("share.partition.max.record.locks", WINDOW.to_string()),
+            (DEAD_LETTER_TOPIC_NAME, if has_dead_letters { DEAD_LETTERS } else { "" }.to_owned()),
         ];
-        let config = |(name, value): (&str, u64)| AlterableConfig {
+        let config = |(name, value): (&str, String)| AlterableConfig {
             name: name.into(),
-            value: Some(value.to_string().into()),
+            value: Some(value.into()),
             ..Default::default()
         };
         let resources = vec![AlterConfigsResource {
@@ -150,7 +165,7 @@ impl RetryingConsumer {
         let partitions =
             vec![r::AlterShareGroupOffsetsRequestPartition { start_offset, ..Default::default() }];
         let topics = vec![r::AlterShareGroupOffsetsRequestTopic {
-            topic_name: TOPIC.into(),
+            topic_name: self.topic.into(),
             partitions,
             ..Default::default()
         }];
@@ -170,7 +185,7 @@ impl RetryingConsumer {
             ..Default::default()
         }];
         let topics =
-            vec![ListOffsetsTopic { name: TOPIC.into(), partitions, ..Default::default() }];
+            vec![ListOffsetsTopic { name: self.topic.into(), partitions, ..Default::default() }];
         self.connections.send(
             cx,
             LIST_OFFSETS,
@@ -179,7 +194,7 @@ impl RetryingConsumer {
     }
 
     fn fetch(&mut self, cx: &mut Context<'_>) {
-        let (topic_id, _) = partition_id(cx.model);
+        let (topic_id, _) = self.partition_id(cx.model);
         let request = m::ShareFetchRequest {
             group_id: Some(GROUP.into()),
             member_id: Some("member".into()),
@@ -230,7 +245,7 @@ impl RetryingConsumer {
         let partitions =
             vec![AcknowledgePartition { acknowledgement_batches, ..Default::default() }];
         let topics = vec![AcknowledgeTopic {
-            topic_id: partition_id(cx.model).0,
+            topic_id: self.partition_id(cx.model).0,
             partitions,
             ..Default::default()
         }];
@@ -262,6 +277,9 @@ impl RetryingConsumer {
                 let is_done = response.responses.first()?.partitions.first()?.error_code == 0;
                 cx.model.coverage.share_resets += u64::from(is_done && !self.released.is_empty());
                 self.released.clear();
+                if is_done {
+                    self.unconfirmed.clear();
+                }
                 is_done.then_some(Step::VerifyConfig)
             }
             Step::VerifyConfig => {
@@ -303,7 +321,9 @@ impl RetryingConsumer {
             return None;
         }
         self.has_recovered = cx.model.stopping;
+        check_records(cx.model, self.partition_id(cx.model), &data);
         self.acquired = data.acquired_records;
+        self.count_coverage(cx.model);
         let mut early = None;
         for range in &self.acquired {
             for offset in range.first_offset..=range.last_offset {
@@ -333,6 +353,18 @@ impl RetryingConsumer {
         })
     }
 
+    fn count_coverage(&self, model: &mut Model) {
+        let history = &model.ledger.partitions[&self.partition_id(model)];
+        let oldest_waiting = self.released.keys().next().copied().unwrap_or(i64::MAX);
+        for range in &self.acquired {
+            let before = history.entry(range.first_offset - 1);
+            model.coverage.shared_markers +=
+                u64::from(matches!(before, Some(Entry::Marker { .. })));
+            model.coverage.passed_windows +=
+                u64::from(range.first_offset - oldest_waiting > WINDOW);
+        }
+    }
+
     fn on_acknowledge(&mut self, cx: &mut Context<'_>, frame: Bytes) -> Option<()> {
         let response = cx.decode::<m::ShareAcknowledgeRequest>(frame, VERSION)?;
         if response.responses.first()?.partitions.first()?.error_code != 0 {
@@ -344,6 +376,7 @@ impl RetryingConsumer {
             let delay_ms = (self.initial_ms << (count - 1)).min(self.max_ms);
             self.released.insert(offset, (count, self.sent_at + delay_ms * SECOND / 1000));
         }
+        self.acknowledgements.clear();
         Some(())
     }
 
@@ -352,15 +385,17 @@ impl RetryingConsumer {
         if !matches!(self.step, Step::Configure | Step::Reset) {
             self.step = Step::VerifyConfig;
         }
+        let accepted = self.acknowledgements.drain(..).filter(|(.., kind)| *kind == ACCEPT);
+        self.unconfirmed.extend(accepted.map(|(offset, ..)| offset));
         self.session_epoch = 0;
         self.has_recovered = false;
         self.acquired.clear();
         self.released.clear();
     }
-}
 
-fn partition_id(model: &Model) -> PartitionId {
-    model.partitions_of(TOPIC)[0]
+    fn partition_id(&self, model: &Model) -> PartitionId {
+        model.partitions_of(self.topic)[0]
+    }
 }
 
 impl Client for RetryingConsumer {
@@ -389,13 +424,24 @@ impl Client for RetryingConsumer {
         if !self.has_recovered {
             return Some(format!("a successful fetch; its step is {:?}", self.step));
         }
-        let history = model.ledger.partitions.get(&partition_id(model))?;
+        let history = model.ledger.partitions.get(&self.partition_id(model))?;
         let first = history.start_max().max(self.floor);
-        let is_retained = |id| history.survives_compaction(id);
+        // Compaction removes aborted records, whatever their keys are.
+        let is_retained = |id| {
+            history.survives_compaction(id)
+                && (!history.cleanup.compacts() || model.is_committed(Entry::Record(id)))
+        };
+        // The group does not return to the offset of a marker that a lossy truncation has given to a record.
+        let may_be_reused =
+            |offset: i64| history.is_transactional && history.may_end_before(offset + 1);
         let mut offsets =
-            history.acknowledged.iter().filter(|(id, _)| is_retained(**id)).map(|(_, at)| at);
-        let missing =
-            offsets.find(|offset| **offset >= first && !self.accepted.contains(offset))?;
+            history.acknowledged.iter().filter(|(id, _)| is_retained(**id)).map(|(_, at)| *at);
+        let missing = offsets.find(|offset| {
+            *offset >= first
+                && !self.accepted.contains(offset)
+                && !self.unconfirmed.contains(offset)
+                && !may_be_reused(*offset)
+        })?;
         Some(format!("the last delivery of offset {missing}"))
     }
 
@@ -414,7 +460,7 @@ mod tests {
 
     #[test]
     fn a_failure_excuses_an_early_retry_but_no_missing_delivery() {
-        let mut consumer = RetryingConsumer::new(&mut Rng::new(0));
+        let mut consumer = RetryingConsumer::new(false, &mut Rng::new(0));
         consumer.released.insert(7, Default::default());
         consumer.restart();
         assert!(consumer.released.is_empty());

@@ -4,18 +4,18 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
 };
 use ottla_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::share_fetch_response::AcquiredRecords;
 use ottla_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
-use ottla_protocol::{ErrorCode, Records};
 
 use super::member::Protocol;
+use super::share_fetch::check_records;
 use crate::clients::{Client, Connections, Context, check_retriable};
 use crate::model::{ANY, BrokerNumber, Model, PartitionId, SHARE_STATES, TOPIC};
-use crate::records;
 use crate::time::SECOND;
 use crate::violation::ViolationKind;
 
@@ -103,6 +103,9 @@ impl ShareConsumer {
         };
         // Reject one record at a time, which causes the most writes of dead letters.
         let ranges = if kind == REJECT { &self.acquired[..1] } else { &self.acquired };
+        if kind == REJECT {
+            cx.model.dead_letters.requested.insert((self.index, ranges[0].first_offset));
+        }
         let batch = |range: &AcquiredRecords| AcknowledgementBatch {
             first_offset: range.first_offset,
             last_offset: if kind == REJECT { range.first_offset } else { range.last_offset },
@@ -135,13 +138,8 @@ impl ShareConsumer {
             self.reset();
             return self.on_error(cx, code);
         }
-        if let Some(Records::Bytes(bytes)) = data.as_ref().and_then(|data| data.records.as_ref()) {
-            let partition_id = self.partition_id(cx.model);
-            cx.model.check(partition_id, |partition, sent| {
-                let entries = records::open_all(bytes)
-                    .map_err(|cause| ViolationKind::RecordCorrupt.with(cause))?;
-                partition.fetched(partition_id, &entries, sent)
-            });
+        if let Some(data) = &data {
+            check_records(cx.model, self.partition_id(cx.model), data);
         }
         self.has_recovered = cx.model.stopping;
         self.acquired = data.map(|data| data.acquired_records).unwrap_or_default();

@@ -76,10 +76,11 @@ impl Producer {
         if code != ErrorCode::OutOfOrderSequenceNumber.code() {
             return None;
         }
-        if !cx.model.survives(partition_id) {
+        let batches = &self.queues[&partition_id].batches;
+        if !cx.model.keeps_batch(partition_id, batches[0].offset_min) {
             return Some(ErrorAction::Renew);
         }
-        let batch = &self.queues[&partition_id].batches[position];
+        let batch = &batches[position];
         if self.is_compacted_retry(cx, broker, partition_id, batch) {
             cx.model.coverage.compacted_retries += 1;
             // librdkafka would now duplicate the records. Dropping them keeps the check of duplicates strict.

@@ -113,7 +113,8 @@ fn a_partition_must_know_its_producers_unless_it_may_have_lost_their_batches() {
     let intact = || acknowledged(&[10]);
     assert!(intact().is_complete());
     assert!(Partition { has_damaged_replica: true, ..intact() }.is_complete());
-    assert!(!Partition { delete_requested: 1, ..intact() }.is_complete());
+    let trimmed = Partition { delete_requested: 1, ..intact() };
+    assert!(!trimmed.is_complete() && trimmed.keeps_batches_from(1));
     assert!(!Partition { destroyed: [(0, 10)].into(), ..intact() }.is_complete());
     assert!(!Partition { durability: Durability::Unsynced, ..intact() }.is_complete());
 }

@@ -13,7 +13,7 @@ use bytestring::ByteString;
 use super::TxnConfig;
 use crate::clients::{Connections, Context, LateDelivery};
 use crate::edge_cases::LATE_MAX;
-use crate::model::{Content, Instance, PartitionId, Sent, TxnNumber};
+use crate::model::{BrokerNumber, Content, Instance, PartitionId, Sent, TxnNumber};
 use crate::records::{self, ProducerFields, RecordId};
 
 /// The most batches that a partition may have from its oldest unacknowledged batch on, because the broker
@@ -94,6 +94,7 @@ enum Control {
 }
 
 struct InFlightProduce {
+    broker: BrokerNumber,
     sent: u64,
     timeout_ms: i32,
     partition_ids: Vec<(PartitionId, ByteString)>,

@@ -18,7 +18,7 @@ use super::{
     Batch, Control, FENCE_LATE_MAX, IN_FLIGHT_MAX, InFlightProduce, Phase, TxnProtocol, TxnSession,
 };
 use crate::clients::Context;
-use crate::model::{GROUPS, PartitionId, TRANSACTIONS};
+use crate::model::{BrokerNumber, GROUPS, PartitionId, TRANSACTIONS};
 use crate::mutation::Mutation;
 use crate::records;
 
@@ -237,11 +237,16 @@ impl TxnSession {
             if cx.rng.chance(1, 3) {
                 chosen = chosen.into_iter().take(1).collect();
             }
-            self.send_batches(cx, &chosen);
+            self.send_batches(cx, leader, &chosen);
         }
     }
 
-    fn send_batches(&mut self, cx: &mut Context<'_>, chosen: &BTreeSet<usize>) {
+    fn send_batches(
+        &mut self,
+        cx: &mut Context<'_>,
+        broker: BrokerNumber,
+        chosen: &BTreeSet<usize>,
+    ) {
         let (mut partition_ids, mut topic_data) = (Vec::new(), Vec::new());
         for &at in chosen {
             self.tried(cx, at);
@@ -270,12 +275,15 @@ impl TxnSession {
             ..Default::default()
         };
         let correlation = self.connections.send(cx, self.produce_version, &request);
+
         for &at in chosen {
             self.batches[at].in_flight = Some(correlation);
         }
         self.mark_started(cx);
-        self.produces
-            .insert(correlation, InFlightProduce { sent: cx.now, timeout_ms, partition_ids });
+        self.produces.insert(
+            correlation,
+            InFlightProduce { broker, sent: cx.now, timeout_ms, partition_ids },
+        );
     }
 
     fn tried(&mut self, cx: &mut Context<'_>, at: usize) {

@@ -11,7 +11,7 @@ use ottla_protocol::messages::{
 use super::requests::{ADD_OFFSETS, ADD_PARTITIONS, FIND, INIT};
 use super::{Batch, Control, InFlightProduce, Phase, TxnProtocol, TxnSession};
 use crate::clients::Context;
-use crate::model::PartitionId;
+use crate::model::{BrokerNumber, PartitionId};
 use crate::violation::ViolationKind;
 
 /// The last usable epoch. The transaction after it uses a new producer id.
@@ -335,7 +335,7 @@ impl TxnSession {
             // Abort if the partition may have lost the producer's batches, or the producer may be fenced.
             Some(ErrorCode::OutOfOrderSequenceNumber)
                 if !cx.model.survives(partition_id)
-                    || cx.model.cleanup(partition_id).compacts()
+                    || is_compacted_retry(cx, request.broker, &self.batches[at])
                     || self.may_be_fenced(cx) =>
             {
                 ErrorAction::Abort
@@ -352,6 +352,14 @@ impl TxnSession {
         self.rewind.insert(partition_id);
         self.conclude(cx, action);
     }
+}
+
+/// Whether compaction may have removed a retried batch before `broker` copied the log.
+fn is_compacted_retry(cx: &Context<'_>, broker: BrokerNumber, batch: &Batch) -> bool {
+    let copied_at = cx.model.copied_at.get(&(broker, batch.partition_id));
+    batch.tries > 1
+        && cx.model.cleanup(batch.partition_id).compacts()
+        && copied_at.is_some_and(|at| *at >= batch.first_sent_at)
 }
 
 fn acknowledge(cx: &mut Context<'_>, batch: &Batch, base: i64) {
