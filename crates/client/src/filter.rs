@@ -65,6 +65,16 @@ pub fn json_member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
     json::find(object, &[name.to_owned()])
 }
 
+/// Returns the value of a header in which Spring for Apache Kafka writes a big-endian number.
+fn spring_number(name: &str, value: &[u8]) -> Option<i64> {
+    let field = name.strip_prefix("kafka_dlt-original-").or(name.strip_prefix("kafka_original-"))?;
+    match field {
+        "partition" => Some(i32::from_be_bytes(value.try_into().ok()?).into()),
+        "offset" | "timestamp" => Some(i64::from_be_bytes(value.try_into().ok()?)),
+        _ => None,
+    }
+}
+
 fn parse_time(text: &[u8]) -> Option<DateTime<FixedOffset>> {
     DateTime::parse_from_rfc3339(str::from_utf8(text).ok()?).ok()
 }
@@ -132,7 +142,13 @@ impl Condition {
         if named.peek().is_none() {
             return self.holds(None);
         }
-        named.any(|header| self.holds_at(header.value.as_deref(), &[]))
+        named.any(|header| {
+            let value = header.value.as_deref();
+            match value.and_then(|value| spring_number(name, value)) {
+                Some(number) => self.holds(Some(number.to_string().as_bytes())),
+                None => self.holds_at(value, &[]),
+            }
+        })
     }
 
     fn holds(&self, data: Option<&[u8]>) -> bool {

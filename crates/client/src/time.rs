@@ -150,11 +150,14 @@ const PARTS_MS: [i64; 5] = [7 * DAY_MS, DAY_MS, 3_600_000, 60_000, 1000];
 /// The text is not such a duration. Months and years are rejected because their length varies.
 pub fn parse_iso_duration(text: &str) -> Result<i64, String> {
     iso_duration(text).ok_or_else(|| {
-        let months = "; months and years have no fixed length: use days, and PT1M for a minute";
         let letters = text.trim_start_matches(['-', '+', 'P', 'p']);
         let date = letters.split(['T', 't']).next().unwrap_or_default();
-        let hint = if date.contains(['M', 'm', 'Y', 'y']) { months } else { "" };
-        format!("invalid duration {text}: expected a duration such as P7D, PT1H30M or PT0.5S{hint}")
+        if date.contains(['M', 'm', 'Y', 'y']) {
+            return format!(
+                "invalid duration {text}: months and years have no fixed length; write days, such as P180D"
+            );
+        }
+        format!("invalid duration {text}: expected a duration such as P7D, PT1H30M or PT0.5S")
     })
 }
 
@@ -189,7 +192,10 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
         return parse_iso_duration(text);
     }
     let wrong = || {
-        format!("invalid duration {text}: expected a duration such as PT1H30M, 1h30m, 7d or 90s")
+        format!(
+            "invalid duration {text}: expected a duration such as 90s, 30min, 12h or 7d. Months and years have no \
+             fixed length; write days, such as 180d"
+        )
     };
     let mut rest = text;
     let mut total: i64 = 0;
@@ -323,6 +329,12 @@ mod tests {
         assert!(parse_timeout("-PT2M").is_err());
         assert!(parse_iso_duration("1h").is_err());
         assert!(parse_iso_duration("P1M").unwrap_err().contains("months"));
+        let lone_m = Regex::new(r"\dm\b").unwrap();
+        for text in ["6M", "6mo", "P6M", "1y"] {
+            let error = parse_duration(text).unwrap_err().to_lowercase();
+            let advice = error.split_once(": ").unwrap().1;
+            assert!(advice.contains("180d") && !lone_m.is_match(advice), "{error}");
+        }
         assert_eq!(show_duration(26 * 3_600_000 + 5), "1d 2h");
         assert_eq!(show_duration(90_000), "1m 30s");
         assert_eq!(show_duration(1_500), "1s");

@@ -516,6 +516,9 @@ pub(crate) struct GroupDetail {
     pub(crate) lag_causes: Vec<LagCause>,
     pub(crate) members: Vec<Member>,
     pub(crate) partitions: Vec<GroupPartition>,
+    /// Absent for other groups, and if the caller may not read the group's settings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) dead_letter_topic: Option<DeadLetterTopic>,
     pub(crate) may_reset: bool,
 }
 
@@ -564,6 +567,26 @@ pub(crate) struct GroupPartition {
     /// The records that wait for a share group's retry backoff; absent for other groups, and if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) waiting: Option<i64>,
+    #[serde(flatten)]
+    pub(crate) deliveries: Option<Deliveries>,
+}
+
+/// What a partition's leader reports on a share group.
+#[derive(Debug, Serialize)]
+pub(crate) struct Deliveries {
+    pub(crate) in_flight: i64,
+    pub(crate) expired_locks: i64,
+    pub(crate) dead_letters: i64,
+    pub(crate) discarded: i64,
+}
+
+/// A share group's dead-letter topic.
+#[derive(Debug, Serialize)]
+pub(crate) struct DeadLetterTopic {
+    /// Empty if the group has none.
+    pub(crate) name: String,
+    /// Why the topic cannot work.
+    pub(crate) problem: Option<String>,
 }
 
 /// `POST groups/{group}/offsets`.
@@ -584,7 +607,7 @@ pub(crate) struct OffsetChange {
     pub(crate) partition: i32,
     pub(crate) from: Option<i64>,
     pub(crate) to: i64,
-    /// Why `to` is not the requested offset.
+    /// Why `to` is not the requested offset, and how many finished tasks a share group repeats.
     pub(crate) note: Option<String>,
 }
 

@@ -183,6 +183,7 @@ impl Authenticator {
         password: &str,
     ) -> Result<String, ApiError> {
         let _permit = self.password_checks.acquire().await;
+        let is_starting = self.has_users() && !self.broker.has_current_metadata();
         // Read the user's credentials before the SASL exchange, so that a change during it ends the session.
         let checked = Password::of(&self.broker.image(), user);
         let credentials = Credentials::Password {
@@ -191,7 +192,18 @@ impl Authenticator {
             is_token: false,
         };
         let is_complete = !user.is_empty() && !password.is_empty();
-        let attempts = if is_complete { attempts(&self.listeners, &checked) } else { Vec::new() };
+        let mut attempts =
+            if is_complete { attempts(&self.listeners, &checked) } else { Vec::new() };
+        if is_starting {
+            // Only PLAIN passwords do not depend on the metadata. They let an operator diagnose a stuck startup.
+            attempts.retain(|(listener, mechanism)| {
+                *mechanism == Mechanism::Plain
+                    && listener.sasl.as_ref().is_some_and(|sasl| sasl.has_plain_user(user))
+            });
+            if attempts.is_empty() {
+                return Err(ApiError::starting());
+            }
+        }
         for (listener, mechanism) in attempts {
             if let Some((identity, lifetime_ms)) =
                 log_in(&self.broker, listener, mechanism, address, &credentials).await

@@ -37,6 +37,13 @@ impl ApiError {
         Self::new(StatusCode::REQUEST_TIMEOUT, "the client closed the connection")
     }
 
+    /// Rejects a request that depends on credentials or ACLs that the node has yet to load.
+    pub(crate) fn starting() -> Self {
+        let message = "the node is starting and has not loaded its users and ACLs yet; try again, or \
+                       use the console of another node";
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    }
+
     pub(crate) fn denied(message: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, message)
     }

@@ -22,6 +22,8 @@ use crate::text::shell_word;
 /// How long a silent node may delay the change.
 const NODE_TIMEOUT: Duration = Duration::from_secs(4);
 const MANUAL: &str = "docs/reference/security.md#revoke-a-password";
+const TOKEN_TOOL: &str =
+    "ottla kafka-delegation-tokens --bootstrap-server HOST:PORT --command-config FILE";
 
 /// The credentials of one user.
 #[derive(Debug, Default)]
@@ -34,7 +36,7 @@ pub struct UserCredentials {
     /// The nodes that may have PLAIN users, but did not report them.
     unchecked: BTreeSet<i32>,
     has_report: bool,
-    /// The number of valid delegation tokens that the user owns or has requested.
+    /// The number of valid delegation tokens that the user owns, has requested or may renew.
     tokens: u32,
 }
 
@@ -147,10 +149,13 @@ impl UserCredentials {
             ));
         }
         if self.tokens > 0 {
+            let principal = ottla_security::principal::user(user);
             warnings.push(format!(
-                "{} delegation token(s) that user {user} owns or has requested stay valid; to revoke \
-                 them, run `ottla kafka-delegation-tokens` with --describe and --expire",
-                self.tokens
+                "{} delegation token(s) that user {user} owns, has requested or may renew stay valid; as \
+                 a super user, list them with `{TOKEN_TOOL} --describe --owner-principal {}`, and revoke \
+                 each with `{TOKEN_TOOL} --expire --expiry-time-period -1 --hmac HMAC` (see {MANUAL})",
+                self.tokens,
+                shell_word(&principal)
             ));
         }
         warnings

@@ -28,6 +28,8 @@ use crate::{Cluster, Coordinator, TopicPartition};
 const OFFSET_FETCH_MAX: i16 = 7;
 /// The last version of OffsetCommit that names topics instead of using ids.
 const OFFSET_COMMIT_MAX: i16 = 9;
+/// The last version of OffsetCommit with `retention_time_ms`.
+const OFFSET_COMMIT_WITH_RETENTION_MAX: i16 = 4;
 
 /// The description of a group of any type.
 #[derive(Debug, Clone)]
@@ -251,6 +253,39 @@ impl Cluster {
         member: ByteString,
         offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Outcome {
+        let request = OffsetCommitRequest {
+            group_id: group.into(),
+            generation_id_or_member_epoch: generation,
+            member_id: member,
+            ..Default::default()
+        };
+        self.send_commit(request, offsets, OFFSET_COMMIT_MAX).await
+    }
+
+    /// Like [`Self::alter_consumer_group_offsets`], for offsets that expire after `retention` instead of
+    /// `offsets.retention.minutes`.
+    #[doc(hidden)]
+    pub async fn commit_offsets_for(
+        &mut self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, CommittedOffset>,
+        retention: std::time::Duration,
+    ) -> Outcome {
+        let request = OffsetCommitRequest {
+            group_id: group.into(),
+            generation_id_or_member_epoch: -1,
+            retention_time_ms: i64::try_from(retention.as_millis()).unwrap_or(i64::MAX),
+            ..Default::default()
+        };
+        self.send_commit(request, offsets, OFFSET_COMMIT_WITH_RETENTION_MAX).await
+    }
+
+    async fn send_commit(
+        &mut self,
+        mut request: OffsetCommitRequest,
+        offsets: &BTreeMap<TopicPartition, CommittedOffset>,
+        version_max: i16,
+    ) -> Outcome {
         if offsets.is_empty() {
             return Ok(());
         }
@@ -263,19 +298,14 @@ impl Cluster {
         };
         let topic =
             |name, partitions| OffsetCommitRequestTopic { name, partitions, ..Default::default() };
-        let request = OffsetCommitRequest {
-            group_id: group.into(),
-            generation_id_or_member_epoch: generation,
-            member_id: member,
-            topics: topic_entries(offsets, partition, topic),
-            ..Default::default()
-        };
+        request.topics = topic_entries(offsets, partition, topic);
+        let group = &*request.group_id;
         let first = |response: &OffsetCommitResponse| {
             let mut parts = response.topics.iter().flat_map(|topic| &topic.partitions);
             parts.find(|part| part.error_code != 0).map_or(0, |part| part.error_code)
         };
-        let (kind, max) = (Coordinator::Group, OFFSET_COMMIT_MAX);
-        let response = self.call_coordinator(kind, group, &request, max, first).await?;
+        let response =
+            self.call_coordinator(Coordinator::Group, group, &request, version_max, first).await?;
         for topic in &response.topics {
             for part in &topic.partitions {
                 let what = format_args!(

@@ -12,6 +12,8 @@ pub mod cluster;
 pub mod configs;
 #[doc(hidden)]
 pub mod credentials;
+#[doc(hidden)]
+pub mod dead_letter_topic;
 pub mod delegation_tokens;
 #[doc(hidden)]
 pub mod extents;
@@ -30,7 +32,11 @@ pub mod quotas;
 pub mod reassignments;
 pub mod reset;
 pub mod share_and_streams;
+#[doc(hidden)]
+pub mod share_deliveries;
 pub mod share_offsets;
+#[doc(hidden)]
+pub mod share_reset;
 pub mod share_state;
 #[doc(hidden)]
 pub mod share_waiting;

@@ -136,11 +136,14 @@ impl Cluster {
         to: &ResetTarget,
         from_file: Option<&BTreeMap<TopicPartition, i64>>,
     ) -> Outcome<Vec<OffsetReset>> {
-        let (current, _) = self.current_group_offsets(group).await?;
-        let partitions = match from_file {
+        let (mut current, is_shared) = self.current_group_offsets(group).await?;
+        let partitions: Vec<_> = match from_file {
             Some(offsets) => offsets.keys().cloned().collect(),
             None => self.resolve_scopes(group, scopes).await?,
         };
+        if is_shared {
+            current = self.share_reset_starts(group, &partitions, to).await?;
+        }
         self.plan_partition_resets(group, partitions, &current, to, from_file).await
     }
 

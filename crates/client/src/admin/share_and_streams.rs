@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     /// Describes a share group; `None` if the id names no such group.
-    async fn describe_share_group(&mut self, id: &str) -> Outcome<Option<Group>> {
+    pub(super) async fn describe_share_group(&mut self, id: &str) -> Outcome<Option<Group>> {
         if !self.supports::<ShareGroupDescribeRequest>().await {
             return Ok(None);
         }

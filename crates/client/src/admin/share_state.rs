@@ -1,10 +1,11 @@
 //! The exact positions of a share group.
 //!
 //! A partition leader stores an acknowledgement together with the start offset from before it. The start
-//! offset that DescribeShareGroupOffsets returns is therefore too low, even for an idle group. Only
+//! offset that Apache Kafka and earlier releases describe is therefore too low, even for an idle group. Only
 //! ReadShareGroupState returns the acknowledgements, and it requires ClusterAction.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use ottla_protocol::messages::ReadShareGroupStateRequest;
 use ottla_protocol::messages::read_share_group_state_request::{PartitionData, ReadStateData};
@@ -26,21 +27,35 @@ pub struct SharePosition {
     pub complete_after_start: Option<i64>,
 }
 
-impl SharePosition {
+/// The stored state of one partition.
+pub(super) struct StoredProgress {
+    pub(super) start: i64,
+    /// The later offsets that are acknowledged or archived; `None` if they could not be read.
+    pub(super) finished: Option<Vec<Range<i64>>>,
+}
+
+impl StoredProgress {
     fn new(mut start: i64, batches: &[StateBatch]) -> Self {
         let complete = batches.iter().filter(|batch| COMPLETE.contains(&batch.delivery_state));
-        let mut ranges: Vec<_> = complete
-            .map(|batch| (batch.first_offset, batch.last_offset.saturating_add(1)))
-            .collect();
-        ranges.sort_unstable();
-        let mut later = 0_i64;
-        for (first, end) in ranges {
-            match first <= start {
-                true => start = start.max(end),
-                false => later = later.saturating_add(end.saturating_sub(first)),
+        let mut ranges: Vec<_> =
+            complete.map(|it| it.first_offset..it.last_offset.saturating_add(1)).collect();
+        ranges.sort_unstable_by_key(|range| range.start);
+        let mut finished = Vec::new();
+        for range in ranges {
+            if range.start <= start {
+                start = start.max(range.end);
+            } else {
+                finished.push(range);
             }
         }
-        Self { start, complete_after_start: Some(later) }
+        Self { start, finished: Some(finished) }
+    }
+
+    fn position(&self) -> SharePosition {
+        let count = |ranges: &Vec<Range<i64>>| {
+            ranges.iter().map(|it| it.end.saturating_sub(it.start)).fold(0, i64::saturating_add)
+        };
+        SharePosition { start: self.start, complete_after_start: self.finished.as_ref().map(count) }
     }
 }
 
@@ -51,6 +66,15 @@ impl Cluster {
         group: &str,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Outcome<BTreeMap<TopicPartition, SharePosition>> {
+        let stored = self.stored_share_progress(group, is_wanted).await?;
+        Ok(stored.into_iter().map(|(partition, it)| (partition, it.position())).collect())
+    }
+
+    pub(super) async fn stored_share_progress(
+        &mut self,
+        group: &str,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Outcome<BTreeMap<TopicPartition, StoredProgress>> {
         let response = self.request_share_group_offsets(group).await?;
         let (mut positions, mut names) = (BTreeMap::new(), BTreeMap::new());
         let mut read = ReadShareGroupStateRequest { group_id: group.into(), ..Default::default() };
@@ -71,8 +95,7 @@ impl Cluster {
                         ..Default::default()
                     });
                     let start = part.start_offset;
-                    positions
-                        .insert(partition, SharePosition { start, complete_after_start: None });
+                    positions.insert(partition, StoredProgress { start, finished: None });
                 }
                 names.insert(topic.topic_id, &*topic.topic_name);
                 read.topics.extend(Some(state).filter(|state| !state.partitions.is_empty()));
@@ -87,10 +110,10 @@ impl Cluster {
         &mut self,
         request: &ReadShareGroupStateRequest,
         names: &BTreeMap<Uuid, &str>,
-        positions: &mut BTreeMap<TopicPartition, SharePosition>,
+        positions: &mut BTreeMap<TopicPartition, StoredProgress>,
     ) {
         for broker in self.nodes.clone().into_keys() {
-            if positions.values().all(|position| position.complete_after_start.is_some()) {
+            if positions.values().all(|position| position.finished.is_some()) {
                 return;
             }
             let Ok(response) = self.call_broker(broker, request, i16::MAX).await else { continue };
@@ -103,7 +126,7 @@ impl Cluster {
                     let known = positions.get_mut(&TopicPartition::new(*name, part.partition));
                     if let Some(known) = known.filter(|_| part.error_code == 0) {
                         let start = known.start.max(part.start_offset);
-                        *known = SharePosition::new(start, &part.state_batches);
+                        *known = StoredProgress::new(start, &part.state_batches);
                     }
                 }
             }

@@ -1,6 +1,6 @@
 //! Topic creation and deletion.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_config::SCHEMA_TOPICS_IN_USE;
 use ottla_protocol::ErrorCode;
@@ -21,6 +21,8 @@ const DELETE_TOPICS_MAX: i16 = 5;
 /// The longest wait for the brokers to learn of new partitions, and the pause between two checks.
 const PROPAGATION_MAX: Duration = Duration::from_secs(2);
 const PROPAGATION_PAUSE: Duration = Duration::from_millis(10);
+/// The shortest pause before a request that exceeded the mutation quota is repeated.
+const QUOTA_PAUSE_MIN: Duration = Duration::from_millis(250);
 
 /// A topic to create.
 #[derive(Debug, Default)]
@@ -68,14 +70,52 @@ impl NewTopic<'_> {
 impl Cluster {
     /// Creates a topic. The caller checks the result's error code.
     pub async fn create_topic(&mut self, topic: &NewTopic<'_>) -> Outcome<CreatableTopicResult> {
+        Ok(self.try_create_topic(topic).await?.0)
+    }
+
+    /// Like [`Self::create_topic`], but like Java's admin client, waits for the mutation quota within the timeout.
+    ///
+    /// # Errors
+    /// The request got no response. A rejection is in the result.
+    #[doc(hidden)]
+    pub async fn create_topic_within_quota(
+        &mut self,
+        topic: &NewTopic<'_>,
+    ) -> Outcome<CreatableTopicResult> {
+        let deadline = self.deadline();
+        loop {
+            let (mut result, throttle) = self.try_create_topic(topic).await?;
+            if result.error_code != ErrorCode::ThrottlingQuotaExceeded.code() {
+                return Ok(result);
+            }
+            let pause = throttle.max(QUOTA_PAUSE_MIN);
+            if Instant::now() + pause >= deadline {
+                let message = format!(
+                    "the quota controller_mutation_rate is exceeded for another {} s, which outlasts \
+                     the timeout; try again then, or raise --timeout-ms",
+                    pause.as_millis().div_ceil(1000)
+                );
+                result.error_message = Some(message.into());
+                return Ok(result);
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Also returns the throttle time.
+    async fn try_create_topic(
+        &mut self,
+        topic: &NewTopic<'_>,
+    ) -> Outcome<(CreatableTopicResult, Duration)> {
         let response = self.call_controller(&topic.request(self.timeout_ms()), i16::MAX).await?;
+        let throttle = Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or(0));
         let missing =
             || Failure::Failed(format!("the broker returned no result for {}", topic.name));
         let result = response.topics.into_iter().next().ok_or_else(missing)?;
         if result.error_code == 0 && !topic.validate_only {
             self.await_propagation(topic.name, result.num_partitions.max(1)).await;
         }
-        Ok(result)
+        Ok((result, throttle))
     }
 
     /// Waits briefly until each reachable broker knows `count` partitions of a topic, so that the next command

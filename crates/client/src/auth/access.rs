@@ -27,6 +27,8 @@ pub struct Access {
     pub(crate) client_id: Option<String>,
     /// The `request.timeout.ms`; `None` derives it from the timeout of an operation.
     pub(crate) request_timeout: Option<std::time::Duration>,
+    /// The option that takes the client configuration, for advice; `None` for the usual one.
+    pub(crate) config_option: Option<&'static str>,
 }
 
 /// The SASL mechanism and the source of its credentials.
@@ -87,6 +89,13 @@ impl Access {
     #[must_use]
     pub fn with_request_timeout(self, request_timeout: Option<std::time::Duration>) -> Self {
         Self { request_timeout, ..self }
+    }
+
+    /// Sets the option that error messages name for the client configuration.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_config_option(self, config_option: Option<&'static str>) -> Self {
+        Self { config_option, ..self }
     }
 
     /// Returns the same settings without SASL.

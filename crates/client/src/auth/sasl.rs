@@ -62,10 +62,11 @@ pub(crate) async fn diagnose_missing_sasl(address: &Address, target: &Target) ->
     }
     let protocol = if target.access.has_tls() { "SASL_SSL" } else { "SASL_PLAINTEXT" };
     let names: Vec<_> = response.mechanisms.iter().map(|name| &**name).collect();
+    let option =
+        target.access.config_option.unwrap_or("--client-config (Kafka's tools: --command-config)");
     Some(Failure::Access(format!(
         "{address} requires SASL authentication with one of {}; set security.protocol={protocol}, \
-         sasl.mechanism, sasl.username and sasl.password in a file and pass it with \
-         --client-config (Kafka's tools: --command-config)",
+         sasl.mechanism, sasl.username and sasl.password in a file and pass it with {option}",
         names.join(", ")
     )))
 }

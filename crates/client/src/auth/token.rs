@@ -30,7 +30,11 @@ pub struct Provider(Source);
 
 #[derive(Debug)]
 enum Source {
-    File(String),
+    File {
+        path: String,
+        /// Stands for the client in messages.
+        principal: String,
+    },
     Endpoint(Arc<Grant>),
 }
 
@@ -66,16 +70,25 @@ impl Provider {
     /// # Errors
     /// A message that names the missing or unusable setting.
     pub fn new(url: &str, settings: &Properties, module: Option<&Module>) -> Result<Self, String> {
-        Ok(Self(match url.strip_prefix("file:") {
-            Some(path) => Source::File(path.strip_prefix("//").unwrap_or(path).to_owned()),
-            None => Source::Endpoint(Arc::new(Grant::new(url, settings, module)?)),
-        }))
+        if let Some(path) = url.strip_prefix("file:") {
+            let path = path.strip_prefix("//").unwrap_or(path).to_owned();
+            let principal = format!("the principal of the token in {path}");
+            return Ok(Self(Source::File { path, principal }));
+        }
+        if !url.contains("://") {
+            return Err(format!(
+                "sasl.oauthbearer.token.endpoint.url={} is not a URL; write file:///PATH for a token file, or \
+                 https://HOST/PATH for a token endpoint",
+                http::without_credentials(url)
+            ));
+        }
+        Ok(Self(Source::Endpoint(Arc::new(Grant::new(url, settings, module)?))))
     }
 
     /// The identity of the client, for messages.
     pub(crate) fn client(&self) -> &str {
         match &self.0 {
-            Source::File(_) => "the token's principal",
+            Source::File { principal, .. } => principal,
             Source::Endpoint(grant) => &grant.id,
         }
     }
@@ -87,7 +100,7 @@ impl Provider {
     /// There is no valid token, and the provider issues none.
     pub async fn token(&self) -> Result<Secret, String> {
         let task = match &self.0 {
-            Source::File(path) => {
+            Source::File { path, .. } => {
                 let path = path.clone();
                 tokio::task::spawn_blocking(move || read_token(&path))
             }
@@ -249,11 +262,29 @@ fn time_left(token: &str) -> Option<Duration> {
 }
 
 fn read_token(path: &str) -> Result<Secret, String> {
-    match crate::text_file::read(path) {
-        Ok(text) if text.trim().is_empty() => Err("the file is empty".to_owned()),
-        text => text.map(|text| text.trim().into()).map_err(|error| error.to_string()),
+    let failed =
+        |why: &dyn std::fmt::Display| format!("failed to read the token from {path}: {why}");
+    let text = crate::text_file::read(path).map_err(|error| failed(&error))?;
+    let token = text.trim();
+    match describe_wrapping(token) {
+        Some(why) => Err(failed(&why)),
+        None => Ok(token.into()),
     }
-    .map_err(|why| format!("failed to read the token from {path}: {why}"))
+}
+
+/// Says why the text is more or less than a token (RFC 6750, section 2.1), without quoting it.
+fn describe_wrapping(text: &str) -> Option<&'static str> {
+    if text.is_empty() {
+        Some("the file is empty")
+    } else if text.starts_with('{') {
+        Some("the file contains JSON; write only the value of its access_token")
+    } else if text.starts_with(['"', '\'']) {
+        Some("the token is in quotes; write it without them")
+    } else if text.contains(char::is_whitespace) {
+        Some("the file has several words or lines; write only the token, without \"Bearer\"")
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]
@@ -294,6 +325,22 @@ mod tests {
         let agent: Agent =
             Agent::config_builder().proxy(None).http_status_as_error(false).build().into();
         (provider.fetch(&agent), server.join().unwrap())
+    }
+
+    #[test]
+    fn a_token_file_must_hold_only_the_token() {
+        assert_eq!(describe_wrapping("eyJh.eyJz-_.c2ln+/~=="), None);
+        for (text, cause) in [
+            ("", "empty"),
+            (r#"{"access_token": "abc"}"#, "JSON"),
+            ("\"abc\"", "quotes"),
+            ("Bearer abc", "Bearer"),
+            ("abc\ndef", "lines"),
+        ] {
+            assert!(describe_wrapping(text).unwrap().contains(cause), "{text}");
+        }
+        let error = Provider::new("/run/token", &Properties::default(), None).unwrap_err();
+        assert!(error.contains("file:///PATH"), "{error}");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{Either, join_all, pending, select};
 use ottla_protocol::ApiKeys;
-use ottla_protocol::codec::ApiRequest;
+use ottla_protocol::codec::{ApiRequest, Message as _};
 
 use super::{Cluster, Target};
 use crate::failure::{Failure, Outcome};
@@ -63,7 +63,10 @@ impl Cluster {
                 Some(connection) => connection,
                 None => self.target.open(address, self.attempt_timeout()).await?,
             };
-            let response = within(limit, address, connection.call(request, max)).await;
+            let mut response = within(limit, address, connection.call(request, max)).await;
+            if response.as_mut().is_ok_and(|response| self.mutes_for_too_long::<R>(response)) {
+                return response;
+            }
             if !matches!(response, Err(Failure::Unreachable(_))) {
                 self.connections.insert(address.clone(), connection);
                 return response;
@@ -72,6 +75,18 @@ impl Cluster {
                 return response;
             }
         }
+    }
+
+    /// Whether the mutation quota mutes the connection for so long that the next request on it could time out. On a new
+    /// connection, that request gets the quota's error instead.
+    fn mutes_for_too_long<R: ApiRequest>(&self, response: &mut R::Response) -> bool {
+        let is_mutation = matches!(
+            R::API,
+            ApiKeys::CreateTopics | ApiKeys::CreatePartitions | ApiKeys::DeleteTopics
+        );
+        let limit = self.target.attempt_timeout().unwrap_or(self.target.timeout);
+        let is_long = |millis: &mut i32| *millis > crate::millis(limit / 2);
+        is_mutation && response.throttle_time_ms().is_some_and(is_long)
     }
 
     /// Returns a client of the same cluster without connections, for calls that run beside this one's.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use ottla_protocol::records::{Record, TimestampType};
+use ottla_protocol::records::{BatchHeader, BatchView, Record, TimestampType};
 
 use super::{Fetcher, LIMITS, Next, Sink};
 use crate::admin::offsets::IsolationLevel;
@@ -29,6 +29,7 @@ pub struct RangeReader {
     pub inflated_bytes_max: u64,
     /// The number of offsets that were deleted before the reader reached them.
     pub deleted: i64,
+    transactional_batches: Vec<BatchHeader>,
 }
 
 struct Part<'a> {
@@ -39,6 +40,7 @@ struct Part<'a> {
     inflated_bytes_max: u64,
     end: i64,
     deleted: &'a mut i64,
+    transactional_batches: &'a mut Vec<BatchHeader>,
 }
 
 impl RangeReader {
@@ -54,6 +56,7 @@ impl RangeReader {
             records_max: 10_000,
             inflated_bytes_max: LIMITS.inflated_bytes_max,
             deleted: 0,
+            transactional_batches: Vec::new(),
         }
     }
 
@@ -63,6 +66,12 @@ impl RangeReader {
             .positions
             .get(&self.partition)
             .map_or(self.end, |position| self.end.min(*position))
+    }
+
+    /// The transactional batches and the markers that the last part has passed.
+    #[doc(hidden)]
+    pub fn transactional_batches(&self) -> &[BatchHeader] {
+        &self.transactional_batches
     }
 
     /// Continues at `offset`.
@@ -86,6 +95,7 @@ impl RangeReader {
             return Ok(None);
         }
         loop {
+            self.transactional_batches.clear();
             let mut part = Part {
                 records: Vec::new(),
                 bytes: 0,
@@ -94,6 +104,7 @@ impl RangeReader {
                 inflated_bytes_max: self.inflated_bytes_max,
                 end: self.end,
                 deleted: &mut self.deleted,
+                transactional_batches: &mut self.transactional_batches,
             };
             let polled = self.fetcher.poll(cluster, WAIT, &mut part).await;
             let records = part.records;
@@ -137,6 +148,13 @@ impl Sink for Part<'_> {
         }
         let is_full = self.records.len() >= self.records_max || self.bytes >= PART_BYTES_MAX;
         Ok(if is_full { Next::Enough } else { Next::More })
+    }
+
+    fn on_batch(&mut self, _: &TopicPartition, batch: &BatchView<'_>) {
+        let header = batch.header();
+        if header.is_transactional() || header.is_control() {
+            self.transactional_batches.push(*header);
+        }
     }
 
     fn flush(&mut self) -> Outcome {

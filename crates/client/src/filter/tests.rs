@@ -130,3 +130,24 @@ fn deep_nesting_and_a_huge_index_take_one_pass() {
     let deep = format!("[{}{},7]", "[".repeat(1 << 20), "]".repeat(1 << 20));
     assert!(matches("value[1] = 7 and value[9999999999999999] = null", deep.as_bytes()));
 }
+
+#[test]
+fn springs_binary_headers_are_compared_as_numbers() {
+    let header = |name: &'static str, value: &[u8]| RecordHeader {
+        key: name.as_bytes().into(),
+        value: Some(value.to_vec().into()),
+    };
+    let headers = [
+        header("kafka_dlt-original-partition", &1_i32.to_be_bytes()),
+        header("kafka_original-offset", &70_000_i64.to_be_bytes()),
+        header("other", b"1234"),
+    ];
+    for (filter, want) in [
+        ("header.kafka_dlt-original-partition = 1", true),
+        ("header.kafka_dlt-original-partition != 1", false),
+        ("header.kafka_original-offset > 69999 and header.other = 1234", true),
+    ] {
+        let parsed: RecordFilter = filter.parse().unwrap();
+        assert_eq!(parsed.matches([None, None], &headers), want, "{filter}");
+    }
+}

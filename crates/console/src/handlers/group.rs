@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use ottla_broker::coordinator::lag::lag;
+use ottla_client::Cluster as Kafka;
+use ottla_client::admin::groups::{Group, GroupMember};
 use ottla_client::admin::lag::PartitionLag;
+use ottla_client::admin::share_deliveries::DeliveriesByPartition;
 use ottla_client::admin::share_waiting::WaitingByPartition;
 use ottla_protocol::ids::Timestamp;
 use ottla_security::{Operation, Resource};
 
 use super::{Context, Handled, lag_causes};
-use crate::api::{GroupDetail, GroupPartition, Member};
+use crate::api::{DeadLetterTopic, Deliveries, GroupDetail, GroupPartition, Member};
 use crate::error::ApiError;
 use crate::reports::positions::{PartitionOffset, PartitionState};
 
@@ -62,7 +65,12 @@ impl Position {
         Some((now.0 - self.state?.timestamp?).max(0) / 1000)
     }
 
-    fn describe(&self, now: Timestamp, waiting: &WaitingByPartition) -> GroupPartition {
+    fn describe(
+        &self,
+        now: Timestamp,
+        waiting: &WaitingByPartition,
+        deliveries: &DeliveriesByPartition,
+    ) -> GroupPartition {
         let row = &self.row;
         GroupPartition {
             topic: row.partition.topic.clone(),
@@ -73,6 +81,12 @@ impl Position {
             lag_seconds: self.lag_seconds(now),
             member: row.member.as_ref().map(|member| member.id.clone()),
             waiting: waiting.get(&row.partition).map(|waiting| waiting.count),
+            deliveries: deliveries.get(&row.partition).map(|report| Deliveries {
+                in_flight: report.in_flight,
+                expired_locks: report.expired_locks,
+                dead_letters: report.dead_letters,
+                discarded: report.discarded,
+            }),
         }
     }
 }
@@ -81,6 +95,39 @@ impl Position {
 fn time_lag(partitions: &[Position], now: Timestamp) -> Option<i64> {
     let measured = partitions.iter().filter(|entry| entry.known_lag().is_some());
     measured.map(|entry| entry.lag_seconds(now)).reduce(|a, b| Some(a?.max(b?)))?
+}
+
+fn members(members: Vec<GroupMember>, partitions: &[Position]) -> Vec<Member> {
+    let mut lags: BTreeMap<&str, (i64, usize)> = BTreeMap::new();
+    for entry in partitions {
+        if let Some(member) = &entry.row.member {
+            let (lag, unknown) = lags.entry(&member.id).or_default();
+            *lag += entry.lag();
+            *unknown += usize::from(entry.is_unknown());
+        }
+    }
+    let members = members.into_iter().map(|member| Member {
+        lag: lags.get(&*member.id).map_or(0, |sums| sums.0),
+        unknown_lag_partitions: lags.get(&*member.id).map_or(0, |sums| sums.1),
+        id: member.id,
+        client_id: member.client_id,
+        host: member.host.trim_start_matches('/').to_owned(),
+        instance: member.instance,
+        partitions: member.partitions.len(),
+    });
+    members.collect()
+}
+
+async fn dead_letter_topic(kafka: &mut Kafka, group: &Group) -> Option<DeadLetterTopic> {
+    if group.kind != "share" {
+        return None;
+    }
+    let name = kafka.dead_letter_topic_of(&group.id).await.ok()??;
+    let mut problem = None;
+    if !name.is_empty() {
+        problem = kafka.dead_letter_topic_problem(&name).await.ok().flatten();
+    }
+    Some(DeadLetterTopic { name, problem })
 }
 
 pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
@@ -116,25 +163,10 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         .collect();
     let now = cluster.broker.env().now().wall;
     let rows: Vec<_> = partitions.iter().map(Position::measured).collect();
-    let observed = lag_causes::observe(ctx, &mut kafka, &group, &rows).await;
-    let lag_causes = lag_causes::find(&mut kafka, &group, &rows, &observed).await;
-    let mut lags: BTreeMap<&str, (i64, usize)> = BTreeMap::new();
-    for entry in &partitions {
-        if let Some(member) = &entry.row.member {
-            let (lag, unknown) = lags.entry(&member.id).or_default();
-            *lag += entry.lag();
-            *unknown += usize::from(entry.is_unknown());
-        }
-    }
-    let members = group.members.into_iter().map(|member| Member {
-        lag: lags.get(&*member.id).map_or(0, |sums| sums.0),
-        unknown_lag_partitions: lags.get(&*member.id).map_or(0, |sums| sums.1),
-        id: member.id,
-        client_id: member.client_id,
-        host: member.host.trim_start_matches('/').to_owned(),
-        instance: member.instance,
-        partitions: member.partitions.len(),
-    });
+    let (observed, deliveries) = lag_causes::observe(ctx, &mut kafka, &group, &rows).await;
+    let lag_causes = lag_causes::find(&mut kafka, &group, &rows, &observed, &deliveries).await;
+    let lookup = dead_letter_topic(&mut kafka, &group);
+    let dead_letter_topic = tokio::time::timeout(lag_causes::OPTIONAL_TIMEOUT, lookup).await;
     Ok(GroupDetail {
         id: group.id,
         kind: group.kind,
@@ -145,8 +177,12 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         unknown_lag_partitions: partitions.iter().filter(|entry| entry.is_unknown()).count(),
         lag_seconds: time_lag(&partitions, now),
         lag_causes,
-        members: members.collect(),
-        partitions: partitions.iter().map(|entry| entry.describe(now, &observed.waiting)).collect(),
+        members: members(group.members, &partitions),
+        partitions: partitions
+            .iter()
+            .map(|entry| entry.describe(now, &observed.waiting, &deliveries))
+            .collect(),
+        dead_letter_topic: dead_letter_topic.ok().flatten(),
         may_reset: ctx.may(Operation::Read, Resource::Group(id)),
     })
 }

@@ -7,6 +7,7 @@ use ottla_broker::observability::names::shortened;
 use ottla_client::admin::groups::{Group, GroupMember};
 use ottla_client::admin::lag::PartitionLag;
 use ottla_client::admin::lag_causes::{self, Observed, RecordPosition};
+use ottla_client::admin::share_deliveries::DeliveriesByPartition;
 use ottla_client::{Cluster as Kafka, TopicPartition};
 use ottla_protocol::ids::PartitionIndex;
 
@@ -17,15 +18,15 @@ use crate::api::{Connection, LagCause, RecordAt};
 /// A client counts as throttled for this long after its latest quota throttle ended.
 const THROTTLED_MS: i64 = 10_000;
 /// The time limit of a lookup that only adds detail.
-const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Collects the evidence that the Kafka protocol does not have, and the waiting records.
+/// Collects the evidence that the Kafka protocol does not have, and the leaders' reports on a share group.
 pub(super) async fn observe(
     ctx: Context<'_>,
     kafka: &mut Kafka,
     group: &Group,
     rows: &[PartitionLag],
-) -> Observed {
+) -> (Observed, DeliveriesByPartition) {
     let cluster = &ctx.console.cluster;
     // This starts the count of epoch changes.
     cluster.groups().await;
@@ -36,9 +37,10 @@ pub(super) async fn observe(
         ..Observed::default()
     };
     let rows = Vec::from_iter(rows);
-    let lookup = kafka.find_waiting_records(group, &rows, &mut observed.waiting);
+    let mut deliveries = DeliveriesByPartition::new();
+    let lookup = kafka.find_deliveries(group, &rows, &mut observed.waiting, &mut deliveries);
     let _ = tokio::time::timeout(OPTIONAL_TIMEOUT, lookup).await;
-    observed
+    (observed, deliveries)
 }
 
 pub(super) async fn find(
@@ -46,6 +48,7 @@ pub(super) async fn find(
     group: &Group,
     rows: &[PartitionLag],
     observed: &Observed,
+    deliveries: &DeliveriesByPartition,
 ) -> Vec<LagCause> {
     let convert = |found: lag_causes::LagCause| LagCause {
         cause: found.name,
@@ -57,7 +60,7 @@ pub(super) async fn find(
         }),
     };
     kafka
-        .find_lag_causes(group, rows, observed, OPTIONAL_TIMEOUT)
+        .find_lag_causes_with(group, rows, observed, deliveries, OPTIONAL_TIMEOUT)
         .await
         .into_iter()
         .map(convert)

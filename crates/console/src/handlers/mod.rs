@@ -233,11 +233,17 @@ pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Respo
 
 /// Identifies the sender of a request, and audits a change that is rejected.
 fn authenticate(console: &Console, request: &Request) -> Handled<Caller> {
-    console.authenticator.authenticate(request.peer, &request.head).inspect_err(|error| {
+    let broker = &console.cluster.broker;
+    let caller = console.authenticator.authenticate(request.peer, &request.head);
+    let caller = caller.inspect_err(|error| {
         if matches!(request.head.method.as_str(), "POST" | "DELETE") {
-            audit::rejected_change(&console.cluster.broker, request.peer, &request.head, error);
+            audit::rejected_change(broker, request.peer, &request.head, error);
         }
-    })
+    })?;
+    if !broker.is_unrestricted(&caller.identity) && !broker.has_current_metadata() {
+        return Err(ApiError::starting());
+    }
+    Ok(caller)
 }
 
 fn respond(body: impl Serialize) -> Response {

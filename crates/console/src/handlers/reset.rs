@@ -69,6 +69,7 @@ async fn plan_and_apply(
         kafka.plan_offset_reset(id, scope.as_slice(), to, None).await?
     };
     validate::reset_group(id, &changes).map_err(ApiError::bad_request)?;
+    let repeated = kafka.count_repeated_tasks(id, &changes).await?;
     if reset.apply {
         kafka.apply_offset_reset(id, &changes).await?;
         ctx.console.cluster.forget_groups();
@@ -78,7 +79,7 @@ async fn plan_and_apply(
         plan.entry(partition.topic.clone()).or_default().push((partition.partition, *from, *to));
     }
     let rows = changes.into_iter().map(|change| OffsetChange {
-        note: change.note(),
+        note: change.note_with(repeated.get(&change.partition)),
         topic: change.partition.topic,
         partition: change.partition.partition,
         from: change.from,

@@ -97,9 +97,10 @@ pub(crate) struct Commit {
 
 /// The commit times of a group; empty unless this node coordinates it.
 pub(crate) fn commits(broker: &Broker, group: &str) -> Vec<Commit> {
-    let found =
-        broker.group_coordinator().inspect(|shard| shard.committed_by(group)).into_iter().flatten();
-    let commits = found.map(|commit| Commit {
+    let found = broker
+        .group_coordinator()
+        .inspect_unless(|partition| broker.is_paused(partition), |shard| shard.committed_by(group));
+    let commits = found.into_iter().flatten().map(|commit| Commit {
         topic: commit.topic.to_string(),
         partition: commit.partition,
         at: commit.at.0,

@@ -44,6 +44,9 @@ pub(crate) fn collect(broker: &Broker, targets: &[PartitionOffset]) -> Vec<Optio
 fn partition_state(broker: &Broker, target: &PartitionOffset) -> Option<PartitionState> {
     let id = broker.image().topic(&target.topic)?.id;
     let partition = broker.partitions.get(id, target.partition)?;
+    if broker.is_paused(&partition) {
+        return None;
+    }
     let key = PartitionKey { topic_id: id, index: partition.name.index };
     let status = broker.remote_log().and_then(|remote| remote.status(key));
     let state = partition.with_log(None, |log, offsets| {

@@ -34,16 +34,18 @@ pub(crate) type Topics = BTreeMap<String, TopicStats>;
 pub(crate) fn collect(broker: &Broker) -> Topics {
     let mut topics = Topics::new();
     for partition in broker.partitions.all() {
-        let bytes = partition.with_replica(|log, _| log.size_bytes()).unwrap_or(0);
         let name = &*partition.name.topic;
         let topic = match topics.get_mut(name) {
             Some(topic) => topic,
             None => topics.entry(name.to_owned()).or_default(),
         };
-        topic.bytes += bytes;
         topic.records_in += partition.traffic.messages_in.get();
         topic.bytes_in += partition.traffic.bytes_in.get();
         topic.bytes_out += partition.traffic.bytes_out.get();
+        if broker.is_paused(&partition) {
+            continue;
+        }
+        topic.bytes += partition.with_replica(|log, _| log.size_bytes()).unwrap_or(0);
         // This fails on a follower and on an offline log, which stay uncounted.
         let _ = partition.with_log(None, |log, offsets| {
             let span = u64::try_from(offsets.high_watermark.0 - offsets.log_start.0).unwrap_or(0);

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use prost_reflect::MessageDescriptor;
+use prost_reflect::prost::{self, Message as _};
 
 use super::load::{Loaded, REFERENCE_DEPTH_MAX, REFERENCES_MAX, parse};
-use super::{DATA_BYTES_MAX, avro, json, protobuf_json, too_large};
+use super::{DATA_BYTES_MAX, avro, json, protobuf_json, protobuf_limits, too_large};
 use crate::budget::Budget;
 use crate::{Format, IsLate, Origin, Sources, protobuf};
 
@@ -74,8 +75,57 @@ impl UnframedDecoder {
         match &self.0 {
             Kind::Json => json::read(data),
             _ if data.len() > DATA_BYTES_MAX => Err(too_large()),
-            Kind::Avro(schema) => schema.read(data, true, is_late),
-            Kind::Protobuf(message) => protobuf_json::read(message.clone(), data, is_late),
+            Kind::Avro(schema) => {
+                schema.read(data, true, is_late).map_err(|why| with_avro_format(why, data))
+            }
+            Kind::Protobuf(message) => {
+                protobuf_json::read(message.clone(), without_length(message, data), is_late)
+            }
+        }
+    }
+}
+
+/// Adds to an error which of Avro's other formats the data has.
+fn with_avro_format(why: String, data: &[u8]) -> String {
+    let format = match data {
+        [0xc3, 0x01, ..] => "single-object encoding",
+        [b'O', b'b', b'j', 0x01, ..] => "object container format",
+        _ => return why,
+    };
+    format!(
+        "{why}; the data begins like Avro's {format}, but only the plain binary encoding is supported"
+    )
+}
+
+/// Removes the length that `writeDelimitedTo` puts before a message. A plain message can begin with its own length by
+/// chance, so the rest must also fit the schema better than the whole does.
+fn without_length<'a>(message: &MessageDescriptor, data: &'a [u8]) -> &'a [u8] {
+    let mut rest = data;
+    let has_length = prost::decode_length_delimiter(&mut rest).is_ok_and(|it| it == rest.len());
+    if has_length && Fit::of(message, rest) > Fit::of(message, data) { rest } else { data }
+}
+
+/// How well data fits a Protobuf message, from worst to best.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Fit {
+    Invalid,
+    UnknownFields,
+    KnownFields,
+    /// A serializer would write exactly these bytes.
+    Canonical,
+}
+
+impl Fit {
+    fn of(descriptor: &MessageDescriptor, data: &[u8]) -> Self {
+        let Ok(message) = protobuf_limits::Budget::new().decode(descriptor.clone(), data, 0) else {
+            return Self::Invalid;
+        };
+        if message.unknown_fields().next().is_some() {
+            Self::UnknownFields
+        } else if message.encode_to_vec() == data {
+            Self::Canonical
+        } else {
+            Self::KnownFields
         }
     }
 }
@@ -169,5 +219,26 @@ mod tests {
         let text = r#"{"type": "record", "name": "R", "fields": [{"name": "id", "type": "long"}]}"#;
         assert_eq!(decode(text, None, b"\x54").unwrap(), r#"{"id":42}"#);
         assert!(decode(text, None, b"\0\0\0\0\x01\x54").unwrap_err().contains("trailing bytes"));
+        assert!(decode(text, None, b"\xc3\x01fingerpr\x54").unwrap_err().contains("single-object"));
+        assert!(decode(text, None, b"Obj\x01\x04").unwrap_err().contains("container"));
+    }
+
+    #[test]
+    fn a_length_before_a_protobuf_message_is_skipped_but_a_tag_is_not() {
+        let text = "syntax = 'proto3'; message A { int64 a = 1; string b = 2; }";
+        for length in 0..300 {
+            let b = "x".repeat(length);
+            let mut plain = b"\x08\x07".to_vec();
+            if length > 0 {
+                prost::encoding::string::encode(2, &b, &mut plain);
+            }
+            let mut delimited = Vec::new();
+            prost::encode_length_delimiter(plain.len(), &mut delimited).unwrap();
+            delimited.extend_from_slice(&plain);
+            let want =
+                if length > 0 { format!(r#"{{"a":7,"b":"{b}"}}"#) } else { r#"{"a":7}"#.into() };
+            assert_eq!(decode(text, None, &plain).unwrap(), want);
+            assert_eq!(decode(text, None, &delimited).unwrap(), want);
+        }
     }
 }

@@ -12,6 +12,7 @@ use ottla_security::Operation;
 use crate::admin::groups::Group;
 use crate::admin::lag::PartitionLag;
 use crate::admin::offsets::{IsolationLevel, OffsetSpec};
+use crate::admin::share_deliveries::{Deliveries, DeliveriesByPartition};
 use crate::admin::transactions::ActiveProducer;
 use crate::consume::RangeReader;
 use crate::failure::Outcome;
@@ -37,6 +38,8 @@ pub(super) struct Lagging<'a> {
     pub(super) next: NextRecord,
     /// The transaction that is open at the committed offset.
     pub(super) transaction: Option<ActiveProducer>,
+    /// The leader's report on a share group.
+    pub(super) deliveries: Option<Deliveries>,
 }
 
 /// The history of a committed offset.
@@ -68,6 +71,7 @@ impl<'a> Lagging<'a> {
             commits: None,
             next: NextRecord::NotExamined,
             transaction: None,
+            deliveries: None,
         }
     }
 
@@ -75,10 +79,15 @@ impl<'a> Lagging<'a> {
         self.row.committed.as_ref().map(|it| it.offset)
     }
 
-    /// Whether the group has committed up to an open transaction.
+    /// The offset from which the group receives new records. A share group may have unfinished ones before it.
+    pub(super) fn position(&self) -> Option<i64> {
+        self.deliveries.and_then(|it| it.undelivered_start).or_else(|| self.committed())
+    }
+
+    /// Whether the group has reached an open transaction.
     pub(super) fn is_at_transaction(&self) -> bool {
         let is_reached =
-            self.last_stable_offset == self.committed() || self.next == NextRecord::Absent;
+            self.last_stable_offset == self.position() || self.next == NextRecord::Absent;
         is_reached && self.last_stable_offset.is_some_and(|stable| Some(stable) < self.row.end)
     }
 
@@ -92,11 +101,15 @@ pub(super) async fn collect<'a>(
     cluster: &mut Cluster,
     group: &Group,
     rows: &'a [PartitionLag],
+    deliveries: &DeliveriesByPartition,
     limit: Duration,
 ) -> Vec<Lagging<'a>> {
     let mut all: Vec<_> = rows.iter().filter(|row| row.lag() > Some(0)).map(Lagging::new).collect();
     all.sort_by_key(|it| Reverse(it.row.lag()));
-    if all.iter().any(|it| it.committed().is_some() && it.row.end.is_some()) {
+    for one in &mut all {
+        one.deliveries = deliveries.get(&one.row.partition).copied();
+    }
+    if all.iter().any(|it| it.position().is_some() && it.row.end.is_some()) {
         let _ = tokio::time::timeout(limit, add_offsets(cluster, &mut all)).await;
         if group.kind != "share" && !group.members.is_empty() {
             let _ = tokio::time::timeout(limit, add_commits(cluster, &group.id, &mut all)).await;

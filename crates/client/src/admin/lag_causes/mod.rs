@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use super::groups::Group;
 use super::lag::PartitionLag;
+use super::share_deliveries::DeliveriesByPartition;
 use super::share_waiting::WaitingByPartition;
 use crate::text::shell_word;
 use crate::{Cluster, TopicPartition};
@@ -91,7 +92,20 @@ impl Cluster {
         observed: &Observed,
         limit: Duration,
     ) -> Vec<LagCause> {
-        let lagging = evidence::collect(self, group, rows, limit).await;
+        self.find_lag_causes_with(group, rows, observed, &DeliveriesByPartition::new(), limit).await
+    }
+
+    /// Like [`Self::find_lag_causes`], with the leaders' reports on a share group.
+    #[doc(hidden)]
+    pub async fn find_lag_causes_with(
+        &mut self,
+        group: &Group,
+        rows: &[PartitionLag],
+        observed: &Observed,
+        deliveries: &DeliveriesByPartition,
+        limit: Duration,
+    ) -> Vec<LagCause> {
+        let lagging = evidence::collect(self, group, rows, deliveries, limit).await;
         rules::Diagnosis { group, observed, lagging: &lagging, has_rows: !rows.is_empty() }.causes()
     }
 }

@@ -19,6 +19,8 @@ const TRANSACTION_MS_MIN: i64 = 5_000;
 const BACKLOG_SECONDS_MIN: f64 = 15.0;
 /// A consumer catches up only if it is this much faster than the producers.
 const CATCH_UP_FACTOR: f64 = 1.1;
+/// How long an expired acquisition lock counts as a cause.
+const EXPIRY_RECENT_MS: i64 = 300_000;
 const FREQUENT_REBALANCES: i32 = 3;
 const REBALANCING: [&str; 4] =
     ["PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"];
@@ -57,6 +59,7 @@ impl<'a> Diagnosis<'a> {
             cause("node", format!("{} cannot be read: {why}", abbreviate(partitions.iter())))
         });
         let mut causes: Vec<_> = offline.chain(self.stuck()).collect();
+        causes.extend(self.expired_locks().into_iter().chain(self.unwritten_dead_letters()));
         causes.extend(backoff_cause(&self.observed.waiting));
         causes.extend(
             self.with(&[Verdict::Transaction]).into_iter().take(NAMED_MAX).map(transaction),
@@ -74,8 +77,8 @@ impl<'a> Diagnosis<'a> {
     }
 
     fn judge(&self, one: &Lagging<'_>) -> Verdict {
-        let Some(committed) = one.committed() else { return Verdict::Uncommitted };
-        let is_old = one.recent_start.map(|start| start > committed);
+        let Some(position) = one.position() else { return Verdict::Uncommitted };
+        let is_old = one.recent_start.map(|start| start > position);
         if one.is_at_transaction() {
             let is_long =
                 one.transaction.as_ref().map(|it| transaction_age_ms(it) >= TRANSACTION_MS_MIN);
@@ -138,6 +141,30 @@ impl<'a> Diagnosis<'a> {
             format!("the committed offset has not changed for a minute in {names}")
         }));
         causes
+    }
+
+    fn expired_locks(&self) -> Option<LagCause> {
+        let partitions: Partitions<'_> = self.lagging.iter().filter(|it| has_expiry(it)).collect();
+        let reports = || partitions.iter().filter_map(|one| one.deliveries);
+        summary("locks", &partitions, |names| {
+            format!(
+                "{} acquisition lock(s) have expired in {names}, the latest {} ago, so those tasks run again; raise \
+                 the group's share.record.lock.duration.ms, or set ottla.share.acquire.mode=record_limit and a \
+                 lower max.poll.records",
+                reports().map(|it| it.expired_locks).fold(0, i64::saturating_add),
+                show_duration(reports().filter_map(|it| it.last_expiry_ms).min().unwrap_or(0))
+            )
+        })
+    }
+
+    fn unwritten_dead_letters(&self) -> Option<LagCause> {
+        let mut partitions = self.with(&[Verdict::Unknown]);
+        partitions.retain(|one| awaits_dead_letters(one));
+        summary("dead-letters", &partitions, |names| {
+            format!(
+                "delivery in {names} waits until dead letters are written; run `ottla cluster health`"
+            )
+        })
     }
 
     fn is_throttled(&self, one: &Lagging<'_>) -> bool {
@@ -203,8 +230,9 @@ impl<'a> Diagnosis<'a> {
         let all: Partitions<'_> =
             self.lagging.iter().filter(|_| self.group.members.is_empty()).collect();
         let found = about("nobody", &all, |_| "the group has no active members".to_owned())?;
-        // A share group's stored start offset trails its acknowledgements.
-        Some(LagCause { record: found.record.filter(|_| self.group.kind != "share"), ..found })
+        // On a broker that reports no deliveries, a share group's start offset trails its acknowledgements.
+        let is_exact = self.group.kind != "share" || all.iter().all(|it| it.deliveries.is_some());
+        Some(LagCause { record: found.record.filter(|_| is_exact), ..found })
     }
 
     fn unassigned(&self) -> Option<LagCause> {
@@ -277,15 +305,30 @@ impl<'a> Diagnosis<'a> {
     fn unknown(&self) -> Option<LagCause> {
         let mut partitions = self.with(&[Verdict::Unknown]);
         let is_waiting = |one: &Lagging<'_>| {
-            self.observed.waiting.get(&one.row.partition).is_some_and(|it| it.count > 0)
+            let waiting = self.observed.waiting.get(&one.row.partition);
+            waiting.is_some_and(|it| it.holds_window || it.count >= lag(one))
         };
-        partitions.retain(|one| !self.is_throttled(one) && !is_waiting(one));
+        partitions.retain(|one| {
+            !(self.is_throttled(one)
+                || is_waiting(one)
+                || has_expiry(one)
+                || awaits_dead_letters(one))
+        });
         summary("unknown", &partitions, |names| {
             format!(
                 "the cause of the lag in {names} is unknown; check again in a minute, and read the consumers' logs"
             )
         })
     }
+}
+
+fn has_expiry(one: &Lagging<'_>) -> bool {
+    one.deliveries.and_then(|it| it.last_expiry_ms).is_some_and(|ms| ms < EXPIRY_RECENT_MS)
+}
+
+/// Whether the members hold no record, while dead letters are unwritten.
+fn awaits_dead_letters(one: &Lagging<'_>) -> bool {
+    one.deliveries.is_some_and(|it| it.unwritten_dead_letters > 0 && it.in_flight == 0)
 }
 
 fn transaction(one: &Lagging<'_>) -> LagCause {

@@ -2,6 +2,8 @@ use super::evidence::{Commits, Lagging, NextRecord};
 use super::rules::Diagnosis;
 use super::*;
 use crate::admin::groups::{CommittedOffset, GroupMember};
+use crate::admin::share_deliveries::Deliveries;
+use crate::admin::share_waiting::Waiting;
 
 const END: i64 = 10_000;
 
@@ -148,4 +150,64 @@ fn many_stuck_partitions_take_few_lines() {
     let found = causes(&[Story::Poisoned; 50], &Observed::default());
     assert_eq!(found.len(), 4);
     assert!(found[3].message.ends_with("t-3 and 46 more partitions"), "{found:?}");
+}
+
+/// The causes for a share partition that starts at offset 1000, and whose recent records begin at 7000.
+fn share_causes(deliveries: Deliveries, waiting: Waiting, stable: i64) -> Vec<&'static str> {
+    let partition = TopicPartition::new("t", 0);
+    let member = GroupMember {
+        id: "m".to_owned(),
+        instance: None,
+        client_id: String::new(),
+        host: String::new(),
+        partitions: vec![partition.clone()],
+        target: None,
+        epoch: None,
+    };
+    let committed = CommittedOffset { offset: 1000, leader_epoch: None, metadata: String::new() };
+    let row = PartitionLag {
+        partition: partition.clone(),
+        committed: Some(committed),
+        end: Some(END),
+        member: Some(member.clone()),
+        told_lag: Some(1629),
+    };
+    let lagging = [Lagging {
+        last_stable_offset: Some(stable),
+        recent_start: Some(7000),
+        deliveries: Some(deliveries),
+        ..Lagging::new(&row)
+    }];
+    let group = Group {
+        id: "g".to_owned(),
+        state: "Stable".to_owned(),
+        kind: "share",
+        assignor: String::new(),
+        coordinator: 1,
+        epochs: None,
+        members: vec![member],
+    };
+    let observed = Observed { waiting: [(partition, waiting)].into(), ..Observed::default() };
+    let diagnosis =
+        Diagnosis { group: &group, observed: &observed, lagging: &lagging, has_rows: true };
+    diagnosis.causes().iter().map(|cause| cause.name).collect()
+}
+
+#[test]
+fn a_share_partition_is_judged_by_its_undelivered_records() {
+    let at = |offset| Deliveries { undelivered_start: Some(offset), ..Deliveries::default() };
+    let expired = |ms| Deliveries { expired_locks: 9, last_expiry_ms: Some(ms), ..at(2000) };
+    let none = Waiting::default();
+    let one = Waiting { count: 1, ..none };
+    for (deliveries, waiting, stable, want) in [
+        (at(9000), one, END, &["backoff"][..]),
+        (at(2000), one, END, &["backoff", "unknown"]),
+        (at(2000), Waiting { holds_window: true, ..one }, END, &["backoff"]),
+        (at(2000), one, 2000, &["backoff", "transaction"]),
+        (expired(1000), none, END, &["locks"]),
+        (expired(3_600_000), none, END, &["unknown"]),
+        (Deliveries { unwritten_dead_letters: 2000, ..at(3000) }, none, END, &["dead-letters"]),
+    ] {
+        assert_eq!(share_causes(deliveries, waiting, stable), want, "{deliveries:?} {waiting:?}");
+    }
 }

@@ -1,0 +1,136 @@
+//! What the partition leaders report on a share group's deliveries. Apache Kafka and earlier releases report nothing.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::codec::UnknownTaggedFields;
+use ottla_protocol::messages::DescribeShareGroupOffsetsRequest;
+use ottla_protocol::messages::describe_share_group_offsets_request::{
+    DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
+};
+use ottla_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup;
+use ottla_protocol::private_tags::{QUEUE_STATUS, WAITING_RECORDS, numbers, with_numbers};
+
+use super::groups::Group;
+use super::lag::PartitionLag;
+use super::share_waiting::{Waiting, WaitingByPartition};
+use crate::failure::{Outcome, check, failed};
+use crate::partition::index_entries;
+use crate::{Cluster, TopicPartition};
+
+/// The deliveries in one partition. The counts of failures begin when its leader starts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Deliveries {
+    /// The records that members hold.
+    pub in_flight: i64,
+    /// The failed records whose dead letters have yet to be written.
+    pub unwritten_dead_letters: i64,
+    /// The offset at which the records begin that no member has received; `None` while no member fetches.
+    pub undelivered_start: Option<i64>,
+    /// The records whose acquisition lock has expired.
+    pub expired_locks: i64,
+    /// The time since the last of those.
+    pub last_expiry_ms: Option<i64>,
+    /// The dead letters that were written.
+    pub dead_letters: i64,
+    /// The failed records that were archived without a dead letter.
+    pub discarded: i64,
+}
+
+/// A partition is missing if its leader did not report on it.
+pub type DeliveriesByPartition = BTreeMap<TopicPartition, Deliveries>;
+
+impl Deliveries {
+    fn read(fields: &UnknownTaggedFields) -> Option<Self> {
+        let [in_flight, unwritten, undelivered, expired_locks, expiry_ms, dead_letters, discarded] =
+            numbers(fields, QUEUE_STATUS)?;
+        Some(Self {
+            in_flight,
+            unwritten_dead_letters: unwritten,
+            undelivered_start: (undelivered >= 0).then_some(undelivered),
+            expired_locks,
+            last_expiry_ms: (expiry_ms >= 0).then_some(expiry_ms),
+            dead_letters,
+            discarded,
+        })
+    }
+}
+
+#[doc(hidden)]
+impl Cluster {
+    /// Adds the reports of the leaders of a share group's partitions to the maps, which keep them if the caller cancels
+    /// the lookup.
+    pub async fn find_deliveries(
+        &mut self,
+        group: &Group,
+        rows: &[&PartitionLag],
+        waiting: &mut WaitingByPartition,
+        deliveries: &mut DeliveriesByPartition,
+    ) -> Outcome {
+        if group.kind != "share" {
+            return Ok(());
+        }
+        let idle = rows.iter().filter(|row| row.lag() == Some(0));
+        waiting.extend(idle.map(|row| (row.partition.clone(), Waiting::default())));
+        let online = rows.iter().filter(|row| row.end.is_some());
+        let partitions: Vec<_> = online.map(|row| row.partition.clone()).collect();
+        if partitions.is_empty() {
+            return Ok(());
+        }
+        for (leader, partitions) in self.find_leaders(&partitions, false).await? {
+            let Ok(report) = self.leader_report(leader, &group.id, &partitions).await else {
+                continue;
+            };
+            waiting.extend(partitions.into_iter().map(|it| (it, Waiting::default())));
+            for topic in &report.topics {
+                for part in &topic.partitions {
+                    let partition = TopicPartition::new(&*topic.topic_name, part.partition_index);
+                    let fields = &part.unknown_tagged_fields;
+                    waiting.extend(Waiting::read(fields).map(|it| (partition.clone(), it)));
+                    deliveries.extend(Deliveries::read(fields).map(|it| (partition, it)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether every broker, and so every share coordinator, is known to report exact start offsets.
+    pub(super) async fn has_exact_share_starts(&mut self, group: &str) -> bool {
+        for broker in self.nodes.clone().into_keys() {
+            let report = self.leader_report(broker, group, &[]).await;
+            if !report.is_ok_and(|it| has_tag(&it, QUEUE_STATUS)) {
+                return false;
+            }
+        }
+        !self.nodes.is_empty()
+    }
+
+    async fn leader_report(
+        &mut self,
+        leader: i32,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Outcome<DescribeShareGroupOffsetsResponseGroup> {
+        let topic = |topic_name, partitions| DescribeShareGroupOffsetsRequestTopic {
+            topic_name,
+            partitions,
+            ..Default::default()
+        };
+        let groups = vec![DescribeShareGroupOffsetsRequestGroup {
+            group_id: group.into(),
+            topics: Some(index_entries(partitions, topic)),
+            unknown_tagged_fields: with_numbers(WAITING_RECORDS, &[]),
+        }];
+        let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
+        let response = self.call_broker(leader, &request, i16::MAX).await?;
+        // Apache Kafka and older releases ignore the field, and respond as a coordinator.
+        let report = response.groups.into_iter().find(|it| has_tag(it, WAITING_RECORDS));
+        let report = report.ok_or_else(|| failed("the broker does not report deliveries"))?;
+        check("DescribeShareGroupOffsets", report.error_code, None)?;
+        Ok(report)
+    }
+}
+
+fn has_tag(report: &DescribeShareGroupOffsetsResponseGroup, tag: u32) -> bool {
+    numbers::<0>(&report.unknown_tagged_fields, tag).is_some()
+}
