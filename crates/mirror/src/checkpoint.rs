@@ -231,17 +231,19 @@ impl Stop {
     /// The evidence, and the commands that resolve the stop with what they lose.
     pub(crate) fn explain(&self, topic: &str) -> String {
         let skip = format!(
-            "to continue, restart each `ottla mirror run` with `--skip-gaps={}`",
+            "to continue, restart each `ottla mirror run` with `--skip-gaps={}` until the partition has resumed",
             pattern_of([topic])
         );
         let delete = format!("`ottla topic delete {topic} -b DESTINATION`");
         let again = format!(
-            "to copy the topic again, run {delete}, which loses the records that only the copy has, and leaves the \
-             group offsets ahead of it until the new copy is complete"
+            "to copy the topic again, stop its clients on the destination, which would create an ordinary topic, and \
+             run {delete}, which loses the records that only the copy has, and leaves the group offsets ahead of it \
+             until the new copy is complete"
         );
         let keep = format!(
             "to keep the copy, run `ottla mirror promote {topic} --force -b DESTINATION`, after which it gets no \
-             records of the source, and no group offsets wait for it"
+             records of the source, and no group offsets wait for it. Then run `ottla config set topic {topic} \
+             retention.ms=-1 retention.bytes=-1 -b DESTINATION`, or its retention still deletes the records"
         );
         let remedy = match self.cause {
             Cause::LogStartPassed => {

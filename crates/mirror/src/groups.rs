@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_client::failure::{Failure, Outcome, check};
+use ottla_client::text::shell_word;
 use ottla_client::{Cluster, Coordinator, TopicPartition, is_retriable_code};
 use ottla_protocol::messages::list_groups_response::ListedGroup;
 use ottla_protocol::messages::offset_commit_request::{
@@ -93,6 +94,15 @@ impl Listing {
             "the user may not describe group {groups}, whose offsets are not copied; grant Describe, or select the \
              groups with --groups"
         ))
+    }
+
+    /// Says that the value of `--groups` has matched no group, although all brokers have listed theirs.
+    pub(crate) fn describe_unmatched(&self, groups: &Selection) -> Option<String> {
+        let pattern = groups.patterns().first()?.to_string();
+        if !self.groups.is_empty() || !self.failures.is_empty() {
+            return None;
+        }
+        Some(format!("--groups {} matches no group that the user may see", shell_word(&pattern)))
     }
 
     async fn read_broker(

@@ -1,6 +1,6 @@
 //! The destination's mirror topics and promoted topics, for the commands that inspect or promote them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::Cluster;
 use ottla_client::failure::{Failure, Outcome, failed};
@@ -18,8 +18,10 @@ pub(crate) struct Inventory {
     pub(crate) topics: BTreeMap<String, Topic>,
     /// The layout of exactly those topics.
     pub(crate) layout: Layout,
-    /// The mirror topics that the command or the mirror excludes. They are not among `topics`.
+    /// The mirror topics that the command or the mirror excludes, sorted by name. They are not among `topics`.
     pub(crate) excluded: Vec<String>,
+    /// The other topics that the selection covers.
+    others: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -88,8 +90,9 @@ impl Inventory {
             }
             None if found.is_empty() => "no selected topic is a mirror topic".to_owned(),
             None => {
-                layout.topics.retain(|name, _| found.contains_key(name));
-                return Ok(Self { topics: found, layout, excluded });
+                let others = layout.topics.extract_if(.., |name, _| !found.contains_key(name));
+                let others = others.map(|(name, _)| name).collect();
+                return Ok(Self { topics: found, layout, excluded, others });
             }
         };
         Err(Failure::NotFound(format!(
@@ -97,18 +100,22 @@ impl Inventory {
         )))
     }
 
-    /// Reads the source's layout of these topics. Also returns the source's topics that the selection covers, and
-    /// that have no mirror topic.
-    pub(crate) async fn source_layout(
-        &self,
-        source: &mut Cluster,
-        selection: &TopicSelection,
-    ) -> Outcome<(Layout, Vec<String>)> {
-        let mut layout = Layout::read(source, selection).await?;
-        layout.topics.append(&mut layout.left_out);
-        let others = layout.topics.extract_if(.., |name, _| !self.topics.contains_key(name));
-        let others =
-            others.map(|(name, _)| name).filter(|it| !self.excluded.contains(it)).collect();
-        Ok((layout, others))
+    /// Whether a topic of this name is a mirror topic, even an excluded one.
+    pub(crate) fn has_mirror_topic(&self, name: &str) -> bool {
+        match self.topics.get(name) {
+            Some(topic) => matches!(topic.phase, Phase::Mirror(_)),
+            None => self.excluded.binary_search_by(|excluded| excluded.as_str().cmp(name)).is_ok(),
+        }
+    }
+
+    /// Whether a topic of this name exists, and is no mirror topic.
+    pub(crate) fn has_ordinary_topic(&self, name: &str) -> bool {
+        let exists = self.topics.contains_key(name) || self.others.contains(name);
+        exists && !self.has_mirror_topic(name)
+    }
+
+    /// The destination's topics that the selection covers.
+    pub(crate) fn all_names(&self) -> impl Iterator<Item = &String> {
+        self.topics.keys().chain(&self.others)
     }
 }

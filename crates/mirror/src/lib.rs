@@ -10,6 +10,7 @@
 
 mod batches;
 mod checkpoint;
+mod coverage;
 mod epoch_start;
 mod epochs;
 mod groups;
@@ -21,6 +22,7 @@ mod offsets;
 pub mod promote;
 #[doc(hidden)]
 pub mod run;
+mod scope;
 mod selection;
 #[doc(hidden)]
 pub mod status;
@@ -28,9 +30,12 @@ mod store;
 mod topics;
 #[doc(hidden)]
 pub mod verify;
+mod visibility;
 #[doc(hidden)]
 pub mod wait;
 
+#[doc(hidden)]
+pub use coverage::{Coverage, MissingTopic};
 #[doc(hidden)]
 pub use selection::{Selection, TopicSelection};
 

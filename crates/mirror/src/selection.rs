@@ -42,6 +42,42 @@ impl Selection {
         }
     }
 
+    pub(crate) fn patterns(&self) -> &[Pattern] {
+        match self {
+            Self::Matching(patterns) => patterns,
+            Self::Named(_) | Self::All => &[],
+        }
+    }
+
+    /// Returns a warning for each alternative in the values of `option` that matches none of the topics.
+    pub(crate) fn describe_unmatched<'a>(
+        &self,
+        option: &str,
+        topics: impl Iterator<Item = &'a String>,
+    ) -> Outcome<Vec<String>> {
+        let describe = |pattern| {
+            format!("{option} {pattern} matches no selected topic; it must match a whole name")
+        };
+        Ok(self.unmatched(topics)?.into_iter().map(describe).collect())
+    }
+
+    /// Returns the alternatives that match none of the topics, quoted for a shell.
+    pub(crate) fn unmatched<'a>(
+        &self,
+        topics: impl Iterator<Item = &'a String>,
+    ) -> Outcome<Vec<String>> {
+        let topics = Vec::from_iter(topics);
+        let mut unmatched = Vec::new();
+        for list in self.patterns().iter().map(Pattern::to_string) {
+            for pattern in alternatives(&list)? {
+                if !topics.iter().any(|topic| pattern.is_match(topic).unwrap_or(true)) {
+                    unmatched.push(shell_word(&pattern.to_string()).into_owned());
+                }
+            }
+        }
+        Ok(unmatched)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         matches!(self, Self::Named(names) if names.is_empty())
     }
@@ -84,6 +120,16 @@ impl TopicSelection {
     }
 }
 
+/// Splits a list of patterns at its commas, unless one of them may be inside a group or a repetition.
+fn alternatives(list: &str) -> Outcome<Vec<Pattern>> {
+    if !list.contains(['(', '{'])
+        && let Ok(parts) = list.split(',').map(Pattern::topics).collect()
+    {
+        return Ok(parts);
+    }
+    Ok(vec![Pattern::topics(list)?])
+}
+
 /// The value of `--exclude` or `--skip-gaps` that matches exactly these topics, quoted for a shell.
 pub(crate) fn pattern_of<'a>(topics: impl IntoIterator<Item = &'a str>) -> String {
     let list = Vec::from_iter(topics).join(",").replace('.', "[.]");
@@ -113,6 +159,14 @@ mod tests {
             assert_eq!(found, (admits, contains), "{topic}");
         }
         assert_eq!(selection.required().unwrap(), ["__named".to_owned()].into());
+    }
+
+    #[test]
+    fn each_alternative_that_matches_nothing_is_named() {
+        let lists = ["tmp1,tpm2", "tmp[0-9]{1,2}", "[a,t]mp2", "log"];
+        let selection = Selection::Matching(lists.map(|it| Pattern::topics(it).unwrap()).into());
+        let topics = ["tmp1", "tmp2", "logins"].map(str::to_owned);
+        assert_eq!(selection.unmatched(topics.iter()).unwrap(), ["tpm2", "log"]);
     }
 
     #[test]

@@ -9,21 +9,23 @@ use ottla_client::{Cluster, TopicPartition, now_millis};
 use ottla_protocol::mirror::MirrorState;
 use serde::Serialize;
 
-use crate::TopicSelection;
 use crate::checkpoint::Checkpoint;
 pub use crate::checkpoint::State;
 use crate::groups::OVERDUE_MS;
 use crate::inventory::{Inventory, Phase};
+use crate::layout::Layout;
 use crate::offsets::{self, Bound};
 use crate::store::{Store, TOPIC};
+use crate::{Coverage, TopicSelection, visibility};
 
 /// The result of the command.
 #[derive(Debug, Serialize)]
 pub struct Status {
     /// By topic and index.
     pub partitions: Vec<PartitionStatus>,
-    /// The source's topics that have no mirror topic; empty without the source.
-    pub unmirrored_topics: Vec<String>,
+    /// The topics without a copy.
+    #[serde(flatten)]
+    pub coverage: Coverage,
     /// The mirror topics that are left out, because the command or the mirror excludes them.
     pub excluded_topics: Vec<String>,
     /// Why some group offsets are not copied.
@@ -71,12 +73,13 @@ pub async fn status(
     store.refresh(destination).await?;
     let now_ms = now_millis();
     let inventory = Inventory::read(destination, selection, &store).await?;
-    let (mut live, mut unmirrored_topics) = (None, Vec::new());
+    let mut coverage = Coverage::reported(&inventory, &store, selection)?;
+    let mut live = None;
     if let Some(source) = source {
-        let (layout, others) = inventory.source_layout(source, selection).await?;
+        let layout = add_source(&mut coverage, source, &inventory, &store, selection).await?;
         let stable = offsets::list(source, layout.partitions(), Bound::LastStable).await;
         let ends = offsets::list(source, layout.partitions(), Bound::HighWatermark).await;
-        (live, unmirrored_topics) = (Some((layout, [stable, ends])), others);
+        live = Some((layout, [stable, ends]));
     }
     let positions =
         offsets::list(destination, inventory.layout.partitions(), Bound::HighWatermark).await;
@@ -129,11 +132,30 @@ pub async fn status(
     }
     Ok(Status {
         partitions,
-        unmirrored_topics,
+        coverage,
         excluded_topics: inventory.excluded,
         group_offsets_problems,
         group_offsets_stalled: is_overdue && are_records_current,
     })
+}
+
+/// Adds what only the source shows to the mirror's report. Returns the source's layout of the inventory's topics.
+async fn add_source(
+    coverage: &mut Coverage,
+    source: &mut Cluster,
+    inventory: &Inventory,
+    store: &Store,
+    selection: &TopicSelection,
+) -> Outcome<Layout> {
+    let (mut found, layout) = Coverage::read(source, inventory, store, selection).await?;
+    // A mirror that does not create a new topic either reports that in its next round, or is stalled.
+    found.missing_topics.retain(|missing| !missing.is_new);
+    let mut checkpoints = inventory.topics.values().flat_map(|topic| store.of_topic(topic.id));
+    let copies_groups = checkpoints.any(|checkpoint| checkpoint.group_offsets_ms.is_some());
+    found.add_warnings(std::mem::take(&mut coverage.warnings));
+    found.add_warnings(visibility::warnings(source, selection, copies_groups).await);
+    *coverage = found;
+    Ok(layout)
 }
 
 impl PartitionStatus {

@@ -1,9 +1,9 @@
-//! The compacted topic on the destination that holds the checkpoints and promotions.
+//! The compacted topic on the destination that holds the checkpoints, the promotions and the selections.
 //!
 //! A write is a conditional append at the end of what was read, so its writer knows every record that it replaces.
 //! Keys hold the destination's topic id, so that a recreated topic inherits nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use ottla_client::admin::topics::NewTopic;
@@ -20,6 +20,8 @@ use crate::batches::fetch_records;
 use crate::checkpoint::{Checkpoint, Promotion};
 use crate::layout::{Leader, call_leader};
 use crate::offsets::{self, Bound};
+use crate::scope::Scope;
+use crate::topics::Origin;
 
 pub(crate) const TOPIC: &str = ottla_protocol::mirror::STORE_TOPIC;
 /// The most entries that one write should have.
@@ -44,6 +46,7 @@ pub(crate) type Key = (Uuid, i32);
 pub(crate) enum Entry {
     Checkpoint(Key, Box<Checkpoint>),
     Promotion(Uuid, Promotion),
+    Scope(Box<Scope>),
 }
 
 /// A copy of the topic's content.
@@ -51,6 +54,7 @@ pub(crate) enum Entry {
 pub(crate) struct Store {
     pub(crate) checkpoints: BTreeMap<Key, Checkpoint>,
     pub(crate) promotions: BTreeMap<Uuid, Promotion>,
+    pub(crate) scopes: BTreeMap<u32, Scope>,
     /// The topic id and the leader whose log was read; `None` if the topic does not exist.
     log: Option<(Uuid, Leader)>,
     end: i64,
@@ -131,6 +135,40 @@ impl Store {
         self.of_topic(id).any(|checkpoint| checkpoint.is_excluded)
     }
 
+    pub(crate) const fn exists(&self) -> bool {
+        self.log.is_some()
+    }
+
+    /// The selections of the source's running mirrors, or else that of its last one.
+    pub(crate) fn current_scopes(&self, source: &str) -> Vec<&Scope> {
+        let all = self.scopes.values().filter(|scope| scope.source == source);
+        let Some(latest) = all.clone().max_by_key(|scope| scope.written_ms) else {
+            return Vec::new();
+        };
+        all.filter(|scope| !scope.is_replaced_by(latest)).collect()
+    }
+
+    /// The origins of the topics that earlier stages of this migration have promoted, given the ids and origins of
+    /// the current copies. If a promoted topic was copied again, those promotions were a trial, and none counts.
+    pub(crate) fn promoted_origins<'a>(
+        &self,
+        copies: impl Iterator<Item = (Uuid, &'a Origin)>,
+    ) -> BTreeSet<Origin> {
+        let mut promoted = BTreeMap::new();
+        for (id, promotion) in &self.promotions {
+            let origin = Origin(promotion.origin.clone());
+            if !origin.is_unknown() && promoted.insert(origin, *id).is_some() {
+                return BTreeSet::new();
+            }
+        }
+        for (id, origin) in copies {
+            if promoted.get(origin).is_some_and(|promoted_id| *promoted_id != id) {
+                return BTreeSet::new();
+            }
+        }
+        promoted.into_keys().collect()
+    }
+
     /// The promotion of a topic that is now an ordinary one. Only a former mirror topic has checkpoints.
     pub(crate) fn promotion(&self, id: Uuid) -> Option<Promotion> {
         self.promotions.get(&id).cloned().or_else(|| {
@@ -157,6 +195,7 @@ impl Store {
                 set(&mut self.checkpoints, id.parse().ok().zip(index.parse().ok()), value)
             }
             ["promotion", id] => set(&mut self.promotions, id.parse().ok(), value),
+            ["scope", id] => set(&mut self.scopes, id.parse().ok(), value),
             _ => {}
         }
     }
@@ -203,6 +242,7 @@ impl Store {
             match entry {
                 Entry::Checkpoint(key, value) => drop(self.checkpoints.insert(key, *value)),
                 Entry::Promotion(id, value) => drop(self.promotions.insert(id, value)),
+                Entry::Scope(value) => drop(self.scopes.insert(value.id, *value)),
             }
         }
         Ok(true)
@@ -219,6 +259,7 @@ fn encode(entries: &[Entry]) -> Outcome<Vec<u8>> {
                 (format!("checkpoint/{id}/{index}"), serde_json::to_vec(value))
             }
             Entry::Promotion(id, value) => (format!("promotion/{id}"), serde_json::to_vec(value)),
+            Entry::Scope(value) => (format!("scope/{}", value.id), serde_json::to_vec(value)),
         };
         batch.append(now, Some(key.as_bytes()), Some(&value.map_err(failed)?)).map_err(failed)?;
     }

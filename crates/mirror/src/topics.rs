@@ -32,6 +32,17 @@ const FOLLOWED: [&str; 14] = [
     "segment.bytes",
     "segment.ms",
 ];
+/// The followed settings with which a lower number removes records sooner. A negative one is unlimited.
+const RETENTION_LIMITS: [&str; 8] = [
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+    "segment.bytes",
+    "segment.ms",
+];
 /// The minimum since Kafka 4.0. Earlier releases allow smaller segments.
 const SEGMENT_BYTES_MIN: i64 = 1 << 20;
 /// Stands for a time without a limit: 292 years. Kafka adds such a setting to the current time, which the largest
@@ -53,7 +64,7 @@ pub(crate) struct Settings(BTreeMap<&'static str, String>);
 pub(crate) type Changes = Vec<(&'static str, Option<String>)>;
 
 /// The source of a mirror topic, as `CLUSTER_ID/TOPIC_ID`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Origin(pub(crate) String);
 
 impl Origin {
@@ -63,6 +74,11 @@ impl Origin {
 
     pub(crate) fn cluster_id(&self) -> &str {
         self.0.rsplit_once('/').unwrap_or_default().0
+    }
+
+    /// Whether a forced promotion has failed to record the origin, or the source had no topic ids.
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.0.is_empty() || self.0.ends_with(&format!("/{}", Uuid::ZERO))
     }
 
     /// Fails unless the source's topic of this name is the mirrored one.
@@ -136,6 +152,25 @@ impl Settings {
             (self.0.get(key) != Some(&value)).then_some((key, Some(value)))
         };
         FOLLOWED.into_iter().filter_map(change).collect()
+    }
+
+    /// Whether a new value of a setting can make retention or compaction remove a record sooner.
+    pub(crate) fn would_retain_less(&self, key: &str, value: &str) -> bool {
+        let current = self.0.get(key).map_or("", String::as_str);
+        if key == "cleanup.policy" {
+            return value.split(',').any(|policy| !current.contains(policy.trim()));
+        }
+        if !RETENTION_LIMITS.contains(&key) {
+            return false;
+        }
+        let limit = |text: &str| {
+            let number: f64 = text.trim().parse().ok()?;
+            Some(if number < 0.0 { f64::INFINITY } else { number })
+        };
+        match (limit(value), limit(current)) {
+            (Some(value), Some(current)) => value < current,
+            _ => true,
+        }
     }
 }
 
@@ -228,7 +263,7 @@ pub(crate) async fn describe_at_leaders(
     for (leader, names) in by_leader {
         found.extend(match describe(cluster, leader, names.clone()).await {
             Ok(described) => described,
-            Err(_) => describe(cluster, None, names).await?,
+            Err(first) => describe(cluster, None, names).await.map_err(|_| first)?,
         });
     }
     Ok(found)
@@ -274,6 +309,25 @@ pub(crate) async fn alter(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lower_limit_or_a_further_policy_retains_less() {
+        for (key, current, value, retains_less) in [
+            ("retention.ms", "100", "99", true),
+            ("retention.ms", "100", "101", false),
+            ("retention.ms", "-1", "9223372036854775807", true),
+            ("retention.bytes", "100", "-1", false),
+            ("min.cleanable.dirty.ratio", "0.5", "0.01", true),
+            ("cleanup.policy", "delete", "compact", true),
+            ("cleanup.policy", "compact", "compact, delete", true),
+            ("cleanup.policy", "compact,delete", "compact", false),
+            ("cleanup.policy", "delete", "", false),
+            ("max.message.bytes", "100", "99", false),
+        ] {
+            let settings = Settings([(key, current.to_owned())].into());
+            assert_eq!(settings.would_retain_less(key, value), retains_less, "{key}={value}");
+        }
+    }
 
     #[test]
     fn a_setting_is_adapted_only_if_its_meaning_is_clear() {

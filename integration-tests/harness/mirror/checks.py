@@ -70,6 +70,14 @@ def wait_for_round(source: Side, destination: Side, topic: str) -> None:
     wait_for_offsets(source, destination, "witness", topic)
 
 
+def wait_for_settings_rounds(source: Side, destination: Side, topic: str) -> None:
+    """Waits until the mirror has compared the topic's settings three times, which suffices to copy any that it may."""
+    for _ in range(3):
+        size = str(int(source.config(topic)["max.message.bytes"]) + 1)
+        source.alter(topic, {"max.message.bytes": size})
+        eventually(f"max.message.bytes of {topic}", lambda: destination.config(topic)["max.message.bytes"], size, SECONDS)
+
+
 def wait_for_offsets_round(source: Side, group: str) -> None:
     """Waits until a proxied mirror has read the group's offsets twice, so it has finished with the first result."""
     request = source.proxy.delay(OFFSET_FETCH, group.encode(), skip=1)

@@ -137,3 +137,17 @@ def promote(source: Side, destination: Side, *words: object) -> Row:
 
 def force(destination: Side, *words: object) -> Row:
     return json.loads(run("promote", *words, "--force", "-b", destination.address).stdout)
+
+
+def follow(message: str, start: str, destination: Side) -> None:
+    """Runs the command of a remedy that begins with these words."""
+    found = re.search(rf"`ottla ({start}[^`]*)`", message)
+    assert found, f"the message suggests no `ottla {start}`: {message}"
+    words = [destination.address if word == "DESTINATION" else word for word in shlex.split(found[1])]
+    subprocess.run([install.ottla(), *words], stdin=subprocess.DEVNULL, check=True, timeout=SECONDS)
+    destination.disconnect()
+
+
+def missing(*words: object, code: int = 1) -> dict[str, str]:
+    """The selected topics without a copy, as `status` or `verify` reports them, each with its message."""
+    return {row["topic"]: row["message"] for row in report(*words, code=code)["missing_topics"]}

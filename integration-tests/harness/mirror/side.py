@@ -1,5 +1,6 @@
 """The source or the destination of a mirror, as librdkafka changes and reads it."""
 
+import shutil
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
@@ -68,6 +69,20 @@ class Side:
     def start(self) -> "Side":
         self.cluster.start()
         return self
+
+    def take_snapshot(self) -> None:
+        """Restarts a single node, and copies its files in between."""
+        self.node.stop()
+        shutil.copytree(self.node.data, self.node.directory / "snapshot")
+        self.disconnect()
+        self.start()
+
+    def return_to_snapshot(self) -> None:
+        self.node.kill()
+        shutil.rmtree(self.node.data)
+        shutil.copytree(self.node.directory / "snapshot", self.node.data)
+        self.disconnect()
+        self.start()
 
     def disconnect(self) -> None:
         """Drops the admin client, with its connections and its cached leaders."""

@@ -190,7 +190,9 @@ def test_ordinary_internal_and_unselected_topics_are_left_alone(source, destinat
     before = [snapshot(destination, topic, "billing") for topic in ordinary]
     assert "eu-empty" in commands.run("run", "eu-empty", *between(source, destination), code=1).stderr
     start_mirror("--matching", ".*eu-.*")
-    checks.wait_for_offsets(source, destination, "billing", "eu-orders")
+    checks.wait_for_ends(source, destination, ["eu-orders"])
+    commands.wait_for_offsets_problem(destination, *ordinary)
+    assert destination.offsets("billing", "eu-orders") == {}
     assert commands.run("promote", "eu-used", "--force", "-b", destination.address, code=None).returncode != 0
     assert [snapshot(destination, topic, "billing") for topic in ordinary] == before
     assert not {"us-orders", "__eu-internal"} & destination.topics().keys()

@@ -4,19 +4,15 @@ import re
 from contextlib import closing
 
 import pytest
-from confluent_kafka.admin import AclBindingFilter, AclOperation, AclPermissionType, ResourcePatternType, ResourceType
 
-from harness.broker import free_ports
 from harness.mirror import checks, commands
+from harness.mirror.access import acls_of, allow, start_secure, user
 from harness.mirror.checks import assert_mirrored, snapshot
 from harness.mirror.side import SECONDS
-from harness.object_store import create_certificate
-from harness.registry import cli
 from harness.waiting import until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla")]
 
-SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
 SOURCE_ACLS = ["read,describe-configs topic orders", "describe group *"]
 DESTINATION_ACLS = ["alter cluster", "write topic orders", "create,read,alter,alter-configs topic orders", "read group *",
                     "create,read,write topic __ottla_mirror"]
@@ -36,43 +32,6 @@ def destination(new_side):
     return start_secure(new_side("destination"))
 
 
-def start_secure(side):
-    """Each side has its own CA."""
-    [port], files = free_ports(1), side.cluster.directory / "tls"
-    ca = create_certificate(files)
-    (files / "server.pem").write_text((files / "private.key").read_text() + (files / "public.crt").read_text())
-    (files / "client").write_text(f"bootstrap.servers=127.0.0.1:{port}\nsecurity.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\n"
-                                  f"ssl.truststore.type=PEM\nssl.truststore.location={ca}\n")
-    side.add_listener("SASL_SSL", port, port)
-    side.cluster.settings |= {
-        "ssl.keystore.type": "PEM", "ssl.keystore.location": files / "server.pem", "sasl.enabled.mechanisms": "SCRAM-SHA-512",
-        "listener.name.mirror.scram-sha-512.sasl.jaas.config": f"{SCRAM};",
-        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS",
-    }
-    return side.start()
-
-
-def allow(side, name, *acls):
-    for acl in acls:
-        cli("acl", "add", name, *acl.split(), "-b", side.address)
-
-
-def user(side, name, acls):
-    """Adds a user, and returns its client configuration file."""
-    password, path = f"password-{side.node.port}", side.cluster.directory / "tls" / f"{name}.properties"
-    cli("user", "add", name, "-b", side.address, stdin=f"{password}\n")
-    allow(side, name, *acls)
-    path.write_text(f'{path.with_name("client").read_text()}sasl.jaas.config={SCRAM} username="{name}" password="{password}";\n')
-    until("the ACLs", lambda: len(acls_of(side, name)) == sum(acl.count(",") + 1 for acl in acls), SECONDS)
-    return path
-
-
-def acls_of(side, name):
-    wanted = AclBindingFilter(ResourceType.ANY, None, ResourcePatternType.ANY, f"User:{name}", None, AclOperation.ANY,
-                              AclPermissionType.ANY)
-    return set(side.admin.describe_acls(wanted).result(SECONDS))
-
-
 def test_the_documented_permissions_suffice(source, destination, new_mirror):
     access = ["--from-config", user(source, "reader", SOURCE_ACLS), "-C", user(destination, "writer", DESTINATION_ACLS)]
     mirror = new_mirror("--all", *access).launch()
@@ -84,7 +43,7 @@ def test_the_documented_permissions_suffice(source, destination, new_mirror):
     assert commands.rows("status", *access, code=None)["orders", 0]["lag_records"] == 0
     mirror.stop()
     source.commit("billing", "orders", 12)
-    commands.run("promote", "orders", *access, "--quiet-ms", 300)
+    assert commands.report("promote", "orders", *access, "--quiet-ms", 300)["warnings"] == []
     assert destination.offsets("billing", "orders") == {0: 12}
     assert commands.rows("verify", *access)["orders", 0]["compared"] == 17
     assert "secret" not in destination.topics()
@@ -136,6 +95,30 @@ def test_a_wrong_password_ends_the_mirror(source, destination):
     config.write_text(config.read_text().replace("password-", "wrong-"))
     done = commands.run("run", "--all", "--from-config", config, "-b", destination.address, code=None)
     assert done.returncode != 0 and "authenticat" in done.stderr.lower(), done.stderr
+
+
+@pytest.mark.parametrize("acl, warnings", [
+    ("describe group visible", ["groups may be missing", "topics may be missing"]),
+    ("describe cluster", ["may not describe the source's topic secret"]),
+], ids=["one-group", "cluster"])
+def test_each_command_warns_of_what_the_permissions_hide(source, destination, new_mirror, acl, warnings):
+    access = ["--from-config", user(source, "reader", [SOURCE_ACLS[0], acl]), "-b", destination.address]
+    new_mirror("--all", *access).launch()
+    checks.wait_for_ends(source, destination, ["orders"])
+    for words in (["status", *access], ["status", "-b", destination.address], ["promote", "--all", *access, "--quiet-ms", 300],
+                  ["promote", "--all", "--force", "-b", destination.address]):
+        errors = commands.run(*words).stderr
+        assert [warning for warning in warnings if warning not in errors] == [], words
+
+
+def test_the_advice_for_the_source_names_its_own_option(source, destination, tmp_path):
+    settings = dict(line.split("=", 1) for line in user(source, "reader", SOURCE_ACLS).read_text().splitlines())
+    without_sasl = settings | {"security.protocol": "SSL"}
+    (config := tmp_path / "source").write_text("".join(f"{key}={value}\n" for key, value in without_sasl.items()))
+    errors = commands.run("run", "--all", "--from-config", config, "-b", destination.address, code=None).stderr
+    assert ("--from-config" in errors, "--client-config" in errors) == (True, False), errors
+    config.write_text("".join(f"primary.{key}={value}\n" for key, value in settings.items()))
+    assert "primary.security.protocol" in commands.run("run", "--all", "--from-config", config, "-b", destination.address, code=2).stderr
 
 
 def test_acls_are_added_but_not_those_of_the_cluster(source, destination, new_mirror):

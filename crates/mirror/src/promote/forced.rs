@@ -12,7 +12,7 @@ use crate::inventory::{Inventory, Topic};
 use crate::layout::Layout;
 use crate::offsets::{self, Bound, Found};
 use crate::store::Store;
-use crate::{Selection, TopicSelection};
+use crate::{Coverage, Selection, TopicSelection};
 
 /// Promotes the topics with the records and group offsets that they have.
 pub async fn forced(
@@ -23,7 +23,10 @@ pub async fn forced(
     let mut store = Store::default();
     let loaded = store.refresh(destination).await;
     let inventory = Inventory::read(destination, topics, &store).await?;
+    let missing = describe_missing(&inventory, &store, topics)
+        .unwrap_or_else(|failure| vec![format!("topics may be missing: {failure}")]);
     let mut promoter = Promoter::new(destination, store, inventory);
+    promoter.report.warnings.extend(missing);
     if promoter.topics.is_empty() {
         return Ok(promoter.report);
     }
@@ -78,6 +81,26 @@ pub async fn forced(
     promoter.finish().await
 }
 
+/// Names what the selection covers, but the mirror has not copied.
+fn describe_missing(
+    inventory: &Inventory,
+    store: &Store,
+    topics: &TopicSelection,
+) -> Outcome<Vec<String>> {
+    let coverage = Coverage::reported(inventory, store, topics)?;
+    let mut warnings = Vec::new();
+    for missing in &coverage.missing_topics {
+        let name = &missing.topic;
+        warnings
+            .push(format!("topic {name} was not mirrored, so the destination lacks its records"));
+    }
+    warnings.extend(coverage.warnings);
+    for pattern in topics.excluded.unmatched(inventory.all_names())? {
+        warnings.push(format!("--exclude {pattern} matches no topic on the destination"));
+    }
+    Ok(warnings)
+}
+
 fn with_lag(
     store: &Store,
     topic: &Topic,
@@ -119,7 +142,9 @@ impl Promoter<'_> {
     ) {
         let starts = offsets::list(self.destination, layout.partitions(), Bound::LogStart).await;
         let query = Query { groups, topics: &self.selection, require_stable: false };
-        let Listing { offsets, mut failures, .. } = Listing::read(self.destination, query).await;
+        let listing = Listing::read(self.destination, query).await;
+        self.report.warnings.extend(listing.describe_unmatched(groups));
+        let Listing { offsets, mut failures, .. } = listing;
         let conditions = self.conditions(Promoting);
         for (group, mut commits) in offsets {
             commits.retain(|name, commit| {

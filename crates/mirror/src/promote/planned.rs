@@ -11,13 +11,13 @@ use ottla_protocol::mirror::MirrorState::{Active, Promoting};
 use super::history::stopped;
 use super::source::IdleSource;
 use super::{POLL_INTERVAL, Promoter, Report};
-use crate::checkpoint::Promotion;
+use crate::checkpoint::{Cause, Promotion};
 use crate::groups::{self, Commits, Listing, Query};
 use crate::inventory::Inventory;
 use crate::layout::{Layout, Leader};
 use crate::offsets::{self, Bound};
 use crate::store::Store;
-use crate::{Selection, TopicSelection, batches, topics};
+use crate::{Coverage, Selection, TopicSelection, batches, topics, visibility};
 
 /// The options of a planned promotion.
 #[derive(Debug)]
@@ -43,22 +43,26 @@ pub async fn planned(
     let mut store = Store::default();
     store.refresh(destination).await?;
     let inventory = Inventory::read(destination, &plan.topics, &store).await?;
-    let (_, unmirrored) = inventory.source_layout(source, &plan.topics).await?;
+    let (coverage, _) = Coverage::read(source, &inventory, &store, &plan.topics).await?;
+    coverage.require_all().map_err(|failure| {
+        let first = coverage.missing_topics.first().map_or("", |missing| &missing.message);
+        failed(format_args!("nothing was promoted, because {failure}: {first}"))
+    })?;
     let mut promoter = Promoter::new(destination, store, inventory);
-    for name in &unmirrored {
+    let warnings = &mut promoter.report.warnings;
+    for name in &coverage.unmirrored_topics {
         let reason = if plan.topics.admits(name)? { "" } else { ", and is excluded" };
-        promoter
-            .report
-            .warnings
-            .push(format!("the source's topic {name} has no mirror topic{reason}"));
+        warnings.push(format!("the source's topic {name} has no mirror topic{reason}"));
     }
+    warnings.extend(coverage.warnings);
+    warnings.extend(visibility::warnings(source, &plan.topics, !plan.groups.is_empty()).await);
     if promoter.topics.is_empty() {
         return Ok(promoter.report);
     }
-    if let Some(first) = unmirrored.first() {
+    if let Some(first) = coverage.unmirrored_topics.first() {
         (plan.log)(&format!(
             "leaving out {} source topic(s) without a mirror topic, such as {first}",
-            unmirrored.len()
+            coverage.unmirrored_topics.len()
         ));
     }
     // The source may have changed since an interrupted promotion.
@@ -106,6 +110,10 @@ impl Promoter<'_> {
     async fn find_lag(&mut self, source: &IdleSource) -> Outcome<Option<String>> {
         let positions = list_all(self.destination, &self.selection, Bound::HighWatermark).await?;
         self.store.refresh(self.destination).await?;
+        if let Some(name) = positions.keys().find(|name| !source.ends.contains_key(name)) {
+            let evidence = format!("the source no longer has partition {}", name.partition);
+            return Err(stopped(name, &Cause::SourceTruncated.with(evidence)));
+        }
         let mut lag = None;
         for (name, &end) in &source.ends {
             if let Some(stop) = self.checkpoint(name).and_then(|it| it.stop.as_ref()) {

@@ -38,8 +38,13 @@ impl IdleSource {
             let listing = list_groups(source, query).await?;
             let hidden = check_no_members(source, &listing, query).await?;
             let share_groups = listing.groups.iter().filter(|(_, it)| is_share_group(it));
-            let warnings = share_groups
-                .map(|(_, it)| format!("the state of share group {} is not copied", it.group_id));
+            let warnings = share_groups.map(|(_, group)| {
+                format!(
+                    "the state of share group {} is not copied; set its start offsets with `kafka-share-groups \
+                     --reset-offsets` before its consumers start",
+                    group.group_id
+                )
+            });
             let warnings = warnings
                 .chain(listing.doubt.as_ref().map(|it| format!("source: {it}")))
                 .chain([listing.denial(), hidden, unchecked].into_iter().flatten())
@@ -120,6 +125,11 @@ async fn list_groups(source: &mut Cluster, query: Query<'_>) -> Outcome<Listing>
             )),
             _ => failure,
         });
+    }
+    if let Some(unmatched) = listing.describe_unmatched(query.groups) {
+        return Err(failed(format_args!(
+            "{unmatched}; correct it, or pass --no-groups to promote without group offsets"
+        )));
     }
     Ok(listing)
 }

@@ -12,6 +12,7 @@ use ottla_protocol::messages::fetch_response::PartitionData;
 
 use super::ends::{End, Ends};
 use super::shared::{Claim, Route, Shared};
+use super::validation::Validation;
 use crate::batches::{self, Converted, Markers};
 use crate::checkpoint::{Cause, Sample, Stop};
 use crate::epochs::{self, EpochEnd};
@@ -38,6 +39,8 @@ pub(super) struct Cursor {
     /// The source's last stable offset, once a fetch has returned it.
     source_end: Option<i64>,
     destination_start: i64,
+    /// A log start offset of the source that waits for the validation of the topic's other partitions.
+    pending_start: Option<End>,
     stable_ends: Ends,
     high_watermarks: Ends,
     has_reported_compaction: bool,
@@ -93,6 +96,7 @@ impl Cursor {
             expected: None,
             source_end: None,
             destination_start: 0,
+            pending_start: None,
             stable_ends: Ends::default(),
             high_watermarks: Ends::default(),
             has_reported_compaction: false,
@@ -166,6 +170,10 @@ impl Cursor {
             self.claim.gaps.borrow_mut().push(wanted..source_start);
             // A growing backoff would let the source delete more each time.
             self.failures = 0;
+        }
+        if position == 0 {
+            // The destination has no record that this could delete.
+            self.claim.validated_start.set(source_start);
         }
         let synced_ms = *checkpoint.synced_ms.get_or_insert(now_ms);
         checkpoint.complete_ms.get_or_insert(synced_ms);
@@ -287,9 +295,36 @@ impl Cursor {
         Ok(())
     }
 
+    /// Records that a fetch from `sent_ms` has succeeded.
+    pub(super) fn on_fetch_succeeded(&mut self, sent_ms: i64) {
+        // Compaction can remove the expected record together with all later ones.
+        let is_compacted = self.claim.tombstone_retention_ms.get().is_some();
+        if self.source_end.is_none() || (self.expected.is_some() && !is_compacted) {
+            return;
+        }
+        self.claim.validated_ms.set(Some(sent_ms));
+        let offset = self.claim.source_start.get();
+        if offset > self.claim.validated_start.get() {
+            self.pending_start.get_or_insert(End { offset, seen_ms: sent_ms });
+        }
+    }
+
+    pub(super) const fn has_pending_start(&self) -> bool {
+        self.pending_start.is_some()
+    }
+
+    pub(super) fn accept_pending_start(&mut self, validation: Validation) {
+        let accepted =
+            self.pending_start.take_if(|start| validation.allows_log_start(start.seen_ms));
+        if let Some(start) = accepted {
+            self.claim.validated_start.update(|offset| offset.max(start.offset));
+        }
+    }
+
     /// The log start offset that the destination should have.
     pub(super) fn log_start(&self) -> i64 {
-        if self.defers_purge { self.claim.purgeable.get() } else { self.claim.source_start.get() }
+        let start = self.claim.validated_start.get();
+        if self.defers_purge { start.min(self.claim.purgeable.get()) } else { start }
     }
 
     pub(super) fn can_raise_log_start(&self) -> bool {

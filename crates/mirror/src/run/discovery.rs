@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use ottla_client::Cluster;
 use ottla_client::failure::{Outcome, check, failed};
+use ottla_client::{Cluster, now_millis};
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest};
@@ -13,13 +13,18 @@ use ottla_protocol::mirror::{MirrorCondition, MirrorState, SOURCE_KEY, STATE_KEY
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::shared::{Shared, Topic};
+use super::validation::Validation;
 use crate::layout::{Layout, TopicLayout};
+use crate::scope::Scope;
 use crate::store::Store;
 use crate::topics::{self, Changes, Origin, Settings};
+use crate::{coverage, visibility};
 
 const TASK: &str = "topics";
 /// The pause after a round that has created partitions, for the brokers to learn of them.
 const PROPAGATION_PAUSE: Duration = Duration::from_millis(100);
+/// How often the mirror checks what the source's ACLs hide. The check lists all logs, and may log denied requests.
+const VISIBILITY_INTERVAL: Duration = Duration::from_secs(300);
 /// A controller accepts 10,000 metadata records per request: one for each partition and each setting.
 const RECORDS_PER_REQUEST: usize = 5000;
 
@@ -34,18 +39,38 @@ pub(super) struct Discovery {
     ids: BTreeMap<String, Uuid>,
     /// Applications own these names, and may delete and recreate the topics.
     promoted: BTreeSet<String>,
-    /// The skipped topics that the log has named.
-    unnamed: BTreeSet<String>,
+    /// The warnings about the selection that the log has.
+    logged: BTreeSet<String>,
+    /// The changes that retain less and wait for the validation of their topic, by its id on the destination.
+    reductions: BTreeMap<Uuid, Reduction>,
+    visibility_due: Instant,
+}
+
+struct Reduction {
+    changes: Changes,
+    /// When the source first had these values.
+    read_ms: i64,
+}
+
+/// A selected topic that is an ordinary one on the destination.
+struct Ordinary {
+    name: String,
+    id: Uuid,
+    /// The source's topic of this name.
+    origin: Option<Origin>,
 }
 
 /// The findings and planned changes of one round.
 #[derive(Default)]
 struct Round {
     topics: BTreeMap<String, Option<Topic>>,
-    ordinary: Vec<(String, Uuid)>,
+    ordinary: Vec<Ordinary>,
     to_create: Vec<CreatableTopic>,
     to_grow: Vec<CreatePartitionsTopic>,
     to_alter: Vec<(String, Changes)>,
+    reductions: BTreeMap<Uuid, Reduction>,
+    /// The named topics that the source does not have yet.
+    awaited: BTreeSet<String>,
     problems: Vec<String>,
     /// The topics that only an operator can make work, each with the reason.
     rejected: BTreeMap<String, String>,
@@ -60,6 +85,7 @@ type Side<'a> = Option<(&'a TopicLayout, Outcome<Settings>)>;
 impl Discovery {
     pub(super) fn new(shared: Rc<Shared>, source: Cluster, destination: Cluster) -> Self {
         let cluster_id = source.id.clone().unwrap_or_default();
+        shared.scope.replace(Scope::new(&cluster_id, &shared.options.topics));
         Self {
             shared,
             source,
@@ -68,7 +94,9 @@ impl Discovery {
             store: Store::default(),
             ids: BTreeMap::new(),
             promoted: BTreeSet::new(),
-            unnamed: BTreeSet::new(),
+            logged: BTreeSet::new(),
+            reductions: BTreeMap::new(),
+            visibility_due: Instant::now(),
         }
     }
 
@@ -105,6 +133,7 @@ impl Discovery {
 
     async fn round(&mut self) -> Outcome<Round> {
         let mut round = self.survey().await?;
+        self.reductions = std::mem::take(&mut round.reductions);
         self.exclude_promoted(&mut round).await?;
         if self.shared.topics.replace(round.topics.clone()) != round.topics {
             self.shared.wake_leases.notify_one();
@@ -113,10 +142,32 @@ impl Discovery {
         self.shared.excluded.replace(std::mem::take(&mut round.excluded));
         self.create(&mut round).await?;
         self.shared.rejected.replace(round.rejected.clone());
+        let rejected = round.rejected.keys().filter(|name| !round.awaited.contains(*name));
+        self.shared.scope.borrow_mut().set_rejected(rejected);
+        let names = self.shared.options.topics.required()?;
+        self.shared.scope.borrow_mut().set_names(round.awaited.iter().chain(&names));
         self.grow(&mut round).await?;
         self.alter(&mut round).await?;
-
+        if Instant::now() >= self.visibility_due {
+            self.check_visibility().await;
+        }
         Ok(round)
+    }
+
+    async fn check_visibility(&mut self) {
+        self.visibility_due = Instant::now() + VISIBILITY_INTERVAL;
+        let options = &self.shared.options;
+        let warnings =
+            visibility::warnings(&self.source, &options.topics, !options.groups.is_empty()).await;
+        self.shared.scope.borrow_mut().warnings.clone_from(&warnings);
+        warnings.into_iter().for_each(|warning| self.log_once(format!("warning: {warning}")));
+    }
+
+    fn log_once(&mut self, line: String) {
+        if !self.logged.contains(&line) {
+            self.shared.log(&line);
+            self.logged.insert(line);
+        }
     }
 
     async fn survey(&mut self) -> Outcome<Round> {
@@ -158,12 +209,16 @@ impl Discovery {
             }
         }
         for name in source.left_out.keys() {
-            if !selection.excluded.contains(name)? && self.unnamed.insert(name.clone()) {
-                self.shared.log(&format!(
+            if !selection.excluded.contains(name)? {
+                self.log_once(format!(
                     "skipping topic {name}, because it begins with two underscores; add its name to mirror it"
                 ));
             }
         }
+        let covered = names.iter().chain(source.left_out.keys()).chain(destination.left_out.keys());
+        let mut unmatched = selection.excluded.describe_unmatched("--exclude", covered)?;
+        unmatched.extend(shared.options.skip_gaps.describe_unmatched("--skip-gaps", names.iter())?);
+        unmatched.into_iter().for_each(|warning| self.log_once(format!("warning: {warning}")));
         if names.is_empty() {
             round.problems.push("no topic of the source is selected yet".to_owned());
         }
@@ -192,6 +247,9 @@ impl Discovery {
                 return round.to_create.push(self.new_topic(source, name, layout, settings));
             }
             (None, None) => {
+                if !source.errors.contains_key(name) {
+                    round.awaited.insert(name.to_owned());
+                }
                 let missing = format!("topic {name} does not exist");
                 return round.reject(
                     name,
@@ -210,9 +268,10 @@ impl Discovery {
             return;
         }
         let Some((MirrorState::Active, origin)) = mirror else {
-            round
-                .ordinary
-                .extend(settings.mirror().is_none().then(|| (name.to_owned(), layout.id)));
+            if settings.mirror().is_none() {
+                let origin = original.map(|(topic, _)| Origin::new(source, topic));
+                round.ordinary.push(Ordinary { name: name.to_owned(), id: layout.id, origin });
+            }
             round.topics.insert(name.to_owned(), None);
             return;
         };
@@ -231,16 +290,38 @@ impl Discovery {
             (_, Some((_, Err(failure)))) => round.problems.push(format!("source: {failure}")),
             (_, Some((original, Ok(wanted)))) => {
                 topic.tombstone_retention_ms = wanted.tombstone_retention_ms();
-                round.follow(
-                    name,
-                    &topic,
-                    original.partition_count(),
-                    settings.changes_for(&wanted),
-                );
+                let changes = self.allowed_changes(round, &topic, &settings, &wanted);
+                round.follow(name, &topic, original.partition_count(), changes);
             }
             (_, None) => {}
         }
         round.topics.insert(name.to_owned(), Some(topic));
+    }
+
+    /// Returns the changes that make the `current` settings follow the source's, without those that must wait.
+    fn allowed_changes(
+        &self,
+        round: &mut Round,
+        topic: &Topic,
+        current: &Settings,
+        wanted: &Settings,
+    ) -> Changes {
+        let (reduced, mut allowed): (Changes, Changes) =
+            current.changes_for(wanted).into_iter().partition(|(key, value)| {
+                value.as_ref().is_some_and(|value| current.would_retain_less(key, value))
+            });
+        if reduced.is_empty() {
+            return allowed;
+        }
+        let read_ms = match self.reductions.get(&topic.id) {
+            Some(earlier) if earlier.changes == reduced => earlier.read_ms,
+            _ => now_millis(),
+        };
+        if Validation::of(&self.shared, topic).allows_settings(read_ms) {
+            allowed.extend_from_slice(&reduced);
+        }
+        round.reductions.insert(topic.id, Reduction { changes: reduced, read_ms });
+        allowed
     }
 
     fn new_topic(
@@ -357,12 +438,12 @@ impl Discovery {
     /// An ordinary topic is a problem, and a deleted one is copied again, unless it was promoted.
     async fn exclude_promoted(&mut self, round: &mut Round) -> Outcome {
         let ordinary = std::mem::take(&mut round.ordinary);
-        for (name, id) in &ordinary {
-            self.ids.entry(name.clone()).or_insert(*id);
+        for topic in &ordinary {
+            self.ids.entry(topic.name.clone()).or_insert(topic.id);
         }
         let ended = ordinary
             .iter()
-            .map(|(name, _)| name.as_str())
+            .map(|topic| topic.name.as_str())
             .chain(round.to_create.iter().map(|it| &*it.name));
         let unexplained: Vec<_> = ended
             .filter(|name| !self.promoted.contains(*name))
@@ -371,13 +452,15 @@ impl Discovery {
         if !unexplained.is_empty() {
             self.store.refresh(&mut self.destination).await?;
         }
-        let ordinary_ids: BTreeSet<_> = ordinary.iter().map(|(_, id)| id).collect();
-        let is_promoted = |id: &Uuid| {
-            self.store
-                .promotion(*id)
-                .is_some_and(|it| it.is_recorded() || ordinary_ids.contains(id))
+        let ordinary_ids: BTreeSet<_> = ordinary.iter().map(|topic| topic.id).collect();
+        let is_promoted = |id: Uuid| {
+            let Some(promotion) = self.store.promotion(id) else { return false };
+            if promotion.is_recorded() {
+                return Origin(promotion.origin).cluster_id() == self.cluster_id;
+            }
+            ordinary_ids.contains(&id)
         };
-        for (name, _) in unexplained.into_iter().filter(|(_, id)| is_promoted(id)) {
+        for (name, _) in unexplained.into_iter().filter(|(_, id)| is_promoted(**id)) {
             self.promoted.insert(name.clone());
             self.shared
                 .log(&format!("topic {name} is promoted; this process does not mirror it again"));
@@ -385,11 +468,22 @@ impl Discovery {
         for deleted in round.to_create.extract_if(.., |it| self.promoted.contains(&*it.name)) {
             round.topics.insert(deleted.name.to_string(), None);
         }
-        for (name, _) in ordinary.iter().filter(|(name, _)| !self.promoted.contains(name)) {
-            round.reject(name, format!(
-                "topic {name} is not mirrored: the destination has an ordinary topic of that name; check -b, \
-                 or delete that topic if it is unused"
-            ));
+        let copies = round.topics.values().flatten().map(|topic| (topic.id, &topic.origin));
+        let promoted_origins = self.store.promoted_origins(copies);
+        for topic in &ordinary {
+            if self.promoted.contains(&topic.name) {
+                continue;
+            }
+            if topic.origin.as_ref().is_some_and(|origin| promoted_origins.contains(origin)) {
+                self.log_once(format!("warning: {}", coverage::describe_replaced(&topic.name)));
+                continue;
+            }
+            // The group offsets wait for it, as for any other topic without a mirror topic.
+            round.topics.remove(&topic.name);
+            round.reject(&topic.name, coverage::describe_ordinary(&topic.name));
+            if topic.origin.is_none() {
+                round.awaited.insert(topic.name.clone());
+            }
         }
         Ok(())
     }

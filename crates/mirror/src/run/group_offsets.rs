@@ -104,6 +104,7 @@ impl Copier {
         let listing = Listing::read(source, query).await;
         let failures = listing.failures.iter().chain(&listing.doubt).map(ToString::to_string);
         self.problems.extend(failures.chain(listing.denial()).map(|it| format!("source: {it}")));
+        self.problems.extend(listing.describe_unmatched(&options.groups));
         let is_complete = listing.failures.is_empty() && listing.denied.is_empty();
         let mut layout = match self.read_layout(source).await {
             Ok(layout) => layout,

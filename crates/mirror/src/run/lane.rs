@@ -20,6 +20,7 @@ use super::capacity::Share;
 use super::cursor::{Cursor, Halt, Lookup};
 use super::fetcher::{Cursors, Fetcher};
 use super::shared::{Claim, Route, Shared};
+use super::validation::Validation;
 use crate::batches::{Converted, Markers, fetched_bytes};
 use crate::offsets::{self, Bound, Found};
 use crate::{epoch_start, nest, store};
@@ -82,6 +83,9 @@ impl Lane {
         while self.follow_assignment() {
             self.open_cursors().await;
             let (fetched_ms, mut batches) = self.fetch().await;
+            if let Some(sent_ms) = fetched_ms {
+                self.follow_log_starts(sent_ms);
+            }
             self.await_stored_epochs(&mut batches).await;
             self.append(batches).await;
             let now_ms = now_millis();
@@ -247,6 +251,19 @@ impl Lane {
             }
         }
         (Some(sent_ms), batches)
+    }
+
+    /// Accepts the source's log start offsets of the topics that are validated, after a fetch from `sent_ms`.
+    fn follow_log_starts(&mut self, sent_ms: i64) {
+        self.cursors.values_mut().for_each(|cursor| cursor.on_fetch_succeeded(sent_ms));
+        let topics = self.shared.topics.borrow();
+        let mut validations = BTreeMap::new();
+        for (name, cursor) in self.cursors.iter_mut().filter(|(_, it)| it.has_pending_start()) {
+            let Some(Some(topic)) = topics.get(&name.topic) else { continue };
+            let validation =
+                validations.entry(topic.id).or_insert_with(|| Validation::of(&self.shared, topic));
+            cursor.accept_pending_start(*validation);
+        }
     }
 
     /// Removes the batches whose leader epochs cannot be stored in time.

@@ -14,6 +14,7 @@ use ottla_protocol::Uuid;
 
 use super::shared::{Claim, Shared};
 use crate::checkpoint::{Cause, Checkpoint, FAILING_AFTER_MS, State};
+use crate::scope::Scope;
 use crate::store::{ENTRIES_MAX, Entry, Key, Store};
 
 const TASK: &str = "checkpoints";
@@ -57,10 +58,19 @@ impl Leases {
         let deadline = self.destination.deadline();
         'attempt: while Instant::now() < deadline {
             self.store.refresh(&mut self.destination).await?;
-            for due in self.review(lease_ms).chunks(ENTRIES_MAX) {
-                let entries =
+            let all_due = self.review(lease_ms);
+            // Without a mirror topic, `-b` may name the wrong cluster, in which the mirror must create nothing.
+            let has_store = self.store.exists() || !all_due.is_empty();
+            let mut scope = if has_store { self.scope_renewal(lease_ms) } else { None };
+            let mut chunks = Vec::from_iter(all_due.chunks(ENTRIES_MAX));
+            if chunks.is_empty() && scope.is_some() {
+                chunks.push(&[]);
+            }
+            for due in chunks {
+                let checkpoints =
                     due.iter().map(|(key, _, it)| Entry::Checkpoint(*key, Box::new(it.clone())));
-                if !self.store.write(&mut self.destination, &entries.collect::<Vec<_>>()).await? {
+                let entries: Vec<_> = scope.take().into_iter().chain(checkpoints).collect();
+                if !self.store.write(&mut self.destination, &entries).await? {
                     tokio::time::sleep(CONFLICT_PAUSE).await;
                     continue 'attempt;
                 }
@@ -71,6 +81,18 @@ impl Leases {
             return Ok(());
         }
         Err(failed("the leader of their topic accepts no write"))
+    }
+
+    /// Returns the selection to store, unless the stored one is recent and names the same rejected topics.
+    fn scope_renewal(&self, lease_ms: i64) -> Option<Entry> {
+        let scope =
+            Scope { written_ms: now_millis(), lease_ms, ..self.shared.scope.borrow().clone() };
+        let is_recent = self.store.scopes.get(&scope.id).is_some_and(|stored| {
+            let age_ms = scope.written_ms.saturating_sub(stored.written_ms);
+            (0..lease_ms / INTERVALS_PER_LEASE / 2).contains(&age_ms)
+                && stored.rejected == scope.rejected
+        });
+        (!is_recent).then(|| Entry::Scope(Box::new(scope)))
     }
 
     /// Drops the claims that have ended. Returns the checkpoints to write, which include new claims.

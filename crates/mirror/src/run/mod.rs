@@ -26,6 +26,7 @@ mod routing;
 mod shared;
 mod snapshot;
 mod source_apis;
+mod validation;
 
 use std::num::NonZeroU64;
 use std::pin::pin;

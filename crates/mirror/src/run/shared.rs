@@ -14,6 +14,7 @@ use super::gaps::Gaps;
 use crate::checkpoint::Checkpoint;
 use crate::epochs::Epochs;
 use crate::layout::Leader;
+use crate::scope::Scope;
 use crate::store::Key;
 use crate::topics::Origin;
 
@@ -27,7 +28,9 @@ pub(super) struct Shared {
     pub(super) options: Options,
     /// The owner's name in this instance's checkpoints.
     pub(super) id: String,
-    /// The selected topics that exist on the destination. `None` is one that no mirror may change.
+    /// What this instance stores about its selection.
+    pub(super) scope: RefCell<Scope>,
+    /// The selected topics that the mirror has created. `None` is one that is promoted, or being promoted.
     pub(super) topics: RefCell<BTreeMap<String, Option<Topic>>>,
     /// The selected topics that only an operator can make work, each with the reason.
     pub(super) rejected: RefCell<BTreeMap<String, String>>,
@@ -69,6 +72,10 @@ pub(super) struct Claim {
     pub(super) tombstone_retention_ms: Cell<Option<i64>>,
     /// The source's log start offset.
     pub(super) source_start: Cell<i64>,
+    /// The last value of `source_start` that the destination may follow; see [`super::validation`].
+    pub(super) validated_start: Cell<i64>,
+    /// When the last fetch was sent that has found the mirrored records on the source.
+    pub(super) validated_ms: Cell<Option<i64>>,
     /// The value of `source_start` before the copied group offsets were read. After a failover, Kafka Streams reads
     /// the later records again, although it has purged them on the source.
     pub(super) purgeable: Cell<i64>,
@@ -97,6 +104,8 @@ impl Claim {
             topic_id,
             route: Cell::new(None),
             source_start: Cell::new(0),
+            validated_start: Cell::new(0),
+            validated_ms: Cell::new(None),
             purgeable: Cell::new(0),
             gaps: RefCell::new(gaps),
             tombstone_retention_ms: Cell::new(None),
@@ -113,6 +122,7 @@ impl Claim {
 impl Shared {
     pub(super) fn new(options: Options, id: String) -> Self {
         Self {
+            scope: RefCell::default(),
             options,
             id,
             topics: RefCell::default(),

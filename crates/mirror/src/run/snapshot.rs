@@ -42,7 +42,7 @@ pub(super) enum Hold {
     /// The copy keeps failing with this error.
     Failing(String),
     Stopped(Cause),
-    /// The mirror topic cannot be created, for this reason.
+    /// The mirror topic cannot be created, for this reason. An ordinary topic may have its name.
     Rejected(String),
 }
 

@@ -13,12 +13,12 @@ use serde::Serialize;
 
 use self::comparison::Missing;
 use self::reader::Reader;
-use crate::TopicSelection;
 use crate::inventory::{Inventory, Phase, Topic};
 use crate::layout::Layout;
 use crate::offsets::Bound;
 use crate::store::Store;
 use crate::topics::{self, Settings, is_purged_by_streams};
+use crate::{Coverage, TopicSelection, visibility};
 
 /// The number of partitions that are compared at a time.
 const WORKERS: usize = 8;
@@ -28,8 +28,9 @@ const WORKERS: usize = 8;
 pub struct Verification {
     /// By topic and index.
     pub partitions: Vec<Verified>,
-    /// The source's topics that have no mirror topic.
-    pub unmirrored_topics: Vec<String>,
+    /// The topics without a copy.
+    #[serde(flatten)]
+    pub coverage: Coverage,
     /// The mirror topics that are not compared, because the command or the mirror excludes them.
     pub excluded_topics: Vec<String>,
 }
@@ -60,7 +61,8 @@ pub async fn verify(
     let mut store = Store::default();
     store.refresh(destination).await?;
     let inventory = Inventory::read(destination, selection, &store).await?;
-    let (layout, unmirrored_topics) = inventory.source_layout(source, selection).await?;
+    let (mut coverage, layout) = Coverage::read(source, &inventory, &store, selection).await?;
+    coverage.add_warnings(visibility::warnings(source, selection, false).await);
     let source_settings = topics::describe_at_leaders(source, &layout).await?;
     let queue = RefCell::new(inventory.topics.iter().flat_map(|(name, topic)| {
         let count = topic.origin.find(&layout, name).ok().or(inventory.layout.topics.get(name));
@@ -93,7 +95,7 @@ pub async fn verify(
     let results = join_all((0..WORKERS).map(|_| work(source.fork(), destination.fork()))).await;
     let mut partitions: Vec<_> = results.into_iter().flatten().collect();
     partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    Ok(Verification { partitions, unmirrored_topics, excluded_topics: inventory.excluded.clone() })
+    Ok(Verification { partitions, coverage, excluded_topics: inventory.excluded.clone() })
 }
 
 impl Verified {

@@ -50,7 +50,7 @@ enum Command {
     /// Show the state and lag of mirror topics; all by default
     ///
     /// Without --from, the lag is what the mirror last reported. Exits with 1 if a partition is stopped,
-    /// stalled, failing or promoting, or if the group offsets are stalled.
+    /// stalled, failing or promoting, if a selected topic has no copy, or if the group offsets are stalled.
     Status {
         #[command(flatten)]
         topics: TopicArgs,
@@ -62,7 +62,8 @@ enum Command {
     },
     /// Compare both clusters record by record; all mirror topics by default
     ///
-    /// Exits with 1 if the mirrored records differ, or if the source has writes after a promotion.
+    /// Exits with 1 if the mirrored records differ, if a selected topic has no copy, or if the source has writes
+    /// after a promotion.
     #[command(group = one_of("source", &SOURCE))]
     Verify {
         #[command(flatten)]
@@ -296,14 +297,17 @@ impl SourceArgs {
     /// The source never gets the destination's credentials, a profile or a default address.
     fn target(&self, common: &Common) -> Outcome<Target> {
         let mut source = servers::Selection::default();
-        (source.address, source.file) = (self.from.clone(), self.from_config.clone());
+        source.address.clone_from(&self.from);
+        source.file.clone_from(&self.from_config);
+        source.file_option = Some("--from-config");
         let settings = source.settings()?;
+        let target = source.target_with(&settings, common.timeout())?;
         if self.from.is_none() && bootstrap_servers(&settings).is_none() {
             return Err(Failure::Usage(
                 "--from-config has no bootstrap.servers; add --from HOST:PORT".to_owned(),
             ));
         }
-        source.target_with(&settings, common.timeout())
+        Ok(target)
     }
 
     async fn connect(&self, common: &Common) -> Outcome<Cluster> {

@@ -1,16 +1,19 @@
 //! Prints the results of `ottla mirror`, and decides its exit code.
 
+use ottla_mirror::Coverage;
 use ottla_mirror::promote::Report;
 use ottla_mirror::status::{PartitionStatus, State, Status};
 use ottla_mirror::verify::{Verification, Verified};
 use ottla_mirror::wait::Arrival;
 use serde_json::{Value, json};
 
-use crate::failure::{Outcome, failed, print_error};
+use crate::commands::storage::manifest::warn;
+use crate::failure::{Outcome, failed};
 use crate::io::output::{Out, table};
 use crate::time::show_duration;
 
 pub(super) fn status(status: &Status, by_partition: bool, out: &mut Out) -> Outcome {
+    warn(&status.coverage.warnings);
     let printed = out.report(&json!(status), || {
         let groups = status.partitions.chunk_by(|a, b| !by_partition && a.topic == b.topic);
         let rows: Vec<_> = groups.clone().map(status_row).collect();
@@ -40,14 +43,17 @@ pub(super) fn status(status: &Status, by_partition: bool, out: &mut Out) -> Outc
         let notes = notes.chain(status.group_offsets_problems.iter().cloned());
         with_notes(
             &table(&columns, &rows),
-            notes.chain(left_out(&status.unmirrored_topics, &status.excluded_topics)),
+            notes.chain(left_out(&status.coverage, &status.excluded_topics)),
         )
     });
     match status.partitions.iter().filter(|it| it.state > State::Starting).count() {
-        0 if status.group_offsets_stalled => {
-            Err(failed("the group offsets are not being mirrored"))
+        0 => {
+            status.coverage.require_all()?;
+            if status.group_offsets_stalled {
+                return Err(failed("the group offsets are not being mirrored"));
+            }
+            printed
         }
-        0 => printed,
         count => Err(failed(format_args!(
             "{count} of {} partitions are not being mirrored",
             status.partitions.len()
@@ -77,6 +83,7 @@ fn status_row(partitions: &[PartitionStatus]) -> Value {
 }
 
 pub(super) fn verification(verification: &Verification, out: &mut Out) -> Outcome {
+    warn(&verification.coverage.warnings);
     let all = &verification.partitions;
     let problems = all
         .iter()
@@ -95,13 +102,11 @@ pub(super) fn verification(verification: &Verification, out: &mut Out) -> Outcom
         let columns = ["topic", "compared", "unmirrored_offsets", "expired_offsets", "problems"];
         with_notes(
             &table(&columns, &rows),
-            problems
-                .clone()
-                .chain(left_out(&verification.unmirrored_topics, &verification.excluded_topics)),
+            problems.clone().chain(left_out(&verification.coverage, &verification.excluded_topics)),
         )
     });
     match problems.count() {
-        0 => printed,
+        0 => verification.coverage.require_all().and(printed),
         count => {
             Err(failed(format_args!("{count} of {} partitions failed the verification", all.len())))
         }
@@ -109,10 +114,7 @@ pub(super) fn verification(verification: &Verification, out: &mut Out) -> Outcom
 }
 
 pub(super) fn promotion(report: &Report, out: &mut Out) -> Outcome {
-    report
-        .warnings
-        .iter()
-        .for_each(|warning| print_error(format_args!("ottla: warning: {warning}")));
+    warn(&report.warnings);
     out.report(&json!(report), || {
         let rows = report.topics.iter().map(|it| {
             json!({
@@ -143,17 +145,18 @@ pub(super) fn arrival(arrival: &Arrival, out: &mut Out) -> Outcome {
     })
 }
 
-fn left_out<'a>(
-    unmirrored: &'a [String],
-    excluded: &'a [String],
-) -> impl Iterator<Item = String> + 'a {
-    [
-        ("Source topics without a mirror topic", unmirrored),
+fn left_out(coverage: &Coverage, excluded: &[String]) -> Vec<String> {
+    let mut notes: Vec<_> =
+        coverage.missing_topics.iter().map(|missing| missing.message.clone()).collect();
+    for (title, topics) in [
+        ("Source topics without a mirror topic", coverage.unmirrored_topics.as_slice()),
         ("Excluded topics, whose copy may be stale", excluded),
-    ]
-    .into_iter()
-    .filter(|(_, topics)| !topics.is_empty())
-    .map(|(title, topics)| format!("{title}: {}", topics.join(", ")))
+    ] {
+        if !topics.is_empty() {
+            notes.push(format!("{title}: {}", topics.join(", ")));
+        }
+    }
+    notes
 }
 
 fn with_notes(table: &str, notes: impl Iterator<Item = String>) -> String {
