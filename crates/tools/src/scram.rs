@@ -34,6 +34,23 @@ pub(crate) fn credential(
     users::upsertion(user, hash, password, &ottla_server::random_uuid().0, iterations)
 }
 
+/// Like [`credential`], with a salt that is unique to the cluster, the user and the mechanism. It must not depend on
+/// the password, because a broker tells the salt to unauthenticated clients.
+pub(crate) fn stable_credential(
+    cluster_id: &str,
+    user: &str,
+    hash: Hash,
+    password: &Secret,
+    iterations: i32,
+) -> ScramCredentialUpsertion {
+    let mechanism = ottla_security::sasl::Mechanism::Scram(hash).name();
+    let salt = ring::digest::digest(
+        &ring::digest::SHA256,
+        format!("{cluster_id} {mechanism} {user}").as_bytes(),
+    );
+    users::upsertion(user, hash, password, salt.as_ref(), iterations)
+}
+
 /// Parses `SCRAM-SHA-256=[name=alice,password=secret]`, with optional `iterations=` and `salt=`. A base64
 /// `salt=` and `saltedpassword=` may replace the password.
 pub(crate) fn parse_add_scram(text: &str) -> Result<ScramCredentialUpsertion, String> {

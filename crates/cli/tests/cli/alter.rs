@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{fails, fresh, json, ok};
+use crate::support::{fails, fresh, json, ok, run};
 
 fn state(topic: &str) -> Value {
     let described = &json(&format!("topic describe {topic}"))[0];
@@ -42,4 +42,21 @@ fn a_quota_takes_a_unit() {
         json(&format!("quota list --user {user}"))[0]["quotas"]["producer_byte_rate"],
         1_048_576.0
     );
+}
+
+#[test]
+fn each_command_prints_a_converted_value_and_warns_of_a_lone_m() {
+    let topic = fresh("minutes");
+    for command in ["topic create TOPIC -c", "topic alter TOPIC -c", "config set topic TOPIC"] {
+        for (value, warns) in [("6m", true), ("6min", false)] {
+            let line = format!(
+                "{} retention.ms={value}",
+                command.replace("TOPIC", &format!("{topic}-{value}"))
+            );
+            let done = run(&line.split(' ').collect::<Vec<_>>(), b"");
+            assert_eq!(done.code, 0, "{line}: {}", done.err);
+            assert!(done.err.contains("is 360000 (6 minutes)"), "{line}: {}", done.err);
+            assert_eq!(done.err.contains("not 6 month(s)"), warns, "{line}: {}", done.err);
+        }
+    }
 }

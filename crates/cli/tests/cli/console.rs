@@ -4,6 +4,7 @@ mod administration;
 mod cluster;
 #[cfg(target_os = "linux")]
 mod limits;
+mod offboarding;
 mod validation;
 
 use std::io::{Read, Write};
@@ -11,6 +12,7 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 
+use crate::support::ports::free_ports;
 use crate::support::process::NodeProcess;
 use crate::support::{Done, OTTLA, run_command, scratch, until};
 use serde_json::{Value, json};
@@ -179,6 +181,40 @@ fn a_session_ends_with_its_credential() {
     node.ok(&["user", "remove", "alice"]);
     assert_eq!(status(&node.post(RECORDS, &session, &json!({"value": "x"}))), 401);
     assert!(node.log().contains("ended: the user's credential was changed or deleted"));
+}
+
+#[test]
+fn a_starting_node_does_not_call_a_password_invalid() {
+    let (home, ports) = (scratch("starting"), free_ports(2));
+    let settings = format!(
+        "process.roles=broker\nnode.id=2\nlog.dirs={}/data\nlisteners=CLIENT://127.0.0.1:0\n\
+         inter.broker.listener.name=CLIENT\ncontroller.listener.names=CONTROLLER\n\
+         controller.quorum.voters=1@127.0.0.1:{}\nottla.admin.listener=127.0.0.1:{}\n{}\n\
+         sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512\nsasl.mechanism.inter.broker.protocol=PLAIN\n\
+         listener.name.client.plain.sasl.jaas.config=PlainLoginModule required username=root \
+         password=pw user_root=pw user_bob=pw;\n{}\n{AUTHORIZER}\nsuper.users=User:root\n",
+        home.display(),
+        ports[0],
+        ports[1],
+        SASL[1],
+        SASL[3],
+    );
+    std::fs::write(home.join("config"), settings).unwrap();
+    let ottla = |words: &[&str]| {
+        let mut command = Command::new(OTTLA);
+        command.args(words).arg("--config").arg(home.join("config"));
+        command
+    };
+    let format = ottla(&["storage", "format", "--cluster-id", "MkU3OEVBNTcwNTJENDM2Qk"]);
+    assert_eq!(run_command(format, b"").code, 0);
+    let process = NodeProcess::spawn(&mut ottla(&["start"]), home.join("log"));
+    let node =
+        Node { process, home, broker: String::new(), admin: format!("127.0.0.1:{}", ports[1]) };
+    until("the admin listener is open", || TcpStream::connect(&node.admin).is_ok());
+    let credentials = |user: &str| json!({"user": user, "password": "pw"});
+    assert_eq!(status(&node.post("/api/v1/session", "", &credentials("alice"))), 503);
+    assert_eq!(status(&node.get(RECORDS, &node.log_in(&credentials("bob")))), 503);
+    assert!(node.get("/api/v1/session", &node.log_in(&credentials("root"))).contains("User:root"));
 }
 
 #[test]

@@ -26,6 +26,16 @@ fn the_creation_of_several_topics_waits_for_the_mutation_quota() {
 }
 
 #[test]
+fn a_mutation_quota_that_outlasts_the_timeout_is_named() {
+    let node = start_with(scratch("long-quota"), 0, &[("controller.quota.window.num", "2")]);
+    let at = |line: &str| format!("{line} -b {}", node.address);
+    ok(&at("quota set --user default controller_mutation_rate=0.01"));
+    ok(&at("topic create first -p 3"));
+    let (_, error) = fails(&at("topic create second"));
+    assert!(error.contains("controller_mutation_rate is exceeded for another"), "{error}");
+}
+
+#[test]
 fn an_existing_topic_that_differs_from_the_request_gets_a_warning() {
     let topic = fresh("existing");
     let create = |options: &str| {

@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 use super::{Common, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
+use crate::client::admin::dead_letter_topic::DEAD_LETTER_TOPIC;
+use crate::commands::cluster::messages::warn;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
@@ -233,8 +235,30 @@ async fn change(
         cluster.topic_without_waiting(name).await?;
     }
     cluster.incremental_alter_configs(&resource, changes).await?;
+    if kind == TypeArg::Group {
+        check_dead_letter_topic(changes, cluster).await;
+    }
     let value = json!({"type": resource.kind.label(), "name": name, "settings": changes.len()});
     out.report(&value, || format!("Updated {} setting(s) of {resource}.", changes.len()))
+}
+
+/// Warns of a dead-letter topic that cannot work. The brokers accept it, because it may be created later.
+async fn check_dead_letter_topic(changes: &[AlterConfigOp], cluster: &mut Cluster) {
+    let name = changes.iter().find_map(|change| match change {
+        AlterConfigOp::Set(key, name) if key == DEAD_LETTER_TOPIC => Some(name.trim()),
+        _ => None,
+    });
+    let Some(name) = name.filter(|name| !name.is_empty()) else { return };
+    match super::optional::fetch(cluster, async |it| it.dead_letter_topic_problem(name).await).await
+    {
+        Some(None) => {}
+        Some(Some(problem)) => warn(&format!(
+            "warning: the group will discard its failed records instead of writing them to the topic {name}: {problem}"
+        )),
+        None => {
+            warn(&format!("warning: failed to check whether the topic {name} accepts dead letters"))
+        }
+    }
 }
 
 fn row(entry: &ConfigEntry) -> Value {

@@ -11,7 +11,7 @@ use clap::builder::TypedValueParser;
 use clap::parser::ValueSource;
 
 use crate::client::{Access, Target};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_error};
 use crate::profiles::{Profiles, bootstrap_servers};
 use crate::properties::Properties;
 
@@ -73,6 +73,8 @@ pub(super) struct Selection {
     /// The profile that the file belongs to.
     profile: Option<String>,
     is_profile_flag: bool,
+    /// The option that names `file`, if that is not the global one.
+    pub(super) file_option: Option<&'static str>,
 }
 
 /// An option's value, from a flag or from the environment.
@@ -131,8 +133,23 @@ impl ClientArgs {
             },
             profile: name,
             is_profile_flag: is_flag(self.profile.as_ref()),
+            file_option: None,
         })
     }
+}
+
+/// Returns a connection setting that exists only with a prefix, as in a file of MirrorMaker 2.
+fn ignored_prefixed_key(settings: &Properties) -> Option<String> {
+    let keys: Vec<_> = settings.clone().into_iter().map(|(key, _)| key).collect();
+    for name in ["security.protocol", "bootstrap.servers"] {
+        let suffix = format!(".{name}");
+        if settings.get(name).is_none()
+            && let Some(key) = keys.iter().find(|key| key.ends_with(&suffix))
+        {
+            return Some(key.clone());
+        }
+    }
+    None
 }
 
 /// Whether a value of `OTTLA_PROFILE` means a connection profile. The Compose files take it as Cargo's profile.
@@ -164,6 +181,13 @@ impl Selection {
     }
 
     pub(super) fn target_with(&self, settings: &Properties, timeout: Duration) -> Outcome<Target> {
+        if let (Some(path), Some(key)) = (&self.file, ignored_prefixed_key(settings)) {
+            print_error(format_args!(
+                "ottla: warning: {}: {key} and the other settings with a prefix have no effect; copy one cluster's \
+                 settings to a file of their own, without the prefix",
+                path.display()
+            ));
+        }
         let brokers = self.address.as_deref().or(bootstrap_servers(settings));
         let brokers = self.or_local(brokers, "bootstrap.servers", "localhost:9092")?;
         let target = Target::parse(brokers, timeout).map_err(Failure::Usage)?;
@@ -173,7 +197,7 @@ impl Selection {
                 None => Failure::Failed(error),
             }
         })?;
-        Ok(target.with_access(access))
+        Ok(target.with_access(access.with_config_option(self.file_option)))
     }
 
     /// The admin listener to use, which is the `named` one, the profile's, or without a profile the `local` one.

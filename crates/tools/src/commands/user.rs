@@ -16,7 +16,7 @@ use crate::client::text::{escape, shell_word};
 use crate::failure::{Failure, Outcome, file_error, print_error};
 use crate::io::input::Lines;
 use crate::io::output::Out;
-use crate::scram::{ITERATIONS, ITERATIONS_MAX, credential, parse_mechanism};
+use crate::scram::{ITERATIONS, ITERATIONS_MAX, credential, parse_mechanism, stable_credential};
 
 const EXAMPLES: &str = "On a terminal, the command prompts for the password; otherwise it reads the first line of standard
 input. The password is never an argument, because other local users could read it.
@@ -76,6 +76,9 @@ struct AddArgs {
         value_parser = clap::value_parser!(i32).range(i64::from(ITERATIONS)..=i64::from(ITERATIONS_MAX))
     )]
     iterations: i32,
+    /// Derive the salt from the cluster ID and the user, so that the same password changes nothing
+    #[arg(long)]
+    stable_salt: bool,
 }
 
 pub(crate) fn run(args: &UserArgs) -> Outcome {
@@ -121,7 +124,12 @@ async fn set(add: &AddArgs, password: &Secret, cluster: &mut Cluster, out: &mut 
     let before = cluster.find_credentials(&add.user).await;
     // Send one request per mechanism: a request must not name a user twice.
     for (done, hash) in hashes.iter().enumerate() {
-        let made = credential(&add.user, *hash, password, add.iterations);
+        let made = if add.stable_salt {
+            let cluster_id = cluster.id.as_deref().unwrap_or_default();
+            stable_credential(cluster_id, &add.user, *hash, password, add.iterations)
+        } else {
+            credential(&add.user, *hash, password, add.iterations)
+        };
         let result = cluster.alter_user_scram_credentials(&add.user, vec![made], Vec::new()).await;
         result.inspect_err(|_| report_partial("set", hashes.iter().take(done)))?;
     }

@@ -10,6 +10,7 @@ mod environment;
 mod generated_users;
 mod host;
 mod mounted;
+mod provision;
 mod quorum;
 mod ready;
 mod security;
@@ -61,6 +62,9 @@ pub(crate) enum Command {
     Configure,
     /// Start a broker with /etc/kafka/kafka.properties
     Launch,
+    /// Run several commands in order, as the Helm chart's provisioning hook does
+    #[command(after_help = provision::EXAMPLES)]
+    Provision(provision::Args),
     /// Generate TLS keys, passwords and client configuration files for a secured cluster
     #[command(after_help = SECRETS)]
     Secrets {
@@ -82,6 +86,7 @@ pub(crate) fn run(command: Command, started: Instant) -> Outcome {
         Command::Secrets { dir, hosts, bootstrap_server } => {
             return make_secrets(&dir, &hosts, &bootstrap_server);
         }
+        Command::Provision(args) => return provision::run(&args),
         other => (Some(other), Vec::new()),
     };
     let mut variables: Vec<_> = std::env::vars_os()
@@ -98,7 +103,10 @@ pub(crate) fn run(command: Command, started: Instant) -> Outcome {
         }
         Some(Command::Launch) => match std::fs::read_to_string(PROPERTIES) {
             Ok(text) => launch(&text, &environment, started),
-            Err(_) => launch(&configuration(&environment)?, &environment, started),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                launch(&configuration(&environment)?, &environment, started)
+            }
+            Err(error) => Err(Failure::Failed(format!("failed to read {PROPERTIES}: {error}"))),
         },
         _ => launch(&configuration(&environment)?, &environment, started),
     }

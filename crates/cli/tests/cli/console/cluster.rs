@@ -168,6 +168,26 @@ fn a_group_is_administered_through_a_node_that_does_not_coordinate_it() {
 }
 
 #[test]
+fn a_console_read_counts_for_its_user_on_each_route() {
+    let [first, second, third] = start_with("reader", "broker,controller", |id, _| {
+        format!("ottla.admin.token.principal=User:reader{id}\n")
+    });
+    create(&second, "t", "2");
+    produce(&second, "t", "0");
+    for node in [&second, &third] {
+        log_in(node).get("topics/t/messages");
+    }
+    let rates = log_in(&first).get("clients/rates");
+    let rows = rates["rows"].as_array().unwrap().iter();
+    let with_topic = rows.filter(|row| row["topics"] == json!(["t"]));
+    let mut users: Vec<_> =
+        with_topic.map(|row| (row["user"].as_str(), row["client_id"].as_str())).collect();
+    users.sort_unstable();
+    let want = ["User:ANONYMOUS", "User:reader2", "User:reader3"];
+    assert_eq!(users, want.map(|user| (Some(user), Some("ottla-cli"))), "{rates}");
+}
+
+#[test]
 fn only_a_super_user_borrows_the_nodes_principal() {
     let [controller, second, _third] = start_with("node-principal", "controller", |id, broker| {
         let own = match id {

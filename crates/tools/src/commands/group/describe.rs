@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{group_not_found, lag};
+use super::{group_not_found, lag, queue};
 use crate::client::Cluster;
 use crate::client::admin::groups::{Group, GroupMember};
 use crate::commands::first_failure;
@@ -36,7 +36,12 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
 async fn measure_lag(group: &Group, cluster: &mut Cluster) -> Value {
     let (fields, failure) = match lag::of_group(group, cluster).await {
         Ok(measured) => {
-            (lag::value(group, &measured, cluster).await, lag::unknown_part(&group.id, &measured))
+            let mut fields = lag::value(group, &measured, cluster).await;
+            if group.kind == "share" {
+                let queue = queue::value(&group.id, &measured.partitions, &fields, cluster).await;
+                fields.as_object_mut().and_then(|fields| fields.insert("queue".to_owned(), queue));
+            }
+            (fields, lag::unknown_part(&group.id, &measured))
         }
         Err(failure) => {
             (json!({"lag": null, "partitions": []}), Some(lag::unknown(&group.id, &failure)))
@@ -85,6 +90,7 @@ fn text(group: &Value) -> String {
         cell(group.get("coordinator")),
         lag::total_text(group),
     );
+    text.extend(group.get("queue").map(queue::text));
     if members.is_empty() {
         text.push_str("Members:      none\n");
     } else {

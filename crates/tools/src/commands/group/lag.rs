@@ -3,6 +3,7 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use ottla_security::Operation;
 use serde_json::{Value, json};
 
 use super::group_not_found;
@@ -11,6 +12,7 @@ use crate::client::admin::groups::Group;
 use crate::client::admin::lag::{GroupLag, PartitionLag};
 use crate::client::admin::lag_causes::{LagCause, Observed};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
+use crate::client::admin::share_deliveries::{Deliveries, DeliveriesByPartition};
 use crate::commands::{first_failure, optional};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::{CLEAR_SCREEN, Format, Out, array, cell, table};
@@ -138,6 +140,9 @@ async fn measure(name: &str, cluster: &mut Cluster) -> Outcome<(Group, GroupLag)
 /// its first record.
 pub(super) async fn of_group(group: &Group, cluster: &mut Cluster) -> Outcome<GroupLag> {
     let mut lag = cluster.measure_group_lag(group).await?;
+    if group.kind == "share" && lag.partitions.iter().any(may_trail) {
+        optional::fetch(cluster, async |it| correct_starts(&group.id, &mut lag, it).await).await;
+    }
     let mut rows: Vec<_> = lag
         .partitions
         .iter_mut()
@@ -160,6 +165,27 @@ pub(super) async fn of_group(group: &Group, cluster: &mut Cluster) -> Outcome<Gr
         }
     }
     Ok(lag)
+}
+
+/// Whether a share group has finished records after the start offset that its coordinator reports.
+fn may_trail(row: &PartitionLag) -> bool {
+    let offsets = row.end.zip(row.committed.as_ref()).map(|(end, start)| end - start.offset);
+    offsets > row.lag()
+}
+
+/// Apache Kafka and earlier releases report a start offset that trails the acknowledgements.
+async fn correct_starts(group: &str, lag: &mut GroupLag, cluster: &mut Cluster) -> Outcome {
+    if cluster.is_denied_on_cluster(Operation::ClusterAction).await? {
+        return Ok(());
+    }
+    let positions = cluster.share_group_positions(group, |_| true).await?;
+    for row in &mut lag.partitions {
+        if let (Some(start), Some(exact)) = (&mut row.committed, positions.get(&row.partition)) {
+            // The members may have passed the end offset since it was read.
+            start.offset = start.offset.max(exact.start.min(row.end.unwrap_or(i64::MAX)));
+        }
+    }
+    Ok(())
 }
 
 /// The failure for a group whose lag could not be measured at all.
@@ -188,13 +214,16 @@ pub(super) fn unknown_part(group: &str, lag: &GroupLag) -> Option<Failure> {
 
 /// If a part of the lag is unknown, `lag` is null, and `known_lag` is the sum of the rest.
 pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) -> Value {
-    let (rows, mut observed) = (Vec::from_iter(&lag.partitions), Observed::default());
+    let rows = Vec::from_iter(&lag.partitions);
+    let mut observed = Observed::default();
+    let mut deliveries = DeliveriesByPartition::new();
     optional::fetch(cluster, async |c| {
-        c.find_waiting_records(group, &rows, &mut observed.waiting).await
+        c.find_deliveries(group, &rows, &mut observed.waiting, &mut deliveries).await
     })
     .await;
     let limit = optional::limit(cluster);
-    let causes = cluster.find_lag_causes(group, &lag.partitions, &observed, limit).await;
+    let causes =
+        cluster.find_lag_causes_with(group, &lag.partitions, &observed, &deliveries, limit).await;
     let partitions = lag.partitions.iter().map(|row| {
         let mut value = json!({
             "topic": row.partition.topic,
@@ -214,6 +243,7 @@ pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) 
                 "waiting".to_owned(),
                 observed.waiting.get(&row.partition).map(|it| it.count).into(),
             );
+            fields.extend(delivery_fields(deliveries.get(&row.partition)));
         }
         value
     });
@@ -229,6 +259,16 @@ pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) 
         fields.insert("known_lag".to_owned(), known.into());
     }
     value
+}
+
+fn delivery_fields(report: Option<&Deliveries>) -> impl Iterator<Item = (String, Value)> {
+    let fields = [
+        ("in_flight", report.map(|it| it.in_flight)),
+        ("expired_locks", report.map(|it| it.expired_locks)),
+        ("dead_letters", report.map(|it| it.dead_letters)),
+        ("discarded", report.map(|it| it.discarded)),
+    ];
+    fields.into_iter().map(|(name, count)| (name.to_owned(), count.into()))
 }
 
 fn cause_value(cause: LagCause, group: &str) -> Value {
@@ -290,8 +330,10 @@ pub(super) fn details(group: &Value) -> String {
 /// A blank line and the lag of each partition; empty if the group has none.
 fn partition_table(group: &Value) -> String {
     let mut columns = vec!["topic", "partition", "committed", "end", "lag", "client_id", "host"];
-    let has_waiting = |row: &Value| row.get("waiting").and_then(Value::as_i64) > Some(0);
-    columns.extend(array(group, "partitions").iter().any(has_waiting).then_some("waiting"));
+    for name in ["in_flight", "waiting", "expired_locks", "dead_letters", "discarded"] {
+        let is_counted = |row: &Value| row.get(name).and_then(Value::as_i64) > Some(0);
+        columns.extend(array(group, "partitions").iter().any(is_counted).then_some(name));
+    }
     columns.extend(group.get("known_lag").map(|_| "error"));
     match array(group, "partitions") {
         [] => String::new(),

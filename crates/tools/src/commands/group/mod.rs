@@ -5,6 +5,7 @@ mod describe;
 mod lag;
 mod list;
 mod position;
+mod queue;
 mod reset;
 
 use super::{Common, with_cluster};

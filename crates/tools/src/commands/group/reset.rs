@@ -26,6 +26,9 @@ Positions:
 An offset that is out of range is clamped to the start or the end of the partition. The group must
 have no active members; otherwise a dry run prints the offsets and then fails too.
 
+A share group's committed offset is that of its oldest unfinished record. A reset forgets which later
+records are finished, and the output says how many of them run again.
+
 Examples:
   ottla group reset audit --to earliest
   ottla group reset audit --to shift:-100 --topic orders:0,1 --execute";
@@ -73,6 +76,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
     validate::reset_group(&args.group, &moves).map_err(Failure::Usage)?;
     args.position.check(&moves)?;
+    let repeated = cluster.count_repeated_tasks(&args.group, &moves).await?;
     if args.execute {
         check_inactive(&args.group, cluster).await?;
         // A coordinator commits the offsets of the permitted topics, even if it denies the others.
@@ -90,7 +94,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             "partition": one.partition.partition,
             "from": one.from,
             "to": one.to,
-            "note": one.note(),
+            "note": one.note_with(repeated.get(&one.partition)),
         })
     });
     out.rows(&["topic", "partition", "from", "to", "note"], rows.collect())?;

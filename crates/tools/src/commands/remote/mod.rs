@@ -26,6 +26,8 @@ use crate::io::output::Out;
 use crate::runtime::block_on;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Bounds the work for a corrupt key or catalog. The controller's limit is lower.
+const PARTITIONS_MAX: i32 = 100_000;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RemoteArgs {

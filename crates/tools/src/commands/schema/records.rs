@@ -82,6 +82,7 @@ pub(crate) struct Decoder<'a> {
 struct PartDecoder<'a> {
     framed: Option<Reader<'a>>,
     unframed: Option<&'a UnframedDecoder>,
+    has_reported_fallback: bool,
 }
 
 impl EncodeArgs {
@@ -231,8 +232,8 @@ impl Schemas {
         };
         // Keys are often numbers, which may look like the prefix with an id.
         let parts = [
-            PartDecoder { framed: reader(true), unframed: key },
-            PartDecoder { framed: reader(false), unframed: value },
+            PartDecoder { framed: reader(true), unframed: key, has_reported_fallback: false },
+            PartDecoder { framed: reader(false), unframed: value, has_reported_fallback: false },
         ];
         (self.registry.is_some() || key.or(value).is_some()).then_some(Decoder {
             parts,
@@ -253,12 +254,25 @@ impl PartDecoder<'_> {
             return framed;
         };
         let begun = Instant::now();
-        Some(decoder.decode(data, &|| begun.elapsed() > RECORD_TIMEOUT).map_err(|reason| {
-            match self.framed.is_none() && has_prefix(data) {
-                true => format!("{reason}; it seems to name a schema, so pass --decode"),
-                false => reason,
+        let decoded = decoder.decode(data, &|| begun.elapsed() > RECORD_TIMEOUT);
+        Some(match (framed, decoded) {
+            (Some(Err(first)), Err(second)) => {
+                Err(format!("{first}; and with the given schema: {second}"))
             }
-        }))
+            (Some(Err(first)), Ok(json)) => {
+                if !std::mem::replace(&mut self.has_reported_fallback, true) {
+                    print_error(format_args!(
+                        "ottla: warning: a record seems to name its schema, but {first}; it and any further such \
+                         records are decoded with the given schema"
+                    ));
+                }
+                Ok(json)
+            }
+            (_, Err(reason)) if self.framed.is_none() && has_prefix(data) => {
+                Err(format!("{reason}; it seems to name a schema, so pass --decode"))
+            }
+            (_, decoded) => decoded,
+        })
     }
 }
 

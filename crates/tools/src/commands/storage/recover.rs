@@ -45,7 +45,7 @@ pub(crate) struct RecoverArgs {
     #[arg(long, value_name = "IDS", value_delimiter = ',', conflicts_with = "collect")]
     without: Vec<i32>,
     /// How long the existing remote segments outlast retention and topic deletion
-    #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "from", value_parser = crate::time::parse_timeout)]
+    #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "from", value_parser = crate::commands::units::deletion_delay)]
     deletion_delay: Duration,
     /// Apply the plan instead of only showing it
     #[arg(long)]

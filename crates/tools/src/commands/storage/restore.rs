@@ -64,7 +64,7 @@ pub(crate) struct RestoreArgs {
     )]
     ignore_running_cluster: Option<String>,
     /// How long the existing remote segments outlast retention and topic deletion
-    #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "verify_only", value_parser = crate::time::parse_timeout)]
+    #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "verify_only", value_parser = crate::commands::units::deletion_delay)]
     deletion_delay: Duration,
     #[command(flatten)]
     accepted: Accepted,

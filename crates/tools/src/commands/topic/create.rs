@@ -1,10 +1,8 @@
 //! `ottla topic create`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
 
 use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use serde_json::{Value, json};
 
 use super::differences;
@@ -14,9 +12,6 @@ use crate::commands::{all_checked, first_failure};
 use crate::failure::{Outcome, check, failed};
 use crate::io::input::key_value;
 use crate::io::output::{Out, cell};
-
-/// The pause before a request that exceeded the mutation quota is repeated.
-const QUOTA_PAUSE: Duration = Duration::from_millis(250);
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic create orders payments
@@ -93,7 +88,7 @@ async fn check_all(topics: &[NewTopic<'_>], cluster: &mut Cluster) -> Outcome {
         // Validated partitions count towards the mutation quota. An invalid count fails for all topics alike.
         let trial =
             NewTopic { validate_only: true, partitions: Some(1), assignment: Vec::new(), ..*topic };
-        let result = send(&trial, cluster).await?;
+        let result = cluster.create_topic_within_quota(&trial).await?;
         if result.error_code != ErrorCode::TopicAlreadyExists.code() {
             let message = result.error_message.as_deref();
             failures.extend(check(format_args!("topic {name}"), result.error_code, message).err());
@@ -107,22 +102,8 @@ async fn check_all(topics: &[NewTopic<'_>], cluster: &mut Cluster) -> Outcome {
     all_checked(failures)
 }
 
-/// Sends the request and, like Java's admin client, repeats it while the mutation quota rejects it.
-async fn send(topic: &NewTopic<'_>, cluster: &mut Cluster) -> Outcome<CreatableTopicResult> {
-    let deadline = cluster.deadline();
-    loop {
-        let result = cluster.create_topic(topic).await?;
-        if result.error_code != ErrorCode::ThrottlingQuotaExceeded.code()
-            || Instant::now() >= deadline
-        {
-            return Ok(result);
-        }
-        tokio::time::sleep(QUOTA_PAUSE).await;
-    }
-}
-
 async fn create(new: &NewTopic<'_>, if_not_exists: bool, cluster: &mut Cluster) -> Outcome<Value> {
-    let (topic, made) = (new.name, send(new, cluster).await?);
+    let (topic, made) = (new.name, cluster.create_topic_within_quota(new).await?);
     let there = made.error_code == ErrorCode::TopicAlreadyExists as i16;
     if !(there && if_not_exists) {
         let what = format_args!("topic {topic}");

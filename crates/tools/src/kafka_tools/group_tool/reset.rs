@@ -102,8 +102,12 @@ impl Reset {
         let from_file = offsets_of(self.file.as_ref(), group)?;
         let partitions = from_file.map_or(partitions, |file| file.keys().cloned().collect());
         check_leaders(cluster, &partitions).await?;
+        let mut current = current.clone();
+        if self.kind == GroupKind::Share && self.is_relative() && !current.is_empty() {
+            current = cluster.share_reset_starts(group, &partitions, &self.to).await?;
+        }
         let plan =
-            cluster.plan_partition_resets(group, partitions, current, &self.to, from_file).await;
+            cluster.plan_partition_resets(group, partitions, &current, &self.to, from_file).await;
         let plan = plan.map_err(|failure| match (&self.to, failure) {
             // Kafka's tools treat a shift without a committed offset as a usage error.
             (ResetTarget::Shift(_), Failure::Failed(text)) => Failure::Usage(text),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_health::restart;
 use ottla_health::{
     Broker, ClusterState, Finding, MissingReplica, Partition, PartitionName,
     PartitionState as State, Quorum, QuorumLoss, Reason, Severity, StopImpact, stop_impact,
@@ -10,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::snapshot::Snapshot;
 use super::{findings, versions};
+use crate::client::text::escape;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Out, show_bytes, table};
 
@@ -22,7 +24,9 @@ const NAMED_MAX: usize = 3;
 pub(super) fn is_healthy(node: Option<i32>, snapshot: &Snapshot) -> bool {
     match node {
         // An unknown node counts as safe to stop.
-        Some(node) => stop_impact(&snapshot.state).get(&node).is_none_or(StopImpact::is_none),
+        Some(node) => stop_impact(&snapshot.state)
+            .get(&node)
+            .is_none_or(|impact| is_safe_to_stop(node, impact, &snapshot.state)),
         None => snapshot.assess().is_healthy(),
     }
 }
@@ -36,15 +40,24 @@ pub(super) fn show(node: Option<i32>, snapshot: &Snapshot, out: &mut Out) -> Out
         let known = all.keys().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         return Err(Failure::NotFound(format!("node {node} does not exist; known nodes: {known}")));
     };
-    out.report(&node_value(node, impact, snapshot), || match impact.is_none() {
-        true if cluster.is_down(node) => format!("Node {node} is down."),
-        true => format!("Node {node} is safe to stop."),
+    let is_safe = is_safe_to_stop(node, impact, cluster);
+    let obstacle = restart::obstacle(cluster, node).map(|it| escape(it.message).to_string());
+    let warning = obstacle.as_ref().map(|why| format!("\nWarning: {why}")).unwrap_or_default();
+    out.report(&node_value(node, impact, snapshot), || match is_safe {
+        true if cluster.is_down(node) => format!("Node {node} is down.{warning}"),
+        true => format!("Node {node} is safe to stop.{warning}"),
         false => String::new(),
     })?;
-    if impact.is_none() {
+    if is_safe {
         return Ok(());
     }
-    Err(Failure::Failed(format!("node {node} is not safe to stop: {}", describe_impact(impact))))
+    let why = describe_impact(impact, obstacle.as_deref());
+    Err(Failure::Failed(format!("node {node} is not safe to stop: {why}")))
+}
+
+/// Whether the cluster can do without the node, and would not lose a working node for good.
+fn is_safe_to_stop(node: i32, impact: &StopImpact, cluster: &ClusterState) -> bool {
+    impact.is_none() && !restart::obstacle(cluster, node).is_some_and(|it| it.is_serving)
 }
 
 fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
@@ -245,11 +258,12 @@ fn ranges(partitions: &[i32]) -> String {
 fn nodes_text(snapshot: &Snapshot, impacts: &BTreeMap<i32, StopImpact>) -> String {
     let rows = impacts.iter().map(|(node, impact)| {
         let is_cordoned = snapshot.cordons.get(node).is_some_and(|it| it.is_complete);
+        let obstacle = restart::obstacle(&snapshot.state, *node).filter(|it| it.is_serving);
         json!({
             "node": node,
             "state": if is_cordoned { "cordoned" } else { state_of(*node, &snapshot.state) },
-            "safe_to_stop": impact.is_none(),
-            "why_not": describe_impact(impact),
+            "safe_to_stop": is_safe_to_stop(*node, impact, &snapshot.state),
+            "why_not": describe_impact(impact, obstacle.map(|_| "it could not rejoin with its TLS keys")),
         })
     });
     table(&["node", "state", "safe_to_stop", "why_not"], &rows.collect::<Vec<_>>())
@@ -280,7 +294,8 @@ fn node_value(node: i32, impact: &StopImpact, snapshot: &Snapshot) -> Value {
             Quorum::Active { voters, .. } => Some(voters.contains_key(&node)),
             _ => None,
         },
-        "safe_to_stop": impact.is_none(),
+        "safe_to_stop": is_safe_to_stop(node, impact, cluster),
+        "restart_problem": restart::obstacle(cluster, node).map(|it| it.message),
         "only_replica": names(&impact.only_replica),
         "no_leader": names(&impact.leaderless),
         "under_min_isr": names(&impact.below_min_isr),
@@ -289,8 +304,8 @@ fn node_value(node: i32, impact: &StopImpact, snapshot: &Snapshot) -> Value {
     })
 }
 
-/// Describes the effect of stopping a node.
-fn describe_impact(impact: &StopImpact) -> String {
+/// Describes the effect of stopping a node, and the `obstacle` to its restart.
+fn describe_impact(impact: &StopImpact, obstacle: Option<&str>) -> String {
     let partitions = [
         (&impact.only_replica, "have their only replica here"),
         (&impact.leaderless, "would have no leader"),
@@ -306,6 +321,7 @@ fn describe_impact(impact: &StopImpact) -> String {
             format!("the quorum would lose its majority ({left} of {all} controllers left)")
         }
     }));
+    parts.extend(obstacle.map(str::to_owned));
     parts.join("; ")
 }
 

@@ -90,7 +90,7 @@ pub(super) struct Args {
     )]
     fence_running_cluster: Option<String>,
     /// How long after the takeover the restored objects outlast retention and topic deletion
-    #[arg(long, value_name = "DURATION", default_value = "3d", requires = "take_ownership", value_parser = crate::time::parse_timeout)]
+    #[arg(long, value_name = "DURATION", default_value = "3d", requires = "take_ownership", value_parser = crate::commands::units::deletion_delay)]
     deletion_delay: Duration,
     /// Restore a single topic read-only under this name; group offsets are not restored
     #[arg(long = "as", value_name = "NAME")]

@@ -2,24 +2,24 @@
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_config::RestoreState;
-use ottla_metadata::RestoredTopic;
+use ottla_metadata::{RemoteTombstone, RestoredTopic};
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_tiered::layout::SegmentFlags;
 use ottla_tiered::restore::{Chain, LEADER_EPOCH_MARGIN, Replay, TopicRecord, rank};
 use ring::digest::{SHA256, digest};
 
+use super::super::PARTITIONS_MAX;
 use super::super::scan::Scan;
 use super::super::target::LiveTopic;
 use super::report::TopicReport;
 use super::topics::Definition;
 use super::{Restore, groups, history, ownership, settings};
 use crate::client::Cluster;
+use crate::client::text::shell_word;
 use crate::failure::{Failure, Outcome};
 use crate::time::{now_millis, show_millis};
 
-/// Bounds the plan for a corrupt key or catalog. The controller's limit is lower.
-const PARTITIONS_MAX: i32 = 100_000;
 const CONCURRENT_PARTITIONS: usize = 8;
 
 /// A topic that the cluster would accept.
@@ -100,7 +100,8 @@ impl<'a> Plan<'a> {
             }));
         }
         if restore.args.take_ownership {
-            report.confirm_retention = settings::confirmation(&self.source);
+            report.confirm_retention =
+                settings::confirmation(&self.source, &restore.args.topic_configs);
             let segments = self.chains.iter().flat_map(|chain| &chain.segments);
             let bytes = segments.map(|it| it.stored.bytes()).sum();
             report.notes.push(ownership::describe_delay(restore, name, bytes));
@@ -116,6 +117,7 @@ impl<'a> Plan<'a> {
             }));
         }
         report.notes.extend(self.describe_expiry(restore));
+        report.notes.extend(self.describe_pending_deletion(restore));
         if *name == self.source.name {
             report.groups = groups::plan(self);
         }
@@ -143,6 +145,33 @@ impl<'a> Plan<'a> {
         ))
     }
 
+    /// Says when this cluster deletes segments that only its deletion delay has kept so far.
+    fn describe_pending_deletion(&self, restore: &Restore<'_>) -> Option<String> {
+        let replay = &restore.metadata.replay;
+        let is_topic_deleted =
+            restore.brokers.tombstones.get(&self.source.id) == Some(&RemoteTombstone::Deleted);
+        let mut ends_ms = Vec::new();
+        for (chain, index) in self.chains.iter().zip(0..) {
+            let log = replay.log(self.source.id, index);
+            for id in chain.segments.iter().map(|segment| segment.stored.id) {
+                if let Some(known) = log.get(id)
+                    && (is_topic_deleted || replay.is_deleted(id))
+                {
+                    let kept_until_ms = SegmentFlags::of(known).kept_until.map_or(0, |it| it.0);
+                    ends_ms.push(kept_until_ms.max(restore.brokers.kept_until_ms));
+                }
+            }
+        }
+        let name = &self.definition.name;
+        Some(format!(
+            "topic {name}: this cluster has deleted {} of its segments, and keeps their objects only until {}. Save \
+             the records before that with `ottla topic backup {} --to DIRECTORY`",
+            ends_ms.len(),
+            show_millis(ends_ms.iter().copied().min()?.max(now_millis())),
+            shell_word(name)
+        ))
+    }
+
     /// Returns why the cluster cannot take the topic.
     async fn obstacle(
         &self,
@@ -159,7 +188,7 @@ impl<'a> Plan<'a> {
             return Ok(None);
         }
         if restore.brokers.tombstones.contains_key(&id) {
-            return Ok(Some("this cluster has deleted it, and would delete its segments; restore it read-only, or to a new cluster".to_owned()));
+            return Ok(Some("this cluster has deleted it, and would delete its segments; restore it to a new cluster, or read-only and back it up before the deletion delay ends".to_owned()));
         }
         let mut probe = self.definition.clone();
         if self.existing.is_some() {

@@ -120,7 +120,8 @@ impl Report {
             (has(State::Planned) || has(State::ReadOnly) || has(State::Restored), NEVER_STORED),
             (
                 has(State::ReadOnly),
-                "No object was changed. To append to the topics, add --take-ownership.",
+                "No object was changed, so their owner's retention and topic deletion still remove them. To keep the \
+                 records, run `ottla topic backup`. To append to the topics, add --take-ownership.",
             ),
             (self.is_dry_run, "Nothing was changed: this was a dry run."),
         ];

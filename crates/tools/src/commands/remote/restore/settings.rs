@@ -27,15 +27,14 @@ pub(super) fn restored(
         source.setting("remote.log.copy.disable").is_some_and(|it| it.eq_ignore_ascii_case("true"));
     for (total, unknown) in [("retention.ms", LOCAL_RETENTION_MS), ("retention.bytes", AS_TOTAL)] {
         let local = format!("local.{total}");
-        let effective = source
-            .setting(&local)
-            .filter(|it| *it != AS_TOTAL)
-            .or(source.setting(total))
-            .unwrap_or(unknown);
-        set(
-            &local,
-            if is_copy_disabled || effective.starts_with('-') { AS_TOTAL } else { effective },
-        );
+        let mut effective = own_local(source, total).or(source.setting(total)).unwrap_or(unknown);
+        let follows_override = source.definition.is_some()
+            && own_local(source, total).is_none()
+            && is_limited_by(overrides, total);
+        if is_copy_disabled || effective.starts_with('-') || follows_override {
+            effective = AS_TOTAL;
+        }
+        set(&local, effective);
         set(total, "-1");
     }
     settings.extend(overrides.iter().cloned());
@@ -49,15 +48,34 @@ pub(super) fn required(state: RestoreState) -> Settings {
     pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }
 
-/// Returns the command that applies the original retention, unless that was unlimited.
-pub(super) fn confirmation(source: &TopicRecord<'_>) -> Option<String> {
-    let flag = |key: &str| {
-        let value = source.setting(key).filter(|value| !value.starts_with('-'))?;
-        Some(format!(" -c {key}={}", shell_word(value)))
-    };
-    let flags = match source.definition {
-        Some(_) => ["retention.ms", "retention.bytes"].into_iter().filter_map(flag).collect(),
-        None => " -c retention.ms=MILLISECONDS".to_owned(),
-    };
+/// Returns the command that applies the original retention, unless that was unlimited. A local retention that has
+/// stood in for it follows it again, so that it does not prevent a later decrease.
+pub(super) fn confirmation(
+    source: &TopicRecord<'_>,
+    overrides: &[(String, String)],
+) -> Option<String> {
+    let mut flags = String::new();
+    for total in ["retention.ms", "retention.bytes"] {
+        let Some(value) = source.setting(total).filter(|value| !value.starts_with('-')) else {
+            continue;
+        };
+        flags += &format!(" -c {total}={}", shell_word(value));
+        let local = format!("local.{total}");
+        if own_local(source, total).is_none() && overrides.iter().all(|(key, _)| *key != local) {
+            flags += &format!(" -c {local}={AS_TOTAL}");
+        }
+    }
+    if source.definition.is_none() {
+        flags += " -c retention.ms=MILLISECONDS";
+    }
     (!flags.is_empty()).then(|| format!("ottla topic alter {}{flags}", shell_word(source.name)))
+}
+
+/// The original's local limit that belongs to the setting `total`, unless it followed that setting.
+fn own_local<'a>(source: &TopicRecord<'a>, total: &str) -> Option<&'a str> {
+    source.setting(&format!("local.{total}")).filter(|value| *value != AS_TOTAL)
+}
+
+fn is_limited_by(overrides: &[(String, String)], total: &str) -> bool {
+    overrides.iter().any(|(key, value)| key == total && !value.starts_with('-'))
 }

@@ -10,6 +10,7 @@ use ottla_tiered::restore::{
     Examined, LEADER_EPOCH_MARGIN, Replay, TopicRecord, TopicStatus, rank,
 };
 
+use super::super::PARTITIONS_MAX;
 use super::super::bucket::Bucket;
 use super::super::scan::Scan;
 use super::super::target::LiveTopic;
@@ -66,7 +67,8 @@ impl Successors {
         let mut seen = Descriptions::default();
         let described = watch::poll_catalog(store, interval, |bucket| {
             let topics = restore.contested.iter().filter_map(|id| successor(restore, bucket, *id));
-            let tiered: Vec<_> = topics.filter(|it| it.status == TopicStatus::Tiered).collect();
+            let mut tiered: Vec<_> = topics.filter(|it| it.status == TopicStatus::Tiered).collect();
+            tiered.retain(|topic| topic.partition_count() <= PARTITIONS_MAX);
             tiered.iter().for_each(|topic| seen.add(topic));
             tiered.iter().all(|topic| seen.are_current(topic))
         });
@@ -93,7 +95,14 @@ pub(super) async fn take_back(
         return Ok(false);
     }
     let successors = Successors::once(restore, source).await?;
-    if let Some(objection) = objection(restore, cluster, &successors, source, own).await? {
+    let theirs = successor(restore, &successors.later, source.id);
+    let partitions = source.partition_count().max(theirs.map_or(0, |it| it.partition_count()));
+    if partitions > PARTITIONS_MAX {
+        report.reject(format_args!(
+            "it cannot have {partitions} partitions, because the limit is {PARTITIONS_MAX}; remove the corrupt key or \
+             catalog object from the store"
+        ));
+    } else if let Some(objection) = objection(restore, cluster, &successors, source, own).await? {
         report.reject(objection);
         report.is_rejected = !restore.args.allow_incomplete;
     }

@@ -5,20 +5,19 @@ use std::str::FromStr;
 
 use ottla_protocol::records::{Record, RecordHeader};
 
+use crate::client::TopicPartition;
+
 /// Counts how often a record has been written back, in decimal digits.
 const COUNT_HEADER: &str = "ottla.redrive.count";
 
-/// The prefixes of all headers in the dead letters of share groups (KIP-1191) and of Kafka Streams (KIP-1034).
-const INCOMPLETE_PREFIXES: [&str; 2] = ["__dlq.errors.", "__streams.errors."];
-
-/// The prefixes of the headers `topic` and `partition`.
-const CONVENTIONS: [(&str, Convention); 5] = [
-    (INCOMPLETE_PREFIXES[0], Convention::Incomplete),
-    (INCOMPLETE_PREFIXES[1], Convention::Incomplete),
-    ("__connect.errors.", Convention::Connect),
-    ("kafka_dlt-original-", Convention::Spring),
+/// The prefixes of the headers `topic`, `partition` and `offset`.
+const CONVENTIONS: [(&str, Writer); 5] = [
+    ("__dlq.errors.", Writer::ShareGroup),
+    ("__streams.errors.", Writer::Streams),
+    ("__connect.errors.", Writer::Connect),
+    ("kafka_dlt-original-", Writer::Spring),
     // Spring's retry topics use these names.
-    ("kafka_original-", Convention::Spring),
+    ("kafka_original-", Writer::Spring),
 ];
 
 /// The prefixes of the other headers that describe a failure. A copy would mislead the next failure's handler.
@@ -27,70 +26,111 @@ const FAILURE_PREFIXES: [&str; 4] =
 
 const TOPIC_LENGTH_MAX: usize = 249;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Convention {
-    /// Decimal numbers. The dead letter lacks the application's headers, and may lack the key and the value.
-    Incomplete,
-    /// Decimal numbers.
+/// The program that has written a dead letter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Writer {
+    /// KIP-1191. The dead letter lacks the application's headers, and may lack the key and the value.
+    ShareGroup,
+    /// KIP-1034. The dead letter lacks the key and the value if Streams no longer had their bytes.
+    Streams,
     Connect,
-    /// Big-endian numbers.
+    /// The numbers in its headers are big-endian, not decimal. It serializes the listener's key and value again.
     Spring,
 }
 
 /// Where a dead letter claims to come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Origin {
+    pub(super) writer: Writer,
     pub(super) topic: String,
     pub(super) partition: Option<i32>,
-    /// Set if the dead letter is incomplete without its original.
     pub(super) offset: Option<i64>,
+    /// The original's timestamp, which only Spring names.
+    pub(super) timestamp: Option<i64>,
+    /// The share group that failed to process the record.
+    pub(super) group: Option<String>,
+}
+
+impl Writer {
+    /// Whether a dead letter always has a key and a value if its original had them.
+    pub(super) const fn copies_whole_record(self) -> bool {
+        matches!(self, Self::Connect | Self::Spring)
+    }
+}
+
+impl Origin {
+    pub(super) fn position(&self) -> Option<(TopicPartition, i64)> {
+        Some((TopicPartition::new(&self.topic, self.partition?), self.offset?))
+    }
+
+    /// The position for a message.
+    pub(super) fn place(&self) -> String {
+        let place = |(partition, offset)| format!("offset {offset} of {partition}");
+        self.position().map_or_else(|| self.topic.clone(), place)
+    }
 }
 
 /// Returns the origin that the last header with a topic names; `None` if there is no such header.
 pub(super) fn origin(letter: &Record<'_>) -> Result<Option<Origin>, String> {
-    let convention_of = |header: &RecordHeader<'_>| {
+    let Some((prefix, writer)) = convention(letter) else { return Ok(None) };
+    let value = |name: &str| last_value(letter, &format!("{prefix}{name}"));
+    let invalid = |name: &str| format!("its header {prefix}{name} is missing or invalid");
+    let long = |name: &str| match writer {
+        Writer::Spring => value(name)?.try_into().ok().map(i64::from_be_bytes),
+        Writer::ShareGroup | Writer::Streams | Writer::Connect => parse(value(name)?),
+    };
+    let topic = value("topic").and_then(parse::<String>).filter(|name| is_topic_name(name));
+    let topic = topic.ok_or_else(|| invalid("topic"))?;
+    let partition = value("partition").and_then(|bytes| match writer {
+        Writer::Spring => bytes.try_into().ok().map(i32::from_be_bytes),
+        Writer::ShareGroup | Writer::Streams | Writer::Connect => parse(bytes),
+    });
+    let needs_position = !writer.copies_whole_record();
+    if (needs_position || value("partition").is_some()) && partition < Some(0) {
+        return Err(invalid("partition"));
+    }
+    let offset = long("offset").filter(|offset| *offset >= 0);
+    if needs_position && offset.is_none() {
+        return Err(invalid("offset"));
+    }
+    let timestamp = long("timestamp").filter(|time| writer == Writer::Spring && *time >= 0);
+    let group = value("group").and_then(parse).filter(|_| writer == Writer::ShareGroup);
+    Ok(Some(Origin { writer, topic, partition, offset, timestamp, group }))
+}
+
+fn convention(letter: &Record<'_>) -> Option<(&'static str, Writer)> {
+    let of_topic = |header: &RecordHeader<'_>| {
         let prefix = header.key.strip_suffix(b"topic")?;
         CONVENTIONS.into_iter().find(|(known, _)| known.as_bytes() == prefix)
     };
-    let without_topic = || {
-        let is_used =
-            |prefix: &&str| letter.headers.iter().any(|it| it.key.starts_with(prefix.as_bytes()));
-        Some((INCOMPLETE_PREFIXES.into_iter().find(is_used)?, Convention::Incomplete))
+    // Such a dead letter is no complete record, so it must not count as one without an origin.
+    let lacks_topic = |(prefix, writer): &(&str, Writer)| {
+        !writer.copies_whole_record()
+            && letter.headers.iter().any(|it| it.key.starts_with(prefix.as_bytes()))
     };
-    let Some((prefix, convention)) =
-        letter.headers.iter().rev().find_map(convention_of).or_else(without_topic)
-    else {
-        return Ok(None);
-    };
-    let value = |name: &str| last_value(letter, &format!("{prefix}{name}"));
-    let invalid = |name: &str| format!("its header {prefix}{name} is missing or invalid");
-    let topic = value("topic").and_then(parse::<String>).filter(|name| is_topic_name(name));
-    let topic = topic.ok_or_else(|| invalid("topic"))?;
-    let partition = value("partition").and_then(|bytes| match convention {
-        Convention::Spring => bytes.try_into().ok().map(i32::from_be_bytes),
-        Convention::Incomplete | Convention::Connect => parse(bytes),
-    });
-    let is_required = convention == Convention::Incomplete || value("partition").is_some();
-    if is_required && partition < Some(0) {
-        return Err(invalid("partition"));
-    }
-    let offset = value("offset").and_then(parse).filter(|offset| *offset >= 0);
-    let offset =
-        (convention == Convention::Incomplete).then(|| offset.ok_or_else(|| invalid("offset")));
-    Ok(Some(Origin { topic, partition, offset: offset.transpose()? }))
+    letter
+        .headers
+        .iter()
+        .rev()
+        .find_map(of_topic)
+        .or_else(|| CONVENTIONS.into_iter().find(lacks_topic))
 }
 
-/// Whether an incomplete dead letter has this header itself.
+/// Whether the dead letters of share groups or of Streams have this header themselves.
 pub(super) fn is_own_header(name: &str) -> bool {
-    INCOMPLETE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    CONVENTIONS
+        .iter()
+        .any(|(prefix, writer)| !writer.copies_whole_record() && name.starts_with(prefix))
+}
+
+fn is_about_failure(name: &[u8]) -> bool {
+    let mut prefixes = CONVENTIONS.into_iter().map(|(prefix, _)| prefix).chain(FAILURE_PREFIXES);
+    prefixes.any(|prefix| name.starts_with(prefix.as_bytes()))
 }
 
 /// Removes the headers that describe a dead letter's origin and failure.
 pub(super) fn without_failure(mut letter: Record<'_>) -> Record<'_> {
-    let prefixes = || CONVENTIONS.into_iter().map(|(prefix, _)| prefix).chain(FAILURE_PREFIXES);
-    letter
-        .headers
-        .retain(|header| !prefixes().any(|prefix| header.key.starts_with(prefix.as_bytes())));
+    letter.headers.retain(|header| !is_about_failure(&header.key));
     letter
 }
 

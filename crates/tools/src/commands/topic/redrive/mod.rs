@@ -7,18 +7,24 @@ mod letter;
 mod originals;
 mod progress;
 mod readers;
+mod repeats;
 mod report;
+mod restore;
 mod selection;
+mod share_groups;
 mod survey;
 mod topics;
 mod transfer;
 mod writer;
+mod written;
 
 use ottla_security::Operation;
 
 use self::progress::Progress;
+use self::repeats::Repeats;
 use self::report::Report;
 use self::selection::{Condition, Selection, Skip};
+use self::share_groups::ShareGroups;
 use self::topics::Topics;
 use self::transfer::Transfer;
 use self::writer::Writer;
@@ -42,8 +48,9 @@ The origin comes from the headers that share groups, Kafka Connect, Kafka Stream
 Anyone who may write to the dead-letter topic can forge them, so you confirm each origin by name.
 
 A run ends at the end offsets that it finds at its start, and the next run continues there. Each
-combination of --to, --where and decoding options has its own progress. A record that fails stops its
-partition. After a crash, the next run can write up to 100 records a second time.";
+combination of --to, --where and decoding options has its own progress, and needs --allow-repeats for
+records that another one may have written. A record that fails stops its partition. After a crash, the
+next run can write up to 100 records a second time.";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -74,7 +81,10 @@ pub(crate) struct Args {
     /// Write to a compacted topic, where an old record replaces the newer value of its key
     #[arg(long)]
     allow_compacted: bool,
-    /// Use an original record even if its timestamp is later than its dead letter's
+    /// Write dead letters that a run with another --to, --where or decoding may have written already
+    #[arg(long)]
+    allow_repeats: bool,
+    /// Use an original record even if there are signs that its topic was recreated
     #[arg(long)]
     trust_offsets: bool,
     /// Prefix of the consumer group that stores the progress
@@ -94,13 +104,19 @@ pub(crate) async fn run(
     let mut selection = Selection::new(args, schemas.decoder())?;
     let mut progress = Progress::load(args, cluster).await?;
     let mut topics = Topics::new(args, cluster).await?;
-    let routes = survey::routes(args, &progress, &mut selection, cluster).await?;
+    let mut repeats = Repeats::default();
+    if !args.allow_repeats {
+        repeats = Repeats::load(&args.topic, &progress, cluster).await;
+    }
+    let routes = survey::routes(args, &progress, &mut selection, &mut repeats, cluster).await?;
+    let check_repeats = || if routes.is_empty() { Ok(()) } else { repeats.check() };
     let mut report = Report::new(args, &progress.group);
     report.plan(&routes, &topics, cluster, out).await;
     let writer = if args.dry_run {
         dry_run::check_group(cluster, &progress.group, Operation::Read).await?;
         None
     } else {
+        check_repeats()?;
         topics.prompt(&routes)?;
         // A user who may not commit would write the same records in every run.
         progress.commit_all(cluster).await?;
@@ -111,11 +127,13 @@ pub(crate) async fn run(
         selection,
         topics,
         writer,
+        repeats: &repeats,
+        share_groups: ShareGroups::default(),
         progress: &mut progress,
         report: &mut report,
         cluster,
         signal: Box::pin(until_signal(std::future::pending())),
     };
     let transferred = transfer.run().await;
-    report.finish(progress.remaining(), transferred, out)
+    report.finish(progress.remaining(), transferred.and(check_repeats()), out)
 }

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use ring::digest::{SHA256, digest};
 
 use super::Args;
+use super::written::Written;
+use crate::client::admin::groups::CommittedOffset;
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::consume::RangeReader;
 use crate::client::text::shell_word;
@@ -16,9 +19,16 @@ use crate::failure::{Failure, Outcome, failed};
 /// An aborted dead letter was never written, as far as its producer knows.
 const ISOLATION: IsolationLevel = IsolationLevel::ReadCommitted;
 
+/// The progress must outlast the dead letters, or a run would write them again. The default is seven days.
+const RETENTION: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+/// The hexadecimal digits that end a group's name.
+const HASH_DIGITS: usize = 12;
+
 pub(super) struct Progress {
     pub(super) group: String,
     pub(super) pending: BTreeMap<TopicPartition, Range<i64>>,
+    written: BTreeMap<TopicPartition, Written>,
     /// The number of offsets from the first open transactions on.
     unstable: i64,
 }
@@ -72,7 +82,8 @@ impl Progress {
             }
             pending.insert(partition, next.max(start)..end);
         }
-        Ok(Self { group, pending, unstable })
+        let written = committed.iter().map(|(at, it)| (at.clone(), Written::of(it))).collect();
+        Ok(Self { group, pending, written, unstable })
     }
 
     pub(super) fn reader(partition: &TopicPartition, offsets: &Range<i64>) -> RangeReader {
@@ -92,20 +103,39 @@ impl Progress {
         }
     }
 
+    /// See [`Written::add`].
+    pub(super) fn add_written(&mut self, partition: &TopicPartition, offset: i64, previous: i64) {
+        self.written.entry(partition.clone()).or_default().add(offset, previous);
+    }
+
     pub(super) async fn commit(
         &self,
         partition: &TopicPartition,
         cluster: &mut Cluster,
     ) -> Outcome {
-        let offsets = self.pending.get(partition).map(|offsets| (partition.clone(), offsets.start));
-        cluster.alter_consumer_group_offsets(&self.group, &offsets.into_iter().collect()).await
+        let offsets = self.offset_of(partition).into_iter().collect();
+        cluster.commit_offsets_for(&self.group, &offsets, RETENTION).await
     }
 
     pub(super) async fn commit_all(&self, cluster: &mut Cluster) -> Outcome {
-        let offsets =
-            self.pending.iter().map(|(partition, offsets)| (partition.clone(), offsets.start));
-        cluster.alter_consumer_group_offsets(&self.group, &offsets.collect()).await
+        let offsets = self.pending.keys().filter_map(|it| self.offset_of(it)).collect();
+        cluster.commit_offsets_for(&self.group, &offsets, RETENTION).await
     }
+
+    fn offset_of(&self, partition: &TopicPartition) -> Option<(TopicPartition, CommittedOffset)> {
+        let offset = self.pending.get(partition)?.start;
+        let metadata = self.written.get(partition).unwrap_or(&Written::default()).to_string();
+        Some((partition.clone(), CommittedOffset { offset, leader_epoch: None, metadata }))
+    }
+}
+
+/// Whether a group has the name of a progress group for `topic`, with any prefix.
+pub(super) fn is_group_of(group: &str, topic: &str) -> bool {
+    group.rsplit_once('-').is_some_and(|(name, hash)| {
+        name.ends_with(topic)
+            && hash.len() == HASH_DIGITS
+            && hash.bytes().all(|digit| digit.is_ascii_hexdigit())
+    })
 }
 
 pub(super) fn warn_of_deleted(partition: &TopicPartition, offsets: i64) {
@@ -125,7 +155,7 @@ fn group_name(args: &Args) -> String {
     let hash: String = digest(&SHA256, identity.as_bytes())
         .as_ref()
         .iter()
-        .take(6)
+        .take(HASH_DIGITS / 2)
         .map(|byte| format!("{byte:02x}"))
         .collect();
     format!("{}{}-{hash}", args.group_prefix, args.topic)

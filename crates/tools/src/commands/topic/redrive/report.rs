@@ -1,11 +1,13 @@
 //! The output of a redrive: its plan, the records that fail, and a summary.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use serde_json::{Value, json};
 
 use super::Args;
 use super::readers::Readers;
+use super::restore::Source;
 use super::survey::{ROUTES_MAX, Route, Routes};
 use super::topics::Topics;
 use super::transfer::Fate;
@@ -15,12 +17,14 @@ use crate::commands::cluster::messages::{list, say, warn};
 use crate::failure::{Failure, Outcome, failed};
 use crate::io::output::{Out, table};
 
-/// The most records without their headers that warnings name.
+/// The most incomplete or altered copies that warnings name.
 const WARNINGS_MAX: u64 = 10;
 
 /// Why a partition stops.
 pub(super) enum Problem {
     Record(Failure),
+    /// The record can only be skipped, for this reason.
+    Lost(String),
     /// Every record for the target would fail, so skipping one does not help.
     Target(Failure),
 }
@@ -40,7 +44,12 @@ pub(super) struct Report {
     routes: Vec<Value>,
     readers: Readers,
     pub(super) written: u64,
+    /// The records that were written from their dead letters, not from an original.
+    copies: u64,
     without_headers: u64,
+    serialized_again: u64,
+    unchecked: u64,
+    markers: u64,
     unconfirmed: u64,
     unmatched: u64,
     skipped: u64,
@@ -116,34 +125,65 @@ impl Report {
             Fate::Skipped => &mut self.skipped,
             Fate::Unmatched => &mut self.unmatched,
             Fate::Unconfirmed => &mut self.unconfirmed,
-            Fate::Written { .. } => &mut self.written,
+            Fate::Marker => &mut self.markers,
+            Fate::Written(_) => &mut self.written,
         } += 1;
-        if matches!(fate, Fate::Written { lacks_headers: true }) {
-            self.without_headers += 1;
-            if self.without_headers <= WARNINGS_MAX {
-                warn(&format!(
-                    "warning: the original of offset {offset} of {partition} is gone, so the record \
-                     lacks the application's headers"
-                ));
-            }
+        if let Fate::Written(source) = fate {
+            self.count_source(partition, offset, *source);
         }
     }
 
-    /// Reports the record at which a partition stops.
-    pub(super) fn stop(&mut self, partition: &TopicPartition, offset: i64, problem: &Problem) {
-        let index = partition.partition;
-        let command = RecordPosition { partition: partition.clone(), offset }.command();
-        let (reason, hint) = match problem {
-            Problem::Record(failure) => (
-                failure.to_string(),
-                format!(
-                    ". `{command}` shows the record, and --skip {index}:{offset} passes over it"
-                ),
+    fn count_source(&mut self, partition: &TopicPartition, offset: i64, source: Source) {
+        self.copies += u64::from(source != Source::Original);
+        let (count, problem) = match source {
+            Source::Original | Source::Copy => return,
+            Source::CopyWithoutHeaders => (
+                &mut self.without_headers,
+                "is gone, so the record lacks the application's headers",
             ),
+            Source::UncheckedCopy => (
+                &mut self.unchecked,
+                "may not be read, so the record is written even if its transaction was aborted",
+            ),
+            Source::SerializedCopy => (
+                &mut self.serialized_again,
+                "is gone, is another record, or may not be read, so the record is Spring's copy, which may have other \
+                 bytes or fewer fields",
+            ),
+        };
+        *count += 1;
+        if *count <= WARNINGS_MAX {
+            warn(&format!("warning: the original of offset {offset} of {partition} {problem}"));
+        }
+    }
+
+    /// Reports the first of the records at which a partition stops.
+    pub(super) fn stop(
+        &mut self,
+        partition: &TopicPartition,
+        offsets: RangeInclusive<i64>,
+        problem: &Problem,
+    ) {
+        let index = partition.partition;
+        let (offset, last) = offsets.into_inner();
+        let command = RecordPosition { partition: partition.clone(), offset }.command();
+        let skip = if last > offset {
+            format!(
+                "--skip {index}:{offset}-{last} passes over it and the next ones, which cannot be written either"
+            )
+        } else {
+            format!("--skip {index}:{offset} passes over it")
+        };
+        let hint = format!(". `{command}` shows the record, and {skip}");
+        let (reason, hint) = match problem {
+            Problem::Record(failure) => (failure.to_string(), hint),
+            Problem::Lost(reason) => (reason.clone(), hint),
             Problem::Target(failure) => (failure.to_string(), String::new()),
         };
         warn(&format!("{partition} stops at offset {offset}: {reason}{hint}"));
-        self.failures.push(json!({"partition": index, "offset": offset, "reason": reason}));
+        self.failures.push(
+            json!({"partition": index, "offset": offset, "last_offset": last, "reason": reason}),
+        );
     }
 
     /// Prints the summary, also after the cluster has failed. Fails unless the run did all that it should.
@@ -152,6 +192,7 @@ impl Report {
             "topic": self.topic, "group": self.group, "dry_run": self.is_dry_run, "routes": self.routes,
             "groups": self.readers.by_topic, "groups_complete": self.readers.is_complete || self.routes.is_empty(),
             "written": self.written, "without_headers": self.without_headers, "unconfirmed": self.unconfirmed,
+            "copies": self.copies, "serialized_again": self.serialized_again, "markers": self.markers,
             "unmatched": self.unmatched, "skipped": self.skipped, "remaining": remaining, "failures": self.failures,
         });
         let printed = out.report(&value, || self.summary(remaining));
@@ -171,7 +212,10 @@ impl Report {
             if self.is_dry_run { "would be written" } else { "written" }
         );
         for (count, what) in [
+            (self.copies, "of them from the dead letter's own copy"),
             (self.without_headers, "of them without the application's headers"),
+            (self.serialized_again, "of them as Spring serialized them again"),
+            (self.markers, "transaction marker(s) passed over"),
             (self.unconfirmed, "not checked, because their origin needs --confirm"),
             (self.unmatched, "not matched"),
             (self.skipped, "skipped"),

@@ -1,14 +1,15 @@
 //! Decides which dead letters a run writes: `--where` and `--skip`.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::str::FromStr;
 
 use ottla_protocol::records::Record;
 
 use super::Args;
-use super::letter::{self, Origin, is_own_header};
-use super::originals::Restored;
+use super::letter::{self, Origin, Writer, is_own_header};
+use super::restore::{Restored, Source};
 use crate::client::filter::{Part, RecordFilter};
+use crate::commands::cluster::messages::warn;
 use crate::commands::schema::records::{Decoder, encoded_parts};
 use crate::failure::{Failure, Outcome};
 
@@ -38,6 +39,8 @@ pub(super) enum Choice {
 pub(super) struct Selection<'a> {
     args: &'a Args,
     decoder: Option<Decoder<'a>>,
+    /// The values of `--skip` that have not matched a dead letter yet.
+    unmatched_skips: Vec<&'a Skip>,
 }
 
 impl FromStr for Condition {
@@ -65,6 +68,12 @@ impl FromStr for Skip {
     }
 }
 
+impl Skip {
+    fn contains(&self, partition: i32, offset: i64) -> bool {
+        self.partition == partition && self.offsets.contains(&offset)
+    }
+}
+
 impl<'a> Selection<'a> {
     pub(super) fn new(args: &'a Args, decoder: Option<Decoder<'a>>) -> Outcome<Self> {
         if decoder.is_some() && args.filter.is_none() {
@@ -72,26 +81,24 @@ impl<'a> Selection<'a> {
                 "the decoding options only apply to --where; a redrive writes the bytes unchanged";
             return Err(Failure::Usage(reason.to_owned()));
         }
-        Ok(Self { args, decoder })
+        Ok(Self { args, decoder, unmatched_skips: args.skip.iter().collect() })
     }
 
     /// Judges a dead letter without reading its original. An error fails the record.
     pub(super) fn choose(&mut self, partition: i32, letter: &Record<'_>) -> Result<Choice, String> {
-        if self
-            .args
-            .skip
-            .iter()
-            .any(|skip| skip.partition == partition && skip.offsets.contains(&letter.offset.0))
-        {
+        let is_match = |skip: &Skip| skip.contains(partition, letter.offset.0);
+        if self.args.skip.iter().any(is_match) {
+            self.unmatched_skips.retain(|skip| !is_match(skip));
             return Ok(Choice::Skipped);
         }
         let origin = letter::origin(letter);
         let known = origin.as_ref().ok().and_then(Option::as_ref);
-        if let Some(origin) =
-            known.filter(|origin| origin.offset.is_some() && self.needs_original(letter))
+        if let Some(origin) = known
+            .filter(|origin| origin.offset.is_some() && self.needs_original(letter, origin.writer))
         {
+            let is_known = |name: &str| origin.writer.copies_whole_record() || is_own_header(name);
             let is_excluded =
-                self.filter().is_some_and(|filter| filter.excludes(&letter.headers, is_own_header));
+                self.filter().is_some_and(|filter| filter.excludes(&letter.headers, is_known));
             return Ok(if is_excluded {
                 Choice::Unmatched
             } else {
@@ -104,6 +111,28 @@ impl<'a> Selection<'a> {
         }
     }
 
+    /// Warns of each value of `--skip` in a partition that has matched none of the `pending` offsets, which were
+    /// judged up to `judged_end`.
+    pub(super) fn warn_of_unmatched_skips(
+        &self,
+        partition: i32,
+        pending: &Range<i64>,
+        judged_end: i64,
+    ) {
+        for skip in self.unmatched_skips.iter().filter(|skip| skip.partition == partition) {
+            let (first, last) = (*skip.offsets.start(), *skip.offsets.end());
+            if judged_end < pending.end && first < pending.end && last >= judged_end {
+                continue;
+            }
+            let offsets = if first == last { first.to_string() } else { format!("{first}-{last}") };
+            warn(&format!(
+                "warning: --skip {partition}:{offsets} matches no dead letter of this run, which begins at offset {} \
+                 and ends before {}; --skip takes offsets in {}, not in the origin",
+                pending.start, pending.end, self.args.topic
+            ));
+        }
+    }
+
     /// Decides on a dead letter for which [`Self::choose`] needed the original.
     pub(super) fn decide(
         &mut self,
@@ -111,7 +140,7 @@ impl<'a> Selection<'a> {
         origin: Option<&Origin>,
         restored: &Restored,
     ) -> Result<bool, String> {
-        if restored.lacks_headers && self.reads_application_headers() {
+        if restored.source == Source::CopyWithoutHeaders && self.reads_application_headers() {
             return Err(
                 "the filter needs the application's headers, but the original is gone".to_owned()
             );
@@ -128,13 +157,19 @@ impl<'a> Selection<'a> {
         self.filter().is_some_and(|filter| !filter.header_names().all(is_own_header))
     }
 
-    /// Whether the filter needs more than an incomplete dead letter has. A header may name the schema.
-    fn needs_original(&self, letter: &Record<'_>) -> bool {
+    /// Whether the filter needs more than the dead letter has. A header may name the schema.
+    fn needs_original(&self, letter: &Record<'_>, writer: Writer) -> bool {
         let reads_content = self
             .filter()
             .is_some_and(|filter| filter.reads(Part::Key) || filter.reads(Part::Value));
-        self.reads_application_headers()
-            || (reads_content && (letter.value.is_none() || self.decoder.is_some()))
+        match writer {
+            Writer::ShareGroup | Writer::Streams => {
+                self.reads_application_headers()
+                    || (reads_content && (letter.value.is_none() || self.decoder.is_some()))
+            }
+            Writer::Connect => false,
+            Writer::Spring => reads_content,
+        }
     }
 
     /// Fails if the filter needs a part that cannot be decoded: the progress must not pass a record that may match.

@@ -8,11 +8,14 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::records::Record;
 
 use super::Args;
-use super::letter;
+use super::letter::{self, Origin};
 use super::originals::Originals;
 use super::progress::{Progress, warn_of_deleted};
+use super::repeats::Repeats;
 use super::report::{Problem, Report};
+use super::restore::{Case, Restored, Source, Verdict};
 use super::selection::{Choice, Selection};
+use super::share_groups::ShareGroups;
 use super::topics::Topics;
 use super::writer::{Outgoing, Writer};
 use crate::client::{Cluster, TopicPartition, is_retriable};
@@ -29,6 +32,8 @@ pub(super) struct Transfer<'a> {
     pub(super) topics: Topics<'a>,
     /// `None` in a dry run.
     pub(super) writer: Option<Writer>,
+    pub(super) repeats: &'a Repeats,
+    pub(super) share_groups: ShareGroups,
     pub(super) progress: &'a mut Progress,
     pub(super) report: &'a mut Report,
     pub(super) cluster: &'a mut Cluster,
@@ -42,9 +47,8 @@ pub(super) enum Fate {
     Unmatched,
     /// A dry run reads no origin that the user has not confirmed.
     Unconfirmed,
-    Written {
-        lacks_headers: bool,
-    },
+    Marker,
+    Written(Source),
 }
 
 /// The first dead letter of a chunk that is not handled, and the problem unless the limit is reached.
@@ -72,6 +76,7 @@ impl Transfer<'_> {
             .rate
             .map_or(CHUNK_MAX, |rate| (rate as usize / CHUNKS_PER_SECOND).clamp(1, CHUNK_MAX));
         let mut reader = Progress::reader(partition, offsets);
+        let mut previous = offsets.start - 1;
         while self.report.left() > 0
             && let Some(letters) = reader.next(self.cluster).await?
         {
@@ -79,7 +84,8 @@ impl Transfer<'_> {
             for chunk in letters.chunks(chunk_len) {
                 (&mut self.signal).now_or_never().transpose()?;
                 let written = self.report.written;
-                if let Some(Stop { offset, problem }) = self.transfer_chunk(partition, chunk).await
+                if let Some(Stop { offset, problem }) =
+                    self.transfer_chunk(partition, chunk, &mut previous).await
                 {
                     let committed = self.commit(partition, offset).await;
                     match problem {
@@ -88,7 +94,11 @@ impl Transfer<'_> {
                         {
                             return Err(failure);
                         }
-                        Some(problem) => self.report.stop(partition, offset, &problem),
+                        Some(problem @ Problem::Lost(_)) => {
+                            let last = self.last_lost(partition, offset..offsets.end).await;
+                            self.report.stop(partition, offset..=last, &problem);
+                        }
+                        Some(problem) => self.report.stop(partition, offset..=offset, &problem),
                         None => {}
                     }
                     return committed;
@@ -111,21 +121,15 @@ impl Transfer<'_> {
         }
     }
 
+    /// `previous` is the offset of the last dead letter that was handled.
     async fn transfer_chunk(
         &mut self,
         partition: &TopicPartition,
         letters: &[Record<'static>],
+        previous: &mut i64,
     ) -> Option<Stop> {
-        let choices: Vec<_> = letters
-            .iter()
-            .map(|letter| self.selection.choose(partition.partition, letter))
-            .collect();
         let mut originals = Originals::default();
-        for choice in &choices {
-            if let Ok(Choice::Selected(Some(origin)) | Choice::Undecided(origin)) = choice {
-                originals.want(origin);
-            }
-        }
+        let choices = self.choose(partition, letters, &mut originals);
         let (mut fates, mut outgoing, mut stop) = (Vec::new(), Vec::new(), None);
         let mut left = self.report.left();
         for (letter, choice) in letters.iter().zip(choices) {
@@ -136,7 +140,7 @@ impl Transfer<'_> {
             }
             match self.prepare(partition, letter, choice, &mut originals, &mut outgoing).await {
                 Ok(fate) => {
-                    left -= u64::from(matches!(fate, Fate::Written { .. } | Fate::Unconfirmed));
+                    left -= u64::from(matches!(fate, Fate::Written(_) | Fate::Unconfirmed));
                     fates.push((offset, fate));
                 }
                 Err(problem) => {
@@ -156,9 +160,74 @@ impl Transfer<'_> {
         }
         let end = stop.as_ref().map_or(i64::MAX, |stop| stop.offset);
         for (offset, fate) in fates.into_iter().filter(|(offset, _)| *offset < end) {
+            if matches!(fate, Fate::Written(_)) {
+                self.progress.add_written(partition, offset, *previous);
+            }
+            *previous = offset;
             self.report.count(partition, offset, &fate);
         }
         stop
+    }
+
+    /// Judges dead letters by themselves, and tells `originals` which of them it may need.
+    fn choose(
+        &mut self,
+        partition: &TopicPartition,
+        letters: &[Record<'static>],
+        originals: &mut Originals,
+    ) -> Vec<Result<Choice, String>> {
+        let choose = |letter| self.selection.choose(partition.partition, letter);
+        let choices: Vec<_> = letters.iter().map(choose).collect();
+        for choice in &choices {
+            if let Ok(Choice::Selected(Some(origin)) | Choice::Undecided(origin)) = choice {
+                originals.want(origin);
+            }
+        }
+        choices
+    }
+
+    /// Returns the offset of the last lost record before the first one in `offsets` that a run would write or report.
+    async fn last_lost(&mut self, partition: &TopicPartition, offsets: Range<i64>) -> i64 {
+        let mut last = offsets.start;
+        let mut reader = Progress::reader(partition, &offsets);
+        reader.records_max = CHUNK_MAX;
+        while let Ok(Some(letters)) = reader.next(self.cluster).await {
+            let mut originals = Originals::default();
+            let choices = self.choose(partition, &letters, &mut originals);
+            for (letter, choice) in letters.iter().zip(choices) {
+                match self.prepare(partition, letter, choice, &mut originals, &mut Vec::new()).await
+                {
+                    Err(Problem::Lost(_)) => last = letter.offset.0,
+                    Ok(Fate::Skipped | Fate::Unmatched | Fate::Marker) => {}
+                    Ok(Fate::Unconfirmed | Fate::Written(_)) | Err(_) => return last,
+                }
+            }
+        }
+        last
+    }
+
+    /// Finds the record that a dead letter of a confirmed origin stands for.
+    async fn restore(
+        &mut self,
+        letter: &Record<'static>,
+        origin: Option<&Origin>,
+        originals: &mut Originals,
+    ) -> Outcome<Verdict> {
+        let Some(origin) = origin else {
+            return Ok(Verdict::Record(Restored::from_copy(letter, Source::Copy)));
+        };
+        let original = originals.get(origin, self.cluster).await?;
+        let case = Case { letter, origin, original, trusts_offsets: self.args.trust_offsets };
+        let verdict = case.judge();
+        let lacks_evidence =
+            case.is_reference() && matches!(verdict, Verdict::Record(_) | Verdict::Marker);
+        if lacks_evidence
+            && !self.args.trust_offsets
+            && let Some(reason) = self.share_groups.objection(origin, self.cluster).await
+        {
+            return Ok(Verdict::Blocked(reason));
+        }
+        Ok(verdict)
     }
 
     /// Adds the record to write for a dead letter, if there is one, to `outgoing`.
@@ -184,12 +253,20 @@ impl Transfer<'_> {
             return Ok(Fate::Unconfirmed);
         }
         self.topics.check_origin(origin)?;
-        let restored =
-            originals.restore(letter, origin, self.args.trust_offsets, self.cluster).await?;
+        let restored = match self.restore(letter, origin, originals).await? {
+            Verdict::Record(restored) => restored,
+            Verdict::Marker => return Ok(Fate::Marker),
+            Verdict::Lost(reason) => return Err(Problem::Lost(reason)),
+            Verdict::Blocked(reason) => return Err(Failure::Failed(reason).into()),
+        };
         if is_undecided
             && !self.selection.decide(letter, origin, &restored).map_err(Failure::Failed)?
         {
             return Ok(Fate::Unmatched);
+        }
+        if self.repeats.is_unreported(source, letter.offset.0) {
+            let reason = "a run with other options may already have written it; to write it anyway, add --allow-repeats";
+            return Err(Failure::Failed(reason.to_owned()).into());
         }
         let target = self.topics.target(origin)?;
         self.topics.check_target(&target, self.cluster).await.map_err(Problem::Target)?;
@@ -197,7 +274,7 @@ impl Transfer<'_> {
         let target = self.topics.partition(target, origin, &record, source.partition)?;
         letter::count_redrive(&mut record);
         outgoing.push(Outgoing { source_offset: letter.offset.0, target, record });
-        Ok(Fate::Written { lacks_headers: restored.lacks_headers })
+        Ok(Fate::Written(restored.source))
     }
 }
 

@@ -1,0 +1,106 @@
+//! `ottla container provision`: runs the commands of the Helm chart's hook, in an image that may have no shell.
+
+use std::collections::BTreeSet;
+use std::net::ToSocketAddrs;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use clap::Parser;
+
+use crate::client::text::shell_word;
+use crate::failure::{Failure, Outcome, failed, print_error};
+use crate::io::input::key_value;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) const EXAMPLES: &str = r#"The command first checks the syntax of all commands. It stops at the first one that fails.
+
+Example:
+  ottla container provision '["topic","create","orders","--if-not-exists"]' '["acl","add","shop","write","topic","orders"]'"#;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// First wait until this host name has that many addresses; may be repeated
+    #[arg(long = "wait-for", value_name = "HOST=COUNT", value_parser = parse_rollout)]
+    rollouts: Vec<Rollout>,
+    /// The arguments of each command, as a JSON array of strings
+    #[arg(value_name = "ARGUMENTS", required = true)]
+    commands: Vec<String>,
+}
+
+/// A headless Service that selects the ready pods of one revision.
+#[derive(Debug, Clone)]
+struct Rollout {
+    host: String,
+    pods: usize,
+}
+
+pub(super) fn run(args: &Args) -> Outcome {
+    let commands: Vec<_> =
+        args.commands.iter().map(|it| parse_command(it)).collect::<Outcome<_>>()?;
+    args.rollouts.iter().for_each(Rollout::wait);
+    let program = std::env::current_exe()
+        .map_err(|error| failed(format_args!("failed to find this program: {error}")))?;
+    for (done, words) in commands.iter().enumerate() {
+        let line = command_line(words);
+        print_error(format_args!("$ {line}"));
+        let status = Command::new(&program).args(words).stdin(Stdio::null()).status();
+        let status =
+            status.map_err(|error| failed(format_args!("failed to start `{line}`: {error}")))?;
+        if !status.success() {
+            return Err(failed(format_args!(
+                "`{line}` failed ({status}), after {done} of {} commands had succeeded; correct the cause above, \
+                 and run all commands again",
+                commands.len()
+            )));
+        }
+    }
+    Ok(())
+}
+
+impl Rollout {
+    fn wait(&self) {
+        let mut reported = None;
+        loop {
+            // The name does not exist while no pod is ready.
+            let addresses = (self.host.as_str(), 0).to_socket_addrs().unwrap_or_default();
+            let ready = BTreeSet::from_iter(addresses).len();
+            if ready >= self.pods {
+                return;
+            }
+            if reported.replace(ready) != Some(ready) {
+                print_error(format_args!(
+                    "ottla: waiting for the rollout: {} has {ready} of {} ready pods",
+                    self.host, self.pods
+                ));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+}
+
+fn parse_rollout(text: &str) -> Result<Rollout, String> {
+    let (host, count) = key_value(text)?;
+    let pods = count.parse().map_err(|_| format!("{count} is not a number of addresses"))?;
+    Ok(Rollout { host, pods })
+}
+
+fn parse_command(json: &str) -> Outcome<Vec<String>> {
+    let words: Vec<String> = serde_json::from_str(json).map_err(|error| {
+        Failure::Usage(format!("{json} is not a JSON array of strings: {error}"))
+    })?;
+    let line = std::iter::once("ottla").chain(words.iter().map(String::as_str));
+    if let Err(error) = crate::args::Args::try_parse_from(line) {
+        return Err(Failure::Usage(format!(
+            "no command was run, because `{}` is invalid: {}",
+            command_line(&words),
+            error.to_string().trim_start_matches("error: ").trim_end()
+        )));
+    }
+    Ok(words)
+}
+
+fn command_line(words: &[String]) -> String {
+    let quoted: Vec<_> = words.iter().map(|word| shell_word(word)).collect();
+    format!("ottla {}", quoted.join(" "))
+}
