@@ -17,6 +17,13 @@ spec:
         - port: 9092
     - ports:
         - port: 9644
+    # The pods of `helm test` and of the provisioning hook.
+    - ports:
+        - port: 9092
+      from:
+        - podSelector:
+            matchLabels:
+              ottla/hook: "ottla"
     - from:
         - podSelector:
             matchLabels:
@@ -41,6 +48,8 @@ metadata:
   labels:
     app: ottla
 spec:
+  # Brokers that are not in sync, such as after a restart with full disks, still serve reads and administrators.
+  publishNotReadyAddresses: true
   selector:
     app: ottla
   ports:
@@ -78,8 +87,8 @@ spec:
   replicas: 3
   # No node becomes ready without a majority of the controllers, so the pods must start together.
   podManagementPolicy: Parallel
-  # Time for name servers to learn a pod's new address.
-  minReadySeconds: 40
+  # Together with the delay of the readiness probe, the time for name servers to learn a pod's new address.
+  minReadySeconds: 5
   selector:
     matchLabels:
       app: ottla
@@ -171,6 +180,8 @@ spec:
             httpGet:
               path: /syncz
               port: admin
+            # Time for the clients' name servers to learn the pod's new address.
+            initialDelaySeconds: 35
             periodSeconds: 5
             timeoutSeconds: 5
           resources:

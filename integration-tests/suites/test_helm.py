@@ -1,7 +1,6 @@
 """The Helm chart on a real Kubernetes control plane: the API server accepts every value set, and the pods of one are replayed.
 
-The suite `helm-replay` replays every value set, and docker/kubernetes.yaml.
-The latter updates from an earlier manifest to the current one and to Helm.
+The suite `helm-replay` replays each value set that test_kubernetes.py cannot run on its one machine.
 """
 
 import tempfile
@@ -11,11 +10,11 @@ import pytest
 
 from harness import install, namespaces
 from images.container import build
-from pod_replay import manifest
 from pod_replay.cluster import Cluster
 from pod_replay.pod_spec import container_of
 from pod_replay.release import CHART, Release, values_file
 from pod_replay.value_sets import VALUE_SETS, ZONES
+from real_kubernetes import manual
 
 pytestmark = [
     pytest.mark.tier("system"),
@@ -25,17 +24,15 @@ pytestmark = [
     pytest.mark.suite("helm", "helm-replay"),
 ]
 
-# Stands for docker/kubernetes.yaml among the names of the value sets.
-MANIFEST = "manifest"
+EXAMPLES = sorted(path.name.removesuffix("-values.yaml") for path in (CHART / "ci").iterdir())
 ON_REQUEST = [pytest.mark.tier("on-request"), pytest.mark.suite("helm-replay"), pytest.mark.needs("minio")]
-REPLAYS = [pytest.param(name, marks=[] if name == "secure-external" else ON_REQUEST) for name in (*VALUE_SETS, MANIFEST)]
+REPLAYS = [pytest.param(name, marks=[] if name == "secure-external" else ON_REQUEST) for name in VALUE_SETS]
 
 
 @pytest.fixture(scope="module")
 def cluster(cleanup):
     if not install.kubernetes("helm").exists():
         pytest.skip("Kubernetes is not installed: put micromamba on PATH")
-    assert sorted(path.name for path in (CHART / "ci").iterdir()) == sorted(f"{name}-values.yaml" for name in VALUE_SETS)
     folders = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="replay-image-")))
     build(folders)  # This may download packages, so the namespace comes afterwards.
     namespaces.enter_network("10.0.0.1/24")
@@ -52,7 +49,7 @@ def test_the_api_server_rejects_invalid_objects(cluster: Cluster) -> None:
             assert error in done.stderr
 
 
-@pytest.mark.parametrize("value_set", VALUE_SETS)
+@pytest.mark.parametrize("value_set", EXAMPLES)
 def test_the_api_server_accepts(value_set: str, cluster: Cluster) -> None:
     """The manifests are valid, and their pods pass admission and get scheduled. They do not start."""
     release = Release(cluster, values_file(value_set), "ottla", f"accept-{value_set}")
@@ -67,15 +64,12 @@ def test_the_api_server_accepts(value_set: str, cluster: Cluster) -> None:
 
 def test_the_manifest_applies_over_the_earlier_one(cluster: Cluster) -> None:
     with cluster.namespace("earlier"):
-        cluster.control.apply("earlier", manifest.earlier())
-        applied = cluster.control.apply("earlier", manifest.CURRENT.read_text())
+        cluster.control.apply("earlier", manual.EARLIER_MANIFEST.read_text())
+        applied = cluster.control.apply("earlier", manual.MANIFEST.read_text())
         assert " created" not in applied, f"objects have new names: {applied}"
 
 
 @pytest.mark.parametrize("value_set", REPLAYS)
 def test_no_record_is_lost_in_the_replay_of(value_set: str, cluster: Cluster) -> None:
-    if value_set == MANIFEST:
-        manifest.ManifestReplay(Release(cluster, manifest.VALUES, "ottla", "replay-manifest")).run()
-    else:
-        kind, name = VALUE_SETS[value_set]
-        kind(Release(cluster, values_file(value_set), name, f"replay-{value_set}")).run()
+    kind, name = VALUE_SETS[value_set]
+    kind(Release(cluster, values_file(value_set), name, f"replay-{value_set}")).run()

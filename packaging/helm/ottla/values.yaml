@@ -114,6 +114,9 @@ superUsers: []
 # The Service through which clients inside Kubernetes bootstrap.
 service:
   annotations: {}
+  # Whether this Service and the external one also lead to brokers that are not ready, so that a cluster with full disks stays
+  # reachable. null: true, unless schemaRegistry is enabled, whose clients would fail while a pod restarts.
+  publishNotReadyAddresses: null
 
 # A listener for clients outside Kubernetes, with one Service per broker and one to bootstrap.
 external:
@@ -168,6 +171,26 @@ mirror:
       cpu: 250m
       memory: 256Mi
 
+# A Job that runs `ottla` commands after each installation and upgrade, once all pods are updated and ready.
+provisioning:
+  enabled: false
+  # Argument lists of `topic create --if-not-exists`, `topic alter`, `config set`, `user add`, `acl add` and `quota set`.
+  commands: []
+  #  - [topic, create, orders, --if-not-exists, -p, 12]
+  #  - [user, add, shop, --password-file, /etc/ottla/passwords/shop-user/password]
+  #  - [acl, add, shop, write, topic, orders]
+  # With `tls` or `sasl`: a Secret with client.properties, the client settings of an administrator. It is mounted at /etc/ottla/client.
+  clientSecretName: ""
+  # Secrets with passwords. Each is mounted at /etc/ottla/passwords/NAME.
+  passwordSecretNames: []
+  # When the Job gives up, including its wait for the rollout. Helm stops waiting after its own --timeout.
+  timeoutSeconds: 3600
+  # Also for the pod of `helm test`.
+  resources:
+    requests:
+      cpu: 50m
+      memory: 64Mi
+
 # Only the cluster's pods reach the controller and internal ports. The external listener is open to all.
 networkPolicy:
   enabled: true
@@ -191,8 +214,8 @@ serviceAccount:
   name: ""
   annotations: {}
 
-# How long an updated pod must be ready before the next one stops. Keep it above the TTL of the cluster's DNS records.
-# Evictions ignore it, and so do the updates of some Kubernetes versions, because the pods start in parallel.
+# How long an updated pod must run before the next one stops. Keep it above the TTL of the cluster's DNS records.
+# A broker spends up to 35 s of it not ready, so that evictions wait too; a change of that part restarts the pods.
 minReadySeconds: 40
 terminationGracePeriodSeconds: 60
 

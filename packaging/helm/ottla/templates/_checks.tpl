@@ -8,6 +8,7 @@
 {{- include "ottla.check.external" . -}}
 {{- include "ottla.check.tiered" . -}}
 {{- include "ottla.check.config" . -}}
+{{- include "ottla.check.provisioning" . -}}
 {{- include "ottla.check.running" . -}}
 {{- end -}}
 
@@ -51,7 +52,7 @@
 {{- $selector := (include "ottla.sets" . | fromYaml).brokers.selector -}}
 {{- range $labels := list .Values.commonLabels .Values.brokers.podLabels $controllers.podLabels .Values.serviceMonitor.labels -}}
 {{- range $key, $_ := $labels -}}
-{{- if or (hasKey $selector $key) (eq $key "topology.kubernetes.io/zone") -}}
+{{- if or (hasKey $selector $key) (has $key (list "topology.kubernetes.io/zone" "ottla/revision" "ottla/hook")) -}}
 {{- fail (printf "the label %s selects or places the pods; remove it from commonLabels, podLabels and serviceMonitor.labels" $key) -}}
 {{- end -}}
 {{- end -}}
@@ -182,6 +183,39 @@
 {{- end -}}
 {{- end -}}
 {{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "ottla.check.provisioning" -}}
+{{- $own := .Values.provisioning | default dict -}}
+{{- $isSecure := ne (include "ottla.clientProtocol" .) "PLAINTEXT" -}}
+{{- if not $own.enabled -}}
+{{- $keys := list "commands" "clientSecretName" "passwordSecretNames" -}}
+{{- include "ottla.check.unused" (dict "values" $own "prefix" "provisioning." "keys" $keys "condition" "provisioning.enabled=true") -}}
+{{- else if and $own.commands $isSecure (not $own.clientSecretName) -}}
+{{- fail "with tls or sasl, provisioning needs provisioning.clientSecretName, a Secret with client.properties" -}}
+{{- end -}}
+{{- $allowed := list "topic create" "topic alter" "config set" "user add" "acl add" "quota set" -}}
+{{- range $index, $words := $own.commands -}}
+{{- $command := slice $words 0 2 | join " " -}}
+{{- $place := printf "provisioning.commands[%d]" $index -}}
+{{- if not (has $command $allowed) -}}
+{{- fail (printf "%s: `%s` is not allowed, because it may delete something or cannot be repeated; use one of: %s" $place $command (join ", " $allowed)) -}}
+{{- else if and (eq $command "topic create") (not (has "--if-not-exists" $words)) -}}
+{{- fail (printf "%s: `topic create` would fail in the next upgrade; add --if-not-exists" $place) -}}
+{{- end -}}
+{{- $hasPasswordFile := false -}}
+{{- range $word := $words | toStrings -}}
+{{- $hasPasswordFile = or $hasPasswordFile (hasPrefix "--password-file" $word) -}}
+{{- if and (eq $command "topic alter") (regexMatch "^(-u|--unset)" $word) -}}
+{{- fail (printf "%s: %s deletes a setting; set the wanted value instead" $place $word) -}}
+{{- else if regexMatch `(password|secret|secret\.key|access\.key|account\.key|jaas\.config|keystore\.key)=[^$]` $word -}}
+{{- fail (printf "%s would put a secret into the manifests; set it with secretConfig" $place) -}}
+{{- end -}}
+{{- end -}}
+{{- if and (eq $command "user add") (not $hasPasswordFile) -}}
+{{- fail (printf "%s: `user add` needs --password-file /etc/ottla/passwords/SECRET/KEY, with SECRET in provisioning.passwordSecretNames" $place) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -125,3 +125,9 @@ controllers:
 {{- define "ottla.identity" -}}
 clusterId={{ include "ottla.clusterId" . }} controllers.dedicated={{ .Values.controllers.dedicated }} controllers.replicas={{ .Values.controllers.replicas }}
 {{- end -}}
+
+{{/* Not empty if the bootstrap Services also lead to pods that are not ready. The registry's clients do not try another pod. */}}
+{{- define "ottla.publishesUnready" -}}
+{{- $choice := .Values.service.publishNotReadyAddresses -}}
+{{- if ternary $choice (not (.Values.schemaRegistry).enabled) (kindIs "bool" $choice) }}true{{ end -}}
+{{- end -}}

@@ -26,7 +26,7 @@ spec:
   loadBalancerSourceRanges:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- if .pod }}
+  {{- if or .pod (include "ottla.publishesUnready" $) }}
   # A broker can lead partitions before it is ready.
   publishNotReadyAddresses: true
   {{- end }}

@@ -29,6 +29,16 @@ spec:
             matchLabels:
               ottla/mirror: {{ include "ottla.name" . | quote }}
     {{- end }}
+    # The pods of `helm test` and of the provisioning hook.
+    - ports:
+        - port: 9092
+        {{- if ne (include "ottla.nodeProtocol" .) "PLAINTEXT" }}
+        - port: 9094
+        {{- end }}
+      from:
+        - podSelector:
+            matchLabels:
+              ottla/hook: {{ include "ottla.name" . | quote }}
     {{- if .Values.external.enabled }}
     - ports:
         - port: 9095

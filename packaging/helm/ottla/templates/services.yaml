@@ -4,6 +4,10 @@ kind: Service
 metadata:
   {{- include "ottla.metadata" (dict "root" . "name" $sets.brokers.name "annotations" .Values.service.annotations) | nindent 2 }}
 spec:
+  {{- if include "ottla.publishesUnready" . }}
+  # Brokers that are not in sync, such as after a restart with full disks, still serve reads and administrators.
+  publishNotReadyAddresses: true
+  {{- end }}
   selector:
     {{- toYaml $sets.brokers.selector | nindent 4 }}
   ports:
