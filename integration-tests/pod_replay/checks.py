@@ -13,26 +13,23 @@ from pod_replay.pod_spec import container_of, only, port_number
 from pod_replay.release import Node, Release
 
 MIN_ISR = 2
-# The directory id of every voter of a static quorum.
-NO_DIRECTORY = "A" * 22
 
 
-def metadata_records(node: Node, is_recovered: bool) -> Iterator[tuple[int, str, Object]]:
+def metadata_records(node: Node) -> Iterator[tuple[int, str, Object]]:
     """The offset, type and data of each record in a node's metadata log."""
     files = sorted(file for meta in node.directories.values() for file in meta.parent.glob("__cluster_metadata-0/*.log"))
-    # A quorum recovery starts a new log at a higher offset.
-    assert files and (is_recovered or int(files[0].stem) == 0), f"the metadata log of node {node.id} does not start at offset 0: {files}"
+    assert files and int(files[0].stem) == 0, f"the metadata log of node {node.id} does not start at offset 0: {files}"
     command = [os.environ["OTTLA_BIN"], "kafka-dump-log", "--cluster-metadata-decoder", "--files", ",".join(map(str, files))]
     for offset, text in re.findall(r"^\| offset: (\d+) .* payload: (\{.*)", subprocess.check_output(command, text=True), re.MULTILINE):
         record = json.loads(text)
         yield int(offset), record["type"], record["data"]
 
 
-def isr_never_fell_below_the_minimum(release: Release, is_recovered: bool = False) -> None:
+def isr_never_fell_below_the_minimum(release: Release) -> None:
     """Reads every ISR that a partition ever had from the metadata log, so that no short dip goes unnoticed."""
     leader = release.nodes()[release.info()["quorum"]["leader"]]
-    changes = [(offset, data) for offset, kind, data in metadata_records(leader, is_recovered) if kind == "PARTITION_CHANGE_RECORD"]
-    assert is_recovered or any(len(data.get("isr") or []) == MIN_ISR for _, data in changes), "the metadata log records no ISR shrink"
+    changes = [(offset, data) for offset, kind, data in metadata_records(leader) if kind == "PARTITION_CHANGE_RECORD"]
+    assert any(len(data.get("isr") or []) == MIN_ISR for _, data in changes), "the metadata log records no ISR shrink"
     below = [(offset, data) for offset, data in changes if data.get("isr") is not None and len(data["isr"]) < MIN_ISR]
     assert below == [], "partition changes below the minimum ISR"
 
@@ -44,7 +41,7 @@ def quorum_problem(release: Release, voters: set[int]) -> str:
     rows = [row for row in rows if row[-1] != "Observer"]
     nodes = release.nodes()
     is_whole = sorted(int(row[0]) for row in rows) == sorted(voters) and all(
-        directory in (NO_DIRECTORY, *nodes[int(node)].values("directory.id")) and lag == "0" for node, directory, _, lag, *_ in rows)
+        directory in nodes[int(node)].values("directory.id") and lag == "0" for node, directory, _, lag, *_ in rows)
     return "" if is_whole else f"the voters are not {voters}, caught up and on their current volumes: {done.stdout} {done.stderr}"
 
 

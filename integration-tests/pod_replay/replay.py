@@ -56,11 +56,8 @@ class Replay:
             self.check_value_set()
             self.verify_records()
 
-    def deploy(self) -> None:
-        self.release.deploy("install", {"minReadySeconds": 1})
-
     def install(self) -> None:
-        self.deploy()
+        self.release.deploy("install", {"minReadySeconds": 1})
         self.voters = {member["node"] for member in self.release.info()["quorum"]["members"] if member["role"] != "observer"}
         assert len(self.voters) == 3, "voters"
         # The replication factor and the minimum ISR are the chart's defaults.
@@ -180,12 +177,9 @@ class Replay:
         self.cluster.wait_for_rollout(self.release.namespace)
         self.cluster.until(f"node {number} in the ISRs", lambda: all(len(one.isrs) == len(one.replicas) for one in self.partitions()))
 
-    def check_isr_history(self) -> None:
-        checks.isr_never_fell_below_the_minimum(self.release)
-
     def verify_records(self) -> None:
         """Reads the topic three times, with each replica as the leader once, so that every copy is verified."""
-        self.check_isr_history()
+        checks.isr_never_fell_below_the_minimum(self.release)
         for turn, access in zip(range(3), cycle(reversed(self.release.accesses))):
             if turn:
                 self.rotate_leaders()

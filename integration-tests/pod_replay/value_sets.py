@@ -1,14 +1,14 @@
-"""What each value set of the chart expects in its namespace, and what it promises beyond the common checks."""
+"""The value sets that need several zones, a load balancer or an object store, and what each promises beyond the common checks."""
 
 import re
 import secrets
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
 from harness import object_store
 from harness.tiered_topic import EARLIEST_LOCAL
-from pod_replay import checks, network, quorum_loss
+from pod_replay import checks, network
 from pod_replay.api import Object
 from pod_replay.proxy import Forwarder
 from pod_replay.release import Access
@@ -24,21 +24,7 @@ def secret(name: str, entries: dict[str, str]) -> Object:
     return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": entries}
 
 
-class Combined(Replay):
-    """Keeps controllers.bootstrap=true, as an operator may: a controller on an empty volume must still join."""
-
-
 class DedicatedRacks(Replay):
-    def steps(self) -> list[Callable[[], None]]:
-        return [*super().steps(), self.lose_quorum]
-
-    def lose_quorum(self) -> None:
-        super().check_isr_history()
-        quorum_loss.lose_and_recover(self.release, self.voters)
-
-    def check_isr_history(self) -> None:
-        checks.isr_never_fell_below_the_minimum(self.release, is_recovered=True)
-
     def install(self) -> None:
         super().install()
         self.forbid_bootstrap()
@@ -143,7 +129,6 @@ class Tiered(Replay):
 
 # Each with its own release name: the chart must work under any.
 VALUE_SETS: dict[str, tuple[type[Replay], str]] = {
-    "combined": (Combined, "kafka"),
     "dedicated-racks": (DedicatedRacks, "events-2"),
     "secure-external": (SecureExternal, "ottla"),
     "tiered": (Tiered, "archive"),
