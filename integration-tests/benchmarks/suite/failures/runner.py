@@ -32,6 +32,10 @@ def prepare(systems: list[str]) -> None:
     setup.require("cc", "javac", "ip", "unshare", "nsenter", "mkfs.ext4", "fsfreeze")
     setup.ottla()
     setup.install_parts("kafka-clients", *["kafka"] * ("kafka" in systems))
+    build_helpers()
+
+
+def build_helpers() -> None:
     library, producer = (Path(__file__).with_name(name) for name in ("slow_fsync.c", "SteadyProducer.java"))
 
     def build() -> None:
