@@ -32,10 +32,15 @@ CEPH = CACHE / "debian" / "ceph"
 # The emulator of Azure Blob Storage, in a release that runs on Node.js 20. The date pins its dependencies.
 AZURITE_PACKAGE = ["azurite@3.35.0", "--before=2025-08-31"]
 KUBERNETES_PACKAGES = ["kubernetes-helm=4.2.0", "kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "etcd=3.4.16"]
+# What a real node needs besides those.
+KUBELET_PACKAGES = ["kubernetes-node=1.34.3", "coredns=1.8.4"]
+RUNTIME_PACKAGES = ["containerd", "runc", "containernetworking-plugins"]
+KUBELET, RUNTIME = CACHE / "kubelet", CACHE / "debian" / "containerd"
 OPENTOFU_PACKAGE = "opentofu=1.11.5"
 
 # Other programs looked for on PATH, and the Debian packages that bring them.
 PROGRAMS = {
+    "ss": "iproute2",
     "java": ["openjdk-17-jdk-headless"],
     "javac": ["openjdk-17-jdk-headless"],
     "mvn": ["maven"],
@@ -53,6 +58,7 @@ PROGRAMS = {
     "strace": ["strace"],
     "nc": ["netcat-openbsd"],
     "iptables": ["iptables"],
+    "nft": ["nftables"],
     "ping": ["iputils-ping"],
     "iperf": ["iperf"],
     "aarch64-linux-gnu-gcc": ["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross"],
@@ -247,6 +253,22 @@ def install_streams():
     stamped(target, CLIENTS / "java" / "pom.xml", *sources, build=build)
 
 
+def install_queue_worker() -> None:
+    resolve_jars("clients")
+    need("ss")
+    target, source = CACHE / "queue-worker", CLIENTS / "queues" / "QueueWorker.java"
+    stamped(target, source, build=lambda: run("javac", "-J-XX:-UsePerfData", "-cp", jars("clients"), "-d", target, source))
+
+
+def install_dead_letter_writers() -> None:
+    need("java", "javac", "mvn")
+    name, pom = "dead-letter-writers", CLIENTS / "queues" / "pom.xml"
+    resolve = ["mvn", "-q", "-B", "-f", pom, "-DincludeScope=runtime", f"-DoutputDirectory={jar_directory(name)}"]
+    stamped(jar_directory(name), pom, build=lambda: run(*resolve, "dependency:copy-dependencies"))
+    sources = sorted(pom.parent.glob("*Orders.java"))
+    stamped(CACHE / name, pom, *sources, build=lambda: run("javac", "-J-XX:-UsePerfData", "-cp", jars(name), "-d", CACHE / name, *sources))
+
+
 def install_aiven():
     """Aiven's tiered storage plug-in, with the class that it lacks on Kafka 4.4.0."""
     resolve_jars("broker")
@@ -310,6 +332,20 @@ def install_kubernetes():
         shutil.rmtree(stamp.parent, ignore_errors=True)
         run("micromamba", "create", "--quiet", "--yes", "--prefix", stamp.parent, "-c", "conda-forge", *KUBERNETES_PACKAGES)
         stamp.write_text(pins)
+
+
+def install_kubelet():
+    """The programs of a real node. Debian's packages are only unpacked, so that no service starts."""
+    install_kubernetes()
+    if not shutil.which("micromamba"):
+        return
+    stamp, pins = KUBELET / ".stamp", " ".join(KUBELET_PACKAGES)
+    if not (stamp.exists() and stamp.read_text() == pins):
+        shutil.rmtree(KUBELET, ignore_errors=True)
+        run("micromamba", "create", "--quiet", "--yes", "--prefix", KUBELET, "-c", "conda-forge", *KUBELET_PACKAGES)
+        stamp.write_text(pins)
+    need("nft", "ss")
+    unpack_packages(RUNTIME, *RUNTIME_PACKAGES)
 
 
 def tofu():
@@ -465,10 +501,13 @@ PARTS = {
     "streams": install_streams,
     "connect": lambda: resolve_jars("connect"),
     "aiven": install_aiven,
+    "queue-worker": install_queue_worker,
+    "dead-letter-writers": install_dead_letter_writers,
     "azurite": install_azurite,
     "minio": install_minio,
     "ceph": install_ceph,
     "kubernetes": install_kubernetes,
+    "kubelet": install_kubelet,
     "opentofu": install_opentofu,
     "go": install_go,
     "node": install_node,

@@ -52,10 +52,11 @@ class Queue:
         entries = [ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET) for key, value in settings.items()]
         applied(bootstrap, admin.incremental_alter_configs([ConfigResource(ResourceType.GROUP, self.group, incremental_configs=entries)]))
 
-    def work(self, verdict: Callable[[Message], AcknowledgeType], is_done: Callable[[], object]) -> None:
+    def work(self, verdict: Callable[[Message], AcknowledgeType], is_done: Callable[[], object],
+             more_settings: dict[str, object] | None = None) -> None:
         """Runs a librdkafka member."""
         settings = {"bootstrap.servers": self.bootstrap, "group.id": self.group, "share.acknowledgement.mode": "explicit", "log_level": 0}
-        with ShareConsumer(settings) as consumer:
+        with ShareConsumer({**settings, **(more_settings or {})}) as consumer:
             consumer.subscribe([self.topic])
             while not is_done():
                 for message in consumer.poll(0.2):

@@ -9,7 +9,7 @@ import yaml
 NAMESPACE = "default"
 # Settings of scheduling, storage and identity, which only an engine or a cluster can carry out.
 OF_THE_ENGINE = {"image", "restart", "interval", "start_period", "affinity", "automountServiceAccountToken", "resources",
-                 "periodSeconds", "failureThreshold", "build", "pull_policy"}
+                 "initialDelaySeconds", "periodSeconds", "failureThreshold", "build", "pull_policy"}
 
 
 @dataclass

@@ -2,4 +2,4 @@
 
 import pytest
 
-pytest.register_assert_rewrite("harness", "images", "pod_replay")
+pytest.register_assert_rewrite("harness", "images", "pod_replay", "real_kubernetes")

@@ -11,7 +11,26 @@ tests:
       - {series: 'ottla_certificate_days{instance="2",listener="A"}', values: 3x10}
       - {series: 'ottla_troubles{instance="1",cause="certificate"}', values: 1x10}
       - {series: 'ottla_troubles{instance="2",cause="certificate"}', values: 1x10}
+      - {series: 'ottla_share_group_discarded_records_total{consumergroup="a",topic="t"}', values: 0 0 1x8}
+      - {series: 'ottla_share_group_dead_letters_total{consumergroup="a",topic="t"}', values: 7x10}
+      - {series: 'ottla_share_group_dead_letters_total{consumergroup="b",topic="t"}', values: 0 0 1x8}
+      - {series: 'ottla_share_group_expired_locks_total{consumergroup="c",topic="t"}', values: 0+1x10}
     alert_rule_test:
+      - alertname: OttlaQueueDiscardsTasks
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, consumergroup: a}
+            exp_annotations: {summary: "Share group a discards failed tasks without dead letters; run `ottla group describe`"}
+      - alertname: OttlaQueueDeadLetters
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, consumergroup: b}
+            exp_annotations: {summary: "Share group b has new dead letters; fix the cause, and run `ottla topic redrive`"}
+      - alertname: OttlaQueueLocksExpire
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, consumergroup: c}
+            exp_annotations: {summary: "Tasks of share group c outlast their locks and run again; raise share.record.lock.duration.ms"}
       - alertname: OttlaGroupLagUnknown
         eval_time: 6m
         exp_alerts:

@@ -230,14 +230,22 @@ def test_kafka_serves_a_share_group_that_has_a_retry_backoff():
     try:
         trip.open_with(None)
         queue = Queue(trip.broker.address, "jobs", {"ottla.share.retry.backoff.ms": "60000", "ottla.share.retry.backoff.max.ms": "60000"})
-        produce(trip.broker.address, queue.topic, [{"value": b"task"}])
-        counts = []
-        queue.work(lambda message: counts.append(message.delivery_count()) or AcknowledgeType.RELEASE, lambda: counts)
+        # Every 1,000th record waits, so the stored state is longer than Kafka's window.
+        produce(trip.broker.address, queue.topic, [{"value": b"task"}] * 9000)
+        seen = []
+
+        def verdict(message):
+            seen.append((message.offset(), message.delivery_count()))
+            is_released = message.offset() % 1000 == 0 and message.delivery_count() == 1
+            return AcknowledgeType.RELEASE if is_released else AcknowledgeType.ACCEPT
+
+        queue.work(verdict, lambda: len(seen) >= 9000)
+        produce(trip.broker.address, queue.topic, [{"value": b"task"}] * 2)
         trip.close()
 
         trip.open_with("kafka")
-        queue.work(lambda message: counts.append(message.delivery_count()) or AcknowledgeType.ACCEPT, lambda: len(counts) > 1)
-        assert counts == [1, 2]
+        queue.work(verdict, lambda: len(seen) >= 9012)
+        assert sorted(seen[9000:]) == sorted([(9000, 1), (9001, 1), *((offset, 2) for offset in range(0, 9001, 1000))])
     finally:
         trip.remove()
 

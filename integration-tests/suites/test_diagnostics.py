@@ -16,7 +16,7 @@ import pytest
 
 from harness import install
 from harness.broker import Broker, free_ports, request
-from harness.waiting import until
+from harness.waiting import eventually, until
 from harness.wire import request_frame
 
 pytestmark = [
@@ -195,7 +195,8 @@ def test_an_uncleanable_log_is_named_and_counted():
 def test_an_old_client_is_named_with_its_version(copied):
     for _ in range(3):
         closed(copied.port, request_frame(PRODUCE, 0, struct.pack(">hii", 1, 1000, 0), b"old-app"))
-    line = told(copied, "Produce v0", "old-app")
+    line = told(copied, "WARN", "Produce v0", "old-app")
+    eventually("lines about the connections", lambda: len(lines(copied, "INFO", 'closed the connection of client "old-app"')), 3)
     for part in ("127.0.0.1", "v3 to v13", "Upgrade its client library"):
         assert part in line
     assert "old-client: " in get(copied)[1]
@@ -204,7 +205,8 @@ def test_an_old_client_is_named_with_its_version(copied):
 
 def test_what_a_client_calls_itself_stays_text(copied):
     closed(copied.port, request_frame(PRODUCE, 1, client_id=b"x\n2026 INFO forged \x1b[31m"))
-    assert r'"x\n2026 INFO forged \u{1b}[31m"' in told(copied, "Produce v1")
+    for event in ("disconnected client", "closed the connection of client"):
+        assert r'"x\n2026 INFO forged \u{1b}[31m"' in told(copied, event, "Produce v1")
     assert "\x1b" not in get(copied)[1], "an escape sequence on the page"
 
 
@@ -368,7 +370,7 @@ def test_levels_have_usual_names_and_wrong_ones_are_refused():
 
 def test_thousands_of_changes_are_some_lines(copied):
     # The last scenario: the number is told up to 20 s after the changes, which the first one made.
-    until("their number", lambda: lines(copied, "suppressed log lines for"))
+    until("their number", lambda: lines(copied, "suppressed", "log lines about administrative changes"))
     assert 50 < len(lines(copied, 'topic "mass-')) <= 100, "lines for 300 topics"
 
 

@@ -97,6 +97,61 @@ def test_a_record_of_a_recreated_topic_is_not_taken_for_the_original(bootstrap):
     assert values(bootstrap, origin) == [b"unrelated", b"copied", b"unrelated"]
 
 
+def test_a_recreated_topic_with_older_timestamps_is_noticed_by_the_groups_state(bootstrap):
+    queue = Queue(bootstrap, "refilled", {})
+    produce(bootstrap, queue.topic, [{"value": b"failed"}])
+    queue.reject(1)
+    ottla(bootstrap, "topic", "delete", queue.topic)
+    ottla(bootstrap, "topic", "create", queue.topic, "-p", 1)
+    produce(bootstrap, queue.topic, [{"value": b"unrelated", "timestamp": 1000}])
+    _, errors = redrive(bootstrap, queue.dead_letters, "--confirm", queue.topic, code=1)
+    assert ("may have been recreated" in errors, values(bootstrap, queue.topic)) == (True, [b"unrelated"])
+
+
+def test_markers_are_passed_over_and_aborted_originals_fail_as_one_range(bootstrap):
+    origin, letters = create_topic(bootstrap, "rolled-back"), create_topic(bootstrap, "rolled-back.dead")
+    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": origin})
+    producer.init_transactions(60)
+    for sent, end in [([b"good"], producer.commit_transaction), ([b"bad"] * 3, producer.abort_transaction), ([b"open"], None)]:
+        producer.begin_transaction()
+        for value in sent:
+            producer.produce(origin, value)
+        producer.flush(30)
+        if end:
+            end(30)
+    position = {"__dlq.errors.topic": origin, "__dlq.errors.partition": "0"}
+    produce(bootstrap, letters, [{"headers": {**position, "__dlq.errors.offset": str(offset)}} for offset in range(7)])
+    report, errors = redrive(bootstrap, letters, "--confirm", origin, "--dry-run", code=1)
+    assert (report["written"], report["markers"], "aborted transaction" in errors, "--skip 0:2-4 " in errors) == (1, 1, True, True)
+    report, errors = redrive(bootstrap, letters, "--confirm", origin, "--skip", "0:2-4", code=1)
+    assert (report["written"], report["markers"], "may still be aborted" in errors) == (1, 2, True)
+    producer.commit_transaction(30)
+    until("the commit marker", lambda: values(bootstrap, origin).count(b"open"))
+    assert redrive(bootstrap, letters, "--confirm", origin)[0]["written"] == 1
+
+
+def test_a_run_repeats_what_another_has_written_only_with_its_option(bootstrap):
+    origin, letters = create_topic(bootstrap, "repeated"), create_topic(bootstrap, "repeated.dead")
+    produce(bootstrap, letters, [connect_letter(origin, b"a"), connect_letter(origin, b"b"), {"value": b"c"}])
+    assert redrive(bootstrap, letters, "--confirm", origin, "--where", "value = none")[0]["written"] == 0
+    assert redrive(bootstrap, letters, "--confirm", origin, code=1)[0]["written"] == 2
+    for words in [], ["--dry-run"], ["--group-prefix", "other-"]:
+        _, errors = redrive(bootstrap, letters, "--to", origin, *words, code=1)
+        assert "--skip 0:0-1;" in errors and "--allow-repeats" in errors
+    redrive(bootstrap, letters, "--to", origin, "--skip", "0:0-1")
+    assert values(bootstrap, origin) == [b"a", b"b", b"c"]
+
+
+def test_the_advised_skip_leaves_out_only_what_filtered_runs_have_written(bootstrap):
+    origin, letters = create_topic(bootstrap, "scattered"), create_topic(bootstrap, "scattered.dead")
+    produce(bootstrap, letters, [connect_letter(origin, b"%d" % n, key=key.encode()) for n, key in enumerate("aabcab")])
+    for key in "ac":
+        redrive(bootstrap, letters, "--confirm", origin, "--where", f"key = {key}")
+    _, errors = redrive(bootstrap, letters, "--confirm", origin, code=1)
+    redrive(bootstrap, letters, "--confirm", origin, "--skip", errors.split("--skip ")[1].split(";")[0])
+    assert values(bootstrap, origin) == [b"0", b"1", b"4", b"3", b"2", b"5"]
+
+
 def test_a_streams_dead_letter_is_completed_and_a_filter_needs_no_excluded_origin(bootstrap):
     origin, letters = create_topic(bootstrap, "streams"), create_topic(bootstrap, "streams.dead")
     produce(bootstrap, origin, [{"key": b"k", "value": b"v", "headers": HEADERS}])
@@ -112,7 +167,7 @@ def test_a_filter_sees_the_original_and_has_its_own_progress(bootstrap):
     queue.reject(6)
     run = [queue.dead_letters, "--confirm", queue.topic, "--where"]
     for words, written in [(["header.tenant = a", "--dry-run"], 3), (["header.tenant = a", "-n", 2], 2), (["header.tenant = a"], 1),
-                           (["header.tenant = a"], 0), (["value.n >= 4"], 2)]:
+                           (["header.tenant = a"], 0), (["value.n >= 4", "--allow-repeats"], 2)]:
         assert redrive(bootstrap, *run, *words)[0]["written"] == written, words
     assert values(bootstrap, queue.topic)[6:] == [b'{"n":%d}' % n for n in (0, 2, 4, 4, 5)]
 
@@ -125,7 +180,7 @@ def test_springs_records_keep_their_partition_in_the_origin_and_follow_their_key
     produce(bootstrap, letters, [{"key": key, "value": b"v", "headers": [*headers, *HEADERS]} for key in keys])
     redrive(bootstrap, letters, "--confirm", origin)
     assert [content(it) for it in read(bootstrap, origin)] == [(4, key, b"v", [*HEADERS, (COUNT, b"1")]) for key in keys]
-    redrive(bootstrap, letters, "--confirm", origin, "--to", other)
+    redrive(bootstrap, letters, "--confirm", origin, "--to", other, "--allow-repeats")
     producer = Producer({"bootstrap.servers": bootstrap, "partitioner": "murmur2_random"})
     for key in keys:
         producer.produce(control, b"v", key)
@@ -176,7 +231,8 @@ def test_a_rejected_record_has_no_written_successor_and_a_compacted_target_needs
     for words, failed in ([], 3), ([], 3), (["--skip", "0:3"], 7):
         assert [it["offset"] for it in redrive(bootstrap, *run, *words, code=1)[0]["failures"]] == [failed]
         assert values(bootstrap, origin) == [value for value in sent[:failed] if len(value) < 3000]
-    redrive(bootstrap, *run, "--skip", "0:7")
+    _, errors = redrive(bootstrap, *run, "--skip", "0:7,0:70")
+    assert ("--skip 0:70 matches no dead letter" in errors, "--skip 0:7 matches" in errors) == (True, False)
     assert values(bootstrap, origin) == sent[:3] + sent[4:7] + sent[8:]
 
 

@@ -158,9 +158,56 @@ def test_a_restored_node_names_the_later_records_and_delays_only_existing_ones()
         write_singly(topic, 10)
         remote.restore(node, *re.search(r"`ottla remote restore (.*) --config FILE`", report)[1].split(), state="read-only")
         assert remote.read(remote.moved(topic, [node], "ledger-later")) == plain(0, 60)
+        ottla(node, *re.search(r"`ottla (topic trim-prefix [^`]*)`", report)[1].split())
 
         write_singly(later := Topic([node], "new"), 11)
         for one in (topic, later):
             ottla(node, "topic", "trim-prefix", one.name, "--offset", one.offset(LATEST), "--execute")
         eventually("the new topic's objects", lambda: later.objects(store), {}, SECONDS)
         eventually("the retained megabytes", lambda: remote.run(node, "verify", "ledger")["kept_bytes"] // 1_000_000, 4, SECONDS)
+        for path in store.root.glob("ledger-*/0/000000000000000000[0-3]0-*"):
+            path.unlink()  # The end of the deletion delay does this.
+        restart(node, {})
+        assert remote.read(remote.moved(topic, [node], "ledger-later"), start=45) == plain(45, 60)
+        ottla(node, "topic", "backup", "ledger-later", "--to", node.directory / "records")
+
+
+def test_a_read_only_copy_of_a_deleted_topic_names_its_deadline():
+    with source("lost") as (old, store, topic), single("mistaken", located(store)) as node:
+        old.kill()
+        topic_id = remote.restore(node, *TAKE, state="restored")["id"]
+        ottla(node, "topic", "delete", "ledger")
+        notes = " ".join(remote.restore(node, "ledger", "--topic-id", topic_id, state="read-only")["notes"])
+        assert re.search(r"deleted 4 of its segments, and keeps their objects only until 2\d{3}-", notes), notes
+        backup = node.directory / "records"
+        ottla(node, *re.search(r"`ottla (topic backup [^`]*) DIRECTORY`", notes)[1].split(), backup)
+        ottla(node, "topic", "delete", "ledger")
+        for path in store.root.glob("ledger-*/0/*"):
+            path.unlink()  # The end of the deletion delay does this.
+        ottla(node, "topic", "restore", "--from", backup)
+        assert remote.read(remote.moved(topic, [node])) == plain(0, 40)
+
+
+def test_an_undo_rejects_the_partition_count_of_a_corrupt_key():
+    with source("corrupt-key") as (old, store, _), single("taker", located(store)) as node:
+        remote.restore(node, *TAKE, state="restored")
+        segment = min(store.root.glob("ledger-*/0/*.log"))
+        (stray := segment.parent.with_name("2000000000")).mkdir()
+        shutil.copy(segment, stray)
+        remote.restore(old, "--all", OWN, "--allow-incomplete", state="skipped", code=1, error="cannot have 2000000001 partitions")
+        shutil.rmtree(stray)
+        remote.restore(old, "--all", OWN, state="rebuilt")
+
+
+def test_a_recovery_advises_no_takeover_of_another_clusters_topic():
+    with source("recovering") as (old, store, _), single("neighbor", located(store)) as node:
+        storage(old, "backup", "--to", backup := old.directory / "backup")
+        for topic in (Topic([old], "later"), Topic([node], "foreign")):
+            write_singly(topic, 11)
+            await_catalog(store, topic)
+        remote.restore(node, "ledger", *TAKE[1:], state="restored")
+        rounds.await_catalog_update(node)
+        old.kill()
+        shutil.rmtree(old.data)
+        report = storage(old, "restore", "--from", backup, "--take-over-remote-storage", "--ignore-running-cluster", CLUSTER_ID)
+        assert re.findall(r"remote restore (\S+) --topic-id", report) == ["later"], report

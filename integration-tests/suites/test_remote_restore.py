@@ -81,8 +81,9 @@ def test_three_nodes_lose_all_disks_twice() -> None:
             resumes(topic, "billing", [5, 6], records)
             assert committed(topic, "ahead") == ends, "lowered offsets"
             assert " retention.ms=-1" in topic.tool("kafka-configs", "--describe", "--topic", topic.name)
-            assert report["confirm_retention"] == "ottla topic alter ledger -c retention.ms=3600000"
+            assert report["confirm_retention"] == "ottla topic alter ledger -c retention.ms=3600000 -c local.retention.ms=-2"
             ottla(node, *report["confirm_retention"].split()[1:])
+            ottla(node, "topic", "alter", "ledger", "-c", "retention.ms=50min")
             topic.committed = [[number for partition, _, number in records if partition == index] for index in topic.partitions]
             topic.move_to(*reversed(topic.state().replicas))
             topic.write_transactions(2)

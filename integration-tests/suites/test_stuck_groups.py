@@ -129,9 +129,9 @@ def test_the_groups_page_links_the_record(node, groups, browser):
     assert browser.complaints() == []
 
 
-def test_a_share_groups_page_shows_the_record_that_holds_its_window(node, browser):
+def test_a_share_groups_page_shows_the_records_that_fill_its_window(node, browser):
     queue = Queue(node.address, "held", {"ottla.share.retry.backoff.ms": "900000", "share.partition.max.record.locks": "100"})
-    produce(node.address, queue.topic, [{"value": b"poison" if n == 3 else b"ok"} for n in range(150)])
+    produce(node.address, queue.topic, [{"value": b"poison" if n >= 3 else b"ok"} for n in range(150)])
     seen = []
 
     def verdict(message):
@@ -143,8 +143,10 @@ def test_a_share_groups_page_shows_the_record_that_holds_its_window(node, browse
         member = pool.submit(queue.work, verdict, stop.is_set)
         try:
             eventually("the deliveries", lambda: len(seen), lambda count: count >= 103)
+            eventually("the releases", lambda: ottla(node.address, "group", "describe", queue.group)[0][0]["queue"]["waiting"], 100)
             browser.open(f"127.0.0.1:{node.admin_port}", f"groups/{queue.group}").wait_for("is at offset 3, and blocks new records")
-            assert browser.row(f"{queue.topic}-0")[4] == "1"
+            assert browser.row(f"{queue.topic}-0")[1:6] == ["3", "150", "147", "100", "0"]
+            browser.wait_for(f"The tasks that fail go to {queue.dead_letters}")
             browser.picture(PICTURES / "waiting-records.png")
         finally:
             stop.set()

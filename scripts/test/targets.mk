@@ -63,7 +63,7 @@ sync-mutations: ## takes each fsync out of the code; a test has to fail
 
 ##@ Compatibility with Apache Kafka
 .PHONY: differential differential-short kafka-suites kafka-suites-short kafka-system-tests streams connect hard-lines tiered-kafka \
-	schema-collections reader-matrix gitops
+	schema-collections reader-matrix gitops queue-programs
 
 differential:   ## 20 minutes of generated histories against Ottla and Apache Kafka; see integration-tests/differential/README.md
 	integration-tests/differential/run $(ARGS)
@@ -91,6 +91,9 @@ streams:        ## Kafka Streams with exactly_once_v2, killed in the middle
 connect:        ## Kafka Connect and MirrorMaker 2, killed and resumed
 	integration-tests/run --only connect
 
+queue-programs: ## redrives the dead letters of Spring, Streams and Connect; five workers run tasks of 90 s
+	integration-tests/run --only queue-programs
+
 gitops:         ## OpenTofu and topicctl manage a secure cluster; needs micromamba, and terraform-provider-kafka and topicctl on PATH
 	OTTLA_FAIL_ON_SKIP=1 integration-tests/run --only gitops
 
@@ -106,8 +109,8 @@ schema-collections: ## registers the schemas in DIRS='a b', and round-trips gene
 	@cat .build/integration-logs/schema-collections.log
 
 ##@ Upgrades, faults and soak tests
-.PHONY: test-long upgrade-test manual test-helm kill-loop kill-cluster txn-chaos soak-cluster soak-overload soak-compaction \
-	tiered-soak restore-sequences takeover-stores mirror-tests mirror-rehearsal
+.PHONY: test-long upgrade-test manual test-helm kubernetes-tests kill-loop kill-cluster txn-chaos soak-cluster soak-overload soak-pauses soak-compaction \
+	tiered-soak restore-sequences certificate-matrix takeover-stores mirror-tests mirror-sequences mirror-rehearsal
 
 # The released commits that can run a cluster. Add each new release.
 RELEASES = 68123797 4044a3be 25eb35df b8471a47 b4b5f3e9
@@ -124,7 +127,10 @@ upgrade-test:   ## a rolling upgrade under load from FROM=<commit>, or from the 
 manual:         ## tests the manual's commands under load, also with a node dead, its recovery procedures and five incidents; needs root
 	integration-tests/run --only manual,manual-recovery,incidents
 
-test-helm:      ## the Helm chart's four value sets through a rolling update, a scale-up and lost volumes under load; needs root
+kubernetes-tests: ## the Helm chart's procedures as the manual has them, on a real one-node Kubernetes; needs root and cgroup v1
+	OTTLA_FAIL_ON_SKIP=1 integration-tests/run --only kubernetes
+
+test-helm:      ## the Helm chart with racks, load balancers and tiered storage, with a stand-in for the kubelet; needs root
 	integration-tests/run --only helm-replay,readiness
 
 kill-loop:      ## repeats SIGKILL under load, and verifies every record and transaction
@@ -145,6 +151,9 @@ soak-cluster:   ## 30 minutes of mixed faults and maintenance on eight busy node
 soak-overload:  ## 30 minutes of saturated CPU, slow disks and 80 ms between nodes: no broker is fenced, memory is flat; needs root
 	integration-tests/programs/run soak-overload --minutes 30 $(ARGS)
 
+soak-pauses:    ## 30 minutes of disk pauses and kills on three nodes with 16 network threads; needs root
+	integration-tests/programs/run soak-pauses --minutes 30 $(ARGS)
+
 soak-compaction: ## 10 GB of updates over a million keys while others produce and consume
 	integration-tests/programs/run soak-compaction --megabytes 10000 --keys 1000000 --rate 60
 
@@ -155,18 +164,24 @@ tiered-soak:    ## 5 GB (TIERED_MEGABYTES) through 200 MB of local retention whi
 restore-sequences: ## drawn sequences of backups, restores, takeovers, undos and store moves under load
 	SEEDS=1..41 integration-tests/run --only restore-sequences
 
+certificate-matrix: ## each defect of a certificate with each way to load it, on three nodes under load; SEED=N
+	integration-tests/run --only certificate-matrix
+
 takeover-stores: ## doctor, a drill, a takeover, its undo and concurrent takeovers against MinIO and Debian's Ceph gateway
 	integration-tests/run --only takeover-stores
 
 mirror-tests:   ## mirrors from Kafka 3.9, Kafka 4.4 and Ottla under faults, and promotes groups and Streams; SEED=N; needs root
 	integration-tests/run --only mirror-degraded,mirror-faults,mirror-migration,mirror-upgrade
 
+mirror-sequences: ## drawn migrations with an operator's slips, few permissions and a restored source
+	SEEDS=0..60 integration-tests/run --only mirror-sequences
+
 mirror-rehearsal: ## fails over and migrates a distant, busy Kafka cluster with 300 topics by the mirror's guide; SEED=N
 	integration-tests/run --only mirror-rehearsal
 	@cat .build/integration-logs/mirror-rehearsal.log
 
 ##@ More benchmarks
-.PHONY: bench-tiered bench-fixtures failure-schedules busy-operations
+.PHONY: bench-tiered bench-fixtures failure-schedules busy-operations imperfect-disks
 
 bench-tiered:   ## remote reads with store latency and beside Apache Kafka; untiered topics beside the binary OTTLA_OLD_BIN
 	integration-tests/benchmarks/run tiered $(ARGS)
@@ -179,3 +194,6 @@ failure-schedules: ## downtime, lost records and operator steps after failures, 
 
 busy-operations: ## restart, reassignments, directory move and drain on distant, busy brokers, beside Apache Kafka; needs root
 	integration-tests/benchmarks/run busy-operations $(ARGS)
+
+imperfect-disks: ## the latency of other requests while one disk pauses or is slow, beside Apache Kafka; needs root
+	integration-tests/benchmarks/run imperfect-disks $(ARGS)

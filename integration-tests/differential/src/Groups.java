@@ -53,6 +53,7 @@ final class Groups {
         uncertainty.add(group, Cause.RETURNED_MEMBER, stream(before.path("members")).anyMatch(member ->
             member.path("memberEpoch").asInt() == -2 && member.path("memberId").equals(step.body().path("memberId"))));
         uncertainty.add(group, Cause.SHARED_PROCESS, returnsInSharedProcess(step.body(), before));
+        uncertainty.add(group, Cause.MERGED_MEMBERS, step.is("ConsumerGroupHeartbeat") && takesOtherInstance(step.body(), before));
         uncertainty.add(group, Cause.REJECTED_INSTANCE, step.is("StreamsGroupHeartbeat")
             && Errors.forCode(kafkaResponse.path("errorCode").shortValue()).name().endsWith("INSTANCE_ID"));
         uncertainty.add(group, Cause.UPGRADE, wasClassic && !before.path("members").isEmpty() && step.is("ConsumerGroupHeartbeat"));
@@ -89,6 +90,14 @@ final class Groups {
     /** Members may have expired. */
     void inspectAll() {
         List.copyOf(descriptions.keySet()).forEach(group -> inspect(Step.action(Step.SLEEP, object("groupId", group)), object()));
+    }
+
+    /** Whether the request comes from a known member, and has the instance id of another one. */
+    private static boolean takesOtherInstance(JsonNode request, JsonNode group) {
+        Predicate<JsonNode> isSender = member -> member.path("memberId").equals(request.path("memberId"));
+        return request.hasNonNull("instanceId") && stream(group.path("members")).anyMatch(isSender)
+            && stream(group.path("members")).filter(isSender.negate())
+                .anyMatch(other -> other.path("instanceId").equals(request.path("instanceId")));
     }
 
     /** Whether the request rejoins a streams group that has standby tasks, in a process that another member uses. */

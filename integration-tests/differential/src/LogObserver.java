@@ -145,7 +145,13 @@ record LogObserver(Side side) {
             from = Math.min(from, batch.baseOffset());
             to = batch.nextOffset();
         }
-        side.ledger.checkRead(partition, from, to, received, false);
+        if (!data.has("acquiredRecords")) {
+            side.ledger.checkRead(partition, from, to, received, false);
+        }
+        // A share consumer ignores the records that it has not acquired, so the batches may lack those.
+        for (JsonNode range : data.path("acquiredRecords")) {
+            side.ledger.checkRead(partition, range.get("firstOffset").asLong(), range.get("lastOffset").asLong() + 1, received, false);
+        }
     }
 
     private Map<TopicPartition, JsonNode> byPartition(JsonNode topics) {

@@ -64,6 +64,9 @@ enum Tolerance {
         inTopic(d, run, Cause.RELOADED_PRODUCERS) && (d.kafka().asLong() > d.ottla().asLong()
             && (d.in("lastStableOffset") || d.in("offset") && d.step().body().path("isolationLevel").asInt() == 1)
             || d.in("activeProducers") || d.are("NONE", "OUT_OF_ORDER_SEQUENCE_NUMBER|INVALID_PRODUCER_EPOCH|INVALID_TXN_STATE"))),
+    IDLE_PRODUCERS("Idle time of a producer", true, (d, run) -> run.hasRestarted() && inTopic(d, run, Cause.NO_TIMESTAMPS, Cause.RETENTION)
+        && (d.in("activeProducers") && d.kafka().isMissingNode() || d.in("baseOffset") && d.kafka().asLong() > d.ottla().asLong()
+            || d.step().is("Produce") && d.are("NONE", "OUT_OF_ORDER_SEQUENCE_NUMBER|INVALID_PRODUCER_EPOCH"))),
     RECORD_ERRORS("Batch with many invalid records", false, (d, run) ->
         d.in("recordErrors") && d.path().get(d.path().size() - 1).matches("\\[\\d{3}]")),
     APPEND_TIME_FLAG("Produced batch with the LogAppendTime flag", true, (d, run) ->
@@ -78,6 +81,10 @@ enum Tolerance {
         d.are("RECORD_LIST_TOO_LARGE", "NONE") && d.ottlaSibling("logAppendTimeMs").asText().startsWith("start")),
     BEHIND_REJECTED("Idempotent batch behind one that got a temporary error", true, (d, run) ->
         d.step().is("Produce") && d.ottlaSibling("errorMessage").asText().endsWith("; retry it first")),
+    UNKNOWN_AFTER_ELECTION("Batch of an unknown producer that does not start at sequence 0, in a replicated partition whose leader epoch "
+        + "is above 0", true, (d, run) -> d.step().is("Produce") && d.are("NONE", "NOT_LEADER_OR_FOLLOWER")
+            && d.step().body().findValues("sequence").stream().anyMatch(sequence -> !sequence.asText().equals("0"))
+            && (run.hasRestarted() || run.steps.stream().anyMatch(step -> step.is("ElectLeaders", "AlterPartitionReassignments")))),
     EARLIER_DUPLICATE("Retry of a batch before the producer's last, after a restart or truncation", true, (d, run) ->
         d.are("OUT_OF_ORDER_SEQUENCE_NUMBER", "NONE") && d.ottlaSibling("logAppendTimeMs").asText().startsWith("start")),
     UNSTABLE_WAIT("`read_committed` Fetch beyond the last stable offset", false, (d, run) ->
@@ -165,7 +172,7 @@ enum Tolerance {
                 || !d.step().body().has("endpointInformationEpoch") || d.step().body().path("memberEpoch").asText().equals("0")))),
     LOADED_ENDPOINTS("Streams endpoints after the coordinator has moved or restarted", false, (d, run) -> run.hasRestarted()
         && (d.in("endpointInformationEpoch") && d.ottla().asInt() > d.kafka().asInt()
-            || d.path().equals(List.of("partitionsByUserEndpoint")) && (d.kafka().isNull() || d.ottla().isNull()))),
+            || d.path().equals(List.of("partitionsByUserEndpoint")) && d.kafka().isNull())),
     JOINED_ENDPOINTS("Joining streams member whose endpoint epoch equals the group's", false, (d, run) ->
         d.path().equals(List.of("partitionsByUserEndpoint")) && d.kafka().isNull()
             && d.step().body().path("memberEpoch").asText("0").equals("0")),
@@ -175,6 +182,9 @@ enum Tolerance {
             && (!hasCurrentEpoch(d.step()) || Json.first(d.step().body(), "topicPartitions", "activeTasks").isArray())),
     SHARED_PROCESS("Streams member that returns in a process which has one of its tasks", true, (d, run) ->
         inGroup(d, run, Cause.SHARED_PROCESS) && isReconciliation(d)),
+    MERGED_MEMBERS("Consumer group member that joins again with the instance id of another member", true, (d, run) ->
+        inGroup(d, run, Cause.MERGED_MEMBERS) && d.in("groupEpoch", "assignmentEpoch", "memberEpoch")
+            && d.ottla().asInt() > d.kafka().asInt()),
     REJECTED_INSTANCE("Streams member that is rejected for a duplicate instance id", true, (d, run) ->
         inGroup(d, run, Cause.REJECTED_INSTANCE) && (d.in("groupEpoch", "memberEpoch") && d.kafka().asInt() > d.ottla().asInt()
             || d.in("activeTasks", "standbyTasks") && d.kafka().isEmpty() || d.in("groupState") && d.involves("Reconciling"))),
@@ -229,6 +239,15 @@ enum Tolerance {
     SHARE_EMPTY_READ("ShareFetch whose first read acquires nothing", true, (d, run) -> d.step().is("ShareFetch") && !d.isErrorCode()
         && !hasRecords(d.kafkaResponse()) && hasRecords(d.ottlaResponse()) && !d.kafkaResponse().path("waited").asBoolean()
         && run.uncertainty.affects(d.step(), Cause.DELETE_RECORDS, Cause.TRANSACTIONS)),
+    SHARE_MARKERS("Transaction markers in a share partition", true, (d, run) ->
+        d.step().is("ShareFetch") && !d.isErrorCode() && acquiresMarker(d.kafkaResponse())),
+    SHARE_TRIMMED("Acquired records that are a small part of their batches", false, (d, run) -> d.step().is("ShareFetch") && d.in("records")
+        && d.kafkaResponse().findValues("acquiredRecords").equals(d.ottlaResponse().findValues("acquiredRecords"))
+        && recordBytes(d.ottlaResponse()) < recordBytes(d.kafkaResponse())),
+    SHARE_START("Described start offset of a share partition", false, (d, run) ->
+        d.step().is("DescribeShareGroupOffsets", "ReadShareGroupStateSummary") && d.in("startOffset", "deliveryCompleteCount")
+            && d.sibling("startOffset").asLong() >= 0 && d.sibling("startOffset").asLong() < d.ottlaSibling("startOffset").asLong()
+            && d.sibling("lag").equals(d.ottlaSibling("lag"))),
     SHARE_REDELIVERY("Number of records per redelivery to a share consumer", true, (d, run) -> d.in("acquiredRecords")
         && (d.in("lastOffset") || d.isItem() && !d.path().get(d.path().size() - 1).equals("[0]"))
         && run.uncertainty.has(d.step().group(), Cause.REDELIVERY)),
@@ -350,6 +369,16 @@ enum Tolerance {
 
     private static boolean hasRecords(JsonNode response) {
         return response.findValue("codec") != null;
+    }
+
+    private static long recordBytes(JsonNode response) {
+        return response.findValues("bytes").stream().mapToLong(JsonNode::asLong).sum();
+    }
+
+    private static boolean acquiresMarker(JsonNode response) {
+        return response.findParents("marker").stream().mapToLong(batch -> batch.path("last").asLong()).anyMatch(offset ->
+            response.findParents("firstOffset").stream()
+                .anyMatch(range -> range.path("firstOffset").asLong() <= offset && offset <= range.path("lastOffset").asLong()));
     }
 
     private static boolean asksOnlyForEnd(Difference d) {

@@ -44,6 +44,8 @@ final class Uncertainty {
         DOWNGRADE,
         /** A member of a streams group with standby tasks has joined again, in the process of another member. */
         SHARED_PROCESS,
+        /** A member of a consumer group has joined again, with the instance id of another member. */
+        MERGED_MEMBERS,
         /** A streams group has rejected a second member with a known instance id. */
         REJECTED_INSTANCE,
         UPGRADE,
