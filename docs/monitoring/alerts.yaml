@@ -153,7 +153,7 @@ groups:
           summary: "The certificate of {{ $labels.listener }} at {{ $labels.instance }} has expired, and clients reject it"
       - alert: OttlaGroupBehind
         expr: >-
-          max by (job, cluster, namespace, ottla_cluster, consumergroup) (kafka_consumergroup_lag_seconds) > 600
+          max by (job, cluster, namespace, ottla_cluster, consumergroup) (kafka_consumergroup_lag_seconds{consumergroup!~"ottla-redrive-.*"}) > 600
           and on (job) job:ottla:info
         for: 10m
         labels: {severity: warning}
@@ -166,6 +166,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Consumer lag of group {{ $labels.consumergroup }} is unknown in {{ $value }} partitions; `ottla group lag` names them"
+      # OttlaGroupBehind also covers the age of a share group's oldest unfinished task.
+      - alert: OttlaQueueDiscardsTasks
+        expr: sum by (job, cluster, namespace, ottla_cluster, consumergroup) (increase(ottla_share_group_discarded_records_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Share group {{ $labels.consumergroup }} discards failed tasks without dead letters; run `ottla group describe`"
+      - alert: OttlaQueueDeadLetters
+        expr: sum by (job, cluster, namespace, ottla_cluster, consumergroup) (increase(ottla_share_group_dead_letters_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Share group {{ $labels.consumergroup }} has new dead letters; fix the cause, and run `ottla topic redrive`"
+      - alert: OttlaQueueLocksExpire
+        expr: sum by (job, cluster, namespace, ottla_cluster, consumergroup) (increase(ottla_share_group_expired_locks_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Tasks of share group {{ $labels.consumergroup }} outlast their locks and run again; raise share.record.lock.duration.ms"
       - alert: OttlaGroupCoordinatorsUnavailable
         expr: sum by (job, cluster, namespace, ottla_cluster) (ottla_group_coordinators_unavailable) > 0
         for: 5m
