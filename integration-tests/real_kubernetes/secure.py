@@ -56,7 +56,8 @@ def repeat_after_an_update(release: Release) -> None:
     """The Job waits for the rollout, and leaves the metadata as it is."""
     def metadata() -> set[str]:
         dump = release.run("kubectl exec kafka-0 -- ottla kafka-dump-log --cluster-metadata-decoder --skip-record-metadata "
-                           "--files /var/lib/kafka/data/__cluster_metadata-0/00000000000000000000.log | grep -E 'SCRAM|ACCESS|QUOTA|CONFIG'")
+                           "--files /var/lib/kafka/data/__cluster_metadata-0/00000000000000000000.log "
+                           "| grep -E 'SCRAM|ACCESS|QUOTA|CONFIG'")
         return set(dump.splitlines())
 
     before = metadata()
