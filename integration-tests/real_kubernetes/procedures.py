@@ -10,6 +10,9 @@ from real_kubernetes.release import QUICK, Release
 # The tags of the image under test, and of the last release's.
 TAGS, RELEASED_TAG = ["dev", "next"], "released"
 
+# An installation with the provisioning Job, for the procedures that must not wait for it.
+WITH_HOOK = f"""{QUICK} --set provisioning.enabled=true --set-json 'provisioning.commands=[["topic","create","a","--if-not-exists"]]'"""
+
 
 def update_and_evictions(release: Release) -> None:
     """With the chart's default pace, and with the clients' default settings."""
@@ -59,7 +62,7 @@ def stalled_update(release: Release, remedy: list[str] | None = None) -> None:
 
 
 def added_volume(release: Release, steps: list[str] | None = None) -> None:
-    release.follow("Install", QUICK)
+    release.follow("Install", WITH_HOOK)
     with release.load(), release.at_most_one_pod_down():
         claims = release.type(steps or manual.commands(REFERENCE, "Enlarge or add volumes"))
         assert len(re.findall(r"^data-1-kafka-\d +Bound", claims, re.MULTILINE)) == 3, claims
@@ -70,7 +73,7 @@ def quorum_loss(release: Release, pod: str | None = None, is_dedicated: bool = F
     """Two of three controllers lose their volumes while they run."""
     name, first_id = ("kafka-controller", 1000) if is_dedicated else ("kafka", 0)
     names = [f"{name}-{first_id + number}" for number in range(3)]
-    release.follow("Install", f"{QUICK} --set controllers.dedicated={json.dumps(is_dedicated)}")
+    release.follow("Install", f"{WITH_HOOK} --set controllers.dedicated={json.dumps(is_dedicated)}")
     with release.load() as loads:
         pass
     release.settle(6 if is_dedicated else 3)
@@ -88,6 +91,10 @@ def quorum_loss(release: Release, pod: str | None = None, is_dedicated: bool = F
     release.settle(6 if is_dedicated else 3)
     release.verify(loads)
     release.run("echo accepted | kubectl exec -i kafka-0 -- ottla topic produce load")
+    if not is_dedicated:
+        scale_out = "helm upgrade kafka $CHART --reuse-values --no-hooks --set brokers.replicas=4"
+        assert "conflict" in release.attempt(scale_out).stdout, "the guide's --force-conflicts is not needed"
+        release.run(f"{scale_out} --force-conflicts")
 
 
 def upgrade_from_the_last_release(release: Release) -> None:

@@ -29,6 +29,7 @@ def run(release: Release) -> None:
         provision(release)
         repeat_after_an_update(release)
         fail(release)
+        correct_the_failure(release)
         renew_certificate(release)
         release.run("helm test kafka --logs")
     release.run("kubectl scale statefulset/kafka --replicas=2\nkubectl wait --for=delete pod/kafka-2 --timeout=2m")
@@ -53,7 +54,7 @@ def provision(release: Release) -> None:
 
 
 def repeat_after_an_update(release: Release) -> None:
-    """The Job waits for the rollout, and leaves the metadata as it is."""
+    """The Job waits for the rollout, and writes no metadata record that differs from those of its first run."""
     def metadata() -> set[str]:
         dump = release.run("kubectl exec kafka-0 -- ottla kafka-dump-log --cluster-metadata-decoder --skip-record-metadata "
                            "--files /var/lib/kafka/data/__cluster_metadata-0/00000000000000000000.log "
@@ -71,12 +72,24 @@ def repeat_after_an_update(release: Release) -> None:
 def fail(release: Release) -> None:
     """A failure names its cause, and the removal of lines deletes nothing."""
     commands = [["topic", "create", "wide", "--if-not-exists", "-r", 4], ["topic", "create", "later", "--if-not-exists"]]
-    failed = release.attempt(f"helm upgrade kafka $CHART --reuse-values --set-json 'provisioning.commands={json.dumps(commands)}'")
+    failed = release.attempt(f"helm upgrade kafka $CHART --reuse-values --set-json 'provisioning.commands={json.dumps(commands)}' "
+                             "--set provisioning.timeoutSeconds=1234")
     release.note(failed.stdout)
     assert failed.returncode != 0 and "replication factor" in failed.stdout.lower(), failed.stdout
     assert "failed" in release.run("helm status kafka")
     assert sorted(topic["topic"] for topic in json.loads(release.ottla("topic list -o json"))) == ["load", "orders"]
     assert "shop" in release.ottla("acl list")
+
+
+def correct_the_failure(release: Release) -> None:
+    """The next upgrade keeps the other values of the failed one."""
+    *steps, last = manual.commands(GUIDE, "A failed upgrade")
+    release.type(steps)
+    values = release.directory / "failed.yaml"
+    values.write_text(values.read_text().replace("- 4\n", "- 3\n"))
+    release.type([last])
+    assert "timeoutSeconds: 1234" in release.run("helm get values kafka")
+    assert "later" in release.ottla("topic list")
 
 
 def renew_certificate(release: Release) -> None:

@@ -13,7 +13,7 @@ use crate::io::input::key_value;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) const EXAMPLES: &str = r#"The command first checks the syntax of all commands. It stops at the first one that fails.
+pub(super) const EXAMPLES: &str = r#"The command first checks the options of all commands. It stops at the first one that fails.
 
 Example:
   ottla container provision '["topic","create","orders","--if-not-exists"]' '["acl","add","shop","write","topic","orders"]'"#;
@@ -94,10 +94,18 @@ fn parse_command(json: &str) -> Outcome<Vec<String>> {
         return Err(Failure::Usage(format!(
             "no command was run, because `{}` is invalid: {}",
             command_line(&words),
-            error.to_string().trim_start_matches("error: ").trim_end()
+            cause_in_one_line(&error)
         )));
     }
     Ok(words)
+}
+
+/// The first paragraph of the error. The others are the usage and a hint to `--help`.
+fn cause_in_one_line(error: &clap::Error) -> String {
+    let text = error.to_string();
+    let lines = text.trim_start_matches("error: ").lines();
+    let paragraph: Vec<&str> = lines.map(str::trim).take_while(|line| !line.is_empty()).collect();
+    paragraph.join(" ")
 }
 
 fn command_line(words: &[String]) -> String {

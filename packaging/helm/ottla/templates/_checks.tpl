@@ -138,7 +138,6 @@
   `ottla\.remote\.storage\.url|remote\.log\.storage\.system\.enable` "`tieredStorage`"
   `config\.providers.*` "the providers `env`, `file` and `dir`, which the chart declares"
   `cfg\..*` "the setting's own name" -}}
-{{- $sensitive := `(password|secret|secret\.key|access\.key|account\.key|\.token|jaas\.config|keystore\.key|credentials\.json|connection\.string|registry\.login)$` -}}
 {{- range $path, $config := dict "config" $values.config "brokers.config" $values.brokers.config "controllers.config" $values.controllers.config "secretConfig" $values.secretConfig -}}
 {{- range $key, $value := $config -}}
 {{- range $pattern, $remedy := $owned -}}
@@ -160,7 +159,7 @@
 {{- if hasKey $values.secretConfig $key -}}
 {{- fail (printf "%s is in both %s and secretConfig; remove one" $key $path) -}}
 {{- end -}}
-{{- if and (regexMatch $sensitive $key) (not (regexMatch `\$\{(env|file|dir):` $text)) -}}
+{{- if include "ottla.check.isSecret" (dict "key" $key "value" $text) -}}
 {{- fail (printf "%s: %s would put a secret into the manifests; move it to a Secret and name that in secretConfig" $path $key) -}}
 {{- end -}}
 {{- if and (kindIs "float64" $value) (regexMatch `^-?([0-9]{16}|.*e\+)` $text) -}}
@@ -187,6 +186,12 @@
 {{- end -}}
 {{- end -}}
 
+{{/* Not empty if the setting `key` is sensitive, and `value` is not a reference to a config provider. */}}
+{{- define "ottla.check.isSecret" -}}
+{{- $sensitive := `(password|secret|secret\.key|access\.key|account\.key|\.token|jaas\.config|keystore\.key|credentials\.json|connection\.string|registry\.login)$` -}}
+{{- if and (regexMatch $sensitive .key) (not (regexMatch `\$\{(env|file|dir):` .value)) -}}true{{- end -}}
+{{- end -}}
+
 {{- define "ottla.check.provisioning" -}}
 {{- $own := .Values.provisioning | default dict -}}
 {{- $isSecure := ne (include "ottla.clientProtocol" .) "PLAINTEXT" -}}
@@ -201,20 +206,33 @@
 {{- $command := slice $words 0 2 | join " " -}}
 {{- $place := printf "provisioning.commands[%d]" $index -}}
 {{- if not (has $command $allowed) -}}
-{{- fail (printf "%s: `%s` is not allowed, because it may delete something or cannot be repeated; use one of: %s" $place $command (join ", " $allowed)) -}}
+{{- fail (printf "%s: `%s` is not allowed, because it is not a repeatable command that creates or sets; use one of: %s" $place $command (join ", " $allowed)) -}}
 {{- else if and (eq $command "topic create") (not (has "--if-not-exists" $words)) -}}
 {{- fail (printf "%s: `topic create` would fail in the next upgrade; add --if-not-exists" $place) -}}
 {{- end -}}
-{{- $hasPasswordFile := false -}}
-{{- range $word := $words | toStrings -}}
-{{- $hasPasswordFile = or $hasPasswordFile (hasPrefix "--password-file" $word) -}}
-{{- if and (eq $command "topic alter") (regexMatch "^(-u|--unset)" $word) -}}
+{{- $passwordFile := "" -}}
+{{- $previous := "" -}}
+{{- range $position, $value := $words -}}
+{{- $word := toString $value -}}
+{{- if or (eq $previous "--password-file") (hasPrefix "--password-file=" $word) -}}
+{{- $passwordFile = trimPrefix "--password-file=" $word -}}
+{{- end -}}
+{{- $isBrokerId := and (eq $command "config set") (eq $position 3) (hasPrefix "broker" $previous) -}}
+{{- $isCount := has $previous (list "-p" "--partitions" "-r" "--replicas" "-i" "--iterations" "--timeout-ms") -}}
+{{- $setting := trimPrefix "--config=" $word | splitn "=" 2 -}}
+{{- if not (or (kindIs "string" $value) $isBrokerId $isCount) -}}
+{{- fail (printf "%s: YAML has read an argument as the number %s, which may have changed it; put it in quotes" $place $word) -}}
+{{- else if eq $word "--dry-run" -}}
+{{- fail (printf "%s: with --dry-run, the Job would succeed without doing anything; remove it" $place) -}}
+{{- else if and (eq $command "topic alter") (regexMatch "^(-u|--unset)" $word) -}}
 {{- fail (printf "%s: %s deletes a setting; set the wanted value instead" $place $word) -}}
-{{- else if regexMatch `(password|secret|secret\.key|access\.key|account\.key|jaas\.config|keystore\.key)=[^$]` $word -}}
+{{- else if and $setting._1 (include "ottla.check.isSecret" (dict "key" $setting._0 "value" $setting._1)) -}}
 {{- fail (printf "%s would put a secret into the manifests; set it with secretConfig" $place) -}}
 {{- end -}}
+{{- $previous = $word -}}
 {{- end -}}
-{{- if and (eq $command "user add") (not $hasPasswordFile) -}}
+{{- $secret := dir $passwordFile | trimPrefix "/etc/ottla/passwords/" -}}
+{{- if and (eq $command "user add") (not (has $secret ($own.passwordSecretNames | default list))) -}}
 {{- fail (printf "%s: `user add` needs --password-file /etc/ottla/passwords/SECRET/KEY, with SECRET in provisioning.passwordSecretNames" $place) -}}
 {{- end -}}
 {{- end -}}

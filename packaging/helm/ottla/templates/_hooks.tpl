@@ -6,6 +6,9 @@
 {{/* The fields of a hook's pod, except its containers and volumes. */}}
 {{- define "ottla.hook.pod" -}}
 restartPolicy: Never
+{{- if or .Values.serviceAccount.create .Values.serviceAccount.name }}
+serviceAccountName: {{ .Values.serviceAccount.name | default (include "ottla.name" .) | quote }}
+{{- end }}
 automountServiceAccountToken: false
 enableServiceLinks: false
 {{- range $key, $value := dict "imagePullSecrets" .Values.imagePullSecrets "nodeSelector" .Values.brokers.nodeSelector "tolerations" .Values.brokers.tolerations }}

@@ -84,6 +84,8 @@ spec:
           secret:
             secretName: {{ quote $secret }}
             defaultMode: 288 # 0440
+            # A command then names the missing file. Otherwise the pod would never start, and Helm would report only a timeout.
+            optional: true
         {{- end }}
       {{- end }}
 {{- end }}
