@@ -15,7 +15,7 @@ EARLIER_MANIFEST = Path(__file__).with_name("earlier-kubernetes.yaml")
 
 BLOCK = r"^ *```(?P<language>\w+)\n(?P<block>.*?)^ *```$"
 # A command in a sentence has arguments, unlike a command's name.
-INLINE = r"`(?P<inline>(?:kubectl|helm) \S+ [^`]+)`"
+INLINE = r"`(?P<inline>(?:kubectl|helm) [^\s`]+ [^`]+)`"
 
 
 def section(page: Path, heading: str) -> str:

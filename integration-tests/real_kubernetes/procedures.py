@@ -91,10 +91,8 @@ def quorum_loss(release: Release, pod: str | None = None, is_dedicated: bool = F
     release.settle(6 if is_dedicated else 3)
     release.verify(loads)
     release.run("echo accepted | kubectl exec -i kafka-0 -- ottla topic produce load")
-    if not is_dedicated:
-        scale_out = "helm upgrade kafka $CHART --reuse-values --no-hooks --set brokers.replicas=4"
-        assert "conflict" in release.attempt(scale_out).stdout, "the guide's --force-conflicts is not needed"
-        release.run(f"{scale_out} --force-conflicts")
+    # Helm must still be able to change the count that `kubectl scale` has set.
+    release.upgrade("--no-hooks --set brokers.replicas=4")
 
 
 def upgrade_from_the_last_release(release: Release) -> None:
