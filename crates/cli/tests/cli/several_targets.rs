@@ -45,7 +45,8 @@ fn an_existing_topic_that_differs_from_the_request_gets_a_warning() {
         done.err
     };
     create("-p 2 -c retention.ms=1h -c min.cleanable.dirty.ratio=0.50");
-    assert_eq!(create("-p 2 -r 1 -c retention.ms=1h -c min.cleanable.dirty.ratio=0.50"), "");
+    let same = create("-p 2 -r 1 -c retention.ms=1h -c min.cleanable.dirty.ratio=0.50");
+    assert_eq!(same, "ottla: retention.ms=1h is 3600000 (1 hour)\n");
     let warning = create("-p 3 -c retention.ms=2h");
     let differences = "2 partition(s) instead of 3, retention.ms=3600000 instead of 7200000";
     assert!(warning.contains(differences), "{warning}");

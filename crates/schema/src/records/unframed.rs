@@ -235,8 +235,7 @@ mod tests {
             let mut delimited = Vec::new();
             prost::encode_length_delimiter(plain.len(), &mut delimited).unwrap();
             delimited.extend_from_slice(&plain);
-            let want =
-                if length > 0 { format!(r#"{{"a":7,"b":"{b}"}}"#) } else { r#"{"a":7}"#.into() };
+            let want = format!(r#"{{"a":"7","b":"{b}"}}"#);
             assert_eq!(decode(text, None, &plain).unwrap(), want);
             assert_eq!(decode(text, None, &delimited).unwrap(), want);
         }
