@@ -41,7 +41,7 @@ def main():
                  "integration-tests/pod_replay", "integration-tests/real_kubernetes", "integration-tests/kafka_suites",
                  "integration-tests/harness/ports.py",
                  "integration-tests/harness/maintenance.py", "integration-tests/harness/steady_load.py",
-                 "integration-tests/harness/dead_letters.py", "integration-tests/system_tests", "integration-tests/plugins",
+                 "integration-tests/harness/dead_letters.py", "integration-tests/kafka_ducktape", "integration-tests/plugins",
                  "integration-tests/programs/__main__.py", "integration-tests/programs/_checks.py", "integration-tests/run",
                  "integration-tests/harness/restore_sequence", "integration-tests/harness/ceph.py",
                  "integration-tests/harness/queue_workers.py", "integration-tests/clients/queues/queue_worker.py",

@@ -80,7 +80,7 @@ kafka-suites-short: ## a fixed selection of the cluster, Streams and Connect tes
 	integration-tests/kafka_suites/run --short $(ARGS)
 
 kafka-system-tests: ## Kafka's ducktape tests, from the source tree KAFKA_SOURCE; takes hours
-	integration-tests/system_tests/run $(KAFKA_SOURCE) $(ARGS)
+	integration-tests/kafka_ducktape/run $(KAFKA_SOURCE) $(ARGS)
 
 reader-matrix:  ## twelve clients read generated logs from Apache Kafka, and from Ottla in every stored form; SEED=N
 	integration-tests/run --only reader-matrix

@@ -2,6 +2,6 @@
 
 import sys
 
-from system_tests.runner import main
+from kafka_ducktape.runner import main
 
 sys.exit(main(__doc__))

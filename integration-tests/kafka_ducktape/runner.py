@@ -15,12 +15,12 @@ from kafka_suites.known_failures import KnownFailures
 from kafka_suites.model import ROOT, Test
 from kafka_suites.results import Results
 from kafka_suites.runner import report, run
-from system_tests.installation import HERE, PYTHON, Installation
-from system_tests.nodes import KAFKA_HOME
-from system_tests.sampling import SUITES, Case, sample
+from kafka_ducktape.installation import HERE, PYTHON, Installation
+from kafka_ducktape.nodes import KAFKA_HOME
+from kafka_ducktape.sampling import SUITES, Case, sample
 
 CAUSES = ("needs-jvm", "fails-on-kafka", "too-large", "difference")
-DRIVER = ("env", f"PYTHONPATH={HERE.parent}:{KAFKA_HOME}/tests", str(PYTHON), "-u", "-W", "ignore", "-m", "system_tests.driver")
+DRIVER = ("env", f"PYTHONPATH={HERE.parent}:{KAFKA_HOME}/tests", str(PYTHON), "-u", "-W", "ignore", "-m", "kafka_ducktape.driver")
 
 
 def parse_options(description: str) -> argparse.Namespace:

@@ -20,7 +20,7 @@ from ducktape.cluster.linux_remoteaccount import LinuxRemoteAccount
 from ducktape.cluster.remoteaccount import RemoteAccountSSHConfig, RemoteCommandError, SSHOutputIter
 from harness.namespaces import CLONE_NEWNET
 
-from system_tests.nodes import HOME, Node
+from kafka_ducktape.nodes import HOME, Node
 
 
 class Cluster(FiniteSubcluster):

@@ -10,7 +10,7 @@ from pathlib import Path
 from harness.network import Network, address, run
 from kafka_suites.java_suites import JVM_OPTIONS
 
-from system_tests.installation import CONNECT_PLUGINS, HERE, OLD_CONNECTORS, OLD_RELEASE, Installation
+from kafka_ducktape.installation import CONNECT_PLUGINS, HERE, OLD_CONNECTORS, OLD_RELEASE, Installation
 
 KAFKA_HOME = Path("/run/kafka-dev")
 PROGRAMS = Path("/run/bin")

@@ -17,9 +17,9 @@ from ducktape.tests.loader import TestLoader
 from ducktape.tests.session import SessionContext
 
 from kafka_suites.model import CRASH, Outcome
-from system_tests import key_stores, nodes
-from system_tests.installation import Installation
-from system_tests.sampling import SUITES, Case
+from kafka_ducktape import key_stores, nodes
+from kafka_ducktape.installation import Installation
+from kafka_ducktape.sampling import SUITES, Case
 
 
 class ExitOnError(logging.Handler):
@@ -55,7 +55,7 @@ def run_case(case: Case, logs: Path) -> Outcome:
     parameters = json.dumps(case.parameters)
     select_parameters(parameters)
     sys.argv = ["ducktape", case.symbol, "--results-root", str(logs),
-                "--cluster", "system_tests.account.Cluster", "--cluster-file", "cluster.json"]
+                "--cluster", "kafka_ducktape.account.Cluster", "--cluster-file", "cluster.json"]
     with contextlib.suppress(SystemExit):
         ducktape()
     result, = json.loads((logs / "latest" / "report.json").read_text())["results"]
