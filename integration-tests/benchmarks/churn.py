@@ -15,7 +15,7 @@ from pathlib import Path
 from benchmarks.suite import BenchmarkError, brokers, probe, setup
 from benchmarks.suite.batches import first_batch
 from benchmarks.suite.probe import Reader, array, compact, compact_string, int32, string
-from harness.wire import request_header
+from harness.clients.wire import request_header
 
 PRODUCE, JOIN_GROUP, LEAVE_GROUP, LIST_GROUPS, INIT_PRODUCER_ID, CONSUMER_GROUP_HEARTBEAT = 0, 11, 13, 16, 22, 68
 NULL = NO_TAGS = b"\0"

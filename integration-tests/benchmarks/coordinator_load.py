@@ -16,8 +16,8 @@ from pathlib import Path
 
 from benchmarks.suite import BenchmarkError, machine
 
+from harness.clients.wire import request_header
 from harness.cluster import Cluster
-from harness.wire import request_header
 
 TOPIC = "orders"
 OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR = 8, 9, 10

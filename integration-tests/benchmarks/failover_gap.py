@@ -27,7 +27,7 @@ from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 from harness import install
 from harness.broker import START_SECONDS
 from harness.cluster import Cluster, Node
-from harness.network import Network
+from harness.faults.network import Network
 from harness.waiting import until
 
 TOPIC = "failover-gap"

@@ -17,7 +17,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.volumes import PausableVolume, enter_private_mounts
+from harness.faults.volumes import PausableVolume, enter_private_mounts
 
 from benchmarks.suite import BenchmarkError, brokers, probe, setup, steady_requests
 from benchmarks.suite.batches import sized_batch

@@ -13,7 +13,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import install
 from harness.broker import KINDS, Broker
-from harness.tools import run_in_jvm
+from harness.cli.tools import run_in_jvm
 
 TOPIC = "share-group"
 PARTITIONS = 4

@@ -33,7 +33,7 @@ from benchmarks.suite import BenchmarkError, kbench, probe, setup
 
 from harness import install
 from harness.broker import Broker, BrokerError
-from harness.object_store import Directory, Minio, signed
+from harness.stores.object_store import Directory, Minio, signed
 from unittest import SkipTest
 
 TOPIC = "tiered"

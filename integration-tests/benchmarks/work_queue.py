@@ -12,8 +12,8 @@ from benchmarks.suite import setup
 from confluent_kafka import Producer
 
 from harness.broker import KINDS, Broker
-from harness.queue_workers import CLIENTS, run_worker
-from harness.share_queue import Queue
+from harness.queues.queue_workers import CLIENTS, run_worker
+from harness.queues.share_queue import Queue
 
 BACKOFF = {"ottla.share.retry.backoff.ms": "3000", "ottla.share.retry.backoff.max.ms": "60000"}
 # One record in this many is poison; 0 for none.

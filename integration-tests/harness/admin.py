@@ -6,8 +6,8 @@ from typing import Any
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from harness.barrier import SECONDS, Tls, settle
 from harness.names import fresh
+from harness.nodes.barrier import SECONDS, Tls, settle
 
 
 def applied(bootstrap: str, results: Mapping[Any, Future[Any]], tls: Tls = None) -> None:

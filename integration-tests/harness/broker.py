@@ -12,9 +12,9 @@ import time
 from pathlib import Path
 
 from harness import install
+from harness.clients.wire import request_frame
+from harness.faults.processes import is_frozen
 from harness.ports import PORTS, reserve
-from harness.processes import is_frozen
-from harness.wire import request_frame
 
 KINDS = ("ottla", "kafka")
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"

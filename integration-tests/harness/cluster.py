@@ -10,10 +10,10 @@ import tempfile
 import uuid
 from pathlib import Path
 
-from harness import barrier
 from harness.broker import START_SECONDS, Broker, BrokerError, free_ports
-from harness.late_metadata import LateMetadataProxy
-from harness.processes import freeze
+from harness.faults.late_metadata import LateMetadataProxy
+from harness.faults.processes import freeze
+from harness.nodes import barrier
 from harness.waiting import until
 
 # The id of the first controller that is no broker; those of brokers begin with 1.

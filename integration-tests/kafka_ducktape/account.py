@@ -18,7 +18,7 @@ from ducktape.cluster.cluster import ClusterNode
 from ducktape.cluster.finite_subcluster import FiniteSubcluster
 from ducktape.cluster.linux_remoteaccount import LinuxRemoteAccount
 from ducktape.cluster.remoteaccount import RemoteAccountSSHConfig, RemoteCommandError, SSHOutputIter
-from harness.namespaces import CLONE_NEWNET
+from harness.faults.namespaces import CLONE_NEWNET
 
 from kafka_ducktape.nodes import HOME, Node
 

@@ -7,7 +7,7 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.network import Network, address, run
+from harness.faults.network import Network, address, run
 from kafka_suites.java_suites import JVM_OPTIONS
 
 from kafka_ducktape.installation import CONNECT_PLUGINS, HERE, OLD_CONNECTORS, OLD_RELEASE, Installation

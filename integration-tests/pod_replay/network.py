@@ -8,7 +8,7 @@ import os
 import subprocess
 from pathlib import Path
 
-from harness.network import run
+from harness.faults.network import run
 from images.network import Network, wait_for_namespace
 
 CLONE_NEWNS = 0x20000

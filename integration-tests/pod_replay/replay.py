@@ -10,7 +10,7 @@ from itertools import cycle
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, PartitionMetadata
 
-from harness import accounted
+from harness.workloads import accounted
 from pod_replay import checks
 from pod_replay.cluster import SECONDS
 from pod_replay.release import Release

@@ -6,8 +6,8 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
-from harness import object_store
-from harness.tiered_topic import EARLIEST_LOCAL
+from harness.stores import object_store
+from harness.tiered.tiered_topic import EARLIEST_LOCAL
 from pod_replay import checks, network
 from pod_replay.api import Object
 from pod_replay.proxy import Forwarder

@@ -29,17 +29,19 @@ import time
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from harness import health, install, pipes
-from harness.accounted import Load, check, check_compacted, read_all
+from harness import install
 from harness.admin import create_topics
-from harness.changes import Changes
-from harness.clients import CODECS
 from harness.broker import START_SECONDS
+from harness.clients.clients import CODECS
 from harness.cluster import Cluster
-from harness.members import Watched
-from harness.network import Network
-from harness.replicas import differences
+from harness.faults.network import Network
+from harness.nodes import health
+from harness.nodes.replicas import differences
 from harness.waiting import until
+from harness.workloads import pipes
+from harness.workloads.accounted import Load, check, check_compacted, read_all
+from harness.workloads.changes import Changes
+from harness.workloads.members import Watched
 
 PARTS = ["kafka", "tools", "java", "go"]
 SEGMENTS = {"segment.bytes": "1048576"}

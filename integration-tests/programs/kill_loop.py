@@ -15,8 +15,8 @@ import time
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import install
-from harness.accounted import Load, check, read_all
 from harness.broker import Broker
+from harness.workloads.accounted import Load, check, read_all
 
 PARTS = []
 TOPIC = "kill-loop"

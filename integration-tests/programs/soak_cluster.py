@@ -9,7 +9,7 @@ A seed gives Ottla and Apache Kafka the same schedule.
 
 After each round all replicas must be in sync and every application must commit again. On Ottla, one that hangs is never
 restarted. One that exits is restarted and reported; that is a failure unless a fault was in progress. Then three
-maintenance operations must each end by a deadline that follows from the delays (harness/maintenance.py).
+maintenance operations must each end by a deadline that follows from the delays (harness/workloads/maintenance.py).
 
 At the end every record is accounted for, every partition has its preferred leader, and the replicas are identical.
 """
@@ -23,15 +23,18 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
 
-from harness import faults, health, install, maintenance, pipes, steady_load
-from harness.accounted import Load, check, read_all
+from harness import install
 from harness.admin import create_replicated
 from harness.broker import KINDS
 from harness.cluster import Cluster, Node
-from harness.dead_letters import DeadLetters
-from harness.network import Network
-from harness.object_store import Directory
+from harness.faults import faults
+from harness.faults.network import Network
+from harness.nodes import health
+from harness.queues.dead_letters import DeadLetters
+from harness.stores.object_store import Directory
 from harness.waiting import until
+from harness.workloads import maintenance, pipes, steady_load
+from harness.workloads.accounted import Load, check, read_all
 from programs._checks import passes
 
 PARTS = ["java", "tools"]

@@ -21,10 +21,11 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 
-from harness import faults, install
+from harness import install
 from harness.admin import create_replicated
 from harness.cluster import Cluster
-from harness.network import Network
+from harness.faults import faults
+from harness.faults.network import Network
 from harness.waiting import until
 from programs._checks import passes
 

@@ -13,10 +13,12 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
-from harness import accounted, health, install
+from harness import install
 from harness.admin import create_replicated
 from harness.cluster import Cluster
-from harness.volumes import PausableVolume, enter_private_mounts
+from harness.faults.volumes import PausableVolume, enter_private_mounts
+from harness.nodes import health
+from harness.workloads import accounted
 from programs._checks import passes
 
 PARTS: list[str] = []

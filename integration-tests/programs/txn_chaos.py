@@ -19,8 +19,8 @@ from confluent_kafka.admin import NewTopic
 from harness import install
 from harness.admin import create_topics
 from harness.broker import Broker
-from harness.clients import PIPES
-from harness.pipes import INPUT, OUTPUT, PARTITIONS, Pipes
+from harness.clients.clients import PIPES
+from harness.workloads.pipes import INPUT, OUTPUT, PARTITIONS, Pipes
 
 PARTS = ["java", "go"]
 

@@ -17,8 +17,10 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from harness import compacted, health, install, upgrade_checks, workloads
+from harness import install
 from harness.cluster import Cluster
+from harness.nodes import health
+from harness.workloads import compacted, upgrade_checks, workloads
 from programs._checks import passes
 
 PARTS = ["java", "streams", "tools"]

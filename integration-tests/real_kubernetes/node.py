@@ -10,7 +10,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from harness import install, namespaces
+from harness import install
+from harness.faults import namespaces
 from harness.waiting import eventually
 from real_kubernetes import configuration, machine
 from real_kubernetes.configuration import ADDRESS, CLIENT_NAME_SERVER, POD_NAME_SERVER, SERVICES

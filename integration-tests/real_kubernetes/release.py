@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from harness import accounted
 from harness.waiting import eventually
+from harness.workloads import accounted
 from real_kubernetes import manual
 from real_kubernetes.node import Node
 

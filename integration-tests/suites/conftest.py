@@ -4,9 +4,11 @@ from contextlib import ExitStack
 
 import pytest
 
-from harness import install, namespaces, tools
+from harness import install
 from harness.broker import Broker, remove_all
+from harness.cli import tools
 from harness.cluster import Cluster
+from harness.faults import namespaces
 
 LATE_SECONDS = 0.3
 

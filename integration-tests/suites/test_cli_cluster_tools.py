@@ -15,8 +15,8 @@ import pytest
 
 from harness import install
 from harness.broker import free_ports
+from harness.cli.tools import arguments_of, run_in_jvm
 from harness.names import fresh
-from harness.tools import arguments_of, run_in_jvm
 from harness.waiting import eventually, until
 
 pytestmark = [

@@ -14,8 +14,8 @@ from confluent_kafka import Consumer
 
 from harness import install
 from harness.broker import Broker
-from harness.command_lines import comparable, kafka, ottla, split, unmatched, without_measurements
-from harness.tools import JVM
+from harness.cli.command_lines import comparable, kafka, ottla, split, unmatched, without_measurements
+from harness.cli.tools import JVM
 from harness.waiting import eventually, until
 
 pytestmark = [

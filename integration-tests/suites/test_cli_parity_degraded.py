@@ -17,8 +17,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.command_lines import comparable, kafka, ottla, unmatched, without_measurements
-from harness.hard_clusters import STATES, USERS, HardCluster, running
+from harness.cli.command_lines import comparable, kafka, ottla, unmatched, without_measurements
+from harness.cli.hard_clusters import STATES, USERS, HardCluster, running
 from plugins.selection import selected_values
 
 pytestmark = [

@@ -15,9 +15,9 @@ import pytest
 from confluent_kafka import ShareConsumer
 
 from harness import install
+from harness.cli.tools import run_in_jvm
+from harness.clients.streams_member import StreamsMember
 from harness.names import fresh
-from harness.streams_member import StreamsMember
-from harness.tools import run_in_jvm
 from harness.waiting import eventually, until
 
 pytestmark = [

@@ -7,8 +7,8 @@ from functools import cache
 
 import pytest
 
-from harness import clients
 from harness.admin import create_topic
+from harness.clients import clients
 
 pytestmark = [
     pytest.mark.tier("system"),

@@ -25,8 +25,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from harness import install
 from harness.admin import create_topics
 from harness.broker import Broker, free_ports
-from harness.browser import Browser
-from harness.tools import run_tool
+from harness.cli.tools import run_tool
+from harness.clients.browser import Browser
 from harness.waiting import eventually, until
 from harness.web import Service, serving
 

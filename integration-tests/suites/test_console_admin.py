@@ -19,8 +19,8 @@ from selenium.webdriver.support.select import Select
 
 from harness import install
 from harness.broker import Broker, free_ports
-from harness.browser import Browser
-from harness.share_queue import produce, read
+from harness.clients.browser import Browser
+from harness.queues.share_queue import produce, read
 from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("browser")]

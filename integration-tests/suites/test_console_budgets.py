@@ -22,9 +22,9 @@ import pytest
 from confluent_kafka import Producer
 
 from harness.admin import create_topic
-from harness.generated_schemas.cases import FORMATS, shapes
-from harness.generated_schemas.mutations import DATA_BYTES_MAX, mutated
-from harness.registry import RegistryBroker
+from harness.schemas.generated_schemas.cases import FORMATS, shapes
+from harness.schemas.generated_schemas.mutations import DATA_BYTES_MAX, mutated
+from harness.schemas.registry import RegistryBroker
 from harness.waiting import until
 
 pytestmark = [

@@ -34,7 +34,7 @@ from selenium.webdriver import Keys
 from harness import install
 from harness.admin import create_topics
 from harness.broker import Broker, free_ports
-from harness.browser import Browser
+from harness.clients.browser import Browser
 from harness.waiting import eventually, until
 from harness.web import Service, serving
 

@@ -26,16 +26,16 @@ from confluent_kafka.admin import (
     UserScramCredentialUpsertion,
 )
 
-from harness import clients
 from harness.admin import create_topic
 from harness.broker import Broker, free_ports
-from harness.groups import SETTINGS as COMPACTION
-from harness.groups import Groups
+from harness.cli.tools import run_in_jvm
+from harness.clients import clients
 from harness.names import fresh
-from harness.share_queue import Queue, produce
-from harness.tools import run_in_jvm
-from harness.transactions import Transactions
+from harness.queues.share_queue import Queue, produce
 from harness.waiting import until
+from harness.workloads.groups import SETTINGS as COMPACTION
+from harness.workloads.groups import Groups
+from harness.workloads.transactions import Transactions
 
 pytestmark = [
     pytest.mark.tier("system"),

@@ -10,9 +10,9 @@ from contextlib import contextmanager
 import pytest
 from confluent_kafka.admin import AdminClient
 
-from harness import tiering
 from harness.broker import Broker
-from harness.tiered_topic import Topic
+from harness.tiered import tiering
+from harness.tiered.tiered_topic import Topic
 from harness.waiting import eventually, until
 
 pytestmark = pytest.mark.tier("system")

@@ -16,8 +16,8 @@ import pytest
 
 from harness import install
 from harness.broker import Broker, free_ports, request
+from harness.clients.wire import request_frame
 from harness.waiting import eventually, until
-from harness.wire import request_frame
 
 pytestmark = [
     pytest.mark.tier("system"),

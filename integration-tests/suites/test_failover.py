@@ -12,11 +12,15 @@ from unittest.mock import patch
 import pytest
 from confluent_kafka import Producer, TopicPartition
 
-from harness import accounted, clients, faults, groups, health, install
+from harness import install
 from harness.admin import create_replicated
+from harness.clients import clients
 from harness.cluster import Cluster
-from harness.pipes import retried
+from harness.faults import faults
+from harness.nodes import health
 from harness.waiting import until
+from harness.workloads import accounted, groups
+from harness.workloads.pipes import retried
 
 pytestmark = [
     pytest.mark.tier("system"),

@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 
-from harness import node_health
 from harness.admin import create_replicated, create_topic
 from harness.broker import Broker, free_ports
 from harness.cluster import Cluster
-from harness.tiering import LOGS
+from harness.nodes import node_health
+from harness.tiered.tiering import LOGS
 from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.suite("full-disk", "hostile")]

@@ -12,7 +12,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, ConfigResource, ConfigSource
 
 from harness import install
-from harness.gitops import EXAMPLE, PROVIDER, SecureCluster, Tofu, Topicctl, run
+from harness.manual.gitops import EXAMPLE, PROVIDER, SecureCluster, Tofu, Topicctl, run
 from harness.names import fresh
 from harness.waiting import eventually
 

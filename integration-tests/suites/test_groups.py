@@ -14,8 +14,8 @@ from confluent_kafka import Producer
 
 from harness.admin import create_topic
 from harness.broker import Broker
-from harness.members import Cast, Member
 from harness.waiting import eventually, until
+from harness.workloads.members import Cast, Member
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("java", "go", "node")]
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from harness import barrier
 from harness.admin import create_replicated
 from harness.broker import request
 from harness.cluster import Cluster
+from harness.nodes import barrier
 from harness.usage import Usage, table
 from harness.waiting import eventually
 from plugins.schedule import Schedule

@@ -12,10 +12,11 @@ from functools import partial
 
 import pytest
 
-from harness import faults, install, namespaces
+from harness import install
 from harness.broker import free_ports
 from harness.cluster import Cluster
-from harness.health import wait_for
+from harness.faults import faults, namespaces
+from harness.nodes.health import wait_for
 from harness.waiting import eventually, until
 
 pytestmark = [

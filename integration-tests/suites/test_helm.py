@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from harness import install, namespaces
+from harness import install
+from harness.faults import namespaces
 from images.container import build
 from pod_replay.cluster import Cluster
 from pod_replay.pod_spec import container_of

@@ -20,11 +20,15 @@ from typing import NamedTuple
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from harness import accounted, admin, clients, faults, health, install
+from harness import admin, install
 from harness.broker import request
+from harness.clients import clients
 from harness.cluster import Cluster, Node
-from harness.network import run
+from harness.faults import faults
+from harness.faults.network import run
+from harness.nodes import health
 from harness.waiting import until
+from harness.workloads import accounted
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.root, pytest.mark.needs("java", "streams"), pytest.mark.timeout(600)]
 

@@ -7,8 +7,8 @@ import pytest
 from selenium.webdriver.common.keys import Keys
 
 from harness import install
-from harness.browser import Browser
-from harness.shop import NODES, Shop
+from harness.clients.browser import Browser
+from harness.manual.shop import NODES, Shop
 from harness.waiting import eventually, until
 
 pytestmark = [

@@ -14,9 +14,9 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
-from harness import clients
 from harness.broker import Broker, free_ports
-from harness.tools import run_tool
+from harness.cli.tools import run_tool
+from harness.clients import clients
 from harness.waiting import until
 
 pytestmark = [

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from harness.broker import Broker
+from harness.cli.tools import SECONDS, command, run_program, run_tool
 from harness.names import fresh
-from harness.tools import SECONDS, command, run_program, run_tool
 from harness.waiting import until
 
 pytestmark = [

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from harness import clients
 from harness.admin import create_topic
 from harness.broker import Broker, free_ports
+from harness.clients import clients
 from harness.cluster import Cluster
 from harness.names import fresh
 from harness.waiting import eventually, until

@@ -7,8 +7,8 @@ import pytest
 from confluent_kafka import Consumer, TopicPartition
 
 from harness.admin import create_topic
-from harness.registry import Client
-from harness.share_queue import ottla, produce
+from harness.queues.share_queue import ottla, produce
+from harness.schemas.registry import Client
 from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.ottla_only("Ottla's console and tagged fields")]

@@ -14,9 +14,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness import accounted
-from harness.machines import Machines, commands, unused_blocks
+from harness.manual.machines import Machines, commands, unused_blocks
 from harness.waiting import eventually, until
+from harness.workloads import accounted
 
 pytestmark = [
     pytest.mark.tier("on-request"),

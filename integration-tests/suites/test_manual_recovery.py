@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.machines import Machines, commands, unused_blocks
+from harness.manual.machines import Machines, commands, unused_blocks
 from harness.waiting import eventually, until
 
 pytestmark = [

@@ -22,7 +22,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.broker import Broker, free_ports
-from harness.wire import request_frame
+from harness.clients.wire import request_frame
 
 pytestmark = [
     pytest.mark.tier("system"),

@@ -19,8 +19,8 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
 from harness.admin import create_topic
 from harness.broker import Broker, request
+from harness.clients.wire import request_frame, request_header
 from harness.waiting import until
-from harness.wire import request_frame, request_header
 
 pytestmark = [
     pytest.mark.tier("system"),

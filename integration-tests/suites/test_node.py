@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from harness import install
-from harness.client_scenarios import ScenarioProgram, scenario_names
+from harness.clients.client_scenarios import ScenarioProgram, scenario_names
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("node")]
 

@@ -7,10 +7,10 @@ from contextlib import ExitStack
 import pytest
 from confluent_kafka import Consumer, Producer
 
-from harness import node_health
 from harness.admin import create_topic
 from harness.broker import Broker
-from harness.volumes import PausableVolume, enter_private_mounts
+from harness.faults.volumes import PausableVolume, enter_private_mounts
+from harness.nodes import node_health
 from harness.waiting import until
 
 pytestmark = [pytest.mark.tier("on-request"), pytest.mark.root, pytest.mark.ottla_only("Kafka has no admin listener")]

@@ -13,7 +13,7 @@ from confluent_kafka.admin import NewTopic
 from harness import install
 from harness.admin import create_topics
 from harness.broker import Broker, free_ports
-from harness.share_queue import Queue, ottla, produce, read
+from harness.queues.share_queue import Queue, ottla, produce, read
 from harness.waiting import eventually
 
 pytestmark = [pytest.mark.tier("on-request"), pytest.mark.needs("dead-letter-writers", "connect"), pytest.mark.timeout(600)]

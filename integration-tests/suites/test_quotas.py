@@ -13,8 +13,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.admin import create_topic
 from harness.broker import Broker, request
+from harness.cli.tools import run_tool
 from harness.names import fresh
-from harness.tools import run_tool
 from harness.waiting import until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("tools"), pytest.mark.exclusive("measures the rates of clients")]

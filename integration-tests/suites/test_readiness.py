@@ -10,7 +10,7 @@ import pytest
 
 from harness.broker import free_ports
 from harness.cluster import Cluster, Node
-from harness.network import Network, Route, address
+from harness.faults.network import Network, Route, address
 from harness.waiting import eventually, until
 
 pytestmark = [

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from harness import namespaces
 from harness.broker import answers_metadata
+from harness.faults import namespaces
 from harness.install import HOME
 from harness.waiting import until
 

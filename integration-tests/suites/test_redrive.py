@@ -14,7 +14,7 @@ from confluent_kafka import Producer
 from harness import install
 from harness.admin import create_topic
 from harness.broker import Broker
-from harness.share_queue import Queue, ottla, produce, read
+from harness.queues.share_queue import Queue, ottla, produce, read
 from harness.waiting import until
 
 pytestmark = pytest.mark.tier("system")

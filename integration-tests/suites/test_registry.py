@@ -13,8 +13,8 @@ from urllib.parse import quote
 import pytest
 
 from harness.broker import request
-from harness.browser import Browser
-from harness.registry import RegistryBroker, fixed, schema_record
+from harness.clients.browser import Browser
+from harness.schemas.registry import RegistryBroker, fixed, schema_record
 from harness.waiting import until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("browser")]

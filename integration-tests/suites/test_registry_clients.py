@@ -19,8 +19,8 @@ from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, Proto
 from confluent_kafka.serialization import MessageField, SerializationContext
 
 from harness import install
-from harness.avro_pairs import Generator
-from harness.registry import RegistryBroker
+from harness.schemas.avro_pairs import Generator
+from harness.schemas.registry import RegistryBroker
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("schema-clients")]
 

@@ -15,8 +15,8 @@ import pytest
 
 from harness import install
 from harness.cluster import Cluster
-from harness.network import Network
-from harness.registry import Client, cli, fixed, schema_record
+from harness.faults.network import Network
+from harness.schemas.registry import Client, cli, fixed, schema_record
 from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.root, pytest.mark.timeout(900)]

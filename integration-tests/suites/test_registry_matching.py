@@ -21,7 +21,7 @@ import referencing.jsonschema
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from grpc_tools import protoc
 
-from harness.registry import RegistryBroker
+from harness.schemas.registry import RegistryBroker
 
 pytestmark = pytest.mark.tier("system")
 

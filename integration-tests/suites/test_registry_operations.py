@@ -13,7 +13,7 @@ import pytest
 
 from harness.broker import free_ports, request
 from harness.cluster import Cluster
-from harness.registry import Client, RegistryBroker, cli, fixed, schema_record
+from harness.schemas.registry import Client, RegistryBroker, cli, fixed, schema_record
 from harness.waiting import until
 
 pytestmark = pytest.mark.tier("system")

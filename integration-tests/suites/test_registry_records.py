@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from harness import install
-from harness.registry import Client, RegistryBroker, schema_record
+from harness.schemas.registry import Client, RegistryBroker, schema_record
 from harness.waiting import until
 from harness.web import Service, serving
 

@@ -14,7 +14,7 @@ from confluent_kafka import Producer
 
 from harness import install
 from harness.broker import free_ports
-from harness.registry import Client, RegistryBroker, fixed
+from harness.schemas.registry import Client, RegistryBroker, fixed
 from harness.waiting import eventually, until
 
 pytestmark = pytest.mark.tier("system")

@@ -10,8 +10,8 @@ import pytest
 
 from harness import install
 from harness.broker import request
-from harness.old_registry import Entry, OldRegistry
-from harness.registry import RegistryBroker, fixed
+from harness.schemas.old_registry import Entry, OldRegistry
+from harness.schemas.registry import RegistryBroker, fixed
 from harness.waiting import until
 
 pytestmark = pytest.mark.tier("system")

@@ -7,11 +7,11 @@ import subprocess
 
 import pytest
 
-from harness import remote, rounds, tiering
 from harness.broker import CLUSTER_ID
-from harness.object_store import Directory
-from harness.remote_source import OWN, await_catalog, located, ottla, plain, single, source, write_singly
-from harness.tiered_topic import LATEST, SECONDS, Topic
+from harness.stores.object_store import Directory
+from harness.tiered import remote, rounds, tiering
+from harness.tiered.remote_source import OWN, await_catalog, located, ottla, plain, single, source, write_singly
+from harness.tiered.tiered_topic import LATEST, SECONDS, Topic
 from harness.waiting import eventually
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.timeout(600)]

@@ -11,12 +11,12 @@ from tempfile import TemporaryDirectory
 import pytest
 from confluent_kafka import KafkaError, KafkaException
 
-from harness import remote, rounds, tiering
 from harness.broker import CLUSTER_ID
 from harness.cluster import random_uuid
-from harness.object_store import Minio
-from harness.remote_source import OWN, await_catalog, commit, committed, located, member, ottla, plain, single, source
-from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, SECONDS, Topic
+from harness.stores.object_store import Minio
+from harness.tiered import remote, rounds, tiering
+from harness.tiered.remote_source import OWN, await_catalog, commit, committed, located, member, ottla, plain, single, source
+from harness.tiered.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, SECONDS, Topic
 from harness.waiting import until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("java", "minio"), pytest.mark.timeout(600)]

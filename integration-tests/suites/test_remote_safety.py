@@ -12,11 +12,12 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from harness import node_health, remote, rounds
 from harness.broker import CLUSTER_ID, Broker
-from harness.object_store import PREFIX, Directory, Minio
-from harness.remote_source import OWN, await_catalog, located, ottla, plain, single, source, write_singly
-from harness.tiered_topic import LATEST, SECONDS, Topic
+from harness.nodes import node_health
+from harness.stores.object_store import PREFIX, Directory, Minio
+from harness.tiered import remote, rounds
+from harness.tiered.remote_source import OWN, await_catalog, located, ottla, plain, single, source, write_singly
+from harness.tiered.tiered_topic import LATEST, SECONDS, Topic
 from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("minio"), pytest.mark.timeout(600)]

@@ -11,9 +11,9 @@ import time
 
 import pytest
 
-from harness import clients
 from harness.admin import create_topic
 from harness.broker import Broker
+from harness.clients import clients
 from harness.names import fresh
 from harness.waiting import eventually, until
 

@@ -10,9 +10,9 @@ from unittest.mock import patch
 
 import pytest
 
-from harness.restore_sequence import plan, steps
-from harness.restore_sequence.rehearsal import UndoTooLate
-from harness.restore_sequence.site import Site
+from harness.tiered.restore_sequence import plan, steps
+from harness.tiered.restore_sequence.rehearsal import UndoTooLate
+from harness.tiered.restore_sequence.site import Site
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("minio"), pytest.mark.timeout(900)]
 

@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
-from harness.registry import RegistryBroker
-from harness.schema_samples import FORMATS, Sample
+from harness.schemas.registry import RegistryBroker
+from harness.schemas.schema_samples import FORMATS, Sample
 
 pytestmark = [pytest.mark.tier("on-request"), pytest.mark.timeout(3600)]
 

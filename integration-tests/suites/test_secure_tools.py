@@ -19,8 +19,8 @@ import pytest
 
 from harness import install
 from harness.broker import Broker, free_ports
+from harness.cli.tools import run_in_jvm
 from harness.names import fresh
-from harness.tools import run_in_jvm
 from harness.waiting import eventually, until
 from harness.web import Service, serving
 

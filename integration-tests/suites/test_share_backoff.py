@@ -9,8 +9,8 @@ from threading import Event
 import pytest
 from confluent_kafka import AcknowledgeType
 
-from harness import clients
-from harness.share_queue import Queue, ottla, produce, read
+from harness.clients import clients
+from harness.queues.share_queue import Queue, ottla, produce, read
 from harness.waiting import eventually
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("java"), pytest.mark.ottla_only("the retry backoff")]

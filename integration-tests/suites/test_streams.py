@@ -10,7 +10,7 @@ from confluent_kafka.admin import NewTopic
 
 from harness.admin import create_topics
 from harness.broker import Broker
-from harness.word_count import LOGS, PARTITIONS, Instance, Reader, changelog, write
+from harness.workloads.word_count import LOGS, PARTITIONS, Instance, Reader, changelog, write
 
 pytestmark = [
     pytest.mark.tier("on-request"),

@@ -11,9 +11,9 @@ from confluent_kafka import AcknowledgeType, Consumer, Producer, TopicPartition
 
 from harness import install
 from harness.admin import create_topic
-from harness.browser import Browser
-from harness.registry import Client
-from harness.share_queue import Queue, ottla, produce
+from harness.clients.browser import Browser
+from harness.queues.share_queue import Queue, ottla, produce
+from harness.schemas.registry import Client
 from harness.waiting import eventually
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("browser"), pytest.mark.ottla_only("Ottla's console and tagged fields")]

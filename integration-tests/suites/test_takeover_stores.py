@@ -11,12 +11,12 @@ from dataclasses import dataclass
 
 import pytest
 
-from harness import remote, rounds
 from harness.broker import CLUSTER_ID, Broker
-from harness.ceph import Ceph
-from harness.object_store import BUCKET, Minio, S3Server
-from harness.remote_source import OWN, plain, single
-from harness.tiered_topic import SECONDS, Topic
+from harness.stores.ceph import Ceph
+from harness.stores.object_store import BUCKET, Minio, S3Server
+from harness.tiered import remote, rounds
+from harness.tiered.remote_source import OWN, plain, single
+from harness.tiered.tiered_topic import SECONDS, Topic
 
 pytestmark = [pytest.mark.tier("on-request"), pytest.mark.timeout(600), pytest.mark.ottla_only("Apache Kafka has no such commands")]
 

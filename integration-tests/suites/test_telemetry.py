@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka import Producer
 
 from harness.admin import create_topic
-from harness.tools import CLASSES, JVM, run_tool
+from harness.cli.tools import CLASSES, JVM, run_tool
 from harness.waiting import until
 
 pytestmark = [

@@ -18,10 +18,12 @@ import pytest
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from harness import clients, node_health, rounds, tiering
 from harness.broker import Broker
-from harness.object_store import Directory
-from harness.tiered_topic import (
+from harness.clients import clients
+from harness.nodes import node_health
+from harness.stores.object_store import Directory
+from harness.tiered import rounds, tiering
+from harness.tiered.tiered_topic import (
     EARLIEST,
     EARLIEST_LOCAL,
     EARLIEST_PENDING_UPLOAD,

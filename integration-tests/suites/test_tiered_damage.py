@@ -10,10 +10,11 @@ from itertools import product
 
 import pytest
 
-from harness import node_health, tiering
-from harness.damage import CHANGES, Site, damage, expect_intact, flip_bit, grow, running
-from harness.remote_source import ottla
-from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, RECORD_BYTES, Topic
+from harness.nodes import node_health
+from harness.tiered import tiering
+from harness.tiered.damage import CHANGES, Site, damage, expect_intact, flip_bit, grow, running
+from harness.tiered.remote_source import ottla
+from harness.tiered.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, RECORD_BYTES, Topic
 from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.timeout(600)]

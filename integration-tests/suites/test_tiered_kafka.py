@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from harness import remote, tiering
 from harness.broker import Broker
 from harness.cluster import Node
-from harness.health import wait_for
-from harness.object_store import PREFIX, Directory, Minio
-from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, SECONDS, Topic
+from harness.nodes.health import wait_for
+from harness.stores.object_store import PREFIX, Directory, Minio
+from harness.tiered import remote, tiering
+from harness.tiered.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, SECONDS, Topic
 from harness.waiting import until
 
 pytestmark = [

@@ -11,10 +11,10 @@ import pytest
 from confluent_kafka import KafkaError, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from harness import rounds, tiering
 from harness.broker import Broker, request
-from harness.damage import SMALL_SEGMENTS, Site, damage, expect_intact, grow, running
-from harness.tiered_topic import EARLIEST, LATEST, Topic
+from harness.tiered import rounds, tiering
+from harness.tiered.damage import SMALL_SEGMENTS, Site, damage, expect_intact, grow, running
+from harness.tiered.tiered_topic import EARLIEST, LATEST, Topic
 from harness.waiting import until
 
 pytestmark = pytest.mark.tier("system")

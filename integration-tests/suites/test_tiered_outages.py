@@ -14,10 +14,11 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from harness import node_health, remote, tiering
 from harness.broker import Broker, request
-from harness.object_store import Directory
-from harness.tiered_topic import EARLIEST_LOCAL, LATEST, SECONDS, SEGMENT_BYTES, Topic
+from harness.nodes import node_health
+from harness.stores.object_store import Directory
+from harness.tiered import remote, tiering
+from harness.tiered.tiered_topic import EARLIEST_LOCAL, LATEST, SECONDS, SEGMENT_BYTES, Topic
 from harness.waiting import until
 
 pytestmark = [

@@ -13,11 +13,13 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 
-from harness import faults, node_health, tiering
 from harness.cluster import Cluster, Node
-from harness.health import wait_for
-from harness.object_store import PREFIX, SECRET_KEY, Minio
-from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, SECONDS, SEGMENT_BYTES, Topic, number_of
+from harness.faults import faults
+from harness.nodes import node_health
+from harness.nodes.health import wait_for
+from harness.stores.object_store import PREFIX, SECRET_KEY, Minio
+from harness.tiered import tiering
+from harness.tiered.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, SECONDS, SEGMENT_BYTES, Topic, number_of
 from harness.waiting import until
 from plugins.selection import selected_values
 

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from harness.tiering import kill_under_load
+from harness.tiered.tiering import kill_under_load
 
 pytestmark = [
     pytest.mark.tier("on-request"),

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from harness import node_health, tiering
-from harness.azurite import Azurite
 from harness.broker import Broker
-from harness.object_store import BUCKET, Minio, create_certificate
-from harness.tiered_topic import SECONDS, Topic
+from harness.nodes import node_health
+from harness.stores.azurite import Azurite
+from harness.stores.object_store import BUCKET, Minio, create_certificate
+from harness.tiered import tiering
+from harness.tiered.tiered_topic import SECONDS, Topic
 from harness.waiting import until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("minio", "azurite")]

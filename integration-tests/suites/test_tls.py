@@ -24,12 +24,12 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 
-from harness import clients
 from harness.admin import applied, create_topic
 from harness.broker import Broker, BrokerError, free_ports, request
+from harness.cli.tools import run_in_jvm
+from harness.clients import clients
 from harness.cluster import Cluster
 from harness.names import fresh
-from harness.tools import run_in_jvm
 from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("kcat", "java", "go", "node", "tools", "kafka")]

@@ -9,8 +9,8 @@ from confluent_kafka.admin import NewTopic
 
 from harness.admin import create_topics
 from harness.broker import Broker
-from harness.queue_workers import CLIENTS, checksum, run_worker
-from harness.share_queue import Queue, ottla, produce, read
+from harness.queues.queue_workers import CLIENTS, checksum, run_worker
+from harness.queues.share_queue import Queue, ottla, produce, read
 from harness.waiting import eventually
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("queue-worker"), pytest.mark.ottla_only("group settings of its own")]

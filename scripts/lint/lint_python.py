@@ -40,12 +40,13 @@ def main():
                 [*mypy, "--follow-imports=silent", "--allow-untyped-calls", "--implicit-reexport", *with_harness,
                  "integration-tests/pod_replay", "integration-tests/real_kubernetes", "integration-tests/kafka_suites",
                  "integration-tests/harness/ports.py",
-                 "integration-tests/harness/maintenance.py", "integration-tests/harness/steady_load.py",
-                 "integration-tests/harness/dead_letters.py", "integration-tests/kafka_ducktape", "integration-tests/plugins",
+                 "integration-tests/harness/workloads/maintenance.py", "integration-tests/harness/workloads/steady_load.py",
+                 "integration-tests/harness/queues/dead_letters.py", "integration-tests/kafka_ducktape", "integration-tests/plugins",
                  "integration-tests/programs/__main__.py", "integration-tests/programs/_checks.py", "integration-tests/run",
-                 "integration-tests/harness/restore_sequence", "integration-tests/harness/ceph.py",
-                 "integration-tests/harness/queue_workers.py", "integration-tests/clients/queues/queue_worker.py",
-                 *(f"integration-tests/harness/{name}.py" for name in ("client_scenarios", "names", "namespaces", "text", "wire"))]]
+                 "integration-tests/harness/tiered/restore_sequence", "integration-tests/harness/stores/ceph.py",
+                 "integration-tests/harness/queues/queue_workers.py", "integration-tests/clients/queues/queue_worker.py",
+                 *(f"integration-tests/harness/{name}.py"
+                   for name in ("clients/client_scenarios", "clients/wire", "faults/namespaces", "names", "text"))]]
     env = {**os.environ, "MYPYPATH": os.pathsep.join([str(ROOT / "integration-tests"), str(ROOT / "crates" / "cli" / "python")])}
     return int(any(subprocess.run(command, cwd=ROOT, env=env).returncode for command in commands))
 

@@ -17,8 +17,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from harness import install
-from harness.namespaces import CLONE_NEWNET
-from harness.network import IFF_NO_PI, IFF_TUN, TUNSETIFF
+from harness.faults.namespaces import CLONE_NEWNET
+from harness.faults.network import IFF_NO_PI, IFF_TUN, TUNSETIFF
 
 from benchmarks.suite import OUTPUT, BenchmarkError, setup
 

@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from harness.wire import request_frame
+from harness.clients.wire import request_frame
 
 SCHEMA = Path(__file__).parents[3] / "crates/protocol/schemas/rpc.schema"
 NUMBERS = {"bool": "?", "int8": "b", "int16": ">h", "uint16": ">H", "int32": ">i", "int64": ">q", "float64": ">d", "uuid": "16s"}

@@ -18,7 +18,7 @@ from collections.abc import Generator, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
-from harness.wire import request_frame
+from harness.clients.wire import request_frame
 
 from benchmarks.suite.probe import TIMEOUT_SECONDS, Reader, int32, string
 

@@ -11,10 +11,11 @@ from pathlib import Path
 from confluent_kafka import KafkaError, Producer
 from confluent_kafka.admin import NewTopic
 
-from harness import admin, node_health
+from harness import admin
 from harness.broker import free_ports
 from harness.certificate_defects.issuer import SUBJECT, Issuer
 from harness.cluster import Cluster, Node
+from harness.nodes import node_health
 from harness.waiting import eventually
 
 TOPIC, PROBES = "steady", "probes"

@@ -7,8 +7,8 @@ from confluent_kafka.admin import AclBinding, AclBindingFilter, AclOperation, Ac
 
 from harness.broker import free_ports
 from harness.mirror.side import SECONDS, Side
-from harness.object_store import create_certificate
-from harness.registry import cli
+from harness.schemas.registry import cli
+from harness.stores.object_store import create_certificate
 from harness.waiting import until
 
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"

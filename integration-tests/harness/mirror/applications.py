@@ -11,9 +11,9 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError
 
-from harness import word_count
 from harness.mirror import production
 from harness.mirror.side import SECONDS, Side
+from harness.workloads import word_count
 
 # Each write makes Kafka's followers fetch all their partitions, so the applications write and commit in bursts.
 STEP_SECONDS = 1

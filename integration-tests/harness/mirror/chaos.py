@@ -7,12 +7,12 @@ from contextlib import AbstractContextManager
 from itertools import product
 
 from harness.cluster import Node
-from harness.health import wait_for
 from harness.mirror import checks, commands
 from harness.mirror.commands import Mirror
 from harness.mirror.history import SEED, History
 from harness.mirror.side import SECONDS, Side
-from harness.tiering import wait_for_isr
+from harness.nodes.health import wait_for
+from harness.tiered.tiering import wait_for_isr
 from harness.waiting import until
 
 SETTINGS = {"broker.heartbeat.interval.ms": 500, "broker.session.timeout.ms": 4000, "min.insync.replicas": 2,

@@ -5,10 +5,10 @@ from collections.abc import Callable, Collection, Sequence
 from itertools import zip_longest
 from unittest.mock import patch
 
-from harness import clients
-from harness.health import wait_for
+from harness.clients import clients
 from harness.mirror.proxy import OFFSET_FETCH
 from harness.mirror.side import SECONDS, Side
+from harness.nodes.health import wait_for
 from harness.waiting import eventually
 
 FOLLOWED_SETTINGS = (

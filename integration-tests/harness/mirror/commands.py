@@ -13,16 +13,16 @@ from typing import Any
 
 from harness import install
 from harness.broker import free_ports
-from harness.health import wait_for
+from harness.faults.processes import freeze
 from harness.mirror.side import SECONDS, Partition, Side
-from harness.processes import freeze
+from harness.nodes.health import wait_for
 from harness.waiting import eventually
 
 Row = dict[str, Any]
 
 
 class Mirror:
-    """One process of `mirror run`. It has the methods that harness.faults needs of a node."""
+    """One process of `mirror run`. It has the methods that harness.faults.faults needs of a node."""
 
     def __init__(self, words: Sequence[object], log: Path) -> None:
         self.words, self.log = words, log

@@ -12,12 +12,12 @@ from contextlib import contextmanager
 
 from confluent_kafka import KafkaException, Producer
 
-from harness.clients import CODECS
-from harness.health import wait_for
+from harness.clients.clients import CODECS
 from harness.mirror import checks
 from harness.mirror.side import SECONDS, Partition, Side, patiently
-from harness.pipes import retried
+from harness.nodes.health import wait_for
 from harness.waiting import until
+from harness.workloads.pipes import retried
 
 SEED = int(os.environ.get("SEED", "1"))
 DAY_MS = 86_400_000

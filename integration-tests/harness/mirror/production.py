@@ -11,14 +11,15 @@ from pathlib import Path
 from confluent_kafka.admin import NewTopic
 from kafka.record.default_records import DefaultRecordBatchBuilder
 
-from harness import tiering, word_count
 from harness.admin import applied
 from harness.broker import request
 from harness.mirror.proxy import PRODUCE
 from harness.mirror.side import SECONDS, Side
-from harness.object_store import create_certificate
-from harness.registry import cli
+from harness.schemas.registry import cli
+from harness.stores.object_store import create_certificate
+from harness.tiered import tiering
 from harness.waiting import eventually
+from harness.workloads import word_count
 
 MIB = 1 << 20
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"

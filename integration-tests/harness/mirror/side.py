@@ -10,12 +10,12 @@ from typing import NamedTuple, TypeVar
 from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic, OffsetSpec
 
-from harness import groups
 from harness.admin import applied
 from harness.cluster import Cluster, random_uuid
 from harness.mirror.proxy import SECONDS, Proxy
-from harness.pipes import retried
 from harness.waiting import eventually, until
+from harness.workloads import groups
+from harness.workloads.pipes import retried
 
 SETTINGS = {
     "auto.create.topics.enable": "false",

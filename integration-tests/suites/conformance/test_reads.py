@@ -6,8 +6,9 @@ from zlib import crc32
 import pytest
 from confluent_kafka import Producer
 
-from harness import clients, compacted, old_formats
 from harness.admin import create_topic
+from harness.clients import clients
+from harness.workloads import compacted, old_formats
 
 pytestmark = [pytest.mark.tier("conformance"), pytest.mark.needs("java")]
 

@@ -11,12 +11,12 @@ from confluent_kafka.admin import NewTopic
 
 from harness.admin import create_topics
 from harness.broker import free_ports
-from harness.health import wait_for
 from harness.mirror import checks, commands
 from harness.mirror.checks import assert_mirrored, wait_for_offsets_round
 from harness.mirror.commands import between, proxied, wait_for_status
 from harness.mirror.side import SECONDS, Side
-from harness.registry import cli
+from harness.nodes.health import wait_for
+from harness.schemas.registry import cli
 from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla")]

@@ -4,10 +4,10 @@ from contextlib import contextmanager
 
 import pytest
 
-from harness import faults
+from harness.faults import faults
+from harness.faults.network import Network
 from harness.mirror import chaos
 from harness.mirror.commands import between
-from harness.network import Network
 
 pytestmark = [pytest.mark.tier("on-request"), pytest.mark.root, pytest.mark.needs("ottla", "kafka", "java"),
               pytest.mark.timeout(1200)]

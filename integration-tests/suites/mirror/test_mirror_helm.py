@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from harness import install, namespaces
+from harness import install
 from harness.broker import free_ports
+from harness.faults import namespaces
 from harness.mirror import tokens
 from harness.mirror.side import SECONDS
 from images.container import build

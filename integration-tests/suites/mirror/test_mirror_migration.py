@@ -4,14 +4,15 @@ from collections import Counter
 
 import pytest
 
-from harness import clients, old_formats, word_count
-from harness.compacted import CONTROL_BIT, batch_headers
-from harness.health import wait_for
+from harness.clients import clients
 from harness.mirror import checks, commands
 from harness.mirror.checks import OTHER_CLIENTS, assert_mirrored
 from harness.mirror.history import GROUP, History
 from harness.mirror.side import SECONDS
+from harness.nodes.health import wait_for
 from harness.waiting import eventually, until
+from harness.workloads import old_formats, word_count
+from harness.workloads.compacted import CONTROL_BIT, batch_headers
 
 pytestmark = [pytest.mark.tier("on-request"), pytest.mark.needs("ottla", "kafka", "java", "streams"),
               pytest.mark.timeout(900)]

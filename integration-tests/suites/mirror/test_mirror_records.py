@@ -6,14 +6,16 @@ import struct
 import pytest
 from kafka.record.util import calc_crc32c
 
-from harness import faults, registry, tiering
 from harness.broker import free_ports
+from harness.faults import faults
 from harness.mirror import chaos, checks, commands
 from harness.mirror.checks import Difference, assert_mirrored, snapshot
 from harness.mirror.commands import between, wait_for_status
 from harness.mirror.history import DAY_MS, now_ms
 from harness.mirror.proxy import batches
 from harness.mirror.side import SECONDS
+from harness.schemas import registry
+from harness.tiered import tiering
 from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla", "java"), pytest.mark.timeout(600)]

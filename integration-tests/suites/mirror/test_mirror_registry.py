@@ -9,7 +9,7 @@ from harness.broker import free_ports
 from harness.mirror import checks, commands
 from harness.mirror.commands import Mirror, between
 from harness.mirror.side import SECONDS, Side
-from harness.registry import Client, cli, fixed, schema_record
+from harness.schemas.registry import Client, cli, fixed, schema_record
 from harness.waiting import until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla")]

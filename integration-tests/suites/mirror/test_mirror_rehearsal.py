@@ -15,7 +15,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from harness import install, word_count
+from harness import install
 from harness.broker import free_ports
 from harness.cluster import Cluster
 from harness.mirror import commands, production
@@ -25,9 +25,10 @@ from harness.mirror.production import (
     AT_LIMIT, BUSY, COMPACTED, HANGING, IDLE, PURGED, RECREATED, STREAMS, TIERED, UNDESCRIBABLE, UNREADABLE,
 )
 from harness.mirror.side import SECONDS, Side
-from harness.object_store import Directory
-from harness.registry import cli
+from harness.schemas.registry import cli
+from harness.stores.object_store import Directory
 from harness.waiting import eventually, until
+from harness.workloads import word_count
 from suites.test_connect import Worker
 
 pytestmark = [

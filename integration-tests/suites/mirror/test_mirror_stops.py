@@ -6,11 +6,11 @@ import pytest
 from confluent_kafka.admin import NewTopic
 
 from harness.admin import create_topics
-from harness.health import wait_for
 from harness.mirror import checks, commands, proxy
 from harness.mirror.checks import assert_mirrored
 from harness.mirror.commands import between, wait_for_status
 from harness.mirror.side import SECONDS
+from harness.nodes.health import wait_for
 from harness.waiting import eventually
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("ottla")]

@@ -4,12 +4,12 @@ import os
 
 import pytest
 
-from harness import health
-from harness.compacted import CONTROL_BIT, batch_headers
 from harness.mirror import checks, commands
 from harness.mirror.checks import assert_mirrored
 from harness.mirror.commands import between
 from harness.mirror.side import SECONDS
+from harness.nodes import health
+from harness.workloads.compacted import CONTROL_BIT, batch_headers
 
 pytestmark = [pytest.mark.tier("on-request"), pytest.mark.needs("ottla"), pytest.mark.timeout(3600)]
 

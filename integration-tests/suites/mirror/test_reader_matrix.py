@@ -5,10 +5,10 @@ from contextlib import ExitStack
 
 import pytest
 
+from harness.clients.readers import reads
+from harness.clients.readers.history import SHAPES, Shape
+from harness.clients.readers.matrix import REFERENCE, Matrix
 from harness.mirror.history import SEED
-from harness.readers import reads
-from harness.readers.history import SHAPES, Shape
-from harness.readers.matrix import REFERENCE, Matrix
 
 pytestmark = [pytest.mark.needs("ottla", "kafka", "kcat", "node", "readers"), pytest.mark.timeout(3600)]
 

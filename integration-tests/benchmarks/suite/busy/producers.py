@@ -5,7 +5,7 @@ import threading
 import time
 from collections.abc import Iterator
 
-from harness import accounted
+from harness.workloads import accounted
 from benchmarks.suite.failures.trial import log
 
 IDEMPOTENT_RATE = 100

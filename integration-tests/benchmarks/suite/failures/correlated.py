@@ -6,9 +6,10 @@ from contextlib import ExitStack
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 
-from harness import accounted, faults
 from harness.broker import START_SECONDS
 from harness.cluster import Node
+from harness.faults import faults
+from harness.workloads import accounted
 from benchmarks.suite.failures import concurrently, remedies, verify
 from benchmarks.suite.failures.disks import SlowFsync, Volume
 from benchmarks.suite.failures.proxy import add_proxies

@@ -6,7 +6,7 @@ import struct
 from contextlib import ExitStack
 
 from harness.cluster import Node
-from harness.network import run
+from harness.faults.network import run
 from benchmarks.suite.failures import BUILD, verify
 
 # From <linux/ext4.h>.

@@ -2,8 +2,8 @@
 
 import shutil
 
-from harness import faults
 from harness.cluster import Node
+from harness.faults import faults
 from benchmarks.suite.failures import verify
 from benchmarks.suite.failures.trial import Trial
 from benchmarks.suite.failures.workload import PARTITIONS, TOPIC

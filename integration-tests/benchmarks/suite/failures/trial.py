@@ -13,7 +13,7 @@ from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
 from harness.broker import START_SECONDS
 from harness.cluster import Cluster, Node
-from harness.network import Network
+from harness.faults.network import Network
 from benchmarks.suite import setup
 from benchmarks.suite.failures import concurrently, verify
 from benchmarks.suite.failures.results import Result

@@ -1,0 +1,1 @@
+"""Runs Kafka's and Ottla's command-line tools, and prepares the clusters on which they are compared."""

@@ -1,0 +1,1 @@
+"""Drives the client programs and the browser, and sends hand-made requests."""

@@ -1,0 +1,1 @@
+"""The machines and clusters on which the tests follow the manual."""

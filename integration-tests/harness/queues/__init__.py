@@ -1,0 +1,1 @@
+"""Share groups as work queues: their topics, workers and dead letters."""

@@ -1,0 +1,1 @@
+"""Schema registries, and the schemas and records that the tests send to them."""

@@ -1,0 +1,1 @@
+"""The object stores on loopback that hold tiered data."""

@@ -1,0 +1,1 @@
+"""Tiered topics and their clusters, damage to them, and their restores."""
