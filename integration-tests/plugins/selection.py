@@ -12,7 +12,7 @@ TIERS = ("conformance", "system", "on-request")
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("ottla")
-    group.addoption("--only", metavar="SUITE,...", help="run these suites; `first-use` is suites/test_first_use.py")
+    group.addoption("--only", metavar="SUITE,...", help="run these suites; `first-use` is suites/manual/test_first_use.py")
     group.addoption("--tier", choices=TIERS, help="run this tier (default: conformance and system)")
     group.addoption("--broker", metavar="HOST:PORT", help="test this broker, and leave out the tests that start their own")
 

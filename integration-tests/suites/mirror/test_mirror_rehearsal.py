@@ -29,7 +29,7 @@ from harness.schemas.registry import cli
 from harness.stores.object_store import Directory
 from harness.waiting import eventually, until
 from harness.workloads import word_count
-from suites.test_connect import Worker
+from suites.clients.test_connect import Worker
 
 pytestmark = [
     pytest.mark.tier("on-request"),

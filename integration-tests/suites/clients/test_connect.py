@@ -27,7 +27,7 @@ pytestmark = [
     pytest.mark.exclusive("keeps the cores busy for minutes, under deadlines"),
 ]
 
-LOGS = Path(__file__).resolve().parents[2] / ".build" / "integration-logs"
+LOGS = Path(__file__).resolve().parents[3] / ".build" / "integration-logs"
 SECONDS = 120
 
 

@@ -21,7 +21,7 @@ pytestmark = [
     pytest.mark.exclusive("shares the Docker engine and its fixed ports"),
 ]
 
-HOME = Path(__file__).resolve().parent.parent
+HOME = Path(__file__).resolve().parents[2]
 DOCKER = HOME.parent / "docker"
 FILES = HOME / "images" / "compose-files"
 # The host's port at which each file has Kafka.

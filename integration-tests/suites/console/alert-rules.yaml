@@ -1,5 +1,5 @@
 # Unit tests of the alert rules that no injected failure lasts long enough to fire, for `promtool test rules`.
-rule_files: [../../docs/monitoring/alerts.yaml]
+rule_files: [../../../docs/monitoring/alerts.yaml]
 tests:
   - interval: 1m
     input_series:

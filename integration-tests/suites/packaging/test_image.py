@@ -19,7 +19,7 @@ from plugins.selection import selected_values
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.root]
 
-HOME = Path(__file__).resolve().parent.parent
+HOME = Path(__file__).resolve().parents[2]
 HOST_PORT = 29999
 
 

@@ -147,7 +147,7 @@ def test_internal_topics_are_formatted_as_in_kafka(ours) -> None:
 def test_every_property_of_kafkas_clients_is_classified_and_its_default_accepted(ours) -> None:
     listing = subprocess.check_output([*JVM, str(install.CLIENTS / "tools" / "ClientProperties.java")], text=True)
     properties = [row.split("\t") for row in listing.splitlines()]
-    page = (Path(__file__).parents[2] / "docs/reference/client-properties.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/reference/client-properties.md").read_text()
     table = [row.split(" | ") for row in page.splitlines() if row.startswith("| `")]
     for client, definition, line in [
         ("admin", "admin", "topics @ --list"),

@@ -27,7 +27,7 @@ pytestmark = [
     pytest.mark.exclusive("shares the Docker engine and its fixed ports"),
 ]
 
-HOME = Path(__file__).resolve().parent.parent
+HOME = Path(__file__).resolve().parents[2]
 BUILD_SECONDS = 3000
 NODES = {"node1": "1:2:3", "node2": "2:3:1", "node3": "3:1:2"}
 

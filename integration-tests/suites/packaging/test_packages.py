@@ -15,7 +15,7 @@ pytestmark = [
     pytest.mark.exclusive("compiles the release binary"),
 ]
 
-ROOT = Path(__file__).resolve().parent.parent.parent
+ROOT = Path(__file__).resolve().parents[3]
 DIST = ROOT / ".build" / "dist"
 # A root of its own for the words after it, with a network that has nothing but itself.
 SYSTEM = r"""

@@ -16,7 +16,7 @@ pytestmark = [
     pytest.mark.exclusive("shares the Docker engine and its fixed ports"),
 ]
 
-PROGRAMS = Path(__file__).resolve().parent.parent / "images" / "testcontainers"
+PROGRAMS = Path(__file__).resolve().parents[2] / "images" / "testcontainers"
 PLACE = install.CACHE / "testcontainers"
 
 

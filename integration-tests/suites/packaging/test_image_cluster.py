@@ -18,7 +18,7 @@ from images.project import SECONDS, USER, Project
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.root]
 
-HOME = Path(__file__).resolve().parent.parent
+HOME = Path(__file__).resolve().parents[2]
 DOCKER = HOME.parent / "docker"
 HOST = "localhost:9092,localhost:9093,localhost:9094"
 AS_ADMIN = "ottla -C /etc/kafka/secrets/java.properties"

@@ -9,7 +9,7 @@ import pytest
 
 pytestmark = pytest.mark.tier("system")
 
-HOME = Path(__file__).resolve().parent.parent
+HOME = Path(__file__).resolve().parents[2]
 RESERVE = "from harness.broker import free_ports; print(*(free_ports(1)[0] for _ in range({})), flush=True); input()"
 
 

@@ -1,0 +1,1 @@
+"""Ottla's command-line tools, and Kafka's own."""

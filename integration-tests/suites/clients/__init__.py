@@ -1,0 +1,1 @@
+"""Client libraries, Kafka Connect and Kafka Streams against the broker."""

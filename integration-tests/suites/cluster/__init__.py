@@ -1,0 +1,1 @@
+"""Nodes and their data directories through restarts, failures and resource limits."""

@@ -1,0 +1,1 @@
+"""The harness and the pytest plugins themselves."""

@@ -1,0 +1,1 @@
+"""The manual's commands and examples, as a reader runs them."""

@@ -1,0 +1,1 @@
+"""What nodes and tools report about failures and lag."""

@@ -1,0 +1,1 @@
+"""The packages, the wheel, the images and the Helm chart."""

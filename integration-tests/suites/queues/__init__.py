@@ -1,0 +1,1 @@
+"""Share groups as work queues, and their dead letters."""

@@ -1,0 +1,1 @@
+"""Recovery of a quorum, and restores and takeovers from remote storage."""

@@ -1,0 +1,1 @@
+"""TLS, certificates, Kerberos and the audit log."""

@@ -1,0 +1,1 @@
+"""Tiered storage and its back ends."""
