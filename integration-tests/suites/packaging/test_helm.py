@@ -55,8 +55,10 @@ def test_the_api_server_accepts(value_set: str, cluster: Cluster) -> None:
     """The manifests are valid, and their pods pass admission and get scheduled. They do not start."""
     release = Release(cluster, values_file(value_set), "ottla", f"accept-{value_set}")
     with cluster.namespace(release.namespace):
-        cluster.control.apply(release.namespace, release.helm("template"), "--dry-run=server")
+        cluster.control.apply(release.namespace, release.helm("template", "--skip-tests"), "--dry-run=server")
         release.helm("install")
+        # The admission of a pod needs its service account.
+        cluster.control.apply(release.namespace, release.helm("template", "--show-only=templates/test.yaml"), "--dry-run=server")
         count = sum(stateful["spec"]["replicas"] for stateful in cluster.api.read("statefulsets", release.namespace))
         cluster.until(f"{count} scheduled pods", lambda: len(release.pods()) == count >= 3)
         for pod in release.pods():
