@@ -9,17 +9,15 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
-use ottla_config::BrokerConfig;
 use ottla_server::{Fixture, InitialTopics, Launch, Options};
 
-use crate::commands::storage::{backup, recover, restore};
 use crate::commands::{
-    Servers, acl, cluster, config, debug, doctor, group, log, migrate, mirror, profile, quota,
-    remote, secure, top, topic, txn, user,
+    acl, cluster, config, debug, doctor, group, health, log, migrate, mirror, profile, quota,
+    remote, secure, storage, top, topic, txn, user,
 };
 use crate::container;
 use crate::failure::{Outcome, failed};
-use crate::io::output::Format;
+use crate::shared::node_config::ConfigArgs;
 
 pub(crate) use parse::{parse, started_with};
 
@@ -102,12 +100,12 @@ pub(crate) enum Command {
     #[command(subcommand, arg_required_else_help = true, after_help = container::EXAMPLES)]
     Container(container::Command),
     /// Format, inspect, back up and restore log directories
-    Storage(StorageArgs),
+    Storage(storage::StorageArgs),
     /// Check that a broker responds to ApiVersions and Metadata requests
     ///
     /// Prints one line. Intended for container health checks.
-    #[command(after_help = HEALTH_EXAMPLES)]
-    Health(HealthArgs),
+    #[command(after_help = health::EXAMPLES)]
+    Health(health::HealthArgs),
     /// Diagnose connectivity, disk and resource limit problems
     #[command(after_help = doctor::EXAMPLES)]
     Doctor(doctor::DoctorArgs),
@@ -182,45 +180,6 @@ const START_EXAMPLES: &str = "Examples:
 The first SIGTERM or SIGINT starts a graceful shutdown (exit code 0). Another one ends a wait for
 the controller, or else stops the broker immediately (exit code 143 or 130).";
 
-const HEALTH_EXAMPLES: &str = "Examples:
-  ottla health
-  ottla health -b broker-1:9092
-
-Exit codes: 0 healthy, 1 unhealthy, 2 usage error.";
-
-const FORMAT_EXAMPLES: &str = "Examples:
-  ottla storage format --standalone --config server.properties
-  ottla storage format --cluster-id \"$(ottla storage random-uuid)\" --config server.properties
-  ottla storage format --standalone --config server.properties --release-version 4.3
-
-To bootstrap a quorum of three controllers, format each one with the same IDs:
-  ottla storage format --config server.properties --cluster-id \"$CLUSTER\" --initial-controllers \\
-    \"1@a:9093:$DIRECTORY_1,2@b:9093:$DIRECTORY_2,3@c:9093:$DIRECTORY_3\"";
-
-const STANDALONE_EXAMPLES: &str = "\
-Metadata that only the lost controllers had is lost. Never restart them with their old disks: that
-would create a second cluster. If several controllers survive, choose the one with the most recent
-metadata log. Prefer `ottla storage recover` if you can stop all nodes. See \"Quorum loss\" in
-docs/DISASTER-RECOVERY.md for the full procedure.
-
-Examples:
-  ottla storage standalone --config server.properties
-  ottla storage standalone --config server.properties --execute";
-
-/// The sources of a node's configuration.
-#[derive(Debug, clap::Args)]
-pub(crate) struct ConfigArgs {
-    /// Configuration file in Kafka's server.properties format
-    #[arg(short, long, value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// Override a setting from the configuration file; may be repeated
-    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
-    overrides: Vec<(String, String)>,
-    /// Log directory; overrides log.dirs
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<PathBuf>,
-}
-
 #[derive(Debug, clap::Args)]
 pub(crate) struct StartArgs {
     /// Configuration file; same as --config
@@ -263,94 +222,6 @@ pub(crate) struct StartArgs {
     /// Shut down when the parent process ends or a pipe on standard input closes
     #[arg(long)]
     exit_with_parent: bool,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct StorageArgs {
-    /// Output format
-    #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORMAT")]
-    pub(crate) output: Format,
-    #[command(subcommand)]
-    pub(crate) command: StorageCommand,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum StorageCommand {
-    /// Format the log directories of a node before its first start
-    #[command(after_help = FORMAT_EXAMPLES)]
-    Format(FormatArgs),
-    /// Show the cluster, node and directory IDs of the log directories
-    Info(ConfigArgs),
-    /// Recover a stopped cluster after quorum loss, diverged metadata or a restore from snapshots
-    #[command(after_help = recover::EXAMPLES)]
-    Recover(recover::RecoverArgs),
-    /// Make a stopped controller the only voter after permanent quorum loss
-    #[command(after_help = STANDALONE_EXAMPLES)]
-    Standalone(StandaloneArgs),
-    /// Back up the log directories of a running or stopped node
-    #[command(after_help = backup::EXAMPLES)]
-    Backup(backup::BackupArgs),
-    /// Restore log directories from a backup
-    #[command(after_help = restore::EXAMPLES)]
-    Restore(restore::RestoreArgs),
-    /// Print a random ID for use with --cluster-id
-    RandomUuid,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct StandaloneArgs {
-    #[command(flatten)]
-    pub(crate) config: ConfigArgs,
-    /// Apply the change; without this flag, only show the current state
-    #[arg(long)]
-    pub(crate) execute: bool,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct FormatArgs {
-    #[command(flatten)]
-    pub(crate) config: ConfigArgs,
-    /// Cluster ID, identical on all nodes; random by default
-    #[arg(short = 't', long, value_name = "ID")]
-    pub(crate) cluster_id: Option<String>,
-    /// Bootstrap a new cluster with this controller as the only voter
-    #[arg(short, long, conflicts_with_all = ["initial_controllers", "no_initial_controllers"])]
-    pub(crate) standalone: bool,
-    /// Initial controllers of the cluster, including this node; use the same list on each
-    #[arg(
-        short = 'I',
-        long,
-        value_name = "ID@HOST:PORT:DIRECTORY_ID,...",
-        conflicts_with = "no_initial_controllers"
-    )]
-    pub(crate) initial_controllers: Option<String>,
-    /// Join an existing cluster through controller.quorum.bootstrap.servers
-    #[arg(short = 'N', long)]
-    pub(crate) no_initial_controllers: bool,
-    /// Create an initial SCRAM user; may be repeated
-    #[arg(short = 'S', long, value_name = "SCRAM-SHA-256=[name=USER,password=TEXT]")]
-    pub(crate) add_scram: Vec<String>,
-    /// Skip directories that are already formatted
-    #[arg(short = 'g', long)]
-    pub(crate) ignore_formatted: bool,
-    /// Initial metadata version, such as 4.3; the latest by default
-    #[arg(short, long, value_name = "VERSION")]
-    pub(crate) release_version: Option<String>,
-    /// Initial level of a feature; may be repeated
-    #[arg(short, long = "feature", value_name = "NAME=LEVEL", value_parser = setting)]
-    pub(crate) features: Vec<(String, String)>,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct HealthArgs {
-    #[command(flatten)]
-    pub(crate) servers: Servers,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
-    pub(crate) output: Format,
-    /// Timeout in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 5000)]
-    pub(crate) timeout_ms: u64,
 }
 
 impl StartArgs {
@@ -402,39 +273,10 @@ impl StartArgs {
     }
 }
 
-impl ConfigArgs {
-    /// Whether the command line specifies log directories, directly or through a configuration file.
-    pub(crate) fn names_directory(&self) -> bool {
-        let keys = ["log.dirs", "log.dir"];
-        self.config.is_some()
-            || self.data_dir.is_some()
-            || self.overrides.iter().any(|(key, _)| keys.contains(&key.as_str()))
-    }
-
-    /// Loads the broker configuration.
-    pub(crate) fn load(&self) -> Outcome<BrokerConfig> {
-        Ok(self.options().load().map_err(failed)?.config)
-    }
-
-    pub(crate) fn options(&self) -> Options {
-        Options {
-            config: self.config.clone(),
-            overrides: self.overrides.clone(),
-            data_dir: self.data_dir.clone(),
-            format: false,
-        }
-    }
-}
-
 /// A fixture that restarts its nodes owns their temporary directory. It names that directory in a variable,
 /// because older binaries, which it may also run, would reject a flag.
 pub(crate) fn fixture() -> Fixture {
     Fixture { temporary_dir: std::env::var_os("OTTLA_TEMPORARY_DIR").map(PathBuf::from) }
-}
-
-fn setting(text: &str) -> Result<(String, String), String> {
-    let (key, value) = ottla_config::parse_override(text).map_err(|error| error.to_string())?;
-    Ok((key.to_owned(), value.to_owned()))
 }
 
 #[cfg(test)]

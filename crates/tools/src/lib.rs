@@ -1,7 +1,7 @@
 //! The commands of the `ottla` binary: the native ones (`commands`) and Kafka's tools (`kafka_tools`).
 //!
 //! The two command families do not import each other. They share the admin client of `ottla_client` and the
-//! other modules here.
+//! other modules here, except `shared`, which is the layer below the native commands.
 //!
 //! The exit codes are in docs/CLI.md: 0 success, 1 failure, 2 usage error, 3 no broker reachable, 4 not
 //! found, 70 internal error, and 128 plus the number of a terminating signal.
@@ -22,6 +22,7 @@ mod profiles;
 mod runtime;
 mod scram;
 mod secrets;
+mod shared;
 mod storage_format;
 
 pub(crate) use ottla_client as client;
@@ -89,7 +90,7 @@ fn run(command: Command, started: Instant) -> Outcome {
         Command::Debug(args) => commands::debug::run(&args),
         Command::Log(args) => commands::log::run(args),
         Command::Interfaces => interfaces::print(),
-        Command::Manual { folder } => commands::manual::write(&folder),
+        Command::Manual { folder } => commands::manual::write(Args::command(), &folder),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Args::command(), "ottla", &mut script);

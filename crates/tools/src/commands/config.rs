@@ -1,17 +1,16 @@
 //! `ottla config`: shows and changes the configuration of topics, brokers and other resources.
 
 use clap::{Subcommand, ValueEnum};
-use ottla_config::Kind;
-use ottla_config::keys::find_broker;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{Common, with_cluster};
 use crate::client::Cluster;
-use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
+use crate::client::admin::configs::{AlterConfigOp, ConfigResource, ConfigType};
 use crate::client::admin::dead_letter_topic::DEAD_LETTER_TOPIC;
-use crate::commands::cluster::messages::warn;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
+use crate::shared::common::{Common, with_cluster};
+use crate::shared::messages::warn;
+use crate::shared::settings::{self, Listing, check_known, row};
 
 const EXAMPLES: &str = "Examples:
   ottla config list topic orders              # overrides only
@@ -67,7 +66,7 @@ enum Command {
         /// Resource name
         name: String,
         /// Settings to apply
-        #[arg(required = true, value_name = "KEY=VALUE", value_parser = super::units::setting)]
+        #[arg(required = true, value_name = "KEY=VALUE", value_parser = crate::shared::units::setting)]
         settings: Vec<(String, String)>,
         /// Raise min.insync.replicas even if partitions have fewer replicas in sync
         #[arg(long)]
@@ -125,16 +124,6 @@ pub(crate) fn run(args: ConfigArgs) -> Outcome {
     with_cluster(&args.common, async |cluster, out| execute(args.command, cluster, out).await)
 }
 
-/// `ottla topic configuration list`.
-pub(super) async fn list_topic(name: String, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    execute(
-        Command::List { kind: TypeArg::Topic, name: Some(name), all: true, doc: false },
-        cluster,
-        out,
-    )
-    .await
-}
-
 async fn execute(command: Command, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     match command {
         Command::List { kind, name: None, .. } => {
@@ -142,22 +131,15 @@ async fn execute(command: Command, cluster: &mut Cluster, out: &mut Out) -> Outc
             out.rows(&["name"], names.iter().map(|name| json!({"name": name})).collect())
         }
         Command::List { kind, name: Some(name), all, doc } => {
-            let resource = kind.resource(&name);
-            let entries = cluster.describe_config(&resource, doc).await?;
-            let wanted = |entry: &&ConfigEntry| all || entry.is_set(resource.kind);
-            let rows: Vec<_> = entries.iter().filter(wanted).map(row).collect();
-            if doc {
-                out.rows(&["key", "value", "source", "read_only", "doc"], rows)
-            } else {
-                out.rows(&["key", "value", "source", "read_only"], rows)
-            }
+            let listing = Listing { includes_defaults: all, includes_doc: doc };
+            settings::list(&kind.resource(&name), listing, cluster, out).await
         }
         Command::Get { kind, name, keys } => get(kind, &name, &keys, cluster, out).await,
         Command::Set { kind, name, settings, allow_below_min_isr } => {
             let changes: Vec<_> =
                 settings.into_iter().map(|(key, value)| AlterConfigOp::Set(key, value)).collect();
             if !allow_below_min_isr {
-                super::min_isr::check(cluster, &kind.resource(&name), &changes).await?;
+                crate::shared::min_isr::check(cluster, &kind.resource(&name), &changes).await?;
             }
             change(kind, &name, &changes, cluster, out).await
         }
@@ -165,7 +147,7 @@ async fn execute(command: Command, cluster: &mut Cluster, out: &mut Out) -> Outc
             check_known(&kind.resource(&name), &keys, cluster).await?;
             let changes: Vec<_> = keys.into_iter().map(AlterConfigOp::Delete).collect();
             if !allow_below_min_isr {
-                super::min_isr::check(cluster, &kind.resource(&name), &changes).await?;
+                crate::shared::min_isr::check(cluster, &kind.resource(&name), &changes).await?;
             }
             change(kind, &name, &changes, cluster, out).await
         }
@@ -195,33 +177,6 @@ async fn get(
     out.rows(&["key", "value", "source", "read_only"], rows)
 }
 
-/// Fails if a key is neither a known setting nor one that the resource has. Brokers accept the deletion of any
-/// key, so a misspelled one would leave the intended setting in place.
-pub(super) async fn check_known(
-    resource: &ConfigResource,
-    keys: &[String],
-    cluster: &mut Cluster,
-) -> Outcome {
-    let is_known = |key: &str| match resource.kind {
-        ConfigType::Topic => Kind::Topic.find(key).is_some(),
-        ConfigType::Broker => find_broker(key).is_some(),
-        ConfigType::ClientMetrics => Kind::ClientMetrics.find(key).is_some(),
-        ConfigType::Group => Kind::Group.find(key).is_some(),
-        // The broker rejects an unknown logger.
-        ConfigType::BrokerLogger => true,
-    };
-    for key in keys.iter().filter(|key| !is_known(key)) {
-        let entries = cluster.describe_config(resource, false).await?;
-        if !entries.iter().any(|entry| entry.name == *key) {
-            return Err(Failure::NotFound(format!(
-                "{resource} has no setting {key}, so nothing was changed; run `ottla config list` \
-                 to list its settings"
-            )));
-        }
-    }
-    Ok(())
-}
-
 async fn change(
     kind: TypeArg,
     name: &str,
@@ -249,7 +204,10 @@ async fn check_dead_letter_topic(changes: &[AlterConfigOp], cluster: &mut Cluste
         _ => None,
     });
     let Some(name) = name.filter(|name| !name.is_empty()) else { return };
-    match super::optional::fetch(cluster, async |it| it.dead_letter_topic_problem(name).await).await
+    match crate::shared::optional::fetch(cluster, async |it| {
+        it.dead_letter_topic_problem(name).await
+    })
+    .await
     {
         Some(None) => {}
         Some(Some(problem)) => warn(&format!(
@@ -259,25 +217,4 @@ async fn check_dead_letter_topic(changes: &[AlterConfigOp], cluster: &mut Cluste
             warn(&format!("warning: failed to check whether the topic {name} accepts dead letters"))
         }
     }
-}
-
-fn row(entry: &ConfigEntry) -> Value {
-    let source = match entry.source {
-        1 | 7 | 8 => "set",
-        2 | 6 => "set on this broker",
-        3 => "set for all brokers",
-        4 => "server.properties",
-        5 => "default",
-        _ => "unknown",
-    };
-    let mut row = json!({
-        "key": entry.name,
-        "value": if entry.sensitive { Some("(secret)") } else { entry.value.as_deref() },
-        "source": source,
-        "read_only": entry.read_only,
-    });
-    if let (Some(doc), Some(members)) = (&entry.documentation, row.as_object_mut()) {
-        members.insert("doc".into(), doc.as_str().into());
-    }
-    row
 }

@@ -11,11 +11,11 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::Value;
 
-use super::Servers;
-use super::admin_listener::{Admin, local_address};
-use super::servers::Selection;
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::{Format, Out, array};
+use crate::shared::admin_listener::{Admin, local_address};
+use crate::shared::servers::Selection;
+use crate::shared::servers::Servers;
 
 pub(crate) const EXAMPLES: &str = "\
 The bundle contains the names of topics, groups, users and hosts. It contains no passwords or keys,

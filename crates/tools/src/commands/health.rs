@@ -4,11 +4,29 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::args::HealthArgs;
 use crate::client::Cluster;
 use crate::failure::{Failure, Outcome, failed};
-use crate::io::output::Out;
+use crate::io::output::{Format, Out};
 use crate::runtime::block_on;
+use crate::shared::servers::Servers;
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  ottla health
+  ottla health -b broker-1:9092
+
+Exit codes: 0 healthy, 1 unhealthy, 2 usage error.";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct HealthArgs {
+    #[command(flatten)]
+    servers: Servers,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
+    output: Format,
+    /// Timeout in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 5000)]
+    timeout_ms: u64,
+}
 
 pub(crate) fn run(args: &HealthArgs) -> Outcome {
     let within = Duration::from_millis(args.timeout_ms);

@@ -10,13 +10,13 @@ use serde_json::json;
 
 use self::paths::{FILE_KEYS, with_absolute_paths};
 use self::warnings::warn_of_ineffective;
-use super::first_failure;
 use crate::client::{Access, Target};
 use crate::failure::{Failure, Outcome, failed, print_error};
 use crate::io::input::key_value;
 use crate::io::output::{Format, Out};
 use crate::profiles::{Profiles, Settings, bootstrap_servers};
 use crate::properties::Properties;
+use crate::shared::problems::first_failure;
 
 pub(crate) const EXAMPLES: &str = "\
 A profile is a client configuration file in $XDG_CONFIG_HOME/ottla/profiles (or

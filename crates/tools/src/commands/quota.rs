@@ -2,12 +2,12 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Common, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::quotas::Component;
 use crate::client::admin::validate;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
+use crate::shared::common::{Common, with_cluster};
 
 const EXAMPLES: &str =
     "Quotas for users and client IDs: producer_byte_rate and consumer_byte_rate (bytes per second),
@@ -42,7 +42,7 @@ enum Command {
         #[command(flatten)]
         entity: EntityArgs,
         /// Quotas to set
-        #[arg(required = true, value_name = "KEY=VALUE", value_parser = super::units::setting)]
+        #[arg(required = true, value_name = "KEY=VALUE", value_parser = crate::shared::units::setting)]
         quotas: Vec<(String, String)>,
     },
     /// Remove quotas

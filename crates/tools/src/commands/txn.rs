@@ -3,12 +3,13 @@
 use ottla_protocol::messages::describe_transactions_response::TransactionState;
 use serde_json::{Value, json};
 
-use super::{Common, check_listing, with_cluster};
 use crate::client::admin::reset::TopicScope;
 use crate::client::admin::transactions::ActiveProducer;
 use crate::client::{Cluster, Coordinator};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
+use crate::shared::common::{Common, with_cluster};
+use crate::shared::requests::check_listing;
 use crate::time::{now_millis, show_duration, show_millis};
 
 const EXAMPLES: &str = "A consumer with isolation.level=read_committed reads only up to the first open transaction of a

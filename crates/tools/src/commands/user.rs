@@ -8,7 +8,6 @@ use ottla_security::sasl::{Hash, Mechanism};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde_json::json;
 
-use super::{Common, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::credentials::UserCredentials;
 use crate::client::admin::validate;
@@ -17,6 +16,7 @@ use crate::failure::{Failure, Outcome, file_error, print_error};
 use crate::io::input::Lines;
 use crate::io::output::Out;
 use crate::scram::{ITERATIONS, ITERATIONS_MAX, credential, parse_mechanism, stable_credential};
+use crate::shared::common::{Common, with_cluster};
 
 const EXAMPLES: &str = "On a terminal, the command prompts for the password; otherwise it reads the first line of standard
 input. The password is never an argument, because other local users could read it.

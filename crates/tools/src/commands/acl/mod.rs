@@ -8,11 +8,11 @@ use ottla_security::{Acl, Filter, MATCH, Permission};
 use serde_json::json;
 
 use self::syntax::{AclRow, ResourceArgs, principal};
-use super::{Common, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::acls::{ANY_FILTER, exact_filter};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::Out;
+use crate::shared::common::{Common, with_cluster};
 
 const EXAMPLES: &str = "\
 An ACL has the form USER OPERATION TYPE NAME. The resource types are topic, group, txn

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::requests::probe;
 use crate::client::Cluster;
-use crate::commands::optional;
 use crate::failure::{Outcome, check, failed, print_error};
 use crate::io::output::{Out, array, cell, show_bytes, table};
+use crate::shared::optional;
+use crate::shared::requests::probe;
 
 /// A summary of a broker's log directories.
 struct Stored {

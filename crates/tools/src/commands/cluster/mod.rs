@@ -1,19 +1,17 @@
 //! `ottla cluster`: inspects the cluster, and drains, balances, repairs and removes nodes.
 
-mod cordon;
-pub(super) mod health;
+mod health;
 mod info;
-pub(super) mod messages;
-pub(super) mod reassign;
+mod reassign;
 mod remove;
 mod replace_disk;
-pub(super) mod requests;
+mod uncordon;
 mod voters;
 
 use ottla_planner::Goal;
 
-use super::{Common, with_cluster};
 use crate::failure::Outcome;
+use crate::shared::common::{Common, with_cluster};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ClusterArgs {
@@ -40,7 +38,7 @@ enum Command {
         how: reassign::Args,
     },
     /// Let a drained broker receive new replicas again
-    #[command(after_help = cordon::EXAMPLES)]
+    #[command(after_help = uncordon::EXAMPLES)]
     Uncordon {
         /// Broker ID
         node: i32,
@@ -63,9 +61,9 @@ pub(crate) fn run(args: ClusterArgs) -> Outcome {
         Command::Drain { nodes, how } => with_cluster(&args.common, async |cluster, out| {
             reassign::run(Goal::Drain(nodes.into_iter().collect()), &how, cluster, out).await
         }),
-        Command::Uncordon { node } => with_cluster(&args.common, async |cluster, out| {
-            cordon::uncordon(node, cluster, out).await
-        }),
+        Command::Uncordon { node } => {
+            with_cluster(&args.common, async |cluster, out| uncordon::run(node, cluster, out).await)
+        }
         Command::Balance(how) => with_cluster(&args.common, async |cluster, out| {
             reassign::run(Goal::Balance, &how, cluster, out).await
         }),

@@ -2,13 +2,13 @@
 
 use ottla_protocol::ErrorCode;
 
-use super::cordon;
-use super::messages::warn;
-use super::requests::retry;
 use super::voters::{Member, Quorum};
 use crate::client::Cluster;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
+use crate::shared::cordon;
+use crate::shared::messages::warn;
+use crate::shared::requests::retry;
 
 pub(super) const EXAMPLES: &str = "\
 Drain and stop the node first. If the command fails, run it again to resume.

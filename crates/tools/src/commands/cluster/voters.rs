@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
 
-use super::messages::list;
-use super::requests::{is_transient, retry};
 use crate::client::Cluster;
 use crate::failure::{Failure, Outcome};
+use crate::shared::messages::list;
+use crate::shared::requests::{is_transient, retry};
 
 /// A member runs if it fetches this long after the observation began. The leader may still handle a dead
 /// member's last fetch during the 500 ms for which it holds a fetch.

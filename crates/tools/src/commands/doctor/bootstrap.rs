@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::Uuid;
 
-use super::Finding;
 use crate::client::{Address, Cluster, Target};
 use crate::failure::Outcome;
+use crate::shared::findings::Finding;
 
 const CHECK: &str = "bootstrap";
 const SEPARATE: &str = "these servers are separate clusters, and a client uses whichever responds first; \

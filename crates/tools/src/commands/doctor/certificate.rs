@@ -11,8 +11,8 @@ use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme};
 
-use super::Finding;
 use crate::client::Address;
+use crate::shared::findings::Finding;
 use crate::time::{now_millis, show_duration, show_millis};
 
 const RENEW: &str = "renew the certificate before it expires and clients reject it";

@@ -2,10 +2,10 @@
 
 use ottla_health::{Assessment, Severity, cause};
 
-use super::{Finding, Verdict};
 use crate::client::Target;
-use crate::commands::cluster::health::take_snapshot;
 use crate::failure::Outcome;
+use crate::shared::findings::{Finding, Verdict};
+use crate::shared::health::take_snapshot;
 
 const PROBABLY_DOWN: &str = "without an active controller, the metadata keeps listing brokers that are down; restore the \
      controller quorum first";

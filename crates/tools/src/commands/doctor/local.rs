@@ -9,8 +9,8 @@ use ottla_server::preflight::{self, Check, Verdict};
 use ottla_server::{Options, RealDisk};
 use ottla_storage::Disk;
 
-use super::Finding;
 use crate::io::output::show_bytes;
+use crate::shared::findings::Finding;
 use crate::time::{now_millis, show_duration, show_millis};
 
 /// The number of fsyncs timed in each directory.

@@ -7,17 +7,16 @@ mod local;
 mod network;
 mod node;
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use ottla_config::{BrokerConfig, SecurityProtocol, keys};
-use serde_json::{Value, json};
 
-use super::Common;
-use crate::args::ConfigArgs;
 use crate::failure::{Failure, Outcome};
-use crate::io::output::{Format, Out, table};
+use crate::io::output::Out;
 use crate::runtime::block_on;
+use crate::shared::common::Common;
+use crate::shared::findings::{Finding, Verdict, show};
+use crate::shared::node_config::ConfigArgs;
 
 pub(crate) const EXAMPLES: &str = "\
 Connects to the brokers and to every advertised address. On the local machine, checks memory, the
@@ -51,81 +50,6 @@ pub(crate) struct DoctorArgs {
     /// 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
-    Ok,
-    Warning,
-    Failed,
-}
-
-impl Verdict {
-    const fn label(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Warning => "WARNING",
-            Self::Failed => "FAILED",
-        }
-    }
-}
-
-#[derive(Debug)]
-pub(super) struct Finding {
-    pub(super) verdict: Verdict,
-    check: &'static str,
-    found: String,
-    advice: Option<&'static str>,
-    /// The health model's cause, if the finding comes from there.
-    cause: Option<String>,
-    /// The node that reported a node-local issue about itself.
-    node: Option<i32>,
-}
-
-impl Finding {
-    pub(super) fn ok(check: &'static str, found: impl Into<String>) -> Self {
-        Self {
-            verdict: Verdict::Ok,
-            check,
-            found: found.into(),
-            advice: None,
-            cause: None,
-            node: None,
-        }
-    }
-
-    pub(super) fn warning(check: &'static str, found: String, advice: &'static str) -> Self {
-        Self { verdict: Verdict::Warning, advice: Some(advice), ..Self::ok(check, found) }
-    }
-
-    pub(super) fn failed(check: &'static str, found: String, advice: &'static str) -> Self {
-        Self { verdict: Verdict::Failed, advice: Some(advice), ..Self::ok(check, found) }
-    }
-
-    /// Creates a finding for a health issue that the node reported. `found` includes the node's advice.
-    pub(super) fn reported(check: &'static str, found: String, is_critical: bool) -> Self {
-        let verdict = if is_critical { Verdict::Failed } else { Verdict::Warning };
-        Self { verdict, ..Self::ok(check, found) }
-    }
-
-    /// Creates a finding for a cause of the health model.
-    fn of_cause(check: &'static str, cause: &str, verdict: Verdict, message: &str) -> Self {
-        Self {
-            verdict,
-            cause: Some(cause.to_owned()),
-            ..Self::ok(check, format!("[{cause}] {message}"))
-        }
-    }
-
-    fn value(&self) -> Value {
-        json!({
-            "result": self.verdict.label(),
-            "check": self.check,
-            "found": self.found,
-            "advice": self.advice,
-            "cause": self.cause,
-        })
-    }
 }
 
 pub(crate) fn run(args: &DoctorArgs) -> Outcome {
@@ -202,28 +126,4 @@ fn directories(args: &ConfigArgs, config: &BrokerConfig) -> Vec<PathBuf> {
     let dirs = ottla_server::all_dirs(config).into_iter();
     let named = args.names_directory();
     dirs.filter(|dir| named || dir.exists()).collect()
-}
-
-pub(super) fn show(findings: &[Finding], out: &mut Out) -> Outcome {
-    let mut rows: Vec<_> = findings.iter().map(Finding::value).collect();
-    if out.format != Format::Table {
-        return out.report(&Value::Array(rows), String::new);
-    }
-    // Show "log-in" as "authentication" in the table. JSON keeps "log-in", because that value is released.
-    for check in rows.iter_mut().filter_map(|row| row.get_mut("check")) {
-        if check.as_str() == Some("log-in") {
-            *check = Value::from("authentication");
-        }
-    }
-    out.text(&table(&["result", "check", "found"], &rows))?;
-    if findings.iter().all(|finding| finding.verdict == Verdict::Ok) {
-        return out.line("\nAll checks passed.");
-    }
-    out.line("")?;
-    let mut shown = BTreeSet::new();
-    let advice = findings
-        .iter()
-        .filter_map(|one| Some((one.cause.as_deref().unwrap_or(one.check), one.advice?)));
-    let mut advice = advice.filter(|pair| shown.insert(*pair));
-    advice.try_for_each(|(check, advice)| out.line(&format!("{check}: {advice}")))
 }

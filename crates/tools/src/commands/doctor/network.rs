@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Finding, bootstrap, certificate};
+use super::{bootstrap, certificate};
 use crate::client::{Address, Cluster, Connection, Target};
 use crate::failure::{Failure, Outcome};
+use crate::shared::findings::Finding;
 
 /// The connection time that counts as slow for a broker in the same data center.
 const SLOW: Duration = Duration::from_millis(200);

@@ -10,8 +10,9 @@ use serde_json::Value;
 use ureq::Agent;
 use ureq::http::{StatusCode, header};
 
-use super::{Finding, cluster};
-use crate::commands::admin_listener::Admin;
+use super::cluster;
+use crate::shared::admin_listener::Admin;
+use crate::shared::findings::Finding;
 use crate::time::{now_millis, show_duration};
 
 /// The response size limit. It suffices because a node keeps a bounded number of health issues.

@@ -9,10 +9,11 @@ use serde_json::json;
 use super::group_not_found;
 use crate::client::Cluster;
 use crate::client::admin::reset::TopicScope;
-use crate::commands::cluster::messages::{list, warn};
-use crate::commands::{all_checked, dry_run, first_failure};
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
+use crate::shared::dry_run;
+use crate::shared::messages::{list, warn};
+use crate::shared::problems::{all_checked, first_failure};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

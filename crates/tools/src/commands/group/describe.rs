@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use super::{group_not_found, lag, queue};
 use crate::client::Cluster;
 use crate::client::admin::groups::{Group, GroupMember};
-use crate::commands::first_failure;
 use crate::failure::{Outcome, print_error};
 use crate::io::output::{Out, array, cell, partition_lists, table};
+use crate::shared::problems::first_failure;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

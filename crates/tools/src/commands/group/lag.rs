@@ -13,10 +13,11 @@ use crate::client::admin::lag::{GroupLag, PartitionLag};
 use crate::client::admin::lag_causes::{LagCause, Observed};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::admin::share_deliveries::{Deliveries, DeliveriesByPartition};
-use crate::commands::{first_failure, optional};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::{CLEAR_SCREEN, Format, Out, array, cell, table};
 use crate::runtime::until_signal;
+use crate::shared::optional;
+use crate::shared::problems::first_failure;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:

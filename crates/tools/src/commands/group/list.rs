@@ -7,11 +7,12 @@ use serde_json::json;
 
 use crate::client::admin::extents::Extents;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::cluster::messages::warn;
-use crate::commands::{first_failure, optional};
 use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::pattern::Pattern;
+use crate::shared::messages::warn;
+use crate::shared::optional;
+use crate::shared::problems::first_failure;
 
 /// Describing the groups gets this fraction of `--timeout-ms`.
 const TIMEOUT_DIVISOR: u32 = 3;

@@ -8,8 +8,8 @@ mod position;
 mod queue;
 mod reset;
 
-use super::{Common, with_cluster};
 use crate::failure::{Failure, Outcome};
+use crate::shared::common::{Common, with_cluster};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct GroupArgs {

@@ -7,9 +7,9 @@ use crate::client::admin::lag::PartitionLag;
 use crate::client::admin::offsets::IsolationLevel;
 use crate::client::consume::RangeReader;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::optional;
 use crate::failure::Outcome;
 use crate::io::output::{array, cell};
+use crate::shared::optional;
 use crate::time::{now_millis, show_duration};
 
 /// The most partitions whose oldest unfinished record is read.

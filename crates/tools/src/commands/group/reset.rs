@@ -8,10 +8,10 @@ use super::position::Position;
 use crate::client::Cluster;
 use crate::client::admin::reset::{OffsetReset, TopicScope};
 use crate::client::admin::validate;
-use crate::commands::dry_run;
 use crate::failure::{Failure, Outcome, failed};
 use crate::io::offsets_file::{file_of, offsets_of};
 use crate::io::output::Out;
+use crate::shared::dry_run;
 
 pub(crate) const EXAMPLES: &str = "\
 Positions:

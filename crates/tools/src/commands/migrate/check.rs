@@ -11,11 +11,11 @@ use ottla_server::preflight::unsupported_feature;
 use super::members::{self, Member};
 use super::{mirror_topics, settings};
 use crate::client::{Cluster, Target};
-use crate::commands::cluster::health;
-use crate::commands::doctor::{Finding, Verdict, show};
-use crate::commands::{Common, with_cluster};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
+use crate::shared::common::{Common, with_cluster};
+use crate::shared::findings::{Finding, Verdict, show};
+use crate::shared::health;
 
 pub(super) const EXAMPLES: &str =
     "The check is read-only. It runs the checks of `ottla start` on the settings that each broker and

@@ -7,8 +7,8 @@ mod mirror_topics;
 mod node;
 mod settings;
 
-use super::Common;
 use crate::failure::Outcome;
+use crate::shared::common::Common;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct MigrateArgs {

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 use super::evidence::{Observer, Stop};
 use super::{members, mirror_topics};
 use crate::client::Cluster;
-use crate::commands::Common;
-use crate::commands::cluster::health::{self, Until};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::Out;
 use crate::runtime::{block_on, until_signal};
+use crate::shared::common::Common;
+use crate::shared::health;
+use crate::shared::health::Until;
 use crate::time::{parse_timeout, show_duration};
 
 pub(super) const EXAMPLES: &str = "Waits until the node is safe to stop, runs --stop with sh, waits until the node is down, and runs

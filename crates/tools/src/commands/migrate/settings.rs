@@ -10,8 +10,8 @@ use ottla_server::preflight::{self, DescribedSetting, Verdict};
 use super::members::Member;
 use crate::client::admin::configs::{ConfigEntry, ConfigResource};
 use crate::client::{Address, Cluster};
-use crate::commands::doctor::Finding;
 use crate::failure::{Failure, Outcome};
+use crate::shared::findings::Finding;
 
 const SETTINGS: &str = "change the setting and restart the node while it still runs Kafka";
 const DOWN: &str = "start the node, or remove it from the cluster, before the migration";

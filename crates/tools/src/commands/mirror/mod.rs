@@ -9,12 +9,13 @@ use std::time::Duration;
 use clap::ArgGroup;
 use ottla_mirror::{Selection, TopicSelection, promote, run, status, verify, wait};
 
-use super::{Common, servers, with_cluster};
 use crate::client::{Cluster, Target};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::pattern::Pattern;
 use crate::profiles::bootstrap_servers;
 use crate::runtime::{block_on, until_signal};
+use crate::shared::common::{Common, with_cluster};
+use crate::shared::servers;
 use crate::time::{now_millis, show_millis};
 
 const EXAMPLES: &str = "The global options name the destination, which must be Ottla. The source is only read. A mirror topic

@@ -7,9 +7,9 @@ use ottla_mirror::verify::{Verification, Verified};
 use ottla_mirror::wait::Arrival;
 use serde_json::{Value, json};
 
-use crate::commands::storage::manifest::warn;
 use crate::failure::{Outcome, failed};
 use crate::io::output::{Out, table};
+use crate::shared::problems::warn;
 use crate::time::show_duration;
 
 pub(super) fn status(status: &Status, by_partition: bool, out: &mut Out) -> Outcome {

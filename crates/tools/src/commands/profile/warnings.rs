@@ -1,9 +1,9 @@
 //! Warns of the settings of a profile that have no effect.
 
 use crate::client_properties::is_known_property;
-use crate::commands::schema::is_registry_property;
 use crate::failure::print_error;
 use crate::properties::Properties;
+use crate::shared::registry::connection::is_registry_property;
 
 /// The settings that commands read from a profile, apart from those of TLS, SASL, providers and the registry.
 const APPLIED: [&str; 7] = [

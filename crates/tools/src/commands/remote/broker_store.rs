@@ -6,11 +6,11 @@ use std::path::Path;
 use ottla_config::Backend;
 use ottla_tiered::StoreFingerprint;
 
-use super::bucket::{Bucket, URL};
-use super::unknown::Unknown;
 use crate::client::Cluster;
 use crate::client::admin::configs::{ConfigEntry, ConfigResource, DescribeConfigsOptions};
 use crate::failure::Outcome;
+use crate::shared::store::bucket::{Bucket, URL};
+use crate::shared::store::unknown::Unknown;
 
 /// The ends of the names of the settings that select a bucket's server. DescribeConfigs hides their values.
 const SERVER_SETTINGS: [&str; 3] = ["endpoint.url", "account.name", "connection.string"];

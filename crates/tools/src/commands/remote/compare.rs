@@ -14,11 +14,11 @@ use ottla_tiered::restore::{
     Agreement, Claim, Digest, Examined, Histories, IndexedSegment, Overlap, Part, StoredSegment,
 };
 
-use super::scan::Scan;
 use crate::client::admin::offsets::IsolationLevel;
 use crate::client::consume::{Fetcher, Next, Sink};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, failed};
+use crate::shared::store::scan::Scan;
 
 const CONCURRENT_COMPARISONS: usize = 2;
 

@@ -3,11 +3,11 @@
 use ottla_tiered::restore::{StoredSegment, StoredTopic, TopicRecord, TopicStatus};
 use serde_json::{Value, json};
 
-use super::bucket::{Bucket, StoreArgs};
-use super::scan::Scan;
-use crate::commands::storage::manifest::require_none;
 use crate::failure::Outcome;
 use crate::io::output::{Out, show_bytes};
+use crate::shared::problems::require_none;
+use crate::shared::store::bucket::{Bucket, StoreArgs};
+use crate::shared::store::scan::Scan;
 use crate::time::show_millis;
 
 pub(super) const EXAMPLES: &str = "\

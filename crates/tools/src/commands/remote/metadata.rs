@@ -14,13 +14,13 @@ use ottla_tiered::MetadataEvent;
 use ottla_tiered::metadata::{decode, encode, partition_for};
 use ottla_tiered::restore::Replay;
 
-use super::bucket::Bucket;
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::consume::{Fetcher, Next, Sink};
 use crate::client::produce::{Producer, ProducerConfig};
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::until_known;
 use crate::failure::{Failure, Outcome, failed};
+use crate::shared::requests::until_known;
+use crate::shared::store::bucket::Bucket;
 use crate::time::now_millis;
 
 /// Well below the size at which the producer would end a batch by itself.

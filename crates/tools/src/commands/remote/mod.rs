@@ -3,31 +3,25 @@
 //! `ottla_tiered::restore` makes the decisions about segments; these modules reach the store and the cluster.
 
 mod broker_store;
-mod bucket;
 mod compare;
 mod list;
 mod metadata;
-pub(super) mod newer;
 mod restore;
-mod scan;
 mod served;
 mod strays;
 mod target;
-pub(super) mod unknown;
 mod verify;
-pub(super) mod watch;
 
 use std::time::{Duration, Instant};
 
-use super::{Common, with_cluster};
 use crate::client::{Cluster, is_retriable};
 use crate::failure::{Outcome, failed};
 use crate::io::output::Out;
 use crate::runtime::block_on;
+use crate::shared::common::{Common, with_cluster};
+use crate::shared::store::bucket;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Bounds the work for a corrupt key or catalog. The controller's limit is lower.
-const PARTITIONS_MAX: i32 = 100_000;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RemoteArgs {

@@ -5,24 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_protocol::Uuid;
 use ottla_tiered::RemoteSegment;
-use ottla_tiered::layout::{CustomMetadata, Layout};
+use ottla_tiered::layout::Layout;
 use ottla_tiered::restore::{LivePartition, StoredTopic};
 
 use super::metadata::MetadataTopic;
-use super::scan::Scan;
 use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
+use crate::shared::store::scan::Scan;
 
 const CONCURRENT_PROBES: usize = 32;
 
 /// The missing and corrupt objects, by segment id.
 pub(super) type Defects = BTreeMap<Uuid, Vec<String>>;
-
-/// Returns the key prefix in a segment's metadata, which brokers prefer to their own.
-pub(super) fn pinned_prefix(segment: &RemoteSegment) -> Option<String> {
-    CustomMetadata::decode(segment.custom_metadata.as_deref()?)?.prefix
-}
 
 /// Returns the served segments of which the listing lacks a key.
 pub(super) fn unlisted<'a>(scan: &Scan<'_>, live: &'a LivePartition<'_>) -> Vec<&'a RemoteSegment> {

@@ -11,13 +11,13 @@ use ottla_tiered::layout::cluster::DIRECTORY;
 use ottla_tiered::restore::{LeaderLog, LivePartition, Replay};
 
 use super::broker_store::BrokerStore;
-use super::bucket::{Bucket, URL};
-use super::scan::Scan;
-use super::unknown::Accepted;
 use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Outcome, check, failed};
+use crate::shared::store::bucket::{Bucket, URL};
+use crate::shared::store::scan::Scan;
+use crate::shared::store::unknown::Accepted;
 
 const TOMBSTONES: &str = "ottla.remote.storage.tombstones";
 /// A setting of the releases that delay deletions after a takeover.

@@ -9,17 +9,18 @@ use ottla_tiered::{RemoteLog, RemoteSegment, SegmentState};
 use serde::Serialize;
 use serde_json::json;
 
-use super::bucket::{Bucket, StoreArgs};
 use super::compare::Comparer;
 use super::metadata::MetadataTopic;
-use super::scan::Scan;
-use super::served::{self, Defects, pinned_prefix};
+use super::served::{self, Defects};
 use super::target::{Brokers, LiveTopic};
-use super::unknown::{Accepted, Unknown};
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::storage::manifest::require_none;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Out, show_bytes, table};
+use crate::shared::problems::require_none;
+use crate::shared::store::bucket::pinned_prefix;
+use crate::shared::store::bucket::{Bucket, StoreArgs};
+use crate::shared::store::scan::Scan;
+use crate::shared::store::unknown::{Accepted, Unknown};
 use crate::time::now_millis;
 
 pub(super) const EXAMPLES: &str = "\

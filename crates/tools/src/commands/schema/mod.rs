@@ -1,27 +1,21 @@
 //! `ottla schema`: manages the built-in schema registry, or any other with Confluent's API.
 
-mod connection;
-mod file;
 mod import;
 mod inventory;
-pub(super) mod plain;
-pub(super) mod records;
 mod rest;
 mod source;
 mod takeover;
-mod unframed;
 
 use ottla_schema::records::{Client, encode_subject};
 use serde_json::{Map, Value, json};
 
-pub(super) use self::connection::is_registry_property;
-use self::connection::{RegistryArgs, call};
-use self::file::SchemaFile;
-use super::Common;
 use crate::client::incompatibility;
 use crate::failure::{Outcome, failed};
 use crate::io::output::{Out, array, cell};
 use crate::runtime::block_on;
+use crate::shared::common::Common;
+use crate::shared::registry::connection::{RegistryArgs, call};
+use crate::shared::registry::file::SchemaFile;
 
 const EXAMPLES: &str = "Examples:
   ottla schema register orders-value order.avsc

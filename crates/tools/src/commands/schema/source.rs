@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use ottla_schema::records::Client;
 
-use super::connection::{PREFIX, SOURCE, TOKEN, USER_INFO};
 use super::rest::Remote;
 use crate::client::http;
 use crate::failure::{Failure, Outcome, failed};
 use crate::properties::Properties;
+use crate::shared::registry::connection::{PREFIX, SOURCE, TOKEN, USER_INFO};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SourceArgs {

@@ -15,15 +15,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::capture::{self, Log};
-use super::files::{
-    Checksum, Checksums, Listing, check_empty, check_space, create_dir, create_log_dir, discard,
-};
-use super::manifest::{self, check_skipped, incomplete_note, warn, warn_incomplete};
 use super::{replicas, segments, tiered};
-use crate::args::ConfigArgs;
 use crate::failure::{Failure, Outcome, failed, file_error};
 use crate::io::output::{Out, show_bytes};
 use crate::io::progress::Progress;
+use crate::shared::backup::files::{
+    Checksum, Checksums, Listing, check_empty, check_space, create_dir, create_log_dir, discard,
+};
+use crate::shared::backup::manifest::{self, check_skipped, incomplete_note, warn_incomplete};
+use crate::shared::node_config::ConfigArgs;
+use crate::shared::problems::warn;
 use crate::time::{now_millis, show_millis};
 
 pub(crate) const EXAMPLES: &str = "\
@@ -154,7 +155,7 @@ fn find_sources(
         }
     }
     let Some(first) = sources.first() else {
-        crate::commands::first_failure(failures)?;
+        crate::shared::problems::first_failure(failures)?;
         return Err(Failure::Failed("the configuration lists no log directories".to_owned()));
     };
     let node = |source: &Source| {

@@ -4,7 +4,7 @@ use ottla_config::{BrokerConfig, TopicSettings};
 use ottla_metadata::{ConfigResource, Image};
 
 use super::backup::Manifest;
-use crate::commands::cluster::messages::list;
+use crate::shared::messages::list;
 use crate::time::{now_millis, parse_time, show_millis};
 
 /// Lists the topics with a time limit, the shortest first.

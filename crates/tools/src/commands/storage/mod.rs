@@ -1,13 +1,13 @@
 //! `ottla storage`: formats, inspects, backs up, restores and recovers log directories.
 
-pub(crate) mod backup;
+mod args;
+mod backup;
 mod capture;
 mod expiry;
-pub(crate) mod files;
-pub(crate) mod manifest;
-pub(crate) mod recover;
+mod newer;
+mod recover;
 mod replicas;
-pub(crate) mod restore;
+mod restore;
 mod segments;
 mod tiered;
 
@@ -17,10 +17,13 @@ use ottla_server::{Format, RealDisk};
 use ottla_storage::dirs::MetaProperties;
 use serde_json::json;
 
-use crate::args::{ConfigArgs, FormatArgs, StandaloneArgs, StorageArgs, StorageCommand};
+pub(crate) use self::args::StorageArgs;
+use self::args::{FormatArgs, StandaloneArgs, StorageCommand};
 use crate::failure::{Failure, Outcome, failed, print_error};
 use crate::io::output::Out;
 use crate::scram::parse_add_scram;
+use crate::shared::node_config::ConfigArgs;
+use crate::shared::problems::warn;
 use crate::storage_format::{first_voters, levels};
 
 pub(crate) fn run(args: StorageArgs) -> Outcome {
@@ -106,7 +109,7 @@ fn standalone(args: &StandaloneArgs, out: &mut Out) -> Outcome {
     let config = args.config.load()?;
     let found = ottla_server::stand_alone(&config, args.execute).map_err(failed)?;
     if config.has_tiered_storage() {
-        manifest::warn(&[
+        warn(&[
             "brokers may delete remote segments by the retention settings in this node's metadata log; \
              if another controller may have had a longer log, back up the remote storage before you \
              start the node"

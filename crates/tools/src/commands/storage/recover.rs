@@ -12,9 +12,9 @@ use ottla_server::{Options, stopped_node};
 use serde_json::{Value, json};
 
 use super::tiered;
-use crate::commands::remote::watch;
 use crate::failure::{Failure, Outcome, failed};
 use crate::io::output::Out;
+use crate::shared::store::watch;
 
 pub(crate) const EXAMPLES: &str = "\
 Stop all nodes first, and include every controller and broker that survives. Nothing is deleted, and
@@ -45,7 +45,7 @@ pub(crate) struct RecoverArgs {
     #[arg(long, value_name = "IDS", value_delimiter = ',', conflicts_with = "collect")]
     without: Vec<i32>,
     /// How long the existing remote segments outlast retention and topic deletion
-    #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "from", value_parser = crate::commands::units::deletion_delay)]
+    #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "from", value_parser = crate::shared::units::deletion_delay)]
     deletion_delay: Duration,
     /// Apply the plan instead of only showing it
     #[arg(long)]

@@ -15,17 +15,18 @@ use ottla_storage::dirs::{META_PROPERTIES, METADATA_LOG, MetaProperties};
 use serde_json::json;
 
 use super::backup::{MANIFEST, Manifest};
-use super::files::{
-    Checksum, Listing, check_empty, check_space, create_dir, create_log_dir, discard, sync,
-};
-use super::manifest::{self, check_defects, incomplete_note, warn, warn_incomplete};
 use super::{expiry, segments, tiered};
-use crate::args::ConfigArgs;
-use crate::commands::remote::unknown::Accepted;
-use crate::commands::remote::watch;
 use crate::failure::{Failure, Outcome, failed, file_error, print_error};
 use crate::io::output::{Out, show_bytes};
 use crate::io::progress::Progress;
+use crate::shared::backup::files::{
+    Checksum, Listing, check_empty, check_space, create_dir, create_log_dir, discard, sync,
+};
+use crate::shared::backup::manifest::{self, check_defects, incomplete_note, warn_incomplete};
+use crate::shared::node_config::ConfigArgs;
+use crate::shared::problems::warn;
+use crate::shared::store::unknown::Accepted;
+use crate::shared::store::watch;
 
 pub(crate) const EXAMPLES: &str = "\
 The command verifies the whole backup before it writes anything. The log directories must be empty
@@ -64,7 +65,7 @@ pub(crate) struct RestoreArgs {
     )]
     ignore_running_cluster: Option<String>,
     /// How long the existing remote segments outlast retention and topic deletion
-    #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "verify_only", value_parser = crate::commands::units::deletion_delay)]
+    #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "verify_only", value_parser = crate::shared::units::deletion_delay)]
     deletion_delay: Duration,
     #[command(flatten)]
     accepted: Accepted,

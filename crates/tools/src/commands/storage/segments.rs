@@ -7,8 +7,8 @@ use std::path::Path;
 
 use ottla_protocol::records::{BatchView, LegacyMessage, MAGIC_END, entry_bounds, magic_of};
 
-use super::files::Listing;
 use crate::logdump::segment::Entries;
+use crate::shared::backup::files::Listing;
 
 /// The result of scanning a backup's batches.
 #[derive(Debug, Default)]

@@ -16,12 +16,13 @@ use ottla_server::recovery::Plan;
 use ottla_storage::dirs::{META_PROPERTIES, MetaProperties, PARTITION_METADATA, PartitionMetadata};
 
 use super::backup::Manifest;
-use super::files::Listing;
-use crate::commands::cluster::messages::list;
-use crate::commands::remote::unknown::{Accepted, Unknown};
-use crate::commands::remote::{newer, watch};
+use super::newer;
 use crate::failure::{Failure, Outcome};
 use crate::runtime::block_on;
+use crate::shared::backup::files::Listing;
+use crate::shared::messages::list;
+use crate::shared::store::unknown::{Accepted, Unknown};
+use crate::shared::store::watch;
 use crate::time::{now_millis, show_millis};
 
 /// The names of the tiered topics.

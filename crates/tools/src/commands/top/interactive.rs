@@ -12,9 +12,9 @@ use super::keys::{Decoder, Key};
 use super::screen::Screen;
 use super::snapshot::Snapshot;
 use super::terminal::Terminal;
-use crate::commands::admin_listener::Admin;
 use crate::failure::{Failure, Outcome, failed};
 use crate::runtime::{block_on, until_signal};
+use crate::shared::admin_listener::Admin;
 
 const SIGHUP: u8 = 1;
 const SIGINT: u8 = 2;

@@ -12,10 +12,10 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use self::snapshot::Snapshot;
-use super::admin_listener::{Admin, local_address};
-use super::servers::ClientArgs;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
+use crate::shared::admin_listener::{Admin, local_address};
+use crate::shared::servers::ClientArgs;
 
 pub(crate) const EXAMPLES: &str =
     "Reads cluster-wide metrics from the console of one node. If the node requires authentication,

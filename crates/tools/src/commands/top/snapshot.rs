@@ -5,9 +5,9 @@
 use ottla_console::api::Page;
 use serde_json::{Value, from_value};
 
-use crate::commands::admin_listener::Admin;
 use crate::failure::{Outcome, failed};
 use crate::io::output::array;
+use crate::shared::admin_listener::Admin;
 
 /// The most rows of each list, which is the console's largest page.
 const ROWS_MAX: usize = 500;

@@ -6,10 +6,11 @@ use super::properties::agreed;
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
 use crate::client_properties::invalid_value;
-use crate::commands::{config, min_isr};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::input::key_value;
 use crate::io::output::Out;
+use crate::shared::min_isr;
+use crate::shared::settings::check_known;
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic alter orders -p 24
@@ -58,7 +59,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let current = cluster.topic_without_waiting(&args.topic).await?.partitions.len();
     let growth = partitions.filter(|count| usize::try_from(*count) != Ok(current));
     let resource = ConfigResource::topic(&args.topic);
-    config::check_known(&resource, &args.unset, cluster).await?;
+    check_known(&resource, &args.unset, cluster).await?;
     if !args.allow_below_min_isr {
         min_isr::check(cluster, &resource, &changes).await?;
     }

@@ -9,7 +9,6 @@ use super::properties::PropertyArgs;
 use crate::client::Cluster;
 use crate::client::filter::RecordFilter;
 use crate::client_properties::Client;
-use crate::commands::schema::records::{DecodeArgs, Decoder};
 use crate::failure::Outcome;
 use crate::io::consume::{End, Start, Stop, Subscription, read_topics};
 use crate::io::input::key_value;
@@ -17,6 +16,7 @@ use crate::io::output::Out;
 use crate::io::progress::Progress;
 use crate::io::template::Template;
 use crate::properties::Properties;
+use crate::shared::registry::records::{DecodeArgs, Decoder};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic consume orders                      # all current records

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use super::differences;
 use crate::client::Cluster;
 use crate::client::admin::topics::NewTopic;
-use crate::commands::{all_checked, first_failure};
 use crate::failure::{Outcome, check, failed};
 use crate::io::input::key_value;
 use crate::io::output::{Out, cell};
+use crate::shared::problems::{all_checked, first_failure};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic create orders payments

@@ -9,11 +9,12 @@ use serde_json::json;
 
 use crate::client::admin::extents::Extent;
 use crate::client::{Cluster, topic_names, topic_not_found};
-use crate::commands::cluster::messages::warn;
-use crate::commands::{all_checked, dry_run, first_failure, optional};
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
+use crate::shared::messages::warn;
+use crate::shared::problems::{all_checked, first_failure};
+use crate::shared::{dry_run, optional};
 
 pub(super) const EXAMPLES: &str = "Examples:
   ottla topic delete orders

@@ -10,9 +10,9 @@ use super::tiering::{self, Sizes};
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::optional;
 use crate::failure::Outcome;
 use crate::io::output::{Out, array, cell, table};
+use crate::shared::optional;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -6,9 +6,9 @@ use ottla_security::Operation;
 use crate::client::Cluster;
 use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::topics::NewTopic;
-use crate::commands::cluster::messages::warn;
-use crate::commands::optional;
 use crate::failure::Outcome;
+use crate::shared::messages::warn;
+use crate::shared::optional;
 
 /// Warns of each topic that differs from its options. It skips what the user may not describe.
 pub(super) async fn warn_of(topics: &[&NewTopic<'_>], cluster: &mut Cluster) {

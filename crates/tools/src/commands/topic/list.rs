@@ -10,11 +10,11 @@ use super::tiering::{self, Sizes};
 use super::total;
 use crate::client::admin::extents::Extent;
 use crate::client::{Cluster, topic_names};
-use crate::commands::cluster::messages::warn;
-use crate::commands::optional;
 use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::pattern::Pattern;
+use crate::shared::messages::warn;
+use crate::shared::optional;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -20,13 +20,15 @@ mod trim_prefix;
 use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 
-use super::Common;
-use super::units::plain_value;
 use crate::client::TopicPartition;
+use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::extents::{Extent, Extents};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::runtime::with_connection;
+use crate::shared::common::Common;
+use crate::shared::settings::{self, Listing};
+use crate::shared::units::plain_value;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TopicArgs {
@@ -111,7 +113,8 @@ pub(crate) fn run(args: TopicArgs) -> Outcome {
         Command::Describe(args) => describe::run(&args, cluster, out).await,
         Command::Alter(args) => alter::run(&args, cluster, out).await,
         Command::Configuration(Configuration::List { topic }) => {
-            super::config::list_topic(topic, cluster, out).await
+            let listing = Listing { includes_defaults: true, includes_doc: false };
+            settings::list(&ConfigResource::topic(&topic), listing, cluster, out).await
         }
         Command::Replicas(args) => replicas::run(&args, cluster, out).await,
         Command::Delete(args) => delete::run(&args, cluster, out).await,

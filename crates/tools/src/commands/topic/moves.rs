@@ -8,7 +8,7 @@ use ottla_protocol::messages::metadata_response::{
 
 use crate::client::admin::reassignments::PartitionReassignment;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::optional;
+use crate::shared::optional;
 
 /// The ongoing reassignments. If they are unavailable, a moving partition counts as under-replicated.
 #[derive(Debug, Default)]

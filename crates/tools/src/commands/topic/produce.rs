@@ -16,8 +16,6 @@ use super::properties::PropertyArgs;
 use crate::client::produce::Producer;
 use crate::client::{Cluster, TopicPartition};
 use crate::client_properties::Client;
-use crate::commands::schema::plain::SubjectCheck;
-use crate::commands::schema::records::{EncodeArgs, Encoders};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::input::{Lines, find_bytes, key_value};
 use crate::io::line_reader::Reader;
@@ -25,6 +23,8 @@ use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
 use crate::io::record::{Line, from_json};
 use crate::properties::Properties;
+use crate::shared::registry::plain::SubjectCheck;
+use crate::shared::registry::records::{EncodeArgs, Encoders};
 use crate::time::{is_mistyped_time, now_millis, show_millis};
 
 pub(crate) const EXAMPLES: &str = "Examples:

@@ -3,9 +3,9 @@
 
 use crate::client::{Access, Cluster, Target};
 use crate::client_properties::{Client, Rule, Values, check_value, invalid_value, rows};
-use crate::commands::schema::is_registry_property;
 use crate::failure::{Failure, Outcome, failed, print_error};
 use crate::properties::Properties;
+use crate::shared::registry::connection::is_registry_property;
 
 /// The properties that apply only to the `kafka-*` tools, which create topics and wait for them.
 const KAFKA_TOOLS_ONLY: [&str; 2] = ["allow.auto.create.topics", "max.block.ms"];

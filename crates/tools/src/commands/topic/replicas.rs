@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource, ConfigType};
-use crate::commands::cluster::messages::{list, warn};
-use crate::commands::cluster::reassign::{self, Job, Status};
-use crate::commands::cluster::requests::retry;
-use crate::commands::min_isr;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
 use crate::runtime::until_signal;
+use crate::shared::messages::{list, warn};
+use crate::shared::min_isr;
+use crate::shared::reassign::{self, Job, Status};
+use crate::shared::requests::retry;
 use crate::time::parse_timeout;
 
 pub(super) const EXAMPLES: &str = "Examples:

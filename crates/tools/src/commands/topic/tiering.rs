@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use crate::client::admin::tiering::Tiers;
 use crate::client::{Cluster, TopicPartition, topic_names};
-use crate::commands::cluster::messages::warn;
-use crate::commands::cluster::requests::probe;
 use crate::failure::{Outcome, failed};
 use crate::io::output::{show_bytes, table};
+use crate::shared::messages::warn;
+use crate::shared::requests::probe;
 
 pub(super) const ENABLE: &str = "remote.storage.enable";
 

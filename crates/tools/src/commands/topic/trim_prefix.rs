@@ -8,9 +8,10 @@ use serde_json::json;
 
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::{dry_run, first_failure};
 use crate::failure::{Outcome, check, failed};
 use crate::io::output::Out;
+use crate::shared::dry_run;
+use crate::shared::problems::first_failure;
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic trim-prefix orders --offset 1000 -p 0       # a dry run

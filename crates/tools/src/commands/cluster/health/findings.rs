@@ -4,7 +4,7 @@ use ottla_health::{Assessment, Finding, Severity};
 use serde_json::{Value, json};
 
 use crate::client::text::escape;
-use crate::commands::cluster::messages::list;
+use crate::shared::messages::list;
 
 pub(super) fn text(assessment: &Assessment) -> String {
     let (clients, problems): (Vec<_>, Vec<_>) =

@@ -1,22 +1,16 @@
 //! `ottla cluster health`: checks the cluster once, or polls until it is healthy or a node is safe to stop.
 
-mod diagnose;
 mod findings;
-mod maintenance;
 mod report;
-mod snapshot;
 mod versions;
 
 use std::time::{Duration, Instant};
 
-use ottla_protocol::ErrorCode;
-
-use self::snapshot::Snapshot;
-use crate::client::{Cluster, Target, is_retriable};
-use crate::commands::Common;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::runtime::{block_on, until_signal};
+use crate::shared::common::Common;
+use crate::shared::health::{Until, take_snapshot, wait};
 use crate::time::{parse_timeout, show_duration};
 
 pub(super) const EXAMPLES: &str = "\
@@ -27,9 +21,6 @@ Examples:
 
 Exit codes: 0 healthy, also with warnings (with --node: safe to stop), 1 unhealthy or unknown (with
 --node: not safe to stop), 3 no broker reachable, 4 node not found.";
-
-/// The polling interval.
-const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -81,85 +72,4 @@ fn add_wait_time(started: Instant, failure: Failure) -> Failure {
         }
         other => other,
     }
-}
-
-/// Takes a snapshot through any responding broker, and updates `target` with the cluster's brokers.
-pub(in crate::commands) async fn take_snapshot(target: &mut Target) -> Outcome<Snapshot> {
-    let mut cluster = snapshot::connect(target).await?;
-    let found = snapshot::take(&mut cluster).await;
-    target.brokers = cluster.addresses();
-    found
-}
-
-/// Polls until the condition holds or `timeout` expires, and returns the last snapshot. Each poll reconnects,
-/// because the broker that served the previous poll may be restarting.
-async fn wait(until: Until, mut target: Target, timeout: Duration) -> Outcome<Snapshot> {
-    let (started, one) = (Instant::now(), target.timeout);
-    loop {
-        target.timeout = one.min(timeout.saturating_sub(started.elapsed()).max(PAUSE));
-        let found = take_snapshot(&mut target).await;
-        let is_over = started.elapsed() + PAUSE > timeout;
-        match found {
-            Ok(found) if is_over || until.is_met(&found) => return Ok(found),
-            Err(failure) if is_over || !is_transient(&failure) => return Err(failure),
-            _ => tokio::time::sleep(PAUSE).await,
-        }
-    }
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(in crate::commands) enum Until {
-    Healthy,
-    /// This node can stop without harming availability.
-    SafeToStop(i32),
-    /// This node is running and all its replicas are in sync.
-    CaughtUp(i32),
-}
-
-impl Until {
-    fn is_met(self, snapshot: &Snapshot) -> bool {
-        match self {
-            Self::Healthy => report::is_healthy(None, snapshot),
-            Self::SafeToStop(node) => report::is_healthy(Some(node), snapshot),
-            Self::CaughtUp(node) => snapshot.state.is_caught_up(node),
-        }
-    }
-
-    /// The error message for a wait that timed out.
-    fn timeout_message(self) -> String {
-        match self {
-            Self::Healthy => {
-                "the cluster is unhealthy; run `ottla cluster health` for details".to_owned()
-            }
-            Self::SafeToStop(node) => format!(
-                "node {node} is not safe to stop; run `ottla cluster health --node {node}` for \
-                 details"
-            ),
-            Self::CaughtUp(node) => {
-                format!("node {node} has not caught up yet; run `ottla cluster health` for details")
-            }
-        }
-    }
-}
-
-/// Waits until the condition holds. Returns [`Failure::Failed`] on timeout; the caller must then stop.
-pub(in crate::commands) async fn wait_for(
-    until: Until,
-    target: Target,
-    timeout: Duration,
-) -> Outcome {
-    let found = wait(until, target, timeout).await?;
-    if until.is_met(&found) { Ok(()) } else { Err(Failure::Failed(until.timeout_message())) }
-}
-
-/// Counts the partitions that have no leader, or have a replica that is out of sync or down.
-pub(in crate::commands) async fn problems(cluster: &mut Cluster) -> Outcome<usize> {
-    let snapshot = snapshot::take(cluster).await?;
-    let parts = snapshot.state.partitions.iter();
-    Ok(parts.filter(|part| part.leader < 0 || !part.missing.is_empty()).count())
-}
-
-/// Whether the failure is expected while nodes restart.
-fn is_transient(failure: &Failure) -> bool {
-    is_retriable(failure) || failure.code() == Some(ErrorCode::RequestTimedOut)
 }

@@ -9,27 +9,17 @@ use ottla_health::{
 };
 use serde_json::{Value, json};
 
-use super::snapshot::Snapshot;
 use super::{findings, versions};
 use crate::client::text::escape;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Out, show_bytes, table};
+use crate::shared::health::is_safe_to_stop;
+use crate::shared::health::snapshot::Snapshot;
 
 /// The maximum number of partition rows in the table.
 const LINES_MAX: usize = 20;
 /// The maximum number of topics or partition ranges listed in one line.
 const NAMED_MAX: usize = 3;
-
-/// Whether `node` is safe to stop or, without a node, whether the whole cluster is healthy.
-pub(super) fn is_healthy(node: Option<i32>, snapshot: &Snapshot) -> bool {
-    match node {
-        // An unknown node counts as safe to stop.
-        Some(node) => stop_impact(&snapshot.state)
-            .get(&node)
-            .is_none_or(|impact| is_safe_to_stop(node, impact, &snapshot.state)),
-        None => snapshot.assess().is_healthy(),
-    }
-}
 
 /// Prints the health report of one node or of the cluster. Returns [`Failure::Failed`] if it found a problem.
 pub(super) fn show(node: Option<i32>, snapshot: &Snapshot, out: &mut Out) -> Outcome {
@@ -53,11 +43,6 @@ pub(super) fn show(node: Option<i32>, snapshot: &Snapshot, out: &mut Out) -> Out
     }
     let why = describe_impact(impact, obstacle.as_deref());
     Err(Failure::Failed(format!("node {node} is not safe to stop: {why}")))
-}
-
-/// Whether the cluster can do without the node, and would not lose a working node for good.
-fn is_safe_to_stop(node: i32, impact: &StopImpact, cluster: &ClusterState) -> bool {
-    impact.is_none() && !restart::obstacle(cluster, node).is_some_and(|it| it.is_serving)
 }
 
 fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {

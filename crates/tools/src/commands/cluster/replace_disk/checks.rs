@@ -7,10 +7,10 @@ use ottla_config::{Backend, BrokerConfig, RemoteStorageConfig, Server};
 
 use super::Args;
 use crate::client::Cluster;
-use crate::commands::cluster::messages::{list, warn};
-use crate::commands::cluster::requests::retry;
 use crate::commands::cluster::voters::Quorum;
 use crate::failure::{Failure, Outcome, failed};
+use crate::shared::messages::{list, warn};
+use crate::shared::requests::retry;
 
 const PAUSE: Duration = Duration::from_millis(250);
 

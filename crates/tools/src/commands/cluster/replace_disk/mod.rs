@@ -14,15 +14,15 @@ use ottla_protocol::messages::add_raft_voter_request::Listener;
 use ottla_protocol::{ErrorCode, Uuid};
 use serde_json::json;
 
-use super::health::{self, Until};
-use super::messages::say;
 use super::remove::remove_voter;
-use super::requests::{is_transient, retry};
 use super::voters::{Member, Quorum};
-use crate::args::ConfigArgs;
 use crate::client::{Cluster, Target};
 use crate::failure::{Failure, Outcome, failed};
 use crate::io::output::Out;
+use crate::shared::health::{self, Until};
+use crate::shared::messages::say;
+use crate::shared::node_config::ConfigArgs;
+use crate::shared::requests::{is_transient, retry};
 use crate::time::parse_timeout;
 
 pub(super) const EXAMPLES: &str = "\

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use ottla_tiered::restore::{Chain, TopicRecord, TopicStatus};
 
-use super::super::unknown::Unknown;
-use super::super::watch;
 use super::Restore;
 use super::plan::Plan;
 use super::report::TopicReport;
-use crate::commands::cluster::messages::list;
 use crate::failure::Outcome;
+use crate::shared::messages::list;
+use crate::shared::store::unknown::Unknown;
+use crate::shared::store::watch;
 
 pub(super) async fn check(
     restore: &mut Restore<'_>,

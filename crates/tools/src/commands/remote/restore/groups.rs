@@ -7,8 +7,8 @@ use serde::Serialize;
 use super::plan::Plan;
 use super::report::TopicReport;
 use crate::client::{Cluster, TopicPartition, is_retriable};
-use crate::commands::until_known;
 use crate::failure::Outcome;
+use crate::shared::requests::until_known;
 
 /// The offsets in one request, which must fit into one batch of the offsets topic.
 const OFFSETS_PER_REQUEST_MAX: usize = 500;

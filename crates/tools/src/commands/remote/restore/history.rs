@@ -12,10 +12,10 @@ use ottla_tiered::restore::{
 };
 
 use super::super::compare::Comparer;
-use super::super::scan::Scan;
 use super::{Args, Restore};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
+use crate::shared::store::scan::Scan;
 use crate::time::show_millis;
 
 /// The most histories that a conflict offers.

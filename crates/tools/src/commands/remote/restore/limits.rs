@@ -8,8 +8,8 @@ use super::super::target::LiveTopic;
 use super::{Restore, plan};
 use crate::client::Cluster;
 use crate::client::admin::topics::NewTopic;
-use crate::commands::storage::manifest::require_none;
 use crate::failure::{self, Outcome};
+use crate::shared::problems::require_none;
 
 /// Fails if a topic that the restore would create violates a limit. Each topic's plan reports any other rejection.
 pub(super) async fn check(

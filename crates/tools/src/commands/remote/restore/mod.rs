@@ -35,15 +35,15 @@ use ottla_tiered::restore::TopicRecord;
 
 use self::plan::Plan;
 use self::report::{Report, State, TopicReport};
-use super::bucket::{Bucket, StoreArgs};
 use super::metadata::MetadataTopic;
 use super::target::{Brokers, LiveTopic};
-use super::unknown::Accepted;
 use crate::client::Cluster;
-use crate::commands::storage::manifest::require_none;
 use crate::failure::{Outcome, print_error};
 use crate::io::output::Out;
 use crate::runtime::until_signal;
+use crate::shared::problems::require_none;
+use crate::shared::store::bucket::{Bucket, StoreArgs};
+use crate::shared::store::unknown::Accepted;
 
 pub(super) const EXAMPLES: &str = "\
 Records keep their offsets, and segments stay in the store. The cluster must use the same bucket. By
@@ -90,7 +90,7 @@ pub(super) struct Args {
     )]
     fence_running_cluster: Option<String>,
     /// How long after the takeover the restored objects outlast retention and topic deletion
-    #[arg(long, value_name = "DURATION", default_value = "3d", requires = "take_ownership", value_parser = crate::commands::units::deletion_delay)]
+    #[arg(long, value_name = "DURATION", default_value = "3d", requires = "take_ownership", value_parser = crate::shared::units::deletion_delay)]
     deletion_delay: Duration,
     /// Restore a single topic read-only under this name; group offsets are not restored
     #[arg(long = "as", value_name = "NAME")]
@@ -102,7 +102,7 @@ pub(super) struct Args {
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
     /// Override a topic setting; may be repeated
-    #[arg(long = "topic-config", value_name = "KEY=VALUE", value_parser = crate::commands::units::setting)]
+    #[arg(long = "topic-config", value_name = "KEY=VALUE", value_parser = crate::shared::units::setting)]
     topic_configs: Vec<(String, String)>,
     /// Download all segments and indexes, and verify them
     #[arg(long)]

@@ -11,16 +11,17 @@ use ottla_protocol::ids::Timestamp;
 use ottla_tiered::layout::cluster::{IDENTITY, Takeover};
 use ottla_tiered::restore::{StoredSegment, StoredTopic, TopicRecord};
 
-use super::super::bucket::Bucket;
 use super::super::target::Brokers;
-use super::super::unknown::Unknown;
-use super::super::{wait_for, watch};
+use super::super::wait_for;
 use super::plan::Plan;
 use super::{Args, Restore};
 use crate::client::Cluster;
-use crate::commands::cluster::messages::warn;
 use crate::failure::Outcome;
 use crate::io::output::show_bytes;
+use crate::shared::messages::warn;
+use crate::shared::store::bucket::Bucket;
+use crate::shared::store::unknown::Unknown;
+use crate::shared::store::watch;
 use crate::time::show_millis;
 
 /// The name of an owner that writes no catalog, such as a Kafka cluster.

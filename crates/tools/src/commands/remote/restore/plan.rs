@@ -9,8 +9,6 @@ use ottla_tiered::layout::SegmentFlags;
 use ottla_tiered::restore::{Chain, LEADER_EPOCH_MARGIN, Replay, TopicRecord, rank};
 use ring::digest::{SHA256, digest};
 
-use super::super::PARTITIONS_MAX;
-use super::super::scan::Scan;
 use super::super::target::LiveTopic;
 use super::report::TopicReport;
 use super::topics::Definition;
@@ -18,6 +16,8 @@ use super::{Restore, groups, history, ownership, settings};
 use crate::client::Cluster;
 use crate::client::text::shell_word;
 use crate::failure::{Failure, Outcome};
+use crate::shared::store::PARTITIONS_MAX;
+use crate::shared::store::scan::Scan;
 use crate::time::{now_millis, show_millis};
 
 const CONCURRENT_PARTITIONS: usize = 8;

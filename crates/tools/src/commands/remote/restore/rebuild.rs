@@ -2,13 +2,14 @@
 
 use ottla_tiered::restore::{LivePartition, TargetTopic, TopicRecord};
 
-use super::super::scan::Scan;
 use super::super::served;
 use super::super::target::LiveTopic;
 use super::report::{PartitionReport, State, TopicReport};
 use super::{Args, Restore, history, ownership, topics, undo};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
+use crate::shared::store::bucket::pinned_prefix;
+use crate::shared::store::scan::Scan;
 
 /// Adds the intact segments even if others are lost: that takes nothing away, and can be repeated.
 pub(super) async fn run(
@@ -105,8 +106,7 @@ async fn missing_objects(
         false => served::unlisted(scan, live),
     };
     // The segments under the brokers' own, other prefix are no part of this restore.
-    segments
-        .retain(|it| !restore.brokers.use_other_prefix() || served::pinned_prefix(it).is_some());
+    segments.retain(|it| !restore.brokers.use_other_prefix() || pinned_prefix(it).is_some());
     let mut defects = served::probe(scan, &segments).await?;
     if defects.values().any(|it| !it.is_empty()) || !live.forgotten().1.damage.is_empty() {
         served::refresh(cluster, &mut restore.metadata, (topic.id, name), live).await?;

@@ -6,15 +6,15 @@ use ottla_metadata::RemoteTombstone;
 use ottla_protocol::Uuid;
 use ottla_tiered::restore::{Catalog, StoredTopic, TopicRecord, TopicStatus};
 
-use super::super::bucket::Bucket;
 use super::super::target::{Brokers, LiveTopic};
-use super::super::unknown::Unknown;
 use super::Args;
 use super::history::Choice;
 use super::report::Report;
 use crate::client::Cluster;
-use crate::commands::cluster::messages::list;
 use crate::failure::{Failure, Outcome, failed};
+use crate::shared::messages::list;
+use crate::shared::store::bucket::Bucket;
+use crate::shared::store::unknown::Unknown;
 
 /// The ids of the cluster's topics.
 pub(super) struct Existing {

@@ -15,8 +15,8 @@ use super::super::wait_for;
 use super::{Restore, settings};
 use crate::client::Cluster;
 use crate::client::admin::topics::NewTopic;
-use crate::commands::storage::manifest::warn;
 use crate::failure::{Outcome, check, failed};
+use crate::shared::problems::warn;
 
 /// An empty tiered topic, for which the brokers create the metadata topic.
 const TRIGGER: &str = "ottla-remote-restore-setup";

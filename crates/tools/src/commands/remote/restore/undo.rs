@@ -10,16 +10,16 @@ use ottla_tiered::restore::{
     Examined, LEADER_EPOCH_MARGIN, Replay, TopicRecord, TopicStatus, rank,
 };
 
-use super::super::PARTITIONS_MAX;
-use super::super::bucket::Bucket;
-use super::super::scan::Scan;
 use super::super::target::LiveTopic;
-use super::super::unknown::Unknown;
-use super::super::watch;
 use super::report::TopicReport;
 use super::{Restore, ownership};
 use crate::client::Cluster;
 use crate::failure::Outcome;
+use crate::shared::store::PARTITIONS_MAX;
+use crate::shared::store::bucket::Bucket;
+use crate::shared::store::scan::Scan;
+use crate::shared::store::unknown::Unknown;
+use crate::shared::store::watch;
 
 /// The description at the command's start, and two later ones.
 const DESCRIPTIONS_NEEDED: usize = 3;

@@ -10,11 +10,11 @@ use ottla_tiered::restore::{LivePartition, Part, Replay, StoredSegment};
 use ottla_tiered::{RemoteSegment, SegmentState};
 use serde::Serialize;
 
-use super::super::bucket::Bucket;
-use super::super::scan::Scan;
 use super::super::target::{Brokers, LiveTopic};
 use crate::client::Cluster;
 use crate::failure::Outcome;
+use crate::shared::store::bucket::Bucket;
+use crate::shared::store::scan::Scan;
 use crate::time::now_millis;
 
 /// How long an unfinished upload counts as in progress.

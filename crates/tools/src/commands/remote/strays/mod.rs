@@ -12,14 +12,14 @@ use ottla_tiered::{MetadataEvent, SegmentState};
 use serde_json::{Value, json};
 
 use self::find::{Finder, Stray};
-use super::bucket::{Bucket, StoreArgs};
 use super::metadata::MetadataTopic;
 use super::target::Brokers;
 use super::wait_for;
 use crate::client::Cluster;
-use crate::commands::storage::manifest::require_none;
 use crate::failure::{Failure, Outcome, failed};
 use crate::io::output::{Out, show_bytes};
+use crate::shared::problems::require_none;
+use crate::shared::store::bucket::{Bucket, StoreArgs};
 use crate::time::now_millis;
 
 pub(super) const EXAMPLES: &str = "\

@@ -15,9 +15,9 @@ use self::server::ServerSettings;
 use super::inventory::Inventory;
 use super::rest::Remote;
 use super::source::SourceArgs;
-use crate::commands::{Common, with_cluster};
 use crate::failure::{Outcome, failed};
 use crate::io::output::{Out, cell, table};
+use crate::shared::common::{Common, with_cluster};
 
 pub(super) const EXAMPLES: &str = "\
 The check is read-only. It reads the topic from the bootstrap servers, which may run Kafka or Ottla,

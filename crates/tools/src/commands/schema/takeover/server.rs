@@ -7,11 +7,11 @@ use serde_json::Value;
 use super::Check;
 use crate::client::admin::configs::ConfigResource;
 use crate::client::{Cluster, Coordinator};
-use crate::commands::check_listing;
 use crate::commands::schema::inventory::Inventory;
 use crate::commands::schema::rest::Rest;
 use crate::commands::schema::source::Source;
 use crate::failure::{Outcome, failed};
+use crate::shared::requests::check_listing;
 
 pub(super) const TOPIC: &str = "ottla.schema.registry.topic";
 pub(super) const DEFAULT_LEVEL: &str = "ottla.schema.registry.compatibility.level";

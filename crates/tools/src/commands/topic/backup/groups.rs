@@ -9,8 +9,8 @@ use super::manifest::{Group, GroupOffset, Manifest};
 use super::topics::{Source, report_hidden};
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::{Cluster, Coordinator, TopicPartition, retry_until};
-use crate::commands::storage::manifest::warn;
 use crate::failure::Outcome;
+use crate::shared::problems::warn;
 
 /// Adds the groups that have offsets in the topics to the manifest.
 pub(super) async fn fetch(

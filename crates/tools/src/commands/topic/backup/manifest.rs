@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::client::TopicPartition;
-use crate::commands::storage::files::Checksums;
+use crate::shared::backup::files::Checksums;
 
 pub(crate) const MANIFEST: &str = "topics.json";
 

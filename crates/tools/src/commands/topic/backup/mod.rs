@@ -23,13 +23,14 @@ use self::ranges::Ranges;
 use self::topics::Source;
 use self::writer::Writer;
 use crate::client::Cluster;
-use crate::commands::storage::files::{Listing, discard};
-use crate::commands::storage::manifest::{
-    check_skipped, incomplete_note, require_none, warn_incomplete, write as write_manifest,
-};
 use crate::failure::{Failure, Outcome, file_error, print_error};
 use crate::io::output::{Out, show_bytes};
 use crate::runtime::until_signal;
+use crate::shared::backup::files::{Listing, discard};
+use crate::shared::backup::manifest::{
+    check_skipped, incomplete_note, warn_incomplete, write as write_manifest,
+};
+use crate::shared::problems::require_none;
 use crate::time::{now_millis, show_millis};
 
 pub(super) const EXAMPLES: &str = "\

@@ -11,8 +11,8 @@ use ottla_protocol::{ErrorCode, Uuid};
 use super::manifest::Topic;
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::{Cluster, topic_names, topic_not_found};
-use crate::commands::storage::manifest::warn;
 use crate::failure::{Failure, Outcome, check};
+use crate::shared::problems::warn;
 
 /// A topic to back up.
 pub(super) struct Source {

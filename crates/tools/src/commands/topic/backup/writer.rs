@@ -13,10 +13,10 @@ use super::ranges::{Ranges, read};
 use crate::client::admin::offsets::IsolationLevel;
 use crate::client::consume::{Next, Sink};
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::storage::files::{Hasher, create_log_dir};
-use crate::commands::storage::manifest::check_skipped;
 use crate::failure::{Failure, Outcome, failed, file_error};
 use crate::io::progress::Progress;
+use crate::shared::backup::files::{Hasher, create_log_dir};
+use crate::shared::backup::manifest::check_skipped;
 
 /// The uncompressed size at which a batch is written. It is below brokers' default message size limit.
 const BATCH_BYTES: usize = 512 << 10;

@@ -7,7 +7,6 @@ use crate::client::TopicPartition;
 use crate::client::consume::{Next, Sink};
 use crate::client::filter::{Part, RecordFilter};
 use crate::client::text::{escape_json, escape_lines};
-use crate::commands::schema::records::{Decoder, encoded_parts};
 use crate::commands::topic::properties::PropertyArgs;
 use crate::failure::{Failure, Outcome, failed, print_error};
 use crate::io::fields::Fields;
@@ -15,6 +14,7 @@ use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
 use crate::io::record::{to_json, to_text, with_embedded_json};
 use crate::io::template::Template;
+use crate::shared::registry::records::{Decoder, encoded_parts};
 
 /// How a record is printed.
 pub(super) enum Layout {

@@ -4,8 +4,8 @@ use ottla_protocol::ids::Timestamp;
 use ottla_security::Operation;
 
 use crate::client::Cluster;
-use crate::commands::optional;
 use crate::failure::{Outcome, print_error};
+use crate::shared::optional;
 use crate::time::{now_millis, show_millis};
 
 /// A younger record causes no lookup of the topic's settings.

@@ -29,12 +29,12 @@ use self::topics::Topics;
 use self::transfer::Transfer;
 use self::writer::Writer;
 use crate::client::Cluster;
-use crate::commands::dry_run;
-use crate::commands::schema::records::DecodeArgs;
 use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::properties::Properties;
 use crate::runtime::until_signal;
+use crate::shared::dry_run;
+use crate::shared::registry::records::DecodeArgs;
 
 pub(super) const EXAMPLES: &str = "Examples:
   ottla topic redrive dlq.jobs --dry-run            # show what would be written, and where

@@ -13,8 +13,8 @@ use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::consume::RangeReader;
 use crate::client::text::shell_word;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::cluster::messages::warn;
 use crate::failure::{Failure, Outcome, failed};
+use crate::shared::messages::warn;
 
 /// An aborted dead letter was never written, as far as its producer knows.
 const ISOLATION: IsolationLevel = IsolationLevel::ReadCommitted;

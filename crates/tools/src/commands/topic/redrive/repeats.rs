@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::progress::{Progress, is_group_of};
 use super::written::Written;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::cluster::messages::list;
 use crate::failure::{Failure, Outcome, failed};
+use crate::shared::messages::list;
 
 /// The dead letters that other runs have written, and those among them that this run selects.
 #[derive(Default)]

@@ -13,9 +13,9 @@ use super::topics::Topics;
 use super::transfer::Fate;
 use crate::client::admin::lag_causes::RecordPosition;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::cluster::messages::{list, say, warn};
 use crate::failure::{Failure, Outcome, failed};
 use crate::io::output::{Out, table};
+use crate::shared::messages::{list, say, warn};
 
 /// The most incomplete or altered copies that warnings name.
 const WARNINGS_MAX: u64 = 10;

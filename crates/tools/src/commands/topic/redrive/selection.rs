@@ -9,9 +9,9 @@ use super::Args;
 use super::letter::{self, Origin, Writer, is_own_header};
 use super::restore::{Restored, Source};
 use crate::client::filter::{Part, RecordFilter};
-use crate::commands::cluster::messages::warn;
-use crate::commands::schema::records::{Decoder, encoded_parts};
 use crate::failure::{Failure, Outcome};
+use crate::shared::messages::warn;
+use crate::shared::registry::records::{Decoder, encoded_parts};
 
 /// The value of `--where`.
 #[derive(Debug, Clone)]

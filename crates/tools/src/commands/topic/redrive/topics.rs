@@ -10,9 +10,9 @@ use super::Args;
 use super::letter::Origin;
 use super::survey::Routes;
 use crate::client::{Cluster, TopicPartition, partition_of};
-use crate::commands::cluster::messages::warn;
-use crate::commands::dry_run;
 use crate::failure::{Failure, Outcome, failed};
+use crate::shared::dry_run;
+use crate::shared::messages::warn;
 
 pub(super) struct Topics<'a> {
     args: &'a Args,

@@ -11,8 +11,8 @@ use super::verify::Backup;
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource, ConfigType};
 use crate::client::admin::groups::CommittedOffset;
-use crate::commands::until_known;
 use crate::failure::{Outcome, failed};
+use crate::shared::requests::until_known;
 
 /// The offsets in one request. With 4 KiB of metadata each, they fit into one batch of the offsets topic.
 const OFFSETS_PER_REQUEST_MAX: usize = 100;

@@ -19,13 +19,14 @@ use self::target::Target;
 use self::verify::Backup;
 use crate::client::text::shell_word;
 use crate::client::{Cluster, topic_names};
-use crate::commands::storage::manifest::{
-    check_defects, checksum_note, incomplete_note, require_none, warn, warn_incomplete,
-};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::Out;
 use crate::io::progress::Progress;
 use crate::runtime::until_signal;
+use crate::shared::backup::manifest::{
+    check_defects, checksum_note, incomplete_note, warn_incomplete,
+};
+use crate::shared::problems::{require_none, warn};
 
 pub(super) const EXAMPLES: &str = "\
 The command verifies the backup before it changes anything, and checks the record counts afterwards.
@@ -55,7 +56,7 @@ pub(crate) struct Args {
     #[arg(short, long, value_name = "COUNT")]
     replicas: Option<i16>,
     /// Override a topic setting from the backup; may be repeated
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = crate::commands::units::setting)]
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = crate::shared::units::setting)]
     configs: Vec<(String, String)>,
     /// Verify the backup without restoring it; needs no cluster
     #[arg(long, conflicts_with_all = ["name", "replicas", "configs", "only_groups", "allow_incomplete"])]

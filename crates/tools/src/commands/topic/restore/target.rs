@@ -18,10 +18,10 @@ use crate::client::admin::topics::NewTopic;
 use crate::client::consume::LIMITS;
 use crate::client::produce::{Producer, ProducerConfig};
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::until_known;
 use crate::failure::{Failure, Outcome, check};
 use crate::io::progress::Progress;
 use crate::logdump::segment::Entries;
+use crate::shared::requests::until_known;
 use crate::time::{now_millis, show_millis};
 
 /// The settings that a topic has while its records are restored. The backed-up values could reject records,

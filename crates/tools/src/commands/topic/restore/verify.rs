@@ -9,10 +9,10 @@ use ottla_protocol::records::{BatchView, records};
 use super::super::backup::manifest::{MANIFEST, Manifest, Topic, segment};
 use crate::client::TopicPartition;
 use crate::client::consume::LIMITS;
-use crate::commands::storage::files::Listing;
-use crate::commands::storage::manifest;
 use crate::failure::{Failure, Outcome, failed};
 use crate::logdump::segment::Entries;
+use crate::shared::backup::files::Listing;
+use crate::shared::backup::manifest;
 
 /// The selected topics of a backup, after verification.
 pub(super) struct Backup {

@@ -1,0 +1,4 @@
+//! The files and the manifest of a backup, for `storage backup` and `topic backup`.
+
+pub(crate) mod files;
+pub(crate) mod manifest;

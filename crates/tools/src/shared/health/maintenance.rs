@@ -1,0 +1,43 @@
+//! Reports cordoned brokers and log directories as warnings.
+
+use ottla_health::{Assessment, Finding, Severity, assess};
+
+use super::snapshot::Snapshot;
+
+/// A broker's log directories that accept no new replicas.
+pub(crate) struct Cordon {
+    pub(crate) directories: Vec<String>,
+    /// Whether the broker has no other directory.
+    pub(crate) is_complete: bool,
+}
+
+impl Snapshot {
+    /// The findings of the health model, and the cordons.
+    pub(crate) fn assess(&self) -> Assessment {
+        let mut findings = assess(&self.state).findings;
+        findings.extend(self.cordons.iter().map(|(node, cordon)| cordon.finding(*node)));
+        Assessment { findings }
+    }
+}
+
+impl Cordon {
+    fn finding(&self, node: i32) -> Finding {
+        Finding {
+            cause: "broker-cordoned".to_owned(),
+            severity: Severity::Warning,
+            nodes: vec![node],
+            partitions: Vec::new(),
+            partition_count: 0,
+            message: match self.is_complete {
+                true => format!("broker {node} is cordoned and receives no new replicas"),
+                false => format!(
+                    "broker {node} has cordoned log directories: {}",
+                    self.directories.join(", ")
+                ),
+            },
+            remedy: "Finish the maintenance, or run `ottla cluster uncordon ID`; see \
+                     docs/OPERATIONS.md#decommission-a-broker",
+            issue: None,
+        }
+    }
+}

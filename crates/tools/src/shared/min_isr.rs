@@ -1,0 +1,93 @@
+//! Keeps a higher `min.insync.replicas` from stopping the writes to partitions that accept them now.
+
+use std::collections::BTreeMap;
+
+use super::messages::list;
+use crate::client::admin::configs::{
+    AlterConfigOp, ConfigResource, ConfigType, DescribeConfigsOptions,
+};
+use crate::client::{Cluster, TopicPartition};
+use crate::failure::{Failure, Outcome};
+
+const MIN_ISR: &str = "min.insync.replicas";
+/// The config sources of a value that is set on a topic, on one broker, and for all brokers.
+const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+const DYNAMIC_BROKER_CONFIG: i8 = 2;
+const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
+
+/// Fails if `changes` to a topic or to brokers would put a partition below its min ISR. Brokers cap the setting
+/// at the replication factor, so only partitions with a replica out of sync can be affected.
+pub(crate) async fn check(
+    cluster: &mut Cluster,
+    resource: &ConfigResource,
+    changes: &[AlterConfigOp],
+) -> Outcome {
+    // The new value, or `None` if the setting is deleted and each topic inherits one.
+    let wanted = changes.iter().find_map(|change| match change {
+        AlterConfigOp::Set(key, value) if key == MIN_ISR => {
+            value.trim().parse::<usize>().ok().map(Some)
+        }
+        AlterConfigOp::Delete(key) if key == MIN_ISR => Some(None),
+        _ => None,
+    });
+    let Some(wanted) = wanted else { return Ok(()) };
+    let topics = match resource.kind {
+        ConfigType::Topic => {
+            cluster.metadata(Some(std::slice::from_ref(&resource.name))).await?.topics
+        }
+        ConfigType::Broker => cluster.all_topics().await?,
+        _ => return Ok(()),
+    };
+    // By topic, the index and ISR size of each partition that the new value may stop.
+    let mut short: BTreeMap<&str, Vec<(i32, usize)>> = BTreeMap::new();
+    for topic in &topics {
+        for part in &topic.partitions {
+            let required = wanted.unwrap_or(usize::MAX).min(part.replica_nodes.len());
+            if part.leader_id >= 0 && part.isr_nodes.len() < required {
+                let parts = short.entry(topic.name.as_deref().unwrap_or_default()).or_default();
+                parts.push((part.partition_index, part.isr_nodes.len()));
+            }
+        }
+    }
+    let resources: Vec<_> = short.keys().map(|name| ConfigResource::topic(name)).collect();
+    let options = DescribeConfigsOptions {
+        keys: Some(&[MIN_ISR]),
+        include_synonyms: true,
+        ..Default::default()
+    };
+    let mut stopped = Vec::new();
+    for result in cluster.describe_configs(&resources, options).await? {
+        let config = result.configs.first();
+        let is_own = config.is_some_and(|config| config.config_source == DYNAMIC_TOPIC_CONFIG);
+        if is_own && resource.kind == ConfigType::Broker {
+            continue;
+        }
+        let current: usize =
+            config.and_then(|config| config.value.as_ref()?.parse().ok()).unwrap_or(1);
+        let mut synonyms = config.into_iter().flat_map(|config| &config.synonyms);
+        let inherited = synonyms.find(|synonym| synonym.source != source_of(resource));
+        let inherited = inherited.and_then(|synonym| synonym.value.as_ref()?.parse::<usize>().ok());
+        let next = wanted.or(inherited).unwrap_or(1);
+        let parts = short.get(&*result.resource_name).into_iter().flatten();
+        let writable = parts.filter(|(_, in_sync)| (current..next).contains(in_sync));
+        stopped
+            .extend(writable.map(|(index, _)| TopicPartition::new(&*result.resource_name, *index)));
+    }
+    if stopped.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Failed(format!(
+        "the new {MIN_ISR} would stop writes with acks=all to {}, which have fewer replicas in \
+         sync; wait for the replicas, or add --allow-below-min-isr",
+        list(&stopped)
+    )))
+}
+
+/// The config source of the values that are set on a topic or broker resource.
+fn source_of(resource: &ConfigResource) -> i8 {
+    match resource.kind {
+        ConfigType::Topic => DYNAMIC_TOPIC_CONFIG,
+        _ if resource.name.is_empty() => DYNAMIC_DEFAULT_BROKER_CONFIG,
+        _ => DYNAMIC_BROKER_CONFIG,
+    }
+}

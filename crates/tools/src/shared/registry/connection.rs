@@ -1,0 +1,142 @@
+//! Finds the schema registry, and the credentials and TLS settings for it.
+
+use std::time::Duration;
+
+use ottla_schema::records::Client;
+use serde_json::Value;
+use ureq::http::Uri;
+
+use crate::client::{Address, Target, http, incompatibility};
+use crate::failure::{Failure, Outcome};
+use crate::properties::Properties;
+
+const DEFAULT_PORT: u16 = 8081;
+/// The time limit of a request that only a warning needs.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const PREFIX: &str = "schema.registry.";
+pub(crate) const USER_INFO: &str = "basic.auth.user.info";
+pub(crate) const TOKEN: &str = "bearer.auth.token";
+pub(crate) const SOURCE: &str = "basic.auth.credentials.source";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RegistryArgs {
+    /// Schema registry [default: schema.registry.url from --client-config, or port 8081 of the bootstrap servers]
+    #[arg(
+        long,
+        global = true,
+        env = "OTTLA_REGISTRY",
+        hide_env_values = true,
+        value_name = "URL,..."
+    )]
+    registry: Option<String>,
+}
+
+/// Whether a client property configures the connection to the registry.
+pub(crate) fn is_registry_property(name: &str) -> bool {
+    let short = name.strip_prefix(PREFIX);
+    short.is_some_and(|name| name == "url" || name.starts_with("ssl."))
+        || [USER_INFO, TOKEN, SOURCE].contains(&short.unwrap_or(name))
+}
+
+impl RegistryArgs {
+    /// The registry for a check that the user did not request: the configured one, or that of `make run`, without
+    /// credentials. No other address is contacted.
+    pub(crate) async fn connect_if_known(
+        &self,
+        settings: &Properties,
+        target: &Target,
+    ) -> Option<Client> {
+        if self.registry.is_some() || settings.first(&["schema.registry.url"]).is_some() {
+            let mut target = target.clone();
+            target.timeout = OPTIONAL_TIMEOUT;
+            return self.connect(settings, &target).await.ok();
+        }
+        let local = target
+            .brokers
+            .iter()
+            .find(|it| is_same_host(&it.host, "localhost") && it.port == 9092)?;
+        let url = format!("http://{}", Address { port: DEFAULT_PORT, ..local.clone() });
+        Some(Client::with_agent(&url, None, http::agent(OPTIONAL_TIMEOUT)))
+    }
+
+    /// Without `SASL_INHERIT`, the Kafka credentials go only to the bootstrap servers' hosts, and never with less protection.
+    pub(crate) async fn connect(&self, settings: &Properties, target: &Target) -> Outcome<Client> {
+        let configured = settings.first(&["schema.registry.url"]);
+        let scheme = if target.access.has_tls() { "https" } else { "http" };
+        let beside = |broker: &Address| {
+            format!("{scheme}://{}", Address { port: DEFAULT_PORT, ..broker.clone() })
+        };
+        let urls = match self.registry.as_deref().or(configured) {
+            Some(urls) if urls.contains("://") => urls.to_owned(),
+            Some(hosts) => hosts
+                .split(',')
+                .map(|host| format!("{scheme}://{}", host.trim()))
+                .collect::<Vec<_>>()
+                .join(","),
+            None => target.brokers.iter().map(beside).collect::<Vec<_>>().join(","),
+        };
+        let is_broker = |url: Uri| {
+            let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+            let needs_tls = target.access.has_tls()
+                || (target.access.uses_scram() && !is_same_host(host, "localhost"));
+            (!needs_tls || url.scheme_str() == Some("https"))
+                && target.brokers.iter().any(|broker| is_same_host(&broker.host, host))
+        };
+        let is_configured = self
+            .registry
+            .as_deref()
+            .zip(configured)
+            .is_none_or(|(named, configured)| named == configured);
+        let setting =
+            |name| settings.first(&[&format!("{PREFIX}{name}"), name]).filter(|_| is_configured);
+        let inherits = setting(SOURCE) == Some("SASL_INHERIT")
+            || urls.split(',').all(|url| url.trim().parse().is_ok_and(is_broker));
+        let login = match (setting(USER_INFO), setting(TOKEN)) {
+            _ if urls.contains('@') => None,
+            (Some(user_info), _) => Some(user_info.to_owned()),
+            (_, Some(token)) => Some(format!("Bearer {token}")),
+            _ if inherits => target.access.http_login().await?,
+            _ => None,
+        };
+        let mut tls = None::<Properties>;
+        for (name, value) in settings.clone() {
+            if let Some(name) = name.strip_prefix(PREFIX).filter(|name| name.starts_with("ssl.")) {
+                tls.get_or_insert_default().extend([(name.to_owned(), value)]);
+            }
+        }
+        let tls = tls.as_ref().or(Some(settings).filter(|_| inherits && target.access.has_tls()));
+        let agent = http::agent_for(&urls, tls, target.timeout).map_err(Failure::Failed)?;
+        Ok(Client::with_agent(&urls, login.as_deref(), agent))
+    }
+}
+
+fn is_same_host(a: &str, b: &str) -> bool {
+    a.eq_ignore_ascii_case(b)
+        || [a, b].iter().all(|host| ["localhost", "127.0.0.1", "::1"].contains(host))
+}
+
+/// Sends a request with a JSON body, or without one for `null`.
+pub(crate) fn call(client: &Client, method: &str, path: &str, body: &Value) -> Outcome<Value> {
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    let (status, response) = client.send(method, path, &body).map_err(|error| {
+        let cause = error.into_message();
+        Failure::Unreachable(format!("failed to reach the schema registry: {cause}; pass --registry, or set ottla.schema.registry.listener on the broker"))
+    })?;
+    let Ok(response) = serde_json::from_slice::<Value>(&response) else {
+        return Err(Failure::Failed(format!(
+            "the server responded with {status} and no JSON; check that it is a schema registry"
+        )));
+    };
+    let message = response
+        .get("message")
+        .and_then(Value::as_str)
+        .map_or_else(|| status.to_string(), str::to_owned);
+    match status.as_u16() {
+        200..300 => Ok(response),
+        401 => Err(Failure::Access(format!("{message}; set {USER_INFO} in --client-config"))),
+        403 => Err(Failure::Access(message)),
+        404 => Err(Failure::NotFound(message)),
+        409 => Err(Failure::Failed(incompatibility::rejection(&message))),
+        _ => Err(Failure::Failed(message)),
+    }
+}

@@ -1,0 +1,81 @@
+//! Lists the settings of a resource, and checks the names of settings.
+
+use ottla_config::Kind;
+use ottla_config::keys::find_broker;
+use serde_json::{Value, json};
+
+use crate::client::Cluster;
+use crate::client::admin::configs::{ConfigEntry, ConfigResource, ConfigType};
+use crate::failure::{Failure, Outcome};
+use crate::io::output::Out;
+
+/// What a list has besides the overrides.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Listing {
+    pub(crate) includes_defaults: bool,
+    pub(crate) includes_doc: bool,
+}
+
+pub(crate) async fn list(
+    resource: &ConfigResource,
+    listing: Listing,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
+    let entries = cluster.describe_config(resource, listing.includes_doc).await?;
+    let is_listed = |entry: &&ConfigEntry| listing.includes_defaults || entry.is_set(resource.kind);
+    let rows: Vec<_> = entries.iter().filter(is_listed).map(row).collect();
+    if listing.includes_doc {
+        out.rows(&["key", "value", "source", "read_only", "doc"], rows)
+    } else {
+        out.rows(&["key", "value", "source", "read_only"], rows)
+    }
+}
+
+/// Fails if a key is neither a known setting nor one that the resource has. Brokers accept the deletion of any
+/// key, so a misspelled one would leave the intended setting in place.
+pub(crate) async fn check_known(
+    resource: &ConfigResource,
+    keys: &[String],
+    cluster: &mut Cluster,
+) -> Outcome {
+    let is_known = |key: &str| match resource.kind {
+        ConfigType::Topic => Kind::Topic.find(key).is_some(),
+        ConfigType::Broker => find_broker(key).is_some(),
+        ConfigType::ClientMetrics => Kind::ClientMetrics.find(key).is_some(),
+        ConfigType::Group => Kind::Group.find(key).is_some(),
+        // The broker rejects an unknown logger.
+        ConfigType::BrokerLogger => true,
+    };
+    for key in keys.iter().filter(|key| !is_known(key)) {
+        let entries = cluster.describe_config(resource, false).await?;
+        if !entries.iter().any(|entry| entry.name == *key) {
+            return Err(Failure::NotFound(format!(
+                "{resource} has no setting {key}, so nothing was changed; run `ottla config list` \
+                 to list its settings"
+            )));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn row(entry: &ConfigEntry) -> Value {
+    let source = match entry.source {
+        1 | 7 | 8 => "set",
+        2 | 6 => "set on this broker",
+        3 => "set for all brokers",
+        4 => "server.properties",
+        5 => "default",
+        _ => "unknown",
+    };
+    let mut row = json!({
+        "key": entry.name,
+        "value": if entry.sensitive { Some("(secret)") } else { entry.value.as_deref() },
+        "source": source,
+        "read_only": entry.read_only,
+    });
+    if let (Some(doc), Some(members)) = (&entry.documentation, row.as_object_mut()) {
+        members.insert("doc".into(), doc.as_str().into());
+    }
+    row
+}
