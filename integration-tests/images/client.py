@@ -31,7 +31,8 @@ def main():
     producer.produce("topic", b"plain")
     if producer.flush(SECONDS):
         raise AssertionError("a record is not acknowledged")
-    producer = Producer({**server, "linger.ms": 0, "transactional.id": "id"})
+    # librdkafka warns when it retries at a coordinator that has not yet learned of its new topic.
+    producer = Producer({**server, "linger.ms": 0, "transactional.id": "id", "log_level": 3})
     producer.init_transactions(SECONDS)
     producer.begin_transaction()
     producer.produce("topic", b"transactional")

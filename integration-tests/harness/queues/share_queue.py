@@ -49,9 +49,13 @@ class Queue:
         admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
         self.dead_letters = f"dlq.{self.topic}"
         applied(bootstrap, admin.create_topics([NewTopic(self.dead_letters, 1, 1, config={"errors.deadletterqueue.group.enable": "true"})]))
-        settings = {"share.auto.offset.reset": "earliest", "errors.deadletterqueue.topic.name": self.dead_letters, **settings}
+        self.configure({"share.auto.offset.reset": "earliest", "errors.deadletterqueue.topic.name": self.dead_letters, **settings})
+
+    def configure(self, settings: dict[str, str]) -> None:
+        admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
         entries = [ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET) for key, value in settings.items()]
-        applied(bootstrap, admin.incremental_alter_configs([ConfigResource(ResourceType.GROUP, self.group, incremental_configs=entries)]))
+        group = ConfigResource(ResourceType.GROUP, self.group, incremental_configs=entries)
+        applied(self.bootstrap, admin.incremental_alter_configs([group]))
 
     def work(self, verdict: Callable[[Message], AcknowledgeType], is_done: Callable[[], object],
              more_settings: dict[str, object] | None = None) -> None:

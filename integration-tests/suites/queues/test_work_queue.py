@@ -16,6 +16,7 @@ from harness.waiting import eventually
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("queue-worker"), pytest.mark.ottla_only("group settings of its own")]
 
 DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
+LOCK_DURATION = "share.record.lock.duration.ms"
 
 
 @pytest.fixture(scope="module")
@@ -83,19 +84,23 @@ def test_a_record_that_is_compressed_again_arrives_unchanged(broker, client, cod
 
 
 def test_a_queue_shows_its_tasks_and_its_failures(broker):
-    settings = {"ottla.share.retry.backoff.ms": "900000", "share.record.lock.duration.ms": "1000",
-                "ottla.share.acquire.mode": "record_limit"}
-    queue = Queue(broker.address, "shown", settings)
-    produce(broker.address, queue.topic, [{"value": value, "timestamp": 1000} for value in (b"ok", b"wait", b"bad", b"slow")])
+    queue = Queue(broker.address, "shown", {"ottla.share.retry.backoff.ms": "900000", "ottla.share.acquire.mode": "record_limit"})
+    produce(broker.address, queue.topic, [{"value": value, "timestamp": 1000} for value in (b"ok", b"wait", b"bad")])
     seen = []
 
     def verdict(message):
         seen.append(message.value())
         if seen == [b"ok", b"wait", b"bad", b"slow"]:
+            queue.configure({LOCK_DURATION: "60000"})
             eventually("the expired lock", lambda: metric(broker, queue, "expired_locks_total"), [1])
         return {b"wait": AcknowledgeType.RELEASE, b"bad": AcknowledgeType.REJECT}.get(message.value(), AcknowledgeType.ACCEPT)
 
-    queue.work(verdict, lambda: seen.count(b"slow") == 2, {"max.poll.records": 1})
+    queue.work(verdict, lambda: len(seen) == 3, {"max.poll.records": 1})
+    # Only this one delivery gets a short lock, so that a busy machine lets no other expire.
+    queue.configure({LOCK_DURATION: "1000"})
+    produce(broker.address, queue.topic, [{"value": b"slow", "timestamp": 1000}])
+    queue.work(verdict, lambda: len(seen) == 5, {"max.poll.records": 1})
+    assert seen == [b"ok", b"wait", b"bad", b"slow", b"slow"]
     eventually("the finished tasks", lambda: describe(queue)["lag"], 1)
     group = describe(queue)
     assert group["queue"].pop("oldest_ms") > 10**12
