@@ -192,13 +192,13 @@ fn apply_to_layer(
     let other = other.cloned().unwrap_or_default();
     let mut checked = after.clone();
     checked.retain(|name, text| has_own_file || name != "cordoned.log.dirs" || text.contains('*'));
-    let candidate = match layer {
-        BrokerLayer::OneBroker => current.with_dynamic(other, checked),
-        BrokerLayer::AllBrokers => current.with_dynamic(checked, other),
+    let overlay = match layer {
+        BrokerLayer::OneBroker => current.overlay(other, checked),
+        BrokerLayer::AllBrokers => current.overlay(checked, other),
     };
-    let (candidate, warnings) = candidate;
+    let candidate = overlay.config;
     let provided = current.provided().without_credentials();
-    if let Some(problem) = warnings.into_iter().find(|w| w.0.starts_with("the listeners")) {
+    if let Some(problem) = overlay.listener_problem {
         return Err(AlterError::InvalidRequest(provided.redact(&problem.0)));
     }
     if !candidate.has_listeners_of(current) {

@@ -92,6 +92,14 @@ pub struct BrokerConfig {
 }
 
 /// Shows names only: the values may be passwords.
+/// A configuration file with a set of dynamic settings.
+pub(crate) struct Overlay {
+    pub(crate) config: BrokerConfig,
+    warnings: Vec<Warning>,
+    /// Why `config` has kept the previous listeners.
+    pub(crate) listener_problem: Option<Warning>,
+}
+
 impl fmt::Debug for BrokerConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = |settings: &Settings| settings.keys().cloned().collect::<Vec<_>>();
@@ -194,6 +202,13 @@ impl BrokerConfig {
     /// setting that cannot be used is left out with a warning, so that a node always comes up. Where
     /// leaving it out could delete records, one that keeps them takes its place.
     pub fn with_dynamic(&self, cluster: Settings, broker: Settings) -> (Self, Vec<Warning>) {
+        let Overlay { config, mut warnings, listener_problem } = self.overlay(cluster, broker);
+        warnings.extend(listener_problem);
+        (config, warnings)
+    }
+
+    /// Like [`Self::with_dynamic`], but keeps the problem of the listeners apart from the other warnings.
+    pub(crate) fn overlay(&self, cluster: Settings, broker: Settings) -> Overlay {
         let mut warnings = Vec::new();
         let mut rejected = Settings::new();
         let mut usable = |mut settings: Settings, per_broker: bool| {
@@ -234,17 +249,17 @@ impl BrokerConfig {
         let mut merged = self.file.clone();
         merged.extend(use_cluster.clone());
         merged.extend(use_broker.clone());
+        let mut listener_problem = None;
         let network = network(&merged, &values).unwrap_or_else(|problem| {
-            warnings.push(Warning(format!("the listeners are unchanged: {problem}")));
+            listener_problem = Some(Warning(format!("the listeners are unchanged: {problem}")));
             self.network.clone()
         });
         let (file, provided) = (self.file.clone(), self.provided.clone());
         let (cluster, broker) = (use_cluster, use_broker);
         let replication_rates = replication_rates(&merged);
-        (
-            Self { file, cluster, broker, values, network, provided, rejected, replication_rates },
-            warnings,
-        )
+        let config =
+            Self { file, cluster, broker, values, network, provided, rejected, replication_rates };
+        Overlay { config, warnings, listener_problem }
     }
 
     /// `leader.replication.throttled.rate` and `follower.replication.throttled.rate`, in bytes per second.

@@ -166,7 +166,9 @@ impl Log {
         config: impl Into<Arc<LogConfig>>,
         options: OpenLog,
     ) -> Result<(Self, RecoveryReport), StorageError> {
-        Self::with_settings(disk, dir, config.into().to_settings(&DEFAULTS), options)
+        let settings = config.into().to_settings(&DEFAULTS);
+        let (log, recovery) = Self::with_settings(disk, dir, settings, options)?;
+        Ok((log, recovery.report))
     }
 
     /// Returns the log's current settings.

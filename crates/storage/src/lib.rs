@@ -76,6 +76,8 @@ pub use read::ReadFailureSink;
 #[doc(hidden)]
 pub use read::is_exhausted_at;
 pub use read::{LogReader, LogSlice};
+#[doc(hidden)]
+pub use recovery::Recovery;
 pub use recovery::{Cut, RecoveryReport};
 pub use renames::NamesWork;
 #[doc(hidden)]

@@ -28,7 +28,7 @@ use crate::index_file::OffsetEntry;
 use crate::location::{LogDisk, LogLocation, ext, parse_name};
 use crate::log::{Active, Log, Unsynced};
 use crate::producers::{Producers, TxnEnd};
-use crate::scan::{INCOMPLETE_BATCH, SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
+use crate::scan::{Defect, SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
 use crate::segment::{Indexing, Segment};
 use crate::since_snapshot::SinceSnapshot;
 use crate::tiered::{REMOTE_START_FILE, parse_start_marker};
@@ -68,14 +68,16 @@ pub struct Cut {
     pub kept: Vec<PathBuf>,
 }
 
-impl Cut {
-    /// Whether only the beginning of one batch was removed, as an interrupted write leaves it.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_incomplete_batch(&self) -> bool {
-        let is_short = (1..BATCH_HEADER_LEN as u64).contains(&self.removed_bytes);
-        self.kept.is_empty() && (is_short || self.why.starts_with(INCOMPLETE_BATCH))
-    }
+/// The result of a recovery, with the facts that the released [`RecoveryReport`] cannot hold.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Recovery {
+    /// The work that the recovery did.
+    pub report: RecoveryReport,
+    /// Whether the recovery truncated more than the beginning of one batch, which is all that an interrupted
+    /// write leaves.
+    pub has_truncated_corrupt_data: bool,
 }
 
 impl Log {
@@ -94,7 +96,7 @@ impl Log {
         dir: PathBuf,
         settings: LogSettings,
         options: OpenLog,
-    ) -> Result<(Self, RecoveryReport), StorageError> {
+    ) -> Result<(Self, Recovery), StorageError> {
         let loc = LogLocation::new(disk.into(), dir);
         let (entries, new_dir) = list_or_create(&loc)?;
         let files = Files::classify(&loc, entries, options.clean)?;
@@ -105,7 +107,7 @@ impl Log {
         if !options.clean {
             log.unsynced.dir_entries.change();
         }
-        let mut report = RecoveryReport::default();
+        let mut recovery = Recovery::default();
         if files.has_remote_start {
             log.load_remote_start()?;
         }
@@ -117,16 +119,16 @@ impl Log {
             log.create_first(&files, options)?;
             // A nonzero log start offset is recorded only in the new segment's file name, so the
             // caller must make that file durable.
-            report.must_sync = log.log_start > Offset::ZERO;
-            return Ok((log, report));
+            recovery.report.must_sync = log.log_start > Offset::ZERO;
+            return Ok((log, recovery));
         }
         log.restore_txn_indexes(&files, options)?;
-        log.check_index_files(&files, &mut report)?;
+        log.check_index_files(&files, &mut recovery.report)?;
         let rebuilt_from = if options.clean && log.find_clean_end(options.recovery_point)? {
             log.unsynced.flushed = log.next_offset;
             None
         } else {
-            Some(log.recover(options.recovery_point, &mut report)?)
+            Some(log.recover(options.recovery_point, &mut recovery)?)
         };
         log.log_start = options.log_start_offset.max(log.stored_log_start());
         log.tier.synced_start = lineage_start.unwrap_or(log.log_start).min(log.log_start);
@@ -143,9 +145,9 @@ impl Log {
         log.expire_producers(options.now.wall);
         // The log needs a flush only if it was truncated or has records above the recovery point.
         // Otherwise an earlier flush has already synced its files and its directory.
-        report.must_sync =
-            log.unsynced.flushed < log.next_offset || report.cut.is_some() || below_start;
-        Ok((log, report))
+        recovery.report.must_sync =
+            log.unsynced.flushed < log.next_offset || recovery.report.cut.is_some() || below_start;
+        Ok((log, recovery))
     }
 
     fn assemble(
@@ -308,7 +310,7 @@ impl Log {
     fn recover(
         &mut self,
         recovery_point: Offset,
-        report: &mut RecoveryReport,
+        recovery: &mut Recovery,
     ) -> Result<Offset, StorageError> {
         // Also recover a segment that ends exactly at the recovery point. If that segment was
         // rolled after the last flush, the crash may have lost the time index entry that the roll
@@ -343,7 +345,7 @@ impl Log {
             };
             let invalid = reindexer.index(segment, start, file_size, &mut summary)?;
             reindexer.check_aborted(segment)?;
-            report.scanned_bytes += u64::from(segment.size - start);
+            recovery.report.scanned_bytes += u64::from(segment.size - start);
             if at == first && start > 0 {
                 from = summary.first.unwrap_or(from);
             }
@@ -352,11 +354,11 @@ impl Log {
             self.rebuild_epochs(&summary);
             let invalid = match invalid {
                 Some(_) if self.trim_preallocated(at, file_size, recovery_point)? => None,
-                Some(why) => Some(why),
-                None => gaps.discontinuity(self, at, last_indexed)?,
+                Some(defect) => Some(defect),
+                None => gaps.discontinuity(self, at, last_indexed)?.map(Defect::Malformed),
             };
-            if let Some(why) = invalid {
-                self.truncate_invalid_tail(at, file_size, why, report)?;
+            if let Some(defect) = invalid {
+                self.truncate_invalid_tail(at, file_size, &defect, recovery)?;
             } else if !active {
                 let settings = self.settings.clone();
                 if let Some(segment) = self.segments.get_mut(at) {
@@ -456,8 +458,8 @@ impl Log {
         &mut self,
         at: usize,
         file_size: u32,
-        why: String,
-        report: &mut RecoveryReport,
+        defect: &Defect,
+        recovery: &mut Recovery,
     ) -> Result<(), StorageError> {
         let later = self.segments.split_off(at + 1);
         let Some(segment) = self.segments.last() else { return Ok(()) };
@@ -499,7 +501,11 @@ impl Log {
         self.loc.sync_dir()?;
         file.set_len(u64::from(position)).context("truncate", &path)?;
         let end_offset = self.next_offset;
-        report.cut = Some(Cut { path, position, end_offset, why, removed_bytes, kept });
+        let is_incomplete_header = (1..BATCH_HEADER_LEN as u64).contains(&removed_bytes);
+        let is_incomplete = is_incomplete_header || matches!(defect, Defect::Incomplete { .. });
+        recovery.has_truncated_corrupt_data = has_valid_batches || !is_incomplete;
+        let why = defect.to_string();
+        recovery.report.cut = Some(Cut { path, position, end_offset, why, removed_bytes, kept });
         Ok(())
     }
 
@@ -615,7 +621,7 @@ impl Reindexer<'_> {
         start: u32,
         end: u32,
         summary: &mut ScanSummary,
-    ) -> Result<Option<String>, StorageError> {
+    ) -> Result<Option<Defect>, StorageError> {
         let path = self.loc.path(segment.base, ext::LOG);
         segment.size = start;
         if start >= end {
@@ -630,15 +636,15 @@ impl Reindexer<'_> {
             let (position, entry) = match scanner.step().context("read", &path)? {
                 Step::Entry { position, entry } => (position, entry),
                 Step::End => return Ok(None),
-                Step::Invalid(why) => return Ok(Some(why)),
+                Step::Invalid(defect) => return Ok(Some(defect)),
             };
             if let Some(why) = entry.offset_error(segment.base, summary.next) {
-                return Ok(Some(why));
+                return Ok(Some(Defect::Malformed(why)));
             }
             if self.verify_crc
                 && let Err(why) = scanner.verify(position, &entry).context("read", &path)?
             {
-                return Ok(Some(why));
+                return Ok(Some(Defect::Malformed(why)));
             }
             let indexing = Indexing { since, interval: self.interval };
             since = segment.on_entry(self.loc, position, &entry, indexing)?;

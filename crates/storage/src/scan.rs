@@ -144,12 +144,19 @@ pub(crate) enum Step {
     Entry { position: u32, entry: Entry },
     /// The scanner has reached the end of its range.
     End,
-    /// The next bytes are a malformed or incomplete entry, for the given reason.
-    Invalid(String),
+    /// The next bytes are not a valid entry.
+    Invalid(Defect),
 }
 
-/// The beginning of the reason in [`Step::Invalid`] if the file ends inside a batch.
-pub(crate) const INCOMPLETE_BATCH: &str = "the batch has";
+/// Why the bytes at a position of a segment are not a valid entry.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Defect {
+    /// The header is valid, but the file ends inside its batch.
+    #[error("the batch has {size} bytes, but only {remaining} remain")]
+    Incomplete { size: u32, remaining: u32 },
+    #[error("{0}")]
+    Malformed(String),
+}
 
 /// A cursor over the entries of a file.
 pub(crate) struct Scanner<'f> {
@@ -192,16 +199,15 @@ impl<'f> Scanner<'f> {
         let want = BATCH_HEADER_LEN.min(remaining as usize);
         let parsed = Entry::parse(self.bytes(self.next, want)?);
         Ok(match parsed {
-            Ok(entry) if entry.size > remaining => Step::Invalid(format!(
-                "{INCOMPLETE_BATCH} {} bytes, but only {remaining} remain",
-                entry.size
-            )),
+            Ok(entry) if entry.size > remaining => {
+                Step::Invalid(Defect::Incomplete { size: entry.size, remaining })
+            }
             Ok(entry) => {
                 let position = self.next;
                 self.next += entry.size;
                 Step::Entry { position, entry }
             }
-            Err(reason) => Step::Invalid(reason),
+            Err(reason) => Step::Invalid(Defect::Malformed(reason)),
         })
     }
 

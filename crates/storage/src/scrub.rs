@@ -208,7 +208,7 @@ impl SegmentScrub {
     fn verify_next(&mut self, scanner: &mut Scanner<'_>) -> io::Result<Result<(), String>> {
         let (position, entry) = match scanner.step()? {
             Step::Entry { position, entry } => (position, entry),
-            Step::Invalid(reason) => return Ok(Err(reason)),
+            Step::Invalid(defect) => return Ok(Err(defect.to_string())),
             Step::End => return Ok(Err("the segment ends early".to_owned())),
         };
         if entry.size > TRUSTED_BYTES_MAX && matches!(scanner.peek()?, Step::Invalid(_)) {

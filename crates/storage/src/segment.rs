@@ -183,7 +183,7 @@ impl Segment {
                     next = entry.next_offset();
                 }
                 Step::End => return Ok(Found::End),
-                Step::Invalid(what) => return Ok(Found::Invalid(what)),
+                Step::Invalid(defect) => return Ok(Found::Invalid(defect.to_string())),
             }
         }
     }

@@ -39,13 +39,17 @@ pub(crate) fn install_panic_hook() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         let text = panic.payload().downcast_ref::<String>().map(String::as_str).unwrap_or_default();
-        // This is the panic message of `println!` and `eprintln!` on a closed pipe.
-        if text.starts_with("failed printing to") && text.contains("Broken pipe") {
+        if is_print_to_closed_pipe(text) {
             std::process::exit(0);
         }
         usual(panic);
         std::process::exit(INTERNAL_ERROR.into());
     }));
+}
+
+/// Whether a panic comes from `println!` or `eprintln!` on a closed pipe. The standard library gives only its text.
+fn is_print_to_closed_pipe(panic_message: &str) -> bool {
+    panic_message.starts_with("failed printing to") && panic_message.contains("Broken pipe")
 }
 
 /// Restores the default panic hook: a broker must not exit when its output closes or one connection panics.
@@ -79,5 +83,14 @@ mod tests {
         assert_eq!(exit_code(&Failure::Signal(2)), 130);
         assert!(check("x", 0, Some("fine")).is_ok());
         assert_eq!(exit_code(&Failure::Access(String::new())), 1);
+    }
+
+    #[test]
+    fn only_a_closed_pipe_excuses_a_panic() {
+        assert!(is_print_to_closed_pipe("failed printing to stdout: Broken pipe (os error 32)"));
+        assert!(!is_print_to_closed_pipe(
+            "failed printing to stdout: No space left on device (os error 28)"
+        ));
+        assert!(!is_print_to_closed_pipe("failed to send: Broken pipe (os error 32)"));
     }
 }

@@ -76,7 +76,7 @@ pub struct HealthIssue {
 impl HealthIssue {
     pub(crate) fn new(issue: Issue) -> Self {
         let cause = category(&issue);
-        let Issue { cause: exact_cause, subject, message, since, count, last_seen } = issue;
+        let Issue { cause: exact_cause, subject, message, since, count, last_seen, .. } = issue;
         Self { cause, subject, sentence: message, since, count, exact_cause, last_seen }
     }
 

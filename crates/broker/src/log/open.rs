@@ -283,8 +283,8 @@ impl LogManager {
         let is_inspected = replica.state.replicas.len() > 1 && !self.ctx.is_serving();
         let inspection = is_inspected
             .then(|| Inspection::before_open(self.ctx.disk(), path, &options, high_watermark));
-        let (mut log, mut report) = Log::with_settings(disk, path.clone(), settings, options)?;
-        report_recovery(&topic.name, index, &report);
+        let (mut log, recovered) = Log::with_settings(disk, path.clone(), settings, options)?;
+        report_recovery(&topic.name, index, &recovered.report);
         // A log that starts above its entry may have remote segments in between: the metadata may be older than its
         // tiering, or its leader epochs may be those of a deleted topic with the same name.
         if config.has_tiered_storage()
@@ -296,7 +296,9 @@ impl LogManager {
         }
         let may_be_unsynced = !clean && !self.proof.is_same_mount();
         let is_damaged = replica.is_new
-            || inspection.as_ref().is_some_and(|it| it.is_damaged(&log, &report, may_be_unsynced));
+            || inspection
+                .as_ref()
+                .is_some_and(|it| it.is_damaged(&log, &recovered, may_be_unsynced));
         if is_damaged || inspection.is_some_and(|it| it.looks_restored()) {
             self.proof.on_missing_records(topic, index, replica.state);
         }
@@ -307,16 +309,17 @@ impl LogManager {
         if !repairer.is_some_and(|it| it.trusts(&topic.name, index, &log, recovery.is_clean())) {
             log.require_repair();
         }
-        if report.must_sync && self.ctx.is_serving() {
+        let mut must_sync = recovered.report.must_sync;
+        if must_sync && self.ctx.is_serving() {
             log.sync(now)?;
-            report.must_sync = false;
+            must_sync = false;
         }
         if !has_topic_id {
             PartitionMetadata { topic_id: topic.id }.write_unsynced(self.ctx.disk(), path)?;
         }
         // Keep the checkpointed offsets until here: after an error, the retry needs them.
         recovery.forget(&topic.name, index);
-        Ok(OpenedLog { log, must_sync: report.must_sync, high_watermark, is_emptied })
+        Ok(OpenedLog { log, must_sync, high_watermark, is_emptied })
     }
 
     /// Chooses a partition's log directory. The order of preference is: the directory that has its files, the

@@ -213,10 +213,10 @@ fn open_log(
     let options =
         OpenLog { recovery_point: Offset::ZERO, log_start_offset: Offset::ZERO, clean: false, now };
     let log_disk = LogDisk::new(Arc::clone(disk), OpenFiles::new(usize::MAX));
-    let (mut log, report) =
+    let (mut log, recovery) =
         Log::with_settings(log_disk, dir.to_owned(), log_settings(config), options)?;
     snapshot::remove_partial(&**disk, dir);
-    if report.must_sync {
+    if recovery.report.must_sync {
         log.sync(now)?;
     }
     let start = last.offset.plus(1);

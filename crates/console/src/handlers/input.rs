@@ -66,12 +66,20 @@ fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Handled<T> {
     }
     serde_json::from_slice(body).map_err(|error| {
         let (text, line, column) = (error.to_string(), error.line(), error.column());
-        let about_names = ["unknown field", "missing field", "duplicate field"];
-        match error.is_data() && !about_names.iter().any(|start| text.starts_with(start)) {
-            true => rejected(&format!("unexpected type or value at line {line} column {column}")),
-            false => rejected(&text),
+        if may_quote_a_value(&error) {
+            rejected(&format!("unexpected type or value at line {line} column {column}"))
+        } else {
+            rejected(&text)
         }
     })
+}
+
+/// Whether the error's message may contain a value of the body, such as a password. Serde tells the errors about
+/// field names from the other data errors only by their text.
+fn may_quote_a_value(error: &serde_json::Error) -> bool {
+    let text = error.to_string();
+    let about_names = ["unknown field", "missing field", "duplicate field"];
+    error.is_data() && !about_names.iter().any(|start| text.starts_with(start))
 }
 
 #[cfg(test)]
@@ -97,6 +105,15 @@ mod tests {
             let parsed = parse_body::<Body>(body.as_bytes()).map(|body| body.confirm);
             let message = parsed.unwrap_err().message;
             assert!(message.contains(want) && !message.contains("987654"), "{body}: {message}");
+        }
+    }
+
+    #[test]
+    fn only_an_error_about_a_value_may_quote_it() {
+        let error = |json| serde_json::from_str::<std::ops::Range<u8>>(json).unwrap_err();
+        assert!(may_quote_a_value(&error(r#"{"start": "secret"}"#)));
+        for json in [r#"{"other": 1}"#, r#"{"start": 1}"#, r#"{"start": 1, "start": 1}"#, "{"] {
+            assert!(!may_quote_a_value(&error(json)), "{json}");
         }
     }
 }

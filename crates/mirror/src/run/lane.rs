@@ -36,8 +36,6 @@ const COMPARISON_TIME: Duration = Duration::from_secs(1);
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
 /// A round visits every cursor, so a large lane that has caught up must not run one for each new record.
 const PAUSE_PER_CURSOR: Duration = Duration::from_micros(100);
-/// The end of the error message with which a broker of release 0.2.1 rejects a marker.
-const MARKER_REJECTION: &str = "has a producer id, or is a transactional or control batch";
 
 pub(super) type Assignment = Vec<(Rc<Claim>, Route)>;
 
@@ -336,7 +334,7 @@ impl Lane {
                 Err(halt) => {
                     // After any other error, the broker may have been upgraded.
                     let message = result.and_then(|it| it.error_message.as_deref());
-                    let rejects_markers = message.is_some_and(|it| it.ends_with(MARKER_REJECTION));
+                    let rejects_markers = message.is_some_and(is_marker_rejection);
                     cursor.markers =
                         if rejects_markers { Markers::Omitted } else { Markers::Copied };
                     cursor.close(halt);
@@ -393,4 +391,22 @@ fn log_start_after(append: Option<&PartitionProduceResponse>) -> Result<i64, Hal
         Some(it) => check("failed to append", it.error_code, it.error_message.as_deref()).map(|()| it.log_start_offset),
     }
     .map_err(Halt::destination)
+}
+
+/// Whether a broker of release 0.2.1 has rejected a transaction marker. Its error code is that of any invalid batch.
+fn is_marker_rejection(error_message: &str) -> bool {
+    error_message.ends_with("has a producer id, or is a transactional or control batch")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_rejection_of_a_marker_makes_the_mirror_omit_markers() {
+        assert!(is_marker_rejection(
+            "the batch has a producer id, or is a transactional or control batch"
+        ));
+        assert!(!is_marker_rejection("the batch has trailing bytes after its 1 records"));
+    }
 }

@@ -551,7 +551,7 @@ impl CleanWork {
         match scanner.step().at("read", || self.path(source))? {
             Step::Entry { position, entry } => Ok(Some((position, entry))),
             Step::End => Ok(None),
-            Step::Invalid(what) => Err(self.unreadable(source, 0, what)),
+            Step::Invalid(defect) => Err(self.unreadable(source, 0, defect.to_string())),
         }
     }
 

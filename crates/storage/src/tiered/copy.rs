@@ -266,7 +266,9 @@ impl SegmentCopy {
             let (position, entry) = match scanner.step_headers().context("read", &path)? {
                 Step::Entry { position, entry } => (position, entry),
                 Step::End => return Ok(()),
-                Step::Invalid(what) => return Err(StorageError::Corrupt { path, what }),
+                Step::Invalid(defect) => {
+                    return Err(StorageError::Corrupt { path, what: defect.to_string() });
+                }
             };
             if entry.base_offset < from {
                 continue;

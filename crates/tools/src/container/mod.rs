@@ -287,7 +287,7 @@ fn start_failure(
 ) -> Failure {
     let message = with_variables(&error.to_string(), environment);
     let mut dirs = config.log_dirs().iter().map(String::as_str).chain([config.metadata_log_dir()]);
-    let advice = zookeeper::port_advice(text, &message);
+    let advice = zookeeper::port_advice(text, error);
     Failure::Failed(match advice.or_else(|| dirs.find_map(data_dir::ownership_advice)) {
         Some(advice) => format!("{message}. {advice}"),
         None => message,

@@ -2,7 +2,7 @@
 
 use ottla_client::providers::LocalHost;
 use ottla_config::{providers, zookeeper};
-use ottla_server::Loaded;
+use ottla_server::{Loaded, StartError};
 
 use super::defaults::Settings;
 use super::environment::{Environment, IMAGE_CLUSTER_ID};
@@ -67,10 +67,12 @@ pub(super) fn replace_authorizer(
 }
 
 /// Explains a conflict on the default controller port, which brokers on the host's network share.
-pub(super) fn port_advice(text: &str, error: &str) -> Option<String> {
-    (text.contains(MARKER) && error.starts_with("CONTROLLER: failed to listen")).then(|| {
-        format!("If several brokers share this network, use a controller port for each, {REMEDY}")
-    })
+pub(super) fn port_advice(text: &str, error: &StartError) -> Option<String> {
+    let StartError::Listen { listener, .. } = error else { return None };
+    if listener != "CONTROLLER" || !text.contains(MARKER) {
+        return None;
+    }
+    Some(format!("If several brokers share this network, use a controller port for each, {REMEDY}"))
 }
 
 /// If the properties in `text` have the [`MARKER`], adds a warning and drops the image's cluster id, which
@@ -79,5 +81,21 @@ pub(super) fn prepare_launch(text: &str, loaded: &mut Loaded) {
     if text.contains(MARKER) && loaded.config.quorum_voters().len() == 1 {
         loaded.warnings.push(zookeeper::warning(REMEDY));
         loaded.cluster_id.take_if(|id| id == IMAGE_CLUSTER_ID);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_conflict_on_the_added_controller_port_gets_the_advice() {
+        let advice = |text: &str, listener: &str| {
+            let error = std::io::ErrorKind::AddrInUse.into();
+            port_advice(text, &StartError::Listen { listener: listener.to_owned(), error })
+        };
+        assert!(advice(MARKER, "CONTROLLER").unwrap().contains("a controller port for each"));
+        assert_eq!(advice(MARKER, "PLAINTEXT"), None);
+        assert_eq!(advice("", "CONTROLLER"), None);
     }
 }

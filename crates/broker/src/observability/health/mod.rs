@@ -5,6 +5,7 @@
 
 mod cause;
 mod reports;
+mod space;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,6 +14,7 @@ pub use cause::EXPIRED_SUFFIX;
 pub(crate) use cause::NodeCause;
 use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
+use space::SpaceMessage;
 
 pub use crate::compat::health::{Cause, HealthIssue};
 use crate::observability::names::shortened;
@@ -22,11 +24,6 @@ pub const REPORT_TAG: u32 = ottla_protocol::private_tags::HEALTH_REPORT;
 
 /// The interval of the periodic health checks.
 pub(crate) const HEALTH_CHECK_INTERVAL_MS: i64 = 10_000;
-
-/// Ends an issue about disk space, until the next check replaces what follows [`SPACE_ADVICE_START`].
-pub(crate) const GENERAL_SPACE_ADVICE: &str =
-    "Retention deletes only whole segments. Lower retention.ms, delete topics, or add disk space";
-const SPACE_ADVICE_START: &str = "Retention deletes only whole segments. ";
 
 /// How many subjects (topics, directories, clients) get their own issue for one cause. Any more share one
 /// issue, [`OTHERS`].
@@ -54,6 +51,8 @@ pub(crate) struct Issue {
     /// The number of times that clients were affected.
     pub(crate) count: u64,
     pub(crate) last_seen: Monotonic,
+    /// The parts of `message`, if the issue is about disk space.
+    pub(crate) space: Option<SpaceMessage>,
 }
 
 impl Issue {
@@ -234,6 +233,7 @@ impl Registry {
             since: now.wall,
             count,
             last_seen: now.monotonic,
+            space: None,
         };
         self.0.insert(key, issue);
         Some(message)

@@ -3,10 +3,10 @@
 use ottla_metadata::ControllerResponse;
 use ottla_metadata::names::is_internal_topic;
 use ottla_protocol::ids::Now;
-use ottla_replication::partition::{Directory, Partition, PartitionError};
+use ottla_replication::partition::{Partition, PartitionError};
 use ottla_rpc::ControllerReply;
 
-use super::{GENERAL_SPACE_ADVICE, HealthIssues, NodeCause, SPACE_ADVICE_START, quoted};
+use super::{HealthIssues, NodeCause, quoted};
 
 impl HealthIssues {
     /// Records a partition's append or read error, if the node rather than the client caused it.
@@ -66,44 +66,6 @@ impl HealthIssues {
     pub(crate) fn on_read_error(&self, partition: &Partition, now: Now) {
         if partition.directory().offline().is_none() {
             self.out_of_files("logs", "failed to open a segment", now);
-        }
-    }
-
-    /// Records a write that failed for lack of disk space.
-    pub(crate) fn on_disk_full(&self, directory: &Directory, reason: &str, now: Now) {
-        let path = directory.path.display().to_string();
-        self.record(NodeCause::DiskFull, &path, now, || {
-            format!(
-                "produce requests are rejected for {path}, but consumers can still fetch: \
-                 {reason}. {GENERAL_SPACE_ADVICE}"
-            )
-        });
-    }
-
-    /// Raises the issue of a directory that is low on space, or replaces the `finding` that precedes its advice.
-    pub(crate) fn on_disk_low(&self, path: &str, finding: &str, now: Now) {
-        self.raise(NodeCause::DiskLow, path, now, || format!("{finding}{GENERAL_SPACE_ADVICE}"));
-        if let Some(issue) = self.current.lock().0.get_mut(&(NodeCause::DiskLow, path.to_owned()))
-            && let Some(advice) = issue.message.rfind(SPACE_ADVICE_START)
-        {
-            issue.message.replace_range(..advice, finding);
-        }
-    }
-
-    /// Replaces the advice in the issues about a directory's space. `advice` runs only if there is one, without a lock.
-    pub(crate) fn update_space_advice(&self, path: &str, advice: impl FnOnce() -> String) {
-        let causes = [NodeCause::DiskFull, NodeCause::DiskLow];
-        if causes.iter().all(|cause| self.message(*cause, path).is_none()) {
-            return;
-        }
-        let advice = advice();
-        let mut current = self.current.lock();
-        for cause in causes {
-            if let Some(issue) = current.0.get_mut(&(cause, path.to_owned()))
-                && let Some((finding, _)) = issue.message.rsplit_once(SPACE_ADVICE_START)
-            {
-                issue.message = format!("{finding}{SPACE_ADVICE_START}{advice}");
-            }
         }
     }
 
