@@ -290,6 +290,19 @@ mod tests {
     }
 
     #[test]
+    fn no_paragraph_of_the_help_is_wrapped_twice() {
+        use clap::CommandFactory;
+        let mut commands = vec![Args::command()];
+        while let Some(command) = commands.pop() {
+            let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            // Indented lines are examples. Clap wraps at 100 columns.
+            let too_long = text.lines().find(|line| !line.starts_with(' ') && line.len() > 100);
+            assert_eq!(too_long, None, "{}", command.get_name());
+            commands.extend(command.get_subcommands().cloned());
+        }
+    }
+
+    #[test]
     fn the_help_shows_every_command_with_its_words_and_every_tool() {
         use clap::CommandFactory;
         for command in Args::command().get_subcommands().filter(|command| !command.is_hide_set()) {

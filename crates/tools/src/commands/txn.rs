@@ -14,7 +14,8 @@ use crate::time::{now_millis, show_duration, show_millis};
 
 const EXAMPLES: &str = "A consumer with isolation.level=read_committed reads only up to the first open transaction of a
 partition. `producers` shows the producer of that transaction, when it started and when the
-coordinator will abort it. A hanging transaction is unknown to its coordinator; only `abort` ends it.
+coordinator will abort it. A hanging transaction is unknown to its coordinator; only `abort` ends
+it.
 
 Examples:
   ottla txn list

@@ -19,16 +19,19 @@ use crate::shared::findings::{Finding, Verdict, show};
 use crate::shared::node_config::ConfigArgs;
 
 pub(crate) const EXAMPLES: &str = "\
-Connects to the brokers and to every advertised address. On the local machine, checks memory, the
-open file limit, the clock and the log directories (from --config, --data-dir or the default):
-write access, free disk space and fsync latency, for which it writes and removes a few small files.
-With --config, runs the checks of `ottla start`, also beside a running node: settings, key stores,
-login modules, listener addresses, log directories and stored metadata. Run it as the node's user.
-Unless you select a cluster, it connects to that file's PLAINTEXT listener.
-With tiered storage, it uploads, reads and deletes a small object in the store.
-Also reports the cluster's health issues, as `ottla cluster health` does, and the node's own from
-its admin listener (--admin or ottla.admin.listener). With several bootstrap servers, checks that
-they belong to one cluster.
+The command connects to the brokers and to every advertised address. On the local machine, it checks
+memory, the open file limit, the clock and the log directories (from --config, --data-dir or the
+default): write access, free disk space and fsync latency, for which it writes and removes a few
+small files.
+
+With --config, it runs the checks of `ottla start`, also beside a running node: settings, key
+stores, login modules, listener addresses, log directories and stored metadata. Run it as the node's
+user. Unless you select a cluster, it connects to that file's PLAINTEXT listener. With tiered
+storage, it uploads, reads and deletes a small object in the store.
+
+It also reports the cluster's health issues, as `ottla cluster health` does, and the node's own
+issues from its admin listener (--admin or ottla.admin.listener). With several bootstrap servers, it
+checks that they belong to one cluster.
 
 The exit code is 1 if a check fails. Warnings do not affect it.
 

@@ -14,10 +14,10 @@ use crate::shared::health;
 use crate::shared::health::Until;
 use crate::time::{parse_timeout, show_duration};
 
-pub(super) const EXAMPLES: &str = "Waits until the node is safe to stop, runs --stop with sh, waits until the node is down, and runs
---start. Succeeds only when the node fetches the metadata log again and, if it is a broker, is
-unfenced and in sync. To roll back, exchange the services in --stop and --start: Kafka and Ottla
-use the same files.
+pub(super) const EXAMPLES: &str = "The command waits until the node is safe to stop, runs --stop with sh, waits until the node is down,
+and runs --start. It succeeds only when the node fetches the metadata log again and, if it is a
+broker, is unfenced and in sync. To roll back, exchange the services in --stop and --start: Kafka
+and Ottla use the same files.
 
 Examples:
   ottla migrate node 1 --stop 'systemctl stop kafka' --start 'systemctl start ottla'

@@ -18,8 +18,9 @@ use crate::shared::common::{Common, with_cluster};
 use crate::shared::servers;
 use crate::time::{now_millis, show_millis};
 
-const EXAMPLES: &str = "The global options name the destination, which must be Ottla. The source is only read. A mirror topic
-has the source's committed records at the same offsets, and rejects producers until it is promoted.
+const EXAMPLES: &str = "The global options name the destination, which must be Ottla. The source is only read. A mirror
+topic has the source's committed records at the same offsets, and rejects producers until it is
+promoted.
 
 Examples:
   ottla mirror run --all --from kafka:9092 -b ottla:9092

@@ -11,9 +11,9 @@ use crate::shared::store::scan::Scan;
 use crate::time::show_millis;
 
 pub(super) const EXAMPLES: &str = "\
-The state is tiered, untiered or deleted according to the catalog that brokers keep in the store, and
-unknown without one. The JSON output has the offsets of each partition. To check the segments, run
-`ottla remote restore --dry-run`.
+The state is tiered, untiered or deleted according to the catalog that brokers keep in the store,
+and unknown without one. The JSON output has the offsets of each partition. To check the segments,
+run `ottla remote restore --dry-run`.
 
 Examples:
   ottla remote list --config server.properties

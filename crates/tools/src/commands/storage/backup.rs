@@ -35,7 +35,7 @@ the command as the user that owns the files. For a multi-node cluster, use `ottl
 The command fails, and leaves no backup, if a log directory is offline or unreadable, if one of the
 node's replicas is in none of the directories, or if a record batch is corrupt.
 
-Of tiered topics, the backup holds only the local segments. Remote storage needs its own backup.
+The backup holds only the local segments of tiered topics. Remote storage needs its own backup.
 
 Examples:
   ottla storage backup --to /backup/monday

@@ -32,8 +32,8 @@ pub(super) fn describe(
     }));
     (!ends.is_empty()).then(|| {
         format!(
-            "Retention counts from the records' timestamps, so the oldest may expire at the start, and all do: {topics}. \
-             To keep them, see docs/reference/backups.md#retention before the start."
+            "Retention counts from the records' timestamps, so the oldest records may expire when the node starts. \
+             All restored records expire by these times: {topics}. To keep them, see docs/reference/backups.md#retention before the start."
         )
     })
 }

@@ -43,6 +43,10 @@ Examples:
 const PLACEHOLDER: &str = "version=incomplete restore: empty this directory and restore again\n";
 
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("unknowns", |unknowns| {
+    let help = "With `store`, continue even if the store cannot show whether the original node is running";
+    unknowns.help(help).hide_possible_values(true)
+}))]
 pub(crate) struct RestoreArgs {
     /// Backup directory written by `ottla storage backup`
     #[arg(long, value_name = "DIR")]

@@ -18,9 +18,9 @@ use crate::shared::admin_listener::{Admin, local_address};
 use crate::shared::servers::ClientArgs;
 
 pub(crate) const EXAMPLES: &str =
-    "Reads cluster-wide metrics from the console of one node. If the node requires authentication,
-provide a user and password with --client-config, or set OTTLA_CONSOLE_TOKEN to the token from the
-console link in the node's log.
+    "The command reads cluster-wide metrics from the console of one node. If the node requires
+authentication, provide a user and password with --client-config, or set OTTLA_CONSOLE_TOKEN to the
+token from the console link in the node's log.
 
 On a terminal, 1 to 6 switch views, ? lists the keys and q quits. Otherwise, or with --once, the
 overview is printed once.

@@ -15,7 +15,8 @@ use crate::shared::problems::{all_checked, first_failure};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic create orders payments
-  ottla topic create orders -p 12 -c retention.ms=7d -c cleanup.policy=compact";
+  ottla topic create orders -p 12 -c retention.ms=7d
+  ottla topic create customers -c cleanup.policy=compact";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -51,8 +51,8 @@ default the topics are read-only and no object changes, so a drill is safe besid
 cluster. With --take-ownership they accept records, and other clusters stop copying and deleting
 their segments; the command first watches the owner's objects for up to a minute, and fails if they
 change. Retention is unlimited until you confirm it. For a topic that the cluster already has, the
-command rebuilds the missing entries of __remote_log_metadata, and --take-ownership takes it back. It
-can be repeated after an interruption. See docs/REMOTE-RESTORE.md.
+command rebuilds the missing entries of __remote_log_metadata, and --take-ownership takes it back.
+It can be repeated after an interruption. See docs/REMOTE-RESTORE.md.
 
 Examples:
   ottla remote restore --all --config server.properties --dry-run --verify

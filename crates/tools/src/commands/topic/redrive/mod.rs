@@ -48,11 +48,14 @@ The origin comes from the headers that share groups, Kafka Connect, Kafka Stream
 Anyone who may write to the dead-letter topic can forge them, so you confirm each origin by name.
 
 A run ends at the end offsets that it finds at its start, and the next run continues there. Each
-combination of --to, --where and decoding options has its own progress, and needs --allow-repeats for
-records that another one may have written. A record that fails stops its partition. After a crash, the
-next run can write up to 100 records a second time.";
+combination of --to, --where and decoding options has its own progress, and needs --allow-repeats
+for records that a run with another combination may have written. A record that fails stops its
+partition. After a crash, the next run can write up to 100 records a second time.";
 
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("decode", |decode| {
+    decode.help("Decode the keys and values that name a schema, so that --where can compare their fields")
+}))]
 pub(crate) struct Args {
     /// The topic with the dead letters
     #[arg(value_name = "DEAD_LETTER_TOPIC")]

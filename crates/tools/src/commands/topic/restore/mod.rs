@@ -31,9 +31,9 @@ use crate::shared::problems::{require_none, warn};
 pub(super) const EXAMPLES: &str = "\
 The command verifies the backup before it changes anything, and checks the record counts afterwards.
 The topics must not exist, and their groups must have no active members. The topics are created with
-their original settings. Records keep their partition, order, timestamp, key and headers, and get new
-offsets starting at 0. Groups resume at the same records. Records older than the topic's retention
-are deleted soon after the restore; raise the retention with -c to keep them.
+their original settings. Records keep their partition, order, timestamp, key and headers, and get
+new offsets starting at 0. Groups resume at the same records. Records older than the topic's
+retention are deleted soon after the restore; raise the retention with -c to keep them.
 
 Examples:
   ottla topic restore --from /backup/monday
