@@ -97,11 +97,13 @@ pub(crate) fn convert(
             Some((last, known)) if *last == epoch => known.end = offsets.end,
             _ => out.epochs.push((epoch, offsets)),
         }
-        match is_copied {
-            false => Ok(()),
-            true if first >= from => out.push(&batch),
-            true => out.push(&BatchView::parse(&trim(&batch, from)?).map_err(failed)?),
+        if !is_copied {
+            return Ok(());
         }
+        if first >= from {
+            return out.push(&batch);
+        }
+        out.push(&BatchView::parse(&trim(&batch, from)?).map_err(failed)?)
     })?;
     let last = batches(&out.bytes).flatten().filter(|it| !it.header().is_control()).last();
     out.sample = last.and_then(|batch| Some(sample(&records(&batch, &LIMITS).ok()?.next()?.ok()?)));

@@ -470,10 +470,12 @@ fn check_records(
         }
     });
     walked.map_err(ProduceError::Records)?;
-    match has_invalid_time {
-        true => Err(ProduceError::Timestamps(rejected)),
-        false if rejected.is_empty() => Ok(()),
-        false => Err(ProduceError::Keys(rejected)),
+    if has_invalid_time {
+        Err(ProduceError::Timestamps(rejected))
+    } else if rejected.is_empty() {
+        Ok(())
+    } else {
+        Err(ProduceError::Keys(rejected))
     }
 }
 

@@ -65,10 +65,10 @@ pub(super) fn track_emptied(
     let is_marked = is_current || found == Some(end.to_string().into_bytes());
     let is_emptied =
         (is_damaged || is_marked) && end == log.log_start_offset() && partition.leader().is_none();
-    match is_emptied {
-        true if !is_current => files::replace(disk, &marker, &content)?,
-        false if found.is_some() => drop(files::remove(disk, &marker)?),
-        _ => {}
+    if is_emptied && !is_current {
+        files::replace(disk, &marker, &content)?;
+    } else if !is_emptied && found.is_some() {
+        files::remove(disk, &marker)?;
     }
     Ok(is_emptied)
 }

@@ -302,10 +302,12 @@ impl Healer {
         let Some(Planned { plan, filled, partitions }) = planning.finish() else { return };
         self.report_plan(&goal, &plan, was_moving, result);
         step.ledger.filled.extend(filled);
-        let lifetime = match plan.changes.is_empty() {
-            true if has_move_ended => Duration::ZERO,
-            true => REPLAN_BACKOFF + Duration::from_millis(partitions as u64),
-            false => PLAN_LIFETIME,
+        let lifetime = if !plan.changes.is_empty() {
+            PLAN_LIFETIME
+        } else if has_move_ended {
+            Duration::ZERO
+        } else {
+            REPLAN_BACKOFF + Duration::from_millis(partitions as u64)
         };
         self.planned = Some((goal, now.plus(lifetime)));
         self.changes = plan.changes.into();

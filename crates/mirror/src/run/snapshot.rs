@@ -56,13 +56,19 @@ impl Snapshot {
             starts
                 .insert(*key, claim.source_start.get().max(claim.checkpoint.borrow().first_offset));
             // The last fetch may be older than a purge, whose gap would then void the snapshot.
-            let route = claim.route.get().filter(|_| is_purged_by_streams(&claim.name.topic));
-            purged.extend(route.map(|route| (*key, claim.name.clone(), route.source)));
+            if is_purged_by_streams(&claim.name.topic)
+                && let Some(route) = claim.route.get()
+            {
+                purged.push((*key, claim.name.clone(), route.source));
+            }
         }
         let leaders = purged.iter().map(|(_, name, leader)| (name.clone(), *leader));
         let found = offsets::list(source, leaders, Bound::LogStart).await;
-        starts
-            .extend(purged.iter().filter_map(|(key, name, _)| Some((*key, found.get(name).ok()?))));
+        for (key, name, _) in &purged {
+            if let Ok(log_start) = found.get(name) {
+                starts.insert(*key, log_start);
+            }
+        }
         starts
     }
 
@@ -88,8 +94,11 @@ impl Snapshot {
     fn hold(&self, shared: &Shared, name: &TopicPartition, end: i64) -> Option<Hold> {
         let topics = shared.topics.borrow();
         let Some(topic) = topics.get(&name.topic) else {
+            if end <= 0 {
+                return None;
+            }
             let rejection = shared.rejected.borrow().get(&name.topic).cloned();
-            return (end > 0).then(|| rejection.map_or(Hold::Lag, Hold::Rejected));
+            return Some(rejection.map_or(Hold::Lag, Hold::Rejected));
         };
         let topic = topic.as_ref()?;
         if let Err(stop) = topic.origin.find(&self.layout, &name.topic) {
@@ -97,29 +106,43 @@ impl Snapshot {
         }
         let key = (topic.id, name.partition);
         let needed = self.starts.get(&key).copied().unwrap_or(0)..end;
-        let judge = |checkpoint: &Checkpoint, has_skipped: bool| {
-            let (epoch, now_ms) = (self.layout.leader(name).map(|it| it.epoch), now_millis());
-            Some(match checkpoint.stopped() {
-                Some(stop) => Hold::Stopped(stop.cause),
-                None if has_skipped => Hold::Gap,
-                None if checkpoint.position >= end && checkpoint.validated_epoch >= epoch => {
-                    return None;
-                }
-                None if checkpoint.state(now_ms) == State::Failing => {
-                    Hold::Failing(checkpoint.failure().to_owned())
-                }
-                None if checkpoint.waits_for_transaction() => Hold::OpenTransaction,
-                None => Hold::Lag,
-            })
-        };
         if let Some(claim) = shared.claims.borrow().get(&key) {
-            return judge(&claim.checkpoint.borrow(), claim.gaps.borrow().overlaps(&needed));
+            let has_skipped = claim.gaps.borrow().overlaps(&needed);
+            return self.hold_of_copy(name, end, &claim.checkpoint.borrow(), has_skipped);
         }
-        match shared.standby.borrow().get(&key) {
-            // A checkpoint has only the end of the last gap.
-            Some(checkpoint) => judge(checkpoint, checkpoint.first_offset > needed.start),
-            None => Some(Hold::Lag),
+        let standby = shared.standby.borrow();
+        let Some(checkpoint) = standby.get(&key) else { return Some(Hold::Lag) };
+        // A checkpoint has only the end of the last gap.
+        let has_skipped = checkpoint.first_offset > needed.start;
+        self.hold_of_copy(name, end, checkpoint, has_skipped)
+    }
+
+    /// Judges a partition whose copy has begun. `has_skipped` says whether the copy lacks records that this snapshot needs.
+    fn hold_of_copy(
+        &self,
+        name: &TopicPartition,
+        end: i64,
+        checkpoint: &Checkpoint,
+        has_skipped: bool,
+    ) -> Option<Hold> {
+        if let Some(stop) = checkpoint.stopped() {
+            return Some(Hold::Stopped(stop.cause));
         }
+        if has_skipped {
+            return Some(Hold::Gap);
+        }
+        let leader_epoch = self.layout.leader(name).map(|leader| leader.epoch);
+        let is_validated = checkpoint.validated_epoch >= leader_epoch;
+        if checkpoint.position >= end && is_validated {
+            return None;
+        }
+        if checkpoint.state(now_millis()) == State::Failing {
+            return Some(Hold::Failing(checkpoint.failure().to_owned()));
+        }
+        if checkpoint.waits_for_transaction() {
+            return Some(Hold::OpenTransaction);
+        }
+        Some(Hold::Lag)
     }
 
     /// Drops the ends of deleted topics, which the mirror could never pass. Returns whether the source still has

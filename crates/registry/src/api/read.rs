@@ -82,9 +82,12 @@ pub(super) fn render(
     }
     let qualify = |reference: &Reference| Reference {
         // Without its `:.:`, a subject of the default context would resolve in the referrer's.
-        subject: match reference.subject.starts_with(":.") {
-            true if version.slot.context() != subject::DEFAULT_CONTEXT => reference.subject.clone(),
-            _ => reference.slot(version.slot.context()).subject.to_string(),
+        subject: if reference.subject.starts_with(":.")
+            && version.slot.context() != subject::DEFAULT_CONTEXT
+        {
+            reference.subject.clone()
+        } else {
+            reference.slot(version.slot.context()).subject.to_string()
         },
         ..reference.clone()
     };

@@ -186,10 +186,12 @@ impl Parser<'_> {
                 continue;
             }
             let start = self.lexer.integer()?;
-            let end = match self.lexer.take("to") {
-                true if self.lexer.take("max") => None,
-                true => Some(self.lexer.integer()?),
-                false => Some(start),
+            let end = if !self.lexer.take("to") {
+                Some(start)
+            } else if self.lexer.take("max") {
+                None
+            } else {
+                Some(self.lexer.integer()?)
             };
             ranges.push(Reserved::Range(start, end));
         }

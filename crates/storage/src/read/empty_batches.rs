@@ -58,7 +58,8 @@ impl EmptyBatches {
 
     /// Observes the segment's new last batch. After a truncation, it replaces the batches from `position` on.
     pub(crate) fn on_entry(&mut self, position: u32, entry: &Entry) {
-        let (none_before, end) = (self.none_before.get_mut(), position + entry.size);
+        let none_before = self.none_before.get_mut();
+        let end = position + entry.size;
         if *none_before >= position {
             *none_before = if entry.is_header_only() { position } else { end };
         }
@@ -117,32 +118,29 @@ impl LogReader<'_> {
             let mut scanner = Scanner::new(file.as_ref(), start, segment.size, SEEK_CHUNK);
             let mut next = segment.base;
             loop {
-                match self.checked(segment, start, scanner.step())? {
-                    Step::Entry { position, entry }
-                        if entry.last_offset < bound
-                            && entry.offset_error(segment.base, next).is_none() =>
-                    {
-                        found = from.max(entry.base_offset);
-                        segment.on_sample(&entry);
-                        let is_empty = entry.is_header_only()
-                            || (may_be_exhausted_at(&entry, from)
-                                && is_exhausted_at(
-                                    self.checked(
-                                        segment,
-                                        start,
-                                        scanner.read_entry(position, &entry),
-                                    )?,
-                                    from,
-                                ));
-                        if !is_empty {
-                            return Ok(found);
-                        }
-                        next = entry.next_offset();
-                    }
+                let (position, entry) = match self.checked(segment, start, scanner.step())? {
+                    Step::Entry { position, entry } => (position, entry),
                     Step::End => break,
                     // Only a read that needs a corrupt batch reports it.
-                    Step::Entry { .. } | Step::Invalid(_) => return Ok(found),
+                    Step::Invalid(_) => return Ok(found),
+                };
+                let is_readable =
+                    entry.last_offset < bound && entry.offset_error(segment.base, next).is_none();
+                if !is_readable {
+                    return Ok(found);
                 }
+                found = from.max(entry.base_offset);
+                segment.on_sample(&entry);
+                let mut is_empty = entry.is_header_only();
+                if !is_empty && may_be_exhausted_at(&entry, from) {
+                    let batch =
+                        self.checked(segment, start, scanner.read_entry(position, &entry))?;
+                    is_empty = is_exhausted_at(batch, from);
+                }
+                if !is_empty {
+                    return Ok(found);
+                }
+                next = entry.next_offset();
             }
         }
         Ok(found)
@@ -151,7 +149,8 @@ impl LogReader<'_> {
     /// Removes the empty batches between the slice's first batch and its last.
     fn omit_empty_batches(&self, slice: &mut LogSlice) -> Result<(), StorageError> {
         let Some(segment) = self.log.segments.get(slice.segment) else { return Ok(()) };
-        let (start, topic) = (slice.position as u32, &self.log.settings.topic);
+        let topic = &self.log.settings.topic;
+        let start = slice.position as u32;
         let end = start + slice.len;
         let may_have_empty = topic.cleanup_policy.compact
             || topic.ottla_mirror_state.is_some()
@@ -162,7 +161,10 @@ impl LogReader<'_> {
         }
         let file = segment.file(self.loc)?;
         let mut scanner = Scanner::new(file.as_ref(), suspect.start, end, SEEK_CHUNK);
-        let (mut kept, mut kept_from, mut scanned) = (Vec::new(), start, suspect.start);
+        // The finished ranges of the file that the slice keeps, and the start of the next one.
+        let mut kept = Vec::new();
+        let mut kept_from = start;
+        let mut scanned = suspect.start;
         let mut has_empty = false;
         while scanned < suspect.end
             && let Step::Entry { position, entry } =
@@ -172,8 +174,12 @@ impl LogReader<'_> {
             has_empty |= entry.is_header_only();
             if !has_empty {
                 segment.empty_batches.on_scanned(position..scanned);
-            } else if entry.is_header_only() && position > start && scanned < end {
-                kept.extend((kept_from < position).then_some(kept_from..position));
+            }
+            let is_first_or_last = position <= start || scanned >= end;
+            if entry.is_header_only() && !is_first_or_last {
+                if kept_from < position {
+                    kept.push(kept_from..position);
+                }
                 kept_from = scanned;
             }
         }

@@ -58,7 +58,8 @@ impl Orphans {
 impl RemoteLogManager {
     /// Starts deleting the orphaned segments that this broker is responsible for.
     pub(super) fn find_orphans(&self) {
-        let (metadata, now) = (&self.deps.metadata, self.deps.runtime.monotonic());
+        let metadata = &self.deps.metadata;
+        let now = self.deps.runtime.monotonic();
         let standing_of = |key: PartitionKey| self.evidence.lock().partition_standing(key);
         let mut adopted = std::mem::take(&mut self.orphans.lock().adopted);
         let copying: BTreeSet<_> = self.copies.lock().partitions().collect();
@@ -66,43 +67,49 @@ impl RemoteLogManager {
             let is_done = || self.loaded_log(*key).is_some_and(|log| log.is_empty());
             standing_of(*key) != Standing::InUse && (copying.contains(key) || !is_done())
         });
-        let previous = std::mem::take(&mut self.orphans.lock().takeover_at);
-        let (mut takeover_at, mut strays, mut disabled) =
-            (BTreeMap::new(), BTreeMap::new(), Listed::new());
+        let previous_takeovers = std::mem::take(&mut self.orphans.lock().takeover_at);
+        let mut takeovers = BTreeMap::new();
+        let mut strays = BTreeMap::new();
+        let mut disabled = Listed::new();
         for key in metadata.loaded_partitions() {
-            let (is_adopted, standing) = (adopted.contains(&key), standing_of(key));
+            let is_adopted = adopted.contains(&key);
+            let standing = standing_of(key);
             if standing == Standing::InUse || !(is_adopted || metadata.leads(key)) {
                 continue;
             }
             let Some(log) = self.loaded_log(key) else { continue };
-            let later = now.plus_millis(self.task_interval_ms());
-            let at = *takeover_at.entry(key).or_insert(previous.get(&key).map_or(later, |at| *at));
-            if now >= at.plus_millis(STRAY_DELAY_MS)
+            let next_round = now.plus_millis(self.task_interval_ms());
+            let takeover_at = previous_takeovers.get(&key).copied().unwrap_or(next_round);
+            takeovers.insert(key, takeover_at);
+            if now >= takeover_at.plus_millis(STRAY_DELAY_MS)
                 && strays.len() < STRAYS_MAX
-                && let Some(stray) = log.segments().find(|it| !standing.releases(it))
+                && let Some(stray) = log.segments().find(|segment| !standing.releases(segment))
             {
                 strays.insert(key.topic_id.to_string(), describe_stray(stray));
             }
             let is_busy = copying.contains(&key) || self.deletions.lock().includes(key);
-            let is_unmarked = |it: &RemoteSegment| {
-                standing.releases(it) && it.state != SegmentState::DeleteStarted
-            };
-            match standing {
-                _ if is_busy || (!is_adopted && now < at) => {}
-                Standing::Deleted => {
-                    self.delete_released(key, &log, standing, Reason::TopicDeleted)
-                }
-                _ if log.segments().any(|it| is_unmarked(it)) => disabled.push((key, log)),
-                _ => self.delete_released(key, &log, standing, Reason::Begun),
+            let is_responsible = is_adopted || now >= takeover_at;
+            if is_busy || !is_responsible {
+                continue;
+            }
+            if standing == Standing::Deleted {
+                self.delete_released(key, &log, standing, Reason::TopicDeleted);
+            } else if needs_confirmation(&log, standing) {
+                disabled.push((key, log));
+            } else {
+                self.delete_released(key, &log, standing, Reason::Begun);
             }
         }
         let mut orphans = self.orphans.lock();
         orphans.adopted.append(&mut adopted);
-        (orphans.takeover_at, orphans.strays) = (takeover_at, strays);
-        if !disabled.is_empty() && !std::mem::replace(&mut orphans.is_confirming, true) {
-            drop(orphans);
-            self.confirm_disabled(disabled);
+        orphans.takeover_at = takeovers;
+        orphans.strays = strays;
+        if disabled.is_empty() || orphans.is_confirming {
+            return;
         }
+        orphans.is_confirming = true;
+        drop(orphans);
+        self.confirm_disabled(disabled);
     }
 
     fn delete_released(
@@ -146,7 +153,8 @@ impl RemoteLogManager {
 
     /// Deletes the listed segments once the image includes the producer id block that ends at `next_id`.
     fn check_image(&self, listed: Listed, next_id: Option<i64>, deadline: Monotonic) {
-        let (image, now) = (self.deps.cache.image(), self.deps.runtime.monotonic());
+        let image = self.deps.cache.image();
+        let now = self.deps.runtime.monotonic();
         let block = image.producer_id_block();
         let is_current = next_id.zip(block).is_some_and(|(next_id, block)| block.next >= next_id);
         if !is_current && next_id.is_some() && now < deadline {
@@ -161,6 +169,12 @@ impl RemoteLogManager {
             }
         }
     }
+}
+
+/// Whether a topic with disabled tiering has a released segment whose deletion has not begun.
+fn needs_confirmation(log: &RemoteLog, standing: Standing) -> bool {
+    log.segments()
+        .any(|segment| standing.releases(segment) && segment.state != SegmentState::DeleteStarted)
 }
 
 fn describe_stray(RemoteSegment { topic, partition, .. }: &RemoteSegment) -> String {

@@ -52,10 +52,12 @@ fn command_first(mut words: Vec<OsString>) -> Vec<OsString> {
             Some(_) => word.strip_prefix(option).is_some_and(|rest| rest.starts_with('=')),
             None => word.len() > 2 && word.starts_with(option),
         });
-        match joined {
-            true => end += 1,
-            false if GLOBAL_OPTIONS.contains(&word) => end += 2,
-            false => break,
+        if joined {
+            end += 1;
+        } else if GLOBAL_OPTIONS.contains(&word) {
+            end += 2;
+        } else {
+            break;
         }
     }
     // If no subcommand follows, leave the options in place for clap to reject.

@@ -140,10 +140,14 @@ fn member(replica: &ReplicaState, nodes: &[Node]) -> String {
 
 fn replicas(part: &PartitionData, ago: bool) -> String {
     let now = now_millis();
-    let time = |millis: i64| match ago {
-        true if millis < 0 => "unknown".to_owned(),
-        true => format!("{} ms ago", (now - millis).max(0)),
-        false => millis.to_string(),
+    let time = |millis: i64| {
+        if !ago {
+            millis.to_string()
+        } else if millis < 0 {
+            "unknown".to_owned()
+        } else {
+            format!("{} ms ago", (now - millis).max(0))
+        }
     };
     let is_leader = |replica: &&ReplicaState| replica.replica_id == part.leader_id;
     let leader = part.current_voters.iter().filter(is_leader);

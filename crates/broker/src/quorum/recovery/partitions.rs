@@ -93,7 +93,12 @@ impl Risk {
     }
 }
 
-type Survivor<'a> = (BrokerId, &'a Replica);
+/// A log that a participating broker has reported.
+#[derive(Clone, Copy)]
+struct Survivor<'a> {
+    broker: BrokerId,
+    log: &'a Replica,
+}
 
 /// The surviving logs, and the findings about the partitions that were examined so far.
 #[derive(Default)]
@@ -117,7 +122,7 @@ impl<'a> Survey<'a> {
                     .logs
                     .entry((&log.topic, log.partition))
                     .or_default()
-                    .push((report.node_id(), log));
+                    .push(Survivor { broker: report.node_id(), log });
             }
         }
         survey
@@ -134,14 +139,12 @@ impl<'a> Survey<'a> {
         let name = log_dir_name(&topic.name, index);
         let logs = self.logs.entry((&topic.name, index.0)).or_default();
         let usable: Vec<_> =
-            logs.iter().copied().filter(|log| is_usable(*log, topic.id, state)).collect();
+            logs.iter().copied().filter(|survivor| survivor.is_usable(topic.id, state)).collect();
         let best = most_complete(&usable, state);
-        let added = best.map(|(id, _)| id).filter(|id| !state.replicas.contains(id));
+        let added = best.map(|best| best.broker).filter(|broker| !state.replicas.contains(broker));
         state.replicas.extend(added);
         state.directories.resize(state.replicas.len(), Uuid::ZERO);
-        logs.retain(|(id, log)| {
-            !state.replicas.contains(id) || log.topic_id.is_some_and(|it| it != topic.id.0)
-        });
+        logs.retain(|survivor| !survivor.is_claimed_by(topic.id, state));
         if let Some(id) = added {
             self.add_risk(Risk::AddedReplica, format!("{name} on broker {id}"));
         }
@@ -149,40 +152,34 @@ impl<'a> Survey<'a> {
         if present < min_isr(image, &topic.name, self.static_min_isr).min(state.replicas.len()) {
             self.add_risk(Risk::BelowMinIsr, name.clone());
         }
-        if let Some((leader, log)) = best {
+        if let Some(Survivor { broker: leader, log }) = best {
             let trusted = [state.isr.as_slice(), &state.elr, &state.last_known_elr].concat();
-            if !usable.iter().any(|(id, _)| trusted.contains(id)) {
+            if !usable.iter().any(|survivor| trusted.contains(&survivor.broker)) {
                 self.add_risk(Risk::NoInSyncReplica, name);
             }
             let mut directories = state.replicas.iter().zip(&mut state.directories);
             if let Some((_, directory)) = directories.find(|(id, _)| **id == leader) {
                 *directory = Uuid(log.directory_id);
             }
-            let (last_epoch, end) = (LeaderEpoch(log.last_epoch), Offset(log.end));
             self.partitions.push(PartitionPlan {
                 topic: topic.name.to_string(),
                 index,
                 leader,
-                last_epoch,
-                end,
+                last_epoch: LeaderEpoch(log.last_epoch),
+                end: Offset(log.end),
             });
         } else {
             self.add_risk(Risk::NoReplica, name);
         }
-        (state.leader, state.leader_recovery) = (BrokerId::NONE, LeaderRecovery::Recovered);
-        state.elr.clear();
-        (state.isr, state.last_known_elr) = match state.replicas.as_slice() {
-            [only] => (vec![*only], Vec::new()),
-            _ => (Vec::new(), best.iter().map(|(id, _)| *id).collect()),
-        };
+        await_election(state, best.map(|best| best.broker));
     }
 
     /// Names the unclaimed logs, the tiered topics and the absent nodes. Call it after the last partition.
     pub(super) fn finish(&mut self, source: &Report, reports: &[Report]) {
-        for (id, log) in std::mem::take(&mut self.logs).into_values().flatten() {
+        for Survivor { broker, log } in std::mem::take(&mut self.logs).into_values().flatten() {
             self.add_risk(
                 Risk::UnknownLog,
-                format!("{}-{} on broker {id}", log.topic, log.partition),
+                format!("{}-{} on broker {broker}", log.topic, log.partition),
             );
         }
         let image = &source.image;
@@ -226,21 +223,108 @@ pub(super) fn last_copies<'a>(
     report.node.removed.iter().filter(|(_, log)| is_longer(log)).collect()
 }
 
-/// Whether the log's broker can open it as a replica of the partition.
-fn is_usable((id, log): Survivor<'_>, topic: Uuid, state: &PartitionImage) -> bool {
-    let is_assigned = state.replicas.contains(&id);
-    log.topic_id.map_or(is_assigned, |found| found == topic.0)
-        && (is_assigned || log.end > 0)
-        && (!log.is_future || state.directory_of(id) == Some(Uuid(log.directory_id)))
+impl Survivor<'_> {
+    /// Whether the broker can open the log as a replica of the partition.
+    fn is_usable(self, topic: Uuid, state: &PartitionImage) -> bool {
+        let Self { broker, log } = self;
+        let is_assigned = state.replicas.contains(&broker);
+        // Only the assignment can tie a log without a topic id to the topic.
+        let is_of_topic = log.topic_id.map_or(is_assigned, |found| found == topic.0);
+        let is_empty_leftover = !is_assigned && log.end <= 0;
+        let is_unfinished_move =
+            log.is_future && state.directory_of(broker) != Some(Uuid(log.directory_id));
+        is_of_topic && !is_empty_leftover && !is_unfinished_move
+    }
+
+    /// Whether the partition's assignment accounts for the log.
+    fn is_claimed_by(self, topic: Uuid, state: &PartitionImage) -> bool {
+        state.replicas.contains(&self.broker)
+            && self.log.topic_id.is_none_or(|found| found == topic.0)
+    }
 }
 
-/// Compares the logs by epoch, then offset. The order of the assignment breaks a tie.
+/// The order of the logs of a partition. An earlier field takes precedence.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Completeness {
+    has_offsets: bool,
+    last_epoch: i32,
+    end: i64,
+    /// Higher for a broker that comes earlier in the assignment; `None` outside it.
+    preference: Option<usize>,
+    is_current_log: bool,
+}
+
 fn most_complete<'a>(logs: &[Survivor<'a>], state: &PartitionImage) -> Option<Survivor<'a>> {
-    let newest = logs.iter().map(|(_, log)| log.last_epoch).max()?;
-    logs.iter().copied().max_by_key(|(id, log)| {
+    let newest_epoch = logs.iter().map(|survivor| survivor.log.last_epoch).max()?;
+    logs.iter().copied().max_by_key(|Survivor { broker, log }| Completeness {
+        has_offsets: log.end > 0,
         // A log whose records retention has deleted has no epoch, but may have the highest end offset.
-        let epoch = if log.last_epoch < 0 { newest } else { log.last_epoch };
-        let preference = state.replicas.iter().rev().position(|replica| replica == id);
-        (log.end > 0, epoch, log.end, preference, !log.is_future)
+        last_epoch: if log.last_epoch < 0 { newest_epoch } else { log.last_epoch },
+        end: log.end,
+        preference: state.replicas.iter().rev().position(|replica| replica == broker),
+        is_current_log: !log.is_future,
     })
+}
+
+/// Removes the partition's leader, and the evidence that would let the controller elect one without comparing the logs.
+fn await_election(state: &mut PartitionImage, most_complete: Option<BrokerId>) {
+    state.leader = BrokerId::NONE;
+    state.leader_recovery = LeaderRecovery::Recovered;
+    state.elr.clear();
+    if let [only] = state.replicas.as_slice() {
+        state.isr = vec![*only];
+        state.last_known_elr = Vec::new();
+    } else {
+        state.isr = Vec::new();
+        state.last_known_elr = Vec::from_iter(most_complete);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn log(last_epoch: i32, end: i64) -> Replica {
+        Replica {
+            topic: "a".to_owned(),
+            partition: 0,
+            topic_id: None,
+            directory_id: [0; 16],
+            is_future: false,
+            end,
+            last_epoch,
+            highest_epoch: last_epoch,
+            highest_producer_id: -1,
+        }
+    }
+
+    #[test]
+    fn the_most_complete_log_has_the_highest_epoch_and_then_the_highest_end() {
+        let state = PartitionImage {
+            replicas: vec![BrokerId(2), BrokerId(1)],
+            directories: vec![Uuid::ZERO; 2],
+            isr: Vec::new(),
+            removing: Vec::new(),
+            adding: Vec::new(),
+            elr: Vec::new(),
+            last_known_elr: Vec::new(),
+            leader: BrokerId::NONE,
+            leader_recovery: LeaderRecovery::Recovered,
+            leader_epoch: LeaderEpoch(9),
+            partition_epoch: 0,
+        };
+        for (case, first, second, winner) in [
+            ("a later epoch with fewer records", log(5, 10), log(4, 20), 1),
+            ("more records", log(5, 20), log(5, 10), 1),
+            ("records that retention has deleted", log(-1, 20), log(5, 10), 1),
+            ("an empty log with a later epoch", log(4, 10), log(5, 0), 1),
+            ("a tie", log(5, 10), log(5, 10), 2),
+        ] {
+            let logs = [
+                Survivor { broker: BrokerId(1), log: &first },
+                Survivor { broker: BrokerId(2), log: &second },
+            ];
+            assert_eq!(most_complete(&logs, &state).unwrap().broker, BrokerId(winner), "{case}");
+        }
+    }
 }

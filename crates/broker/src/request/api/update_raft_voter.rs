@@ -71,13 +71,13 @@ fn check(ctx: &Context<'_>, request: &UpdateRaftVoterRequest) -> Result<(), Erro
     let is_sender = |voter: ReplicaKey| {
         voter == key(request) || (finalized == 0 && voter.id.0 == request.voter_id)
     };
-    match voters.iter().any(|voter| is_sender(voter.key)) {
-        true if !is_valid || request.voter_id == ctx.cache.node_id().0 => {
-            Err(ErrorCode::InvalidRequest)
-        }
-        true => Ok(()),
-        false => Err(ErrorCode::VoterNotFound),
+    if !voters.iter().any(|voter| is_sender(voter.key)) {
+        return Err(ErrorCode::VoterNotFound);
     }
+    if !is_valid || request.voter_id == ctx.cache.node_id().0 {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    Ok(())
 }
 
 fn key(request: &UpdateRaftVoterRequest) -> ReplicaKey {

@@ -76,37 +76,35 @@ impl<'a> Diagnosis<'a> {
         causes
     }
 
-    fn judge(&self, one: &Lagging<'_>) -> Verdict {
-        let Some(position) = one.position() else { return Verdict::Uncommitted };
-        let is_old = one.recent_start.map(|start| start > position);
-        if one.is_at_transaction() {
-            let is_long =
-                one.transaction.as_ref().map(|it| transaction_age_ms(it) >= TRANSACTION_MS_MIN);
-            return if is_long.or(is_old) == Some(true) {
-                Verdict::Transaction
-            } else {
-                Verdict::Current
+    fn judge(&self, partition: &Lagging<'_>) -> Verdict {
+        let Some(position) = partition.position() else { return Verdict::Uncommitted };
+        // `None` if the start of the recent records is unknown.
+        let has_old_records = partition.recent_start.map(|start| start > position);
+        if partition.is_at_transaction() {
+            let is_long = match &partition.transaction {
+                Some(transaction) => transaction_age_ms(transaction) >= TRANSACTION_MS_MIN,
+                None => has_old_records == Some(true),
             };
+            return if is_long { Verdict::Transaction } else { Verdict::Current };
         }
-        let is_stable = self.group.state == "Stable" && self.group.kind != "share";
-        match (one.next, one.commits) {
-            _ if is_stable && one.row.member.is_none() => Verdict::Unassigned,
-            (NextRecord::Overdue(offset), _) => Verdict::Stuck(offset),
-            (NextRecord::NotDue | NextRecord::Absent, _) => Verdict::Current,
-            _ if is_old == Some(false) => Verdict::Current,
-            _ if one.is_unchanged() => Verdict::Unchanged,
-            (_, Some(commits)) if commits.rate > 0.0 && is_old.is_some() => {
-                let seconds = lag(one) as f64 / commits.rate - commits.age_ms as f64 / 1000.0;
-                match commits.rate > produce_rate(one) * CATCH_UP_FACTOR {
-                    _ if seconds < BACKLOG_SECONDS_MIN => Verdict::Current,
-                    // The rate describes the past if the commits have ceased.
-                    _ if commits.age_ms > RECENT_MS => Verdict::Unknown,
-                    true => Verdict::CatchingUp,
-                    false => Verdict::TooSlow,
-                }
-            }
-            _ => Verdict::Unknown,
+        let should_be_assigned = self.group.state == "Stable" && self.group.kind != "share";
+        if should_be_assigned && partition.row.member.is_none() {
+            return Verdict::Unassigned;
         }
+        if let NextRecord::Overdue(offset) = partition.next {
+            return Verdict::Stuck(offset);
+        }
+        let has_no_due_record = matches!(partition.next, NextRecord::NotDue | NextRecord::Absent);
+        if has_no_due_record || has_old_records == Some(false) {
+            return Verdict::Current;
+        }
+        if partition.is_unchanged() {
+            return Verdict::Unchanged;
+        }
+        if has_old_records.is_none() {
+            return Verdict::Unknown;
+        }
+        judge_pace(partition)
     }
 
     fn with(&self, verdicts: &[Verdict]) -> Partitions<'a> {
@@ -227,12 +225,17 @@ impl<'a> Diagnosis<'a> {
     }
 
     fn nobody(&self) -> Option<LagCause> {
-        let all: Partitions<'_> =
-            self.lagging.iter().filter(|_| self.group.members.is_empty()).collect();
-        let found = about("nobody", &all, |_| "the group has no active members".to_owned())?;
+        if !self.group.members.is_empty() {
+            return None;
+        }
+        let all: Partitions<'_> = self.lagging.iter().collect();
+        let mut found = about("nobody", &all, |_| "the group has no active members".to_owned())?;
         // On a broker that reports no deliveries, a share group's start offset trails its acknowledgements.
-        let is_exact = self.group.kind != "share" || all.iter().all(|it| it.deliveries.is_some());
-        Some(LagCause { record: found.record.filter(|_| is_exact), ..found })
+        if self.group.kind == "share" && all.iter().any(|partition| partition.deliveries.is_none())
+        {
+            found.record = None;
+        }
+        Some(found)
     }
 
     fn unassigned(&self) -> Option<LagCause> {
@@ -249,22 +252,20 @@ impl<'a> Diagnosis<'a> {
             by_member.entry(&one.row.member.as_ref()?.id).or_default().push(one);
         }
         let worst = by_member.into_values().max_by_key(|own| total(own))?;
-        let (own, all) =
-            (total(&worst), total(&self.with(&behind)) + total(&self.with(&[Verdict::Current])));
-        let assigned = self.group.members.iter().filter(|it| !it.partitions.is_empty()).count();
-        let member = worst
-            .first()?
-            .row
-            .member
-            .as_ref()
-            .filter(|_| assigned > 1 && self.group.kind != "share")?;
+        let member = worst.first()?.row.member.as_ref()?;
+        let own = total(&worst);
+        let all = total(&self.with(&behind)) + total(&self.with(&[Verdict::Current]));
+        let assigned = self.group.members.iter().filter(|member| !member.partitions.is_empty());
+        let has_peers = assigned.count() > 1 && self.group.kind != "share";
+        if !has_peers || own * 100 < all * SLOW_PERCENT {
+            return None;
+        }
         summary("member", &worst, |names| {
             format!(
                 "{} is slower than the others, or has busier partitions: it has a lag of {own} in {names}",
                 name(member)
             )
         })
-        .filter(|_| own * 100 >= all * SLOW_PERCENT)
     }
 
     fn too_slow(&self) -> Option<LagCause> {
@@ -273,14 +274,12 @@ impl<'a> Diagnosis<'a> {
             partitions.iter().filter_map(|one| Some(&one.row.member.as_ref()?.id)).collect();
         let can_spread =
             self.group.members.iter().any(|it| owners.contains(&it.id) && it.partitions.len() > 1);
-        let advice = match can_spread {
-            _ if partitions.iter().all(|one| self.is_throttled(one)) => "raise the quota",
-            true => {
-                "speed up the processing, roll back a slow deployment, or add consumers, up to one per partition"
-            }
-            false => {
-                "speed up the processing, or roll back a slow deployment; more consumers cannot help, because each has one partition"
-            }
+        let advice = if partitions.iter().all(|one| self.is_throttled(one)) {
+            "raise the quota"
+        } else if can_spread {
+            "speed up the processing, roll back a slow deployment, or add consumers, up to one per partition"
+        } else {
+            "speed up the processing, or roll back a slow deployment; more consumers cannot help, because each has one partition"
         };
         summary("pace", &partitions, |names| {
             let (consumed, produced) = rates(&partitions);
@@ -319,6 +318,26 @@ impl<'a> Diagnosis<'a> {
                 "the cause of the lag in {names} is unknown; check again in a minute, and read the consumers' logs"
             )
         })
+    }
+}
+
+/// Compares the rates of the consumer and the producers in a partition that has a backlog of old records.
+fn judge_pace(partition: &Lagging<'_>) -> Verdict {
+    let Some(commits) = partition.commits.filter(|commits| commits.rate > 0.0) else {
+        return Verdict::Unknown;
+    };
+    let backlog_seconds = lag(partition) as f64 / commits.rate - commits.age_ms as f64 / 1000.0;
+    if backlog_seconds < BACKLOG_SECONDS_MIN {
+        return Verdict::Current;
+    }
+    // The rate describes the past if the commits have ceased.
+    if commits.age_ms > RECENT_MS {
+        return Verdict::Unknown;
+    }
+    if commits.rate > produce_rate(partition) * CATCH_UP_FACTOR {
+        Verdict::CatchingUp
+    } else {
+        Verdict::TooSlow
     }
 }
 

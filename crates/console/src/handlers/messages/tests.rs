@@ -62,10 +62,13 @@ impl Log {
         for index in 0..rng.between(1, 12) {
             *time += rng.below(3) as i64;
             let timestamp = if is_ordered || is_too_large { *time } else { rng.below(500) as i64 };
-            let value = match rng.chance(1, 4) {
-                _ if is_too_large && index == 0 => vec![b'x'; 1 << 20],
-                true => b"a needle".to_vec(),
-                false => b"hay".to_vec(),
+            let is_needle = rng.chance(1, 4);
+            let value = if is_too_large && index == 0 {
+                vec![b'x'; 1 << 20]
+            } else if is_needle {
+                b"a needle".to_vec()
+            } else {
+                b"hay".to_vec()
             };
             if value.ends_with(b"needle") {
                 matches.push((timestamp, self.end, partition));

@@ -96,10 +96,13 @@ impl ShareConsumer {
             self.connections.to(self.leader).send(cx, VERSION, &request);
             return Request::Fetch;
         }
-        let kind = match cx.model.dead_letters.is_enabled {
-            true if !cx.model.is_settling && cx.rng.chance(1, 2) => REJECT,
-            _ if cx.rng.chance(1, 8) => RELEASE,
-            _ => ACCEPT,
+        let may_reject = cx.model.dead_letters.is_enabled && !cx.model.is_settling;
+        let kind = if may_reject && cx.rng.chance(1, 2) {
+            REJECT
+        } else if cx.rng.chance(1, 8) {
+            RELEASE
+        } else {
+            ACCEPT
         };
         // Reject one record at a time, which causes the most writes of dead letters.
         let ranges = if kind == REJECT { &self.acquired[..1] } else { &self.acquired };

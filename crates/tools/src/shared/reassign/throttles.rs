@@ -214,10 +214,14 @@ fn add(own: &mut AddedEntries, mut wanted: Entries, list: Option<Entries>) -> Op
 
 /// Returns the edit that removes the entries in `own` from a list.
 fn remove(own: &AddedEntries, list: Option<Entries>) -> Option<ListEdit> {
-    match list.is_none_or(|list| list.is_subset(&own.entries)) && !own.was_empty {
-        _ if own.entries.is_empty() => None,
-        true => Some(ListEdit::Delete),
-        false => Some(ListEdit::Subtract(own.entries.clone())),
+    if own.entries.is_empty() {
+        return None;
+    }
+    let has_only_own_entries = list.is_none_or(|list| list.is_subset(&own.entries));
+    if has_only_own_entries && !own.was_empty {
+        Some(ListEdit::Delete)
+    } else {
+        Some(ListEdit::Subtract(own.entries.clone()))
     }
 }
 

@@ -68,28 +68,43 @@ pub(crate) async fn is_broker_running(
     topics: &BTreeSet<Uuid>,
 ) -> Outcome<bool> {
     let earlier = Bucket::open_catalog(config).await?;
-    let mut owned = earlier.catalog.topics(&earlier.inventory);
-    let has_any = owned.iter().any(|it| topics.contains(&it.id));
-    owned.retain(|it| match has_any {
-        true => topics.contains(&it.id),
-        false => it.describer().is_some_and(|id| earlier.catalog.is_named(id, cluster_id)),
-    });
-    let owners: BTreeSet<_> = owned.iter().filter_map(TopicRecord::describer).collect();
+    let watched = watched_topics(&earlier, cluster_id, topics);
+    let owners: BTreeSet<_> = watched.iter().filter_map(TopicRecord::describer).collect();
     let own_interval_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS).unsigned_abs();
-    let interval_ms = owned.iter().filter_map(TopicRecord::interval_ms).max();
+    let interval_ms = watched.iter().filter_map(TopicRecord::interval_ms).max();
     let interval = Duration::from_millis(interval_ms.unwrap_or(own_interval_ms));
-    let absence =
-        owners.is_empty().then(|| format!("{} has no catalog of its cluster", earlier.location()));
-    if let Some(cause) =
-        earlier.damage.first().cloned().or(absence).or_else(|| blind_spot(interval))
-    {
+    if let Some(damage) = earlier.damage.first() {
+        return Err(failed(damage));
+    }
+    if owners.is_empty() {
+        return Err(failed(format_args!("{} has no catalog of its cluster", earlier.location())));
+    }
+    if let Some(cause) = blind_spot(interval) {
         return Err(failed(cause));
     }
     wait(&earlier, interval).await;
     let later = Bucket::open_catalog(config).await?;
-    Ok(owners
-        .iter()
-        .any(|id| later.catalog.written_ms(*id, node) != earlier.catalog.written_ms(*id, node)))
+    let has_written = |owner: &Uuid| {
+        later.catalog.written_ms(*owner, node) != earlier.catalog.written_ms(*owner, node)
+    };
+    Ok(owners.iter().any(has_written))
+}
+
+/// The catalog's entries for `topics`. If it has none of them, the entries that the cluster `cluster_id` describes.
+fn watched_topics<'a>(
+    bucket: &'a Bucket,
+    cluster_id: &str,
+    topics: &BTreeSet<Uuid>,
+) -> Vec<TopicRecord<'a>> {
+    let mut entries = bucket.catalog.topics(&bucket.inventory);
+    if entries.iter().any(|entry| topics.contains(&entry.id)) {
+        entries.retain(|entry| topics.contains(&entry.id));
+    } else {
+        entries.retain(|entry| {
+            entry.describer().is_some_and(|id| bucket.catalog.is_named(id, cluster_id))
+        });
+    }
+    entries
 }
 
 /// Returns the end of a deletion delay that begins now.

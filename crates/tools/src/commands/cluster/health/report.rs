@@ -33,10 +33,14 @@ pub(super) fn show(node: Option<i32>, snapshot: &Snapshot, out: &mut Out) -> Out
     let is_safe = is_safe_to_stop(node, impact, cluster);
     let obstacle = restart::obstacle(cluster, node).map(|it| escape(it.message).to_string());
     let warning = obstacle.as_ref().map(|why| format!("\nWarning: {why}")).unwrap_or_default();
-    out.report(&node_value(node, impact, snapshot), || match is_safe {
-        true if cluster.is_down(node) => format!("Node {node} is down.{warning}"),
-        true => format!("Node {node} is safe to stop.{warning}"),
-        false => String::new(),
+    out.report(&node_value(node, impact, snapshot), || {
+        if !is_safe {
+            String::new()
+        } else if cluster.is_down(node) {
+            format!("Node {node} is down.{warning}")
+        } else {
+            format!("Node {node} is safe to stop.{warning}")
+        }
     })?;
     if is_safe {
         return Ok(());

@@ -73,11 +73,15 @@ pub(super) async fn run(
             topic.name
         )
     }));
-    report.state = match report.partitions.iter().any(|partition| partition.segments > 0) {
-        false if report.is_rejected => State::Skipped,
-        false if !is_fenced => State::Unchanged,
-        _ if args.dry_run => State::Planned,
-        _ => State::Rebuilt,
+    let has_segments = report.partitions.iter().any(|partition| partition.segments > 0);
+    report.state = if !has_segments && report.is_rejected {
+        State::Skipped
+    } else if !has_segments && !is_fenced {
+        State::Unchanged
+    } else if args.dry_run {
+        State::Planned
+    } else {
+        State::Rebuilt
     };
     Ok(())
 }

@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 
 use ottla_protocol::Uuid;
-use ottla_tiered::restore::{
-    Examined, LEADER_EPOCH_MARGIN, Replay, TopicRecord, TopicStatus, rank,
-};
+use ottla_tiered::layout::cluster::PartitionOffsets;
+use ottla_tiered::restore::{Examined, LEADER_EPOCH_MARGIN, Replay, TopicRecord, TopicStatus};
 
 use super::super::target::LiveTopic;
 use super::report::TopicReport;
@@ -183,40 +182,60 @@ async fn first_appended(
     let log_starts = log_starts.iter().copied().chain(std::iter::repeat(0));
     for (index, log_start) in (0..topic.partition_count()).zip(log_starts) {
         let known = replay.log(topic.id, index);
-        let is_own = |it: &Examined<'_>| {
-            known.get(it.stored.id).is_some() || replay.is_deleted(it.stored.id)
+        let is_own = |segment: &Examined<'_>| {
+            known.get(segment.stored.id).is_some() || replay.is_deleted(segment.stored.id)
         };
         let examined = scan.examine(bucket.inventory.segments(topic.id, index)).await?;
-        let (mut own, others): (Vec<_>, Vec<_>) = examined.into_iter().partition(is_own);
-        let has_appended = if let Some(theirs) = topic.owner().and(topic.offsets(index)) {
-            own.retain(|it| it.intact().is_some_and(|it| it.end.0 < theirs.high_watermark));
-            match scan.head(&mut own).await? {
-                Some(head) => {
-                    let end = head.lineage.log_end.0;
-                    // This cluster may have uploaded the head after the takeover's listing.
-                    let replaces = |(epoch, start): &(i32, i64)| {
-                        *epoch > head.segment.last_epoch().0 && *start < end
-                    };
-                    theirs.high_watermark > end + head.open_transactions.len() as i64
-                        || theirs.epochs.iter().any(replaces)
-                }
-                // A partition without segments continues at its log start offset.
-                None => theirs.high_watermark > log_start.min(theirs.log_start),
-            }
-        } else {
-            let last = own
-                .iter()
-                .filter_map(Examined::intact)
-                .map(|it| (rank(it).0.0, it.event_time.0))
-                .max();
-            let (epoch, uploaded) = last.unwrap_or_default();
-            let mut later =
-                others.iter().filter_map(Examined::intact).filter(|it| it.event_time.0 > uploaded);
-            later.any(|it| rank(it).0.0 - epoch >= LEADER_EPOCH_MARGIN)
+        let (own, others): (Vec<_>, Vec<_>) = examined.into_iter().partition(is_own);
+        // Only an owner's catalog describes the partition's current log.
+        let has_appended = match topic.owner().and(topic.offsets(index)) {
+            Some(theirs) => has_described_appends(&scan, theirs, own, log_start).await?,
+            None => has_uploaded_appends(&own, &others),
         };
         if has_appended {
             return Ok(Some(index));
         }
     }
     Ok(None)
+}
+
+/// Whether the new owner's description of a partition has records that this cluster's segments, `own`, do not explain.
+async fn has_described_appends<'a>(
+    scan: &Scan<'a>,
+    theirs: &PartitionOffsets,
+    mut own: Vec<Examined<'a>>,
+    own_log_start: i64,
+) -> Outcome<bool> {
+    own.retain(|examined| {
+        examined.intact().is_some_and(|segment| segment.end.0 < theirs.high_watermark)
+    });
+    let Some(head) = scan.head(&mut own).await? else {
+        // A partition without segments continues at its log start offset.
+        return Ok(theirs.high_watermark > own_log_start.min(theirs.log_start));
+    };
+    let own_end = head.lineage.log_end.0;
+    // A takeover appends one abort marker for each open transaction.
+    let abort_markers = head.open_transactions.len() as i64;
+    if theirs.high_watermark > own_end + abort_markers {
+        return Ok(true);
+    }
+    // This cluster may have uploaded the head after the takeover's listing. The new owner has then reused its offsets.
+    let own_epoch = head.segment.last_epoch().0;
+    Ok(theirs
+        .epochs
+        .iter()
+        .any(|&(epoch, start_offset)| epoch > own_epoch && start_offset < own_end))
+}
+
+/// Whether `others` has a segment that a new owner has uploaded after the last of `own`. A takeover raises the leader
+/// epoch by a margin, which tells such a segment from a stray one of this cluster.
+fn has_uploaded_appends(own: &[Examined<'_>], others: &[Examined<'_>]) -> bool {
+    let own_segments = own.iter().filter_map(Examined::intact);
+    let last = own_segments.max_by_key(|segment| (segment.last_epoch(), segment.event_time));
+    let own_epoch = last.map_or(0, |segment| segment.last_epoch().0);
+    let own_upload_ms = last.map_or(0, |segment| segment.event_time.0);
+    others.iter().filter_map(Examined::intact).any(|segment| {
+        segment.event_time.0 > own_upload_ms
+            && segment.last_epoch().0 - own_epoch >= LEADER_EPOCH_MARGIN
+    })
 }
