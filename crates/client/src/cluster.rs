@@ -122,9 +122,10 @@ impl Cluster {
             coordinators: BTreeMap::new(),
             target: target.clone(),
         };
-        let discovered = match target.are_controllers {
-            true => cluster.find_active_controller().await,
-            false => cluster.metadata(Some(&[])).await.map(drop),
+        let discovered = if target.are_controllers {
+            cluster.find_active_controller().await
+        } else {
+            cluster.metadata(Some(&[])).await.map(drop)
         };
         let Err(failure) = discovered else { return Break(Ok(cluster)) };
         Break(Err(sasl::diagnose_missing_sasl(address, target).await.unwrap_or(failure)))
@@ -417,9 +418,10 @@ impl Cluster {
                 found.push(name.to_owned());
             }
         }
-        match found.is_empty() {
-            true => Err(Failure::NotFound(format!("no topic matches {pattern}"))),
-            false => Ok(found),
+        if found.is_empty() {
+            Err(Failure::NotFound(format!("no topic matches {pattern}")))
+        } else {
+            Ok(found)
         }
     }
 

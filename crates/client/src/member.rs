@@ -138,9 +138,10 @@ impl Member {
     pub async fn rejoin(&mut self, cluster: &mut Cluster) -> Outcome {
         let deadline = cluster.deadline();
         loop {
-            let joined = match self.settings.is_consumer_protocol {
-                true => self.reconcile(cluster).await,
-                false => self.try_join(cluster).await,
+            let joined = if self.settings.is_consumer_protocol {
+                self.reconcile(cluster).await
+            } else {
+                self.try_join(cluster).await
             };
             match joined {
                 Ok(true) => return Ok(()),
@@ -277,9 +278,10 @@ impl Member {
         if self.last_heartbeat.elapsed() < self.settings.heartbeat_interval {
             return Ok(false);
         }
-        let must_rejoin = match self.settings.is_consumer_protocol {
-            true => self.consumer_heartbeat(cluster).await,
-            false => self.classic_heartbeat(cluster).await,
+        let must_rejoin = if self.settings.is_consumer_protocol {
+            self.consumer_heartbeat(cluster).await
+        } else {
+            self.classic_heartbeat(cluster).await
         };
         if must_rejoin.as_ref().is_err_and(is_retriable) {
             self.connection = None;

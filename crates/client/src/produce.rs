@@ -333,12 +333,13 @@ impl Producer {
         let index = named.unwrap_or_else(|| {
             known.choose(&self.settings, record.key.as_deref(), record_bytes(record))
         });
-        match usize::try_from(index).is_ok_and(|index| index < known.count) {
-            true => Ok(TopicPartition::new(topic, index)),
-            false => Err(Failure::NotFound(format!(
+        if usize::try_from(index).is_ok_and(|index| index < known.count) {
+            Ok(TopicPartition::new(topic, index))
+        } else {
+            Err(Failure::NotFound(format!(
                 "topic {topic} has no partition {index}; its partition count is {}",
                 known.count
-            ))),
+            )))
         }
     }
 

@@ -61,12 +61,13 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
         return Ok((now_millis() - age).max(0));
     }
     if let Some(millis) = number(text) {
-        return match millis == 0 || PLAUSIBLE_MS.contains(&millis) {
-            false => Err(format!(
+        return if millis == 0 || PLAUSIBLE_MS.contains(&millis) {
+            Ok(millis)
+        } else {
+            Err(format!(
                 "{text} is not a plausible time in milliseconds; use the form \
                  2026-01-31T12:00:00Z"
-            )),
-            true => Ok(millis),
+            ))
         };
     }
     let (date, clock) = text.split_once(['T', ' ']).unwrap_or((text, ""));

@@ -80,9 +80,10 @@ const FLEXIBLE_FROM: Option<i16> = {:?};
     match (message.kind, message.key) {
         (Kind::Request, _) => {
             let (api, stem) = (api_name(message, all), name.trim_end_matches("Request"));
-            let (request, key) = match message.is_released() {
-                true => ("Request", "KEY: ApiKey = ApiKey"),
-                false => ("crate::codec::ApiRequest", "API: crate::ApiKeys = crate::ApiKeys"),
+            let (request, key) = if message.is_released() {
+                ("Request", "KEY: ApiKey = ApiKey")
+            } else {
+                ("crate::codec::ApiRequest", "API: crate::ApiKeys = crate::ApiKeys")
             };
             let _ = writeln!(
                 out,
@@ -118,9 +119,10 @@ fn fail(message: &Message) -> String {
         return String::new();
     }
     let has_text = find("ErrorMessage").is_some_and(|field| field.null.is_some());
-    let (name, text) = match has_text {
-        true => ("message", "self.error_message = message.map(Into::into); "),
-        false => ("_", ""),
+    let (name, text) = if has_text {
+        ("message", "self.error_message = message.map(Into::into); ")
+    } else {
+        ("_", "")
     };
     format!(
         "fn fail(&mut self, code: i16, {name}: Option<&str>) -> bool {{ self.error_code = code; {text}true }}\n"

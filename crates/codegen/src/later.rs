@@ -32,9 +32,10 @@ impl<'a> LaterFields<'a> {
     }
 
     fn variant(&self) -> String {
-        match self.st.name == self.message.name {
-            true => self.st.name.clone(),
-            false => format!("{}{}", self.message.name, self.st.name),
+        if self.st.name == self.message.name {
+            self.st.name.clone()
+        } else {
+            format!("{}{}", self.message.name, self.st.name)
         }
     }
 
@@ -45,9 +46,10 @@ impl<'a> LaterFields<'a> {
 
     /// The statement that moves the decoded `later` into the struct `m`.
     pub(crate) fn store(&self) -> String {
-        let charge = match self.is_inline() {
-            true => "",
-            false => "d.charge(size_of_val(&later), \"(later fields)\")?;\n",
+        let charge = if self.is_inline() {
+            ""
+        } else {
+            "d.charge(size_of_val(&later), \"(later fields)\")?;\n"
         };
         format!(
             "if later != Default::default() {{
@@ -112,9 +114,10 @@ pub fn storage(messages: &[Message]) -> String {
         for later in message.structs.iter().filter_map(|st| LaterFields::of(message, st)) {
             let variant = later.variant();
             let ty = format!("{}::{}", snake(&message.name), later.type_name());
-            let (stored, value) = match later.is_inline() {
-                true => (ty, "*fields"),
-                false => (format!("Box<{ty}>"), "**fields"),
+            let (stored, value) = if later.is_inline() {
+                (ty, "*fields")
+            } else {
+                (format!("Box<{ty}>"), "**fields")
             };
             let _ = writeln!(variants, "{variant}({stored}),");
             let _ = writeln!(defaults, "Self::{variant}(fields) => {value} == Default::default(),");

@@ -227,9 +227,10 @@ impl Provider<'_> {
         }
         let real = self.host.real_path(Path::new(path))?;
         let mut roots = roots.iter().filter_map(|root| self.host.real_path(Path::new(root)).ok());
-        match roots.any(|root| real.starts_with(root)) {
-            true => Ok(real),
-            false => Err(format!("{setting} does not allow {path}")),
+        if roots.any(|root| real.starts_with(root)) {
+            Ok(real)
+        } else {
+            Err(format!("{setting} does not allow {path}"))
         }
     }
 }

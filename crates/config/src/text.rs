@@ -74,9 +74,10 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
 /// An I/O error, an error of [`decode`], or more than `bytes_max` bytes.
 pub fn read(file: impl Read, bytes_max: u64) -> io::Result<String> {
     let mut bytes = Vec::new();
-    let text = match file.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
-        true => Err(format!("the file exceeds the limit of {bytes_max} bytes")),
-        false => decode(&bytes),
+    let text = if file.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
+        Err(format!("the file exceeds the limit of {bytes_max} bytes"))
+    } else {
+        decode(&bytes)
     };
     text.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
 }

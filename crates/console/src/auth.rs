@@ -214,12 +214,11 @@ impl Authenticator {
             }
         }
         let claimed: String = user.chars().take(USER_CHARS_MAX).collect();
-        let reason = match self.has_users() {
-            true => "invalid username or password",
-            false => {
-                "no client listener of this node supports password-only authentication; use the \
+        let reason = if self.has_users() {
+            "invalid username or password"
+        } else {
+            "no client listener of this node supports password-only authentication; use the \
                  link in the node's log"
-            }
         };
         Err(self.reject(&identity(&ottla_security::principal::user(&claimed), address), reason))
     }

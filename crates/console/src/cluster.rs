@@ -297,9 +297,10 @@ impl Cluster {
         }
         let is_liveness_check = matches!(query, Query::Node);
         if self.unsupported_peers.contains(&self.broker, node) {
-            return match is_liveness_check {
-                true => Ok(PendingReport::Unsupported(Box::pin(ping(&self.broker, node)))),
-                false => Err(ReportError::Unsupported),
+            return if is_liveness_check {
+                Ok(PendingReport::Unsupported(Box::pin(ping(&self.broker, node))))
+            } else {
+                Err(ReportError::Unsupported)
             };
         }
         // Without an active controller a frozen broker stays unfenced. Wait for it once, not for each query.

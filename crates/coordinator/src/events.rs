@@ -149,9 +149,10 @@ impl Display for GroupEvent {
                 "deleted the committed offsets of {partitions} partition{} of topic {}: {}",
                 plural(*partitions),
                 Quoted(topic),
-                match is_topic_deleted {
-                    true => "the topic was deleted",
-                    false => "they expired (offsets.retention.minutes)",
+                if *is_topic_deleted {
+                    "the topic was deleted"
+                } else {
+                    "they expired (offsets.retention.minutes)"
                 }
             ),
             What::GroupExpired => {

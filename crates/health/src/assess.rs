@@ -205,14 +205,16 @@ fn partition_finding(cause: Cause, what: &str, parts: &[&Partition]) -> Option<F
         let known = reasons.entry(one.node).or_insert(&one.why);
         *known = (*known).min(&one.why);
     }
-    let severity = match reasons.values().any(|why| why.is_failure()) {
-        true => cause.severity.max(Severity::Degraded),
-        false => cause.severity,
+    let severity = if reasons.values().any(|why| why.is_failure()) {
+        cause.severity.max(Severity::Degraded)
+    } else {
+        cause.severity
     };
     let nodes = reasons.keys().copied().collect();
-    let why = match reasons.is_empty() {
-        true => "no leader is elected".to_owned(),
-        false => describe_replicas(reasons),
+    let why = if reasons.is_empty() {
+        "no leader is elected".to_owned()
+    } else {
+        describe_replicas(reasons)
     };
     Some(Finding {
         severity,

@@ -66,9 +66,10 @@ impl Finding {
 
     pub(crate) fn of_issue(node: i32, issue: Issue) -> Self {
         let known = cause::find(&issue.cause);
-        let severity = match issue.is_critical {
-            true => Severity::Critical,
-            false => known.map_or(Severity::Warning, |cause| cause.severity),
+        let severity = if issue.is_critical {
+            Severity::Critical
+        } else {
+            known.map_or(Severity::Warning, |cause| cause.severity)
         };
         Self {
             cause: issue.cause.clone(),

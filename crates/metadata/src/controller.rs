@@ -357,11 +357,10 @@ impl Controller {
         let Some(&id) = stale.first() else {
             return self.detector.verdict().map(ToString::to_string);
         };
-        Some(match self.heartbeats.has_exited(id) {
-            true => format!("the process of broker {id} has exited"),
-            false => {
-                format!("broker {id} sent no heartbeat for {timeout:?} (broker.session.timeout.ms)")
-            }
+        Some(if self.heartbeats.has_exited(id) {
+            format!("the process of broker {id} has exited")
+        } else {
+            format!("broker {id} sent no heartbeat for {timeout:?} (broker.session.timeout.ms)")
         })
     }
 
@@ -454,9 +453,10 @@ impl Controller {
     /// Returns the time at which to call [`Controller::step_healing`] again.
     #[must_use]
     pub fn next_healing_step(&self) -> Monotonic {
-        match self.active {
-            true => self.healer.next_step(self.speculative.working(), &self.config),
-            false => Monotonic::NEVER,
+        if self.active {
+            self.healer.next_step(self.speculative.working(), &self.config)
+        } else {
+            Monotonic::NEVER
         }
     }
 

@@ -82,9 +82,10 @@ pub(crate) struct Recovery {
 /// If ELR is disabled, the last ISR member stays in the ISR, as Kafka's controllers expect. The
 /// leader recovery state RECOVERING then marks that this replica had an unclean shutdown.
 pub(crate) fn is_needed(partition: &PartitionImage) -> bool {
-    let is_unknown = match partition.isr.is_empty() {
-        true => partition.elr.is_empty(),
-        false => partition.leader_recovery == LeaderRecovery::Recovering,
+    let is_unknown = if partition.isr.is_empty() {
+        partition.elr.is_empty()
+    } else {
+        partition.leader_recovery == LeaderRecovery::Recovering
     };
     partition.leader().is_none() && partition.replicas.len() > 1 && is_unknown
 }

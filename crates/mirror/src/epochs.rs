@@ -63,9 +63,10 @@ impl EpochEnd {
         if self.offset >= mirrored.offset && (self.epoch >= mirrored.epoch || is_compacted) {
             return Ok(());
         }
-        let found = match self.epoch == mirrored.epoch {
-            true => format!("that epoch now ends at offset {}", self.offset),
-            false => "the source no longer has that epoch".to_owned(),
+        let found = if self.epoch == mirrored.epoch {
+            format!("that epoch now ends at offset {}", self.offset)
+        } else {
+            "the source no longer has that epoch".to_owned()
         };
         Err(Cause::SourceTruncated.with(format!(
             "the mirror has copied leader epoch {} up to offset {}, but {found}",

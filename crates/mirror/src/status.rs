@@ -121,9 +121,10 @@ pub async fn status(
             let status =
                 PartitionStatus::new(name, &topic.phase, &checkpoint, position, live_end, now_ms);
             // The records behind an open transaction cannot be copied, so they do not excuse old offsets.
-            let behind_ms = match checkpoint.has_caught_up {
-                true => status.lag_ms.min(Some(checkpoint.behind_ms(now_ms))),
-                false => status.lag_ms,
+            let behind_ms = if checkpoint.has_caught_up {
+                status.lag_ms.min(Some(checkpoint.behind_ms(now_ms)))
+            } else {
+                status.lag_ms
             };
             are_records_current &=
                 status.state == State::Promoted || behind_ms.is_some_and(|ms| ms < OVERDUE_MS);

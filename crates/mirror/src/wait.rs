@@ -239,13 +239,12 @@ impl Waiter<'_> {
         }
         let now_ms = now_millis();
         Ok(
-            match checkpoints
+            if checkpoints
                 .all(|it| it.is_leased(now_ms) && it.state(it.written_ms) == State::Mirroring)
             {
-                true => Ok(()),
-                false => {
-                    Err(format!("topic {name} is not being mirrored; check `ottla mirror status`"))
-                }
+                Ok(())
+            } else {
+                Err(format!("topic {name} is not being mirrored; check `ottla mirror status`"))
             },
         )
     }

@@ -18,9 +18,12 @@ pub(crate) fn plan(
         if current == count || !topics.contains(&*item.partition.topic) {
             continue;
         }
-        let changed = draft.check_movable(item).and_then(|()| match current < count {
-            true => add(draft, item, count, &candidates),
-            false => remove(draft, item, count, allow_below_min_isr),
+        let changed = draft.check_movable(item).and_then(|()| {
+            if current < count {
+                add(draft, item, count, &candidates)
+            } else {
+                remove(draft, item, count, allow_below_min_isr)
+            }
         });
         if let Err(obstacle) = changed {
             draft.block(item, obstacle);

@@ -284,9 +284,10 @@ impl Quorum {
             candidate.rejected.insert(from);
         }
         if candidate.granted.len() >= needed {
-            match candidate.is_pre_vote {
-                true => self.become_candidate(now, out),
-                false => candidate.is_elected = true,
+            if candidate.is_pre_vote {
+                self.become_candidate(now, out);
+            } else {
+                candidate.is_elected = true;
             }
         } else if candidate.rejected.len() > voters - needed {
             self.back_off(now);
@@ -320,9 +321,10 @@ impl Quorum {
         now: Now,
         out: &mut Vec<Action>,
     ) -> VoteResult {
-        let has_invalid_epoch = match request.pre_vote {
-            true => request.last_epoch > request.epoch,
-            false => request.last_epoch >= request.epoch,
+        let has_invalid_epoch = if request.pre_vote {
+            request.last_epoch > request.epoch
+        } else {
+            request.last_epoch >= request.epoch
         };
         let rejection = match self.check_sender(request.candidate.id, request.epoch) {
             Err(Rejection::OldEpoch) => Some(Rejection::OldEpoch),
@@ -349,13 +351,11 @@ impl Quorum {
             // Also for a candidate that is no longer a voter: it cannot fetch from a leader in a lower epoch.
             self.become_unattached(request.epoch, now, out);
         }
-        let can_grant = match request.pre_vote {
-            true => !self.has_live_leader(now),
-            false => {
-                let is_vote_available =
-                    self.state.voted.is_none_or(|voted| voted == request.candidate);
-                is_vote_available && self.state.leader.is_none() && !self.is_leading()
-            }
+        let can_grant = if request.pre_vote {
+            !self.has_live_leader(now)
+        } else {
+            let is_vote_available = self.state.voted.is_none_or(|voted| voted == request.candidate);
+            is_vote_available && self.state.leader.is_none() && !self.is_leading()
         };
         let granted =
             refused.is_none() && is_log_up_to_date && can_grant && !self.abstains(request, now);

@@ -250,9 +250,10 @@ impl ControllerChannel {
         pending.attempt += 1;
         let socket_timeout = millis(self.cache.config().get(keys::CONTROLLER_SOCKET_TIMEOUT_MS));
         // Time in the queue does not shorten the attempt: a timeout would also cost the connection.
-        let limit = match RequestClass::QUEUED.contains(&pending.class) {
-            true => FORWARD_TIMEOUT,
-            false => pending.deadline.since(now),
+        let limit = if RequestClass::QUEUED.contains(&pending.class) {
+            FORWARD_TIMEOUT
+        } else {
+            pending.deadline.since(now)
         };
         let (attempt, timeout) = (pending.attempt, limit.min(socket_timeout));
         let route =

@@ -190,9 +190,10 @@ fn expand(
     let undefined = |name: &str| JaasError::Expected {
         expected: "a system property with a value",
         // Name the property only at the start of a value: elsewhere, it may be part of a password.
-        place: match value.starts_with(&format!("${{{name}}}")) {
-            true => format!("for ${{{name}}} in {option}: add -D{name}=VALUE to KAFKA_OPTS"),
-            false => format!("for each ${{NAME}} in {option}: add -DNAME=VALUE to KAFKA_OPTS"),
+        place: if value.starts_with(&format!("${{{name}}}")) {
+            format!("for ${{{name}}} in {option}: add -D{name}=VALUE to KAFKA_OPTS")
+        } else {
+            format!("for each ${{NAME}} in {option}: add -DNAME=VALUE to KAFKA_OPTS")
         },
     };
     let (mut expanded, mut rest) = (String::new(), value);

@@ -349,9 +349,10 @@ impl Dir {
         self.run(&format!("openssl req -new {key} {name}.key -subj /CN={name} -out csr {options}"));
         self.write("extensions", extensions);
         let extensions = if extensions.is_empty() { "" } else { "-extfile extensions" };
-        let signer = match issuer == name {
-            true => format!("-signkey {name}.key"),
-            false => format!("-CA {issuer}.crt -CAkey {issuer}.key"),
+        let signer = if issuer == name {
+            format!("-signkey {name}.key")
+        } else {
+            format!("-CA {issuer}.crt -CAkey {issuer}.key")
         };
         self.run(&format!("openssl x509 -req -in csr -out {name}.crt {signer} {extensions}"));
         let parts = [format!("{name}.key"), format!("{name}.crt"), format!("{issuer}.crt")];

@@ -110,9 +110,10 @@ impl StartError {
 /// The remedy for an unformatted directory, given the command that formats it.
 fn format_advice(command: &str) -> String {
     if !command.contains(" --standalone") {
-        let id = match command.contains(" --cluster-id ID") {
-            true => ", with the ID that `ottla cluster info` shows for a running cluster",
-            false => "",
+        let id = if command.contains(" --cluster-id ID") {
+            ", with the ID that `ottla cluster info` shows for a running cluster"
+        } else {
+            ""
         };
         return format!(
             "If the node had data, mount the correct volume there. If it lost its disk, run `ottla cluster \

@@ -170,9 +170,10 @@ impl HealthMonitor {
             Some(poll) => poll.quorum.clone(),
             None => Quorum::Unknown("this node has no recent response from the voters".to_owned()),
         };
-        state.stale = match self.is_ready() {
-            true => poll.and_then(|poll| poll.stale.clone()),
-            false => Some("this node is starting".to_owned()),
+        state.stale = if self.is_ready() {
+            poll.and_then(|poll| poll.stale.clone())
+        } else {
+            Some("this node is starting".to_owned())
         };
         for voter in state.quorum.voter_ids() {
             state.nodes.entry(voter).or_default();

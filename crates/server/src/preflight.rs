@@ -131,9 +131,8 @@ fn run(loaded: &Loaded, report: &mut Report<'_>) -> Option<Result<Prepared, Star
         report.check_machine("storage", Some("log directories"), || directories::check(loaded));
     // A running node holds the default address, so binding it would only cause a wrong warning.
     let is_held = is_running && !config.is_set("ottla.admin.listener");
-    let admin = report.check_machine("listeners", None, || match is_held {
-        true => Ok(None),
-        false => unless_held(admin::bind(config), is_running),
+    let admin = report.check_machine("listeners", None, || {
+        if is_held { Ok(None) } else { unless_held(admin::bind(config), is_running) }
     });
     let registry =
         report.check_machine("listeners", None, || unless_held(registry::bind(config), is_running));

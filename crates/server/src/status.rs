@@ -94,9 +94,10 @@ impl Waiting {
         let Some(StartupWait { summary, detail, .. }) = self.0.lock().clone() else {
             return String::new();
         };
-        match may_see_details() {
-            true => format!("waiting: {summary}: {}\n", ottla_client::text::escape(&detail)),
-            false => format!("waiting: {summary}; for details, see the node's log\n"),
+        if may_see_details() {
+            format!("waiting: {summary}: {}\n", ottla_client::text::escape(&detail))
+        } else {
+            format!("waiting: {summary}; for details, see the node's log\n")
         }
     }
 }

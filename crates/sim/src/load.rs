@@ -176,14 +176,10 @@ impl Load {
     }
 
     fn limits(&self, topic: &Competitor, segments: u64) -> Retention {
-        match topic.is_limited_by_size {
-            true => {
-                Retention { ms: None, bytes: Some((segments * self.segment_bytes(topic)) as i64) }
-            }
-            false => Retention {
-                ms: Some((segments * self.roll_period / MILLISECOND) as i64),
-                bytes: None,
-            },
+        if topic.is_limited_by_size {
+            Retention { ms: None, bytes: Some((segments * self.segment_bytes(topic)) as i64) }
+        } else {
+            Retention { ms: Some((segments * self.roll_period / MILLISECOND) as i64), bytes: None }
         }
     }
 

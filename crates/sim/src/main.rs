@@ -143,9 +143,10 @@ impl Arguments {
         summary.seeds_with_destroyed_records += u64::from(report.has_destroyed_records);
         summary.tiered += report.tiered;
         let tiered = if is_tiered { format!("\n{:?}", report.tiered) } else { String::new() };
-        let busy = match seed >= FIRST_BUSY_SEED {
-            true => format!("\n{:?}\n{:?}", report.operations, report.coverage),
-            false => String::new(),
+        let busy = if seed >= FIRST_BUSY_SEED {
+            format!("\n{:?}\n{:?}", report.operations, report.coverage)
+        } else {
+            String::new()
         };
         Ok(format!("{:?}{tiered}{busy}", report.result?))
     }

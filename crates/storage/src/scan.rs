@@ -280,9 +280,10 @@ impl<'f> Scanner<'f> {
         if !is_buffered {
             let want = len.max(self.chunk.min((self.end - position) as usize));
             self.buffer.resize(want, 0);
-            let read = match self.is_uncached {
-                true => self.file.read_uncached(&mut self.buffer, u64::from(position))?,
-                false => self.file.read_at(&mut self.buffer, u64::from(position))?,
+            let read = if self.is_uncached {
+                self.file.read_uncached(&mut self.buffer, u64::from(position))?
+            } else {
+                self.file.read_at(&mut self.buffer, u64::from(position))?
             };
             self.buffer.truncate(read);
             self.buffer_at = position;

@@ -457,14 +457,15 @@ fn check_records(
         let is_time_invalid = !lacks_key && !are_times_valid && !in_range(timestamp, rules, now);
         has_invalid_time |= is_time_invalid;
         if (lacks_key || is_time_invalid) && rejected.len() < RECORD_ERRORS_MAX {
-            let message = match lacks_key {
-                true => "a compacted topic does not accept records without a key".to_owned(),
-                false => format!(
+            let message = if lacks_key {
+                "a compacted topic does not accept records without a key".to_owned()
+            } else {
+                format!(
                     "timestamp {timestamp} is out of range: at most {} ms before and {} ms after {}",
                     rules.topic.message_timestamp_before_max_ms,
                     rules.topic.message_timestamp_after_max_ms,
                     now.wall
-                ),
+                )
             };
             rejected.push(RejectedRecord { index: record.index, message });
         }

@@ -13,9 +13,10 @@ use crate::{Lineage, RemoteLog, RemoteSegment};
 pub(crate) fn rebuild(lineage: &Lineage, remote: &RemoteLog, start: Offset) -> Option<EpochCache> {
     let local = lineage.local_start;
     let later = lineage.epochs.iter().filter(|entry| entry.start_offset >= local);
-    let mut epoch = match local < lineage.log_end {
-        true => epoch_at(&lineage.epochs, local),
-        false => later.clone().next().map(|entry| entry.epoch),
+    let mut epoch = if local < lineage.log_end {
+        epoch_at(&lineage.epochs, local)
+    } else {
+        later.clone().next().map(|entry| entry.epoch)
     };
     let (mut next, mut newest_first) = (local, Vec::new());
     newest_first.extend(epoch.map(|epoch| EpochEntry { epoch, start_offset: local }));

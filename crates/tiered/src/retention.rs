@@ -33,9 +33,10 @@ impl Retention {
     pub(crate) const UNLIMITED: Self = Self { ms: -1, bytes: -1 };
 
     pub(crate) fn of(config: &TopicSettings) -> Self {
-        match config.cleanup_policy.delete {
-            true => Self { ms: config.retention_ms, bytes: config.retention_bytes },
-            false => Self::UNLIMITED,
+        if config.cleanup_policy.delete {
+            Self { ms: config.retention_ms, bytes: config.retention_bytes }
+        } else {
+            Self::UNLIMITED
         }
     }
 }
@@ -157,9 +158,10 @@ pub(crate) fn plan(
             break;
         }
         log_start = link.next();
-        exceeded = Some(match is_too_old {
-            true => ("retention.ms", retention.ms),
-            false => ("retention.bytes", retention.bytes),
+        exceeded = Some(if is_too_old {
+            ("retention.ms", retention.ms)
+        } else {
+            ("retention.bytes", retention.bytes)
         });
     }
 

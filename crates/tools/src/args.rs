@@ -244,9 +244,10 @@ impl StartArgs {
     /// Returns the start options, creating the `--secure` directory first if needed.
     pub(crate) fn prepare(self) -> Outcome<Options> {
         let Some(dir) = self.secure.clone() else { return Ok(self.options()) };
-        let made = match self.ready_json {
-            true => secure::prepare(&dir, self.port, &mut io::stderr())?,
-            false => secure::prepare(&dir, self.port, &mut io::stdout())?,
+        let made = if self.ready_json {
+            secure::prepare(&dir, self.port, &mut io::stderr())?
+        } else {
+            secure::prepare(&dir, self.port, &mut io::stdout())?
         };
         // Command-line overrides take precedence over the directory's settings.
         Ok(Options { overrides: Self { port: None, ..self }.options().overrides, ..made })
@@ -260,9 +261,10 @@ impl StartArgs {
             options.overrides = ottla_server::with_test_defaults(&options.overrides);
         }
         if let Some(port) = self.port {
-            let listeners = match self.for_tests {
-                true => format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:0"),
-                false => format!("PLAINTEXT://:{port}"),
+            let listeners = if self.for_tests {
+                format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:0")
+            } else {
+                format!("PLAINTEXT://:{port}")
             };
             options.overrides.push(("listeners".to_owned(), listeners));
         }

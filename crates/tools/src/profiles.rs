@@ -47,11 +47,12 @@ impl Profiles {
     /// The path of an existing profile.
     pub(crate) fn find(&self, name: &str) -> Outcome<PathBuf> {
         let path = self.path(name)?;
-        match path.try_exists().map_err(|error| file_error(&path, &error))? {
-            true => Ok(path),
-            false => Err(Failure::NotFound(format!(
+        if path.try_exists().map_err(|error| file_error(&path, &error))? {
+            Ok(path)
+        } else {
+            Err(Failure::NotFound(format!(
                 "profile {name} does not exist; run `ottla profile list` to see the profiles"
-            ))),
+            )))
         }
     }
 

@@ -78,11 +78,10 @@ impl ReplicaPublisher {
         }
         // Apply configurations next, so a shrunken ISR never commits under an old `min.insync.replicas`.
         let configure = |topic| self.logs.configure_topic(image, topic);
-        match delta.broker_configs {
-            true => image.topics().for_each(configure),
-            false => {
-                delta.topic_configs.iter().filter_map(|name| image.topic(name)).for_each(configure)
-            }
+        if delta.broker_configs {
+            image.topics().for_each(configure);
+        } else {
+            delta.topic_configs.iter().filter_map(|name| image.topic(name)).for_each(configure);
         }
         // Handle deleted topics first: a recreated topic uses the same directory names.
         let deleted = delta.topics.iter().filter(|id| image.topic_by_id(**id).is_none());

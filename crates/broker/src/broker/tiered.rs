@@ -45,9 +45,10 @@ impl TieredStorage {
     pub(super) fn new(deps: TieredDeps) -> Result<Self, String> {
         let TieredDeps { runtime, cache, peers, quorum, partitions, logs, groups, disk } = deps;
         let broker_config = cache.static_config();
-        let config = match broker_config.is_broker() {
-            true => RemoteStorageConfig::from_broker(broker_config).map_err(|e| e.to_string())?,
-            false => None,
+        let config = if broker_config.is_broker() {
+            RemoteStorageConfig::from_broker(broker_config).map_err(|e| e.to_string())?
+        } else {
+            None
         };
         let problems = Arc::new(Problems::default());
         let metadata = RemoteLogMetadata::new(MetadataDeps {

@@ -443,9 +443,10 @@ impl Cleaner {
 
     /// Returns one worker's share of the deduplication buffer, in bytes.
     fn buffer_share(&self, config: &BrokerConfig) -> u64 {
-        let total = match config.is_set("log.cleaner.dedupe.buffer.size") {
-            true => u64::try_from(config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE)).unwrap_or(0),
-            false => self.ctx.runtime.memory().cleaner_bytes() as u64,
+        let total = if config.is_set("log.cleaner.dedupe.buffer.size") {
+            u64::try_from(config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE)).unwrap_or(0)
+        } else {
+            self.ctx.runtime.memory().cleaner_bytes() as u64
         };
         total / threads(config).max(1) as u64
     }
@@ -477,9 +478,10 @@ fn install(
 
 /// Returns how many logs may be compacted at once.
 fn threads(config: &BrokerConfig) -> usize {
-    match config.get(keys::LOG_CLEANER_ENABLE) {
-        true => usize::try_from(config.get(keys::LOG_CLEANER_THREADS)).unwrap_or(0),
-        false => 0,
+    if config.get(keys::LOG_CLEANER_ENABLE) {
+        usize::try_from(config.get(keys::LOG_CLEANER_THREADS)).unwrap_or(0)
+    } else {
+        0
     }
 }
 

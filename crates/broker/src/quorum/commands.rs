@@ -49,9 +49,10 @@ impl MetadataQuorum {
         now: Now,
         command: ControllerCommand,
     ) -> Arc<Promise<ControllerReply>> {
-        match self.is_alone() {
-            true => self.submit_locally(now, command),
-            false => self.channel.submit_command(&command, now),
+        if self.is_alone() {
+            self.submit_locally(now, command)
+        } else {
+            self.channel.submit_command(&command, now)
         }
     }
 

@@ -478,9 +478,10 @@ impl Download {
             ));
         }
         self.bytes.extend_from_slice(bytes);
-        Ok(match (self.bytes.len() as i64) < size {
-            true => Reply::SnapshotChunk(Box::new(self)),
-            false => Reply::Snapshot(self.id, self.bytes.into()),
+        Ok(if (self.bytes.len() as i64) < size {
+            Reply::SnapshotChunk(Box::new(self))
+        } else {
+            Reply::Snapshot(self.id, self.bytes.into())
         })
     }
 }

@@ -298,9 +298,10 @@ impl State {
         if position != FetchValidation::Here {
             return Ok(LogFound::Elsewhere(position));
         }
-        let end = match self.raft.voters().voters().contains(fetch.replica) {
-            true => self.raft.log_end(),
-            false => self.raft.high_watermark().unwrap_or(Offset::ZERO),
+        let end = if self.raft.voters().voters().contains(fetch.replica) {
+            self.raft.log_end()
+        } else {
+            self.raft.high_watermark().unwrap_or(Offset::ZERO)
         };
         if fetch.offset >= end {
             return Ok(LogFound::Records(None));

@@ -141,9 +141,10 @@ impl MetadataQuorum {
         match request {
             RaftRequest::Vote(ballot) => {
                 let request = build.vote(to, &ballot);
-                match ballot.pre_vote {
-                    true => self.send_pre_vote(sent, &request, ballot.epoch),
-                    false => self.send_to_voter(sent, &request, |response| parse_vote(&response)),
+                if ballot.pre_vote {
+                    self.send_pre_vote(sent, &request, ballot.epoch);
+                } else {
+                    self.send_to_voter(sent, &request, |response| parse_vote(&response));
                 }
             }
             RaftRequest::Begin(epoch, endpoints) => {

@@ -23,9 +23,10 @@ impl Context<'_> {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), ErrorCode> {
-        match self.authorize(operation, resource) {
-            true => Ok(()),
-            false => Err(authorization_error(resource.kind())),
+        if self.authorize(operation, resource) {
+            Ok(())
+        } else {
+            Err(authorization_error(resource.kind()))
         }
     }
 
@@ -130,9 +131,10 @@ impl Context<'_> {
     pub(super) fn authorize_by_type(&self, operation: Operation, kind: ResourceType) -> bool {
         let Some(authorizer) = self.security.authorizer() else { return true };
         let query = self.acl_query(operation, Resource::new(kind, ""));
-        match self.security.is_current(self.quorum, &self.image) {
-            true => authorizer.may_some(self.image.rules(), &query),
-            false => authorizer.is_super(query.principal),
+        if self.security.is_current(self.quorum, &self.image) {
+            authorizer.may_some(self.image.rules(), &query)
+        } else {
+            authorizer.is_super(query.principal)
         }
     }
 

@@ -560,9 +560,10 @@ impl Connection {
 
     fn may_start(&self, routed: &Routed) -> bool {
         self.paused_until.is_none()
-            && match routed.request.row.pipelined {
-                true => self.allows_pipelining(),
-                false => !self.in_flight.iter().any(InFlight::is_parked),
+            && if routed.request.row.pipelined {
+                self.allows_pipelining()
+            } else {
+                !self.in_flight.iter().any(InFlight::is_parked)
             }
     }
 

@@ -118,9 +118,10 @@ fn excessive(elements: Elements, bytes_max: usize) -> Vec<String> {
                 let topic_id = node.broker.image().topic("t").unwrap().id;
                 let frame =
                     Request { message, version, array, count: COUNT, elements, topic_id }.frame();
-                let mut client = match row.is_served_on(ListenerKind::Broker) {
-                    true => node.connect(),
-                    false => node.connect_controller(),
+                let mut client = if row.is_served_on(ListenerKind::Broker) {
+                    node.connect()
+                } else {
+                    node.connect_controller()
                 };
                 let peak = peak_of(|| client.send(&node, frame.clone()));
                 if peak > bytes_max {

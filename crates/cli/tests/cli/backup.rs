@@ -280,9 +280,10 @@ fn edit_manifest(path: &Path, change: impl FnOnce(&mut Value)) {
 /// Leaves only the fields that the first release wrote.
 fn make_old(manifest: &mut Value) {
     let is_storage = manifest.get("directories").is_some();
-    let old: &[&str] = match is_storage {
-        true => &["made", "cluster", "node", "directories", "logs", "bytes"],
-        false => &["made", "topics", "groups", "records", "bytes"],
+    let old: &[&str] = if is_storage {
+        &["made", "cluster", "node", "directories", "logs", "bytes"]
+    } else {
+        &["made", "topics", "groups", "records", "bytes"]
     };
     manifest.as_object_mut().unwrap().retain(|key, _| old.contains(&key.as_str()));
     for group in manifest.get_mut("groups").and_then(Value::as_array_mut).into_iter().flatten() {

@@ -39,12 +39,13 @@ impl Cluster {
     /// Fails a dry run if the user is known to lack a permission on the cluster.
     #[doc(hidden)]
     pub async fn require_on_cluster(&mut self, operation: Operation) -> Outcome {
-        match self.is_denied_on_cluster(operation).await? {
-            true => Err(Failure::Failed(format!(
+        if self.is_denied_on_cluster(operation).await? {
+            Err(Failure::Failed(format!(
                 "the change would be denied: the user is not authorized to {operation:?} the \
                  cluster; `ottla acl why` explains the decision"
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 

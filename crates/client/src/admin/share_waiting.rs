@@ -53,11 +53,10 @@ pub(super) fn backoff_cause(found: &WaitingByPartition) -> Option<LagCause> {
     let (partition, worst) = waiting.clone().max_by_key(|(_, it)| (it.holds_window, it.count))?;
     let total = waiting.clone().fold(0, |sum: i64, (_, it)| sum.saturating_add(it.count));
     let due = show_duration(waiting.map(|(_, it)| it.due_ms).min()?);
-    let blocked = match worst.holds_window {
-        true => {
-            ", and blocks new records there because share.partition.max.record.locks is reached"
-        }
-        false => "",
+    let blocked = if worst.holds_window {
+        ", and blocks new records there because share.partition.max.record.locks is reached"
+    } else {
+        ""
     };
     let offset = worst.first_offset;
     Some(LagCause {

@@ -169,9 +169,12 @@ impl Grant {
         // RFC 6749, section 2.3.1, requires URL-encoding the client id and secret. Not all providers decode
         // them, so Kafka makes the encoding optional.
         let encodes = settings.first(&["sasl.oauthbearer.header.urlencode"]);
-        let encode = |text: &str| match encodes.is_some_and(|is| is.eq_ignore_ascii_case("true")) {
-            true => form_urlencoded::byte_serialize(text.as_bytes()).collect(),
-            false => text.to_owned(),
+        let encode = |text: &str| {
+            if encodes.is_some_and(|is| is.eq_ignore_ascii_case("true")) {
+                form_urlencoded::byte_serialize(text.as_bytes()).collect()
+            } else {
+                text.to_owned()
+            }
         };
         let basic = base64(format!("{}:{}", encode(id.trim()), encode(secret.trim())));
         let factor = settings.first(&["sasl.login.refresh.window.factor"]);

@@ -93,9 +93,10 @@ fn a_filter_agrees_with_a_json_parser() {
         let (mut path, mut field) = ("value[0]".to_owned(), &root[0]);
         while field.is_array() || field.is_object() || rng.chance(1, 10) {
             let (index, name) = (rng.below(3) as usize, *rng.pick(&WORDS));
-            (path, field) = match field.is_array() {
-                true => (format!("{path}[{index}]"), &field[index]),
-                false => (format!("{path}.{}", json!(name)), &field[name]),
+            (path, field) = if field.is_array() {
+                (format!("{path}[{index}]"), &field[index])
+            } else {
+                (format!("{path}.{}", json!(name)), &field[name])
             };
         }
         let text = if rng.chance(1, 2) {

@@ -79,9 +79,10 @@ impl Transport for Link {
                 Err(Failure::Unreachable("no response".to_owned()))
             });
         }
-        Box::pin(std::future::ready(match state.dead.contains(&self.1) {
-            true => Err(Failure::Unreachable("connection refused".to_owned())),
-            false => Ok(state.respond(self.1, ReceivedRequest::parse(frame).unwrap())),
+        Box::pin(std::future::ready(if state.dead.contains(&self.1) {
+            Err(Failure::Unreachable("connection refused".to_owned()))
+        } else {
+            Ok(state.respond(self.1, ReceivedRequest::parse(frame).unwrap()))
         }))
     }
 }

@@ -266,9 +266,10 @@ impl<'a> PluginNames<'a> {
         }
         let known = storage.and_then(|key| find(STORAGE, key));
         let known = known.or_else(|| find(METADATA, metadata?));
-        Some(known.unwrap_or(match storage.is_some_and(is_server_side_option) {
-            true => Use::Rejected(SERVER_SIDE),
-            false => Use::Unknown,
+        Some(known.unwrap_or(if storage.is_some_and(is_server_side_option) {
+            Use::Rejected(SERVER_SIDE)
+        } else {
+            Use::Unknown
         }))
     }
 

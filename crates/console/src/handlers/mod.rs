@@ -159,12 +159,11 @@ impl Context<'_> {
         work: impl Future<Output = Handled<T>>,
     ) -> Handled<T> {
         let mut guard = AuditGuard(*self, Some(action));
-        let result = match self.caller.is_logged_in {
-            true => work.await,
-            false => {
-                let hint = self.console.authenticator.login_hint();
-                Err(ApiError::unauthorized(format!("to make changes, {hint}")))
-            }
+        let result = if self.caller.is_logged_in {
+            work.await
+        } else {
+            let hint = self.console.authenticator.login_hint();
+            Err(ApiError::unauthorized(format!("to make changes, {hint}")))
         };
         guard.report(match &result {
             Ok(_) => Outcome::Succeeded,

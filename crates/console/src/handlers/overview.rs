@@ -17,9 +17,10 @@ pub(super) async fn get(ctx: Context<'_>) -> Handled<ClusterOverview> {
     let is_visible = |topic: &str| ctx.may_describe_topic(topic);
     let state = health::state(cluster, &samples.latest);
     let brokers_up = image.brokers().filter(|broker| state.is_up(broker.id.0)).count();
-    let (nodes, controllers) = match may_see_nodes {
-        true => (nodes::rows(ctx, &samples, &state), health::controllers(&state.quorum)),
-        false => Default::default(),
+    let (nodes, controllers) = if may_see_nodes {
+        (nodes::rows(ctx, &samples, &state), health::controllers(&state.quorum))
+    } else {
+        Default::default()
     };
     let assessment = may_see_nodes.then(|| health::assess(state, is_visible));
     let mut topics = topics::visible(ctx).await;

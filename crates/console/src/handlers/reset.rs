@@ -45,9 +45,10 @@ pub(super) async fn handle(ctx: Context<'_>, id: &str) -> Handled<OffsetReset> {
     }
     let to: ResetTarget = reset.to.parse().map_err(ApiError::bad_request)?;
     let work = plan_and_apply(ctx, id, &reset, &to);
-    match reset.apply {
-        true => ctx.change(Action::ResetOffsets { group: id, to: &describe(&reset) }, work).await,
-        false => work.await,
+    if reset.apply {
+        ctx.change(Action::ResetOffsets { group: id, to: &describe(&reset) }, work).await
+    } else {
+        work.await
     }
 }
 

@@ -92,9 +92,10 @@ pub(super) fn get(ctx: Context<'_>, name: &str, version: &str) -> Handled<Schema
     let mut found = resolve(ctx, name, version)?;
     let (topic, name) =
         (Resource::Topic(subject::topic(&found.subject)), encode_subject(&found.subject));
-    found.versions = match ctx.may(Operation::Describe, topic) {
-        true => request(ctx, &format!("subjects/{name}/versions"))?,
-        false => vec![found.version],
+    found.versions = if ctx.may(Operation::Describe, topic) {
+        request(ctx, &format!("subjects/{name}/versions"))?
+    } else {
+        vec![found.version]
     };
     if ctx.may(Operation::DescribeConfigs, topic) {
         let config = request::<Value>(ctx, &format!("config/{name}?defaultToGlobal=true"));
@@ -136,9 +137,12 @@ impl Source for UserSource<'_> {
         };
         let is_denied = response.as_ref().is_err_and(|error| error.status == StatusCode::FORBIDDEN);
         self.is_denied.store(is_denied, Ordering::Relaxed);
-        response.map_err(|error| match error.status.is_client_error() {
-            true => LookupError::Unknown(error.message),
-            false => LookupError::Unavailable(error.message),
+        response.map_err(|error| {
+            if error.status.is_client_error() {
+                LookupError::Unknown(error.message)
+            } else {
+                LookupError::Unavailable(error.message)
+            }
         })
     }
 

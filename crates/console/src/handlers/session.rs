@@ -42,9 +42,10 @@ pub(super) async fn handle(console: &Console, request: &Request) -> Handled<Resp
         "POST" => {
             let LogIn { user, password, token } = request.json()?;
             let address = request.peer.ip().to_canonical();
-            let cookie = match token.is_empty() {
-                false => authenticator.log_in_with_token(address, &token)?,
-                true => authenticator.log_in_with_password(address, &user, &password).await?,
+            let cookie = if token.is_empty() {
+                authenticator.log_in_with_password(address, &user, &password).await?
+            } else {
+                authenticator.log_in_with_token(address, &token)?
             };
             set_cookie(cookie)
         }

@@ -48,9 +48,10 @@ impl GroupReport {
     /// The number of partitions of `topic` whose lag is unknown; an upper bound if the coordinator runs an
     /// older release.
     pub(crate) fn unknown_in(&self, topic: &str) -> usize {
-        match self.unknown_by_topic.is_empty() {
-            true => self.unknown_lag_partitions,
-            false => self.unknown_by_topic.get(topic).copied().unwrap_or(0),
+        if self.unknown_by_topic.is_empty() {
+            self.unknown_lag_partitions
+        } else {
+            self.unknown_by_topic.get(topic).copied().unwrap_or(0)
         }
     }
 

@@ -158,9 +158,10 @@ impl ClassicGroup {
         // does expire, because its timer limits the wait itself (`NEW_MEMBER_TIMEOUT_MS`).
         let waits = member.join.is_some() || member.sync.is_some();
         if member.is_new || !waits {
-            let reason = match member.is_new {
-                true => Removal::JoinTimeout(NEW_MEMBER_TIMEOUT_MS),
-                false => Removal::SessionTimeout(member.session_ms),
+            let reason = if member.is_new {
+                Removal::JoinTimeout(NEW_MEMBER_TIMEOUT_MS)
+            } else {
+                Removal::SessionTimeout(member.session_ms)
             };
             self.evict(step, id, reason);
             self.rebalance(step, Trigger::Removal);

@@ -195,9 +195,10 @@ fn alter(
         }
         Target::Broker(layer, resource, id) => {
             let broker = effective_broker(&env.config.broker, env.image, id);
-            let delta = match id == env.config.node_id {
-                true => ottla_config::apply_broker(layer, changes, &broker)?,
-                false => ottla_config::apply_other_broker(changes, &broker)?,
+            let delta = if id == env.config.node_id {
+                ottla_config::apply_broker(layer, changes, &broker)?
+            } else {
+                ottla_config::apply_other_broker(changes, &broker)?
             };
             check_login_modules(&delta)?;
             check_store_id(env, &resource, &delta)?;
@@ -246,12 +247,11 @@ fn check_default_policy(
         return Ok(());
     }
     let after = applied(values(env.image, resource), delta);
-    let (broker, _) = match resource.name.is_empty() {
-        true => env.config.broker.with_dynamic(after, Settings::new()),
-        false => {
-            let cluster = values(env.image, &ConfigResource::default_broker());
-            env.config.broker.with_dynamic(cluster, after)
-        }
+    let (broker, _) = if resource.name.is_empty() {
+        env.config.broker.with_dynamic(after, Settings::new())
+    } else {
+        let cluster = values(env.image, &ConfigResource::default_broker());
+        env.config.broker.with_dynamic(cluster, after)
     };
     if !TopicSettings::defaults(&broker).cleanup_policy.compact {
         return Ok(());

@@ -23,9 +23,10 @@ impl Run for AssignReplicasToDirsRequest {
     type Response = AssignReplicasToDirsResponse;
 
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, AssignReplicasToDirsResponse) {
-        let sender = match env.image.metadata_version().has_directories() {
-            true => env.broker(self.broker_id, self.broker_epoch),
-            false => Err(ErrorCode::UnsupportedVersion),
+        let sender = if env.image.metadata_version().has_directories() {
+            env.broker(self.broker_id, self.broker_epoch)
+        } else {
+            Err(ErrorCode::UnsupportedVersion)
         };
         if let Err(code) = sender {
             return (

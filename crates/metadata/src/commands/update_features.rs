@@ -140,9 +140,10 @@ fn apply(
     if name == KRAFT_VERSION {
         // Only validate a kraft.version upgrade here. The Raft layer applies the upgrade
         // afterwards, by writing control records.
-        return match proposal.validate_only {
-            true => Ok(Vec::new()),
-            false => invalid(format!("the quorum has not raised kraft.version to {level}; retry")),
+        return if proposal.validate_only {
+            Ok(Vec::new())
+        } else {
+            invalid(format!("the quorum has not raised kraft.version to {level}; retry"))
         };
     }
     if level > current {

@@ -156,11 +156,12 @@ impl Cursor {
                     "the source deleted offsets {wanted} to {} before they were copied",
                     source_start - 1
                 ));
-                let harmless = match checkpoint.has_caught_up {
+                let harmless = if checkpoint.has_caught_up {
+                    is_purged_by_streams(&name.topic)
+                        .then_some("Kafka Streams purges its repartition topics")
+                } else {
                     // The destination follows the log start, so the result equals that of a later first copy.
-                    false => Some("this is the first copy"),
-                    true => is_purged_by_streams(&name.topic)
-                        .then_some("Kafka Streams purges its repartition topics"),
+                    Some("this is the first copy")
                 };
                 self.accept_gap(stop, harmless)?;
                 checkpoint.skipped_offsets += source_start - wanted;

@@ -216,9 +216,10 @@ impl Lane {
     /// Returns when the fetch was sent, if it succeeded, and the batches to append.
     async fn fetch(&mut self) -> (Option<i64>, Batches) {
         let (started, sent_ms, mut batches) = (Instant::now(), now_millis(), Batches::new());
-        let pause = match self.cursors.values().any(|cursor| cursor.position().is_some()) {
-            true => self.shared.throttled_until.get().saturating_duration_since(started),
-            false => IDLE_PAUSE,
+        let pause = if self.cursors.values().any(|cursor| cursor.position().is_some()) {
+            self.shared.throttled_until.get().saturating_duration_since(started)
+        } else {
+            IDLE_PAUSE
         };
         let bytes_max = self.capacity.fetch_bytes_max();
         let response = if pause.is_zero() {

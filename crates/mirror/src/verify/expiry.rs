@@ -54,10 +54,10 @@ pub(super) async fn check(
         original.seek(expired.start);
         while let Some(record) = original.peek(expired.end).await? {
             original.take(record.offset);
-            match record.timestamp_ms >= since_ms || Some(record.offset) < found.last_recent_marker
-            {
-                true => missing.on_absent(&record, expired.start, now_millis())?,
-                false => missing.on_present(&record),
+            if record.timestamp_ms >= since_ms || Some(record.offset) < found.last_recent_marker {
+                missing.on_absent(&record, expired.start, now_millis())?;
+            } else {
+                missing.on_present(&record);
             }
         }
         // The comparison has covered the later records.

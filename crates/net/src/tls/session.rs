@@ -134,9 +134,10 @@ impl Session {
     fn decrypt(&mut self, room: &mut ReadBuf<'_>) -> Result<(), Error> {
         let (buffered, filled) = (self.incoming.len(), room.filled().len());
         self.run(Goal::Read(room))?;
-        self.control_bytes = match room.filled().len() > filled {
-            true => 0,
-            false => self.control_bytes + buffered - self.incoming.len(),
+        self.control_bytes = if room.filled().len() > filled {
+            0
+        } else {
+            self.control_bytes + buffered - self.incoming.len()
         };
         if self.control_bytes > CONTROL_BYTES_MAX {
             return Err(Error::General(format!(

@@ -129,9 +129,12 @@ fn a_failed_multipart_upload_is_aborted() {
         ("partNumber=2", pieces(2), Denied),
         ("POST /bucket/k?uploadId", pieces(2), Denied),
     ] {
-        let mock = Mock::start(move |request| match request.line.contains(rejected) {
-            true => error(403, "AccessDenied", request),
-            false => multipart(request),
+        let mock = Mock::start(move |request| {
+            if request.line.contains(rejected) {
+                error(403, "AccessDenied", request)
+            } else {
+                multipart(request)
+            }
         });
         let error = put_pieces(&open(Backend::S3(s3(&mock))), "k", pieces).unwrap_err();
         assert_eq!(error.kind, kind, "{rejected}: {error}");
@@ -142,9 +145,12 @@ fn a_failed_multipart_upload_is_aborted() {
 
 #[test]
 fn a_range_is_shortened_and_one_past_the_end_is_empty() {
-    let mock = Mock::start(|request| match request.headers.contains("range: bytes=8-19") {
-        true => response(206, "Content-Range: bytes 8-9/10\r\n", "89"),
-        false => error(416, "InvalidRange", request),
+    let mock = Mock::start(|request| {
+        if request.headers.contains("range: bytes=8-19") {
+            response(206, "Content-Range: bytes 8-9/10\r\n", "89")
+        } else {
+            error(416, "InvalidRange", request)
+        }
     });
     let store = open(Backend::S3(s3(&mock)));
     assert_eq!(get(&store, "k", Some(8..20)).unwrap(), "89");
@@ -244,9 +250,12 @@ fn gcs_sends_the_access_token_and_reports_a_missing_bucket() {
 
 #[test]
 fn azure_sends_the_sas_token_and_keeps_it_out_of_errors() {
-    let mock = Mock::start(|request| match request.line.starts_with("GET /account/c/k?") {
-        true => response(200, "", "abc"),
-        false => error(404, "ContainerNotFound", request),
+    let mock = Mock::start(|request| {
+        if request.line.starts_with("GET /account/c/k?") {
+            response(200, "", "abc")
+        } else {
+            error(404, "ContainerNotFound", request)
+        }
     });
     let store = open(azure(&mock));
     assert_eq!(get(&store, "k", None).unwrap(), "abc");

@@ -101,9 +101,12 @@ fn a_rejected_search_fails_no_deletion_and_pauses_the_next() {
         (501, "<Error><Code>NotImplemented</Code></Error>"),
         (200, "<ListBucketResult/>"),
     ] {
-        let mock = Mock::start(move |request| match request.line.starts_with("GET") {
-            true => response(status, "", body),
-            false => response(204, "", ""),
+        let mock = Mock::start(move |request| {
+            if request.line.starts_with("GET") {
+                response(status, "", body)
+            } else {
+                response(204, "", "")
+            }
         });
         let store = open(Backend::S3(s3(&mock)));
         delete(&store, "a.log").unwrap();

@@ -269,10 +269,12 @@ fn aliases(call: &Call<'_>) -> BTreeMap<String, Vec<String>> {
 pub(super) fn subjects(call: &Call<'_>) -> Result<Reply> {
     let (only_deleted, with_deleted) =
         (call.request.flag("deletedOnly"), call.request.flag("deleted"));
-    let is_wanted = |versions: &&[&Version]| match versions.iter().all(|version| version.is_deleted)
-    {
-        true => only_deleted || with_deleted,
-        false => !only_deleted,
+    let is_wanted = |versions: &&[&Version]| {
+        if versions.iter().all(|version| version.is_deleted) {
+            only_deleted || with_deleted
+        } else {
+            !only_deleted
+        }
     };
     let versions = with_prefix(call, ":*:");
     let firsts = by_subject(&versions).filter(is_wanted).filter_map(|versions| versions.first());

@@ -104,9 +104,10 @@ impl Registry {
             .await;
         let client = client.inspect_err(|error| audit::unauthenticated(broker, address, error))?;
         check_media_types(head, !body.is_end_stream())?;
-        let (bytes, _body_space) = match body.is_end_stream() {
-            true => Default::default(),
-            false => read_body(body, &self.bodies, &client.principal).await?,
+        let (bytes, _body_space) = if body.is_end_stream() {
+            Default::default()
+        } else {
+            read_body(body, &self.bodies, &client.principal).await?
         };
         let request = Request::new(
             head.method.as_str(),

@@ -276,11 +276,12 @@ impl Registry {
                 default_level: config.get(keys::OTTLA_SCHEMA_REGISTRY_COMPATIBILITY_LEVEL),
                 is_legacy: !job.accepts_unknown_fields
                     && config.get(keys::OTTLA_SCHEMA_REGISTRY_RESPONSE_FORMAT) == "legacy",
-                register_operation: match config.get(keys::OTTLA_SCHEMA_REGISTRY_REGISTER_OPERATION)
+                register_operation: if config.get(keys::OTTLA_SCHEMA_REGISTRY_REGISTER_OPERATION)
                     == "Write"
                 {
-                    true => Operation::Write,
-                    false => Operation::Alter,
+                    Operation::Write
+                } else {
+                    Operation::Alter
                 },
                 may_parse,
             },

@@ -54,9 +54,12 @@ impl Rivals {
         let named = config.get(keys::OTTLA_SCHEMA_REGISTRY_RIVAL_GROUPS);
         // A group does not name its topic. By default, an unrelated one therefore blocks Ottla's first change, and a
         // renamed rival that starts later is noticed only at its first record. The setting corrects both.
-        let may_write = |member: &&Member| match named.is_empty() {
-            true => replica.is_last_foreign || (&*member.group, &*topic.name) == DEFAULTS,
-            false => named.contains(&member.group),
+        let may_write = |member: &&Member| {
+            if named.is_empty() {
+                replica.is_last_foreign || (&*member.group, &*topic.name) == DEFAULTS
+            } else {
+                named.contains(&member.group)
+            }
         };
         if let Some(Member { group, host }) = self.members.values().flatten().find(may_write) {
             return Err(format!(

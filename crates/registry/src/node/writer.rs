@@ -137,13 +137,10 @@ impl Commit<'_> {
             return self.back_off(created).await;
         };
         let turn = replica.turn(now.monotonic);
-        let code = match turn.is_none_or(|node| node == self.stamp.node) {
-            true => {
-                topic
-                    .append(leader, Some(replica.end), self.batch(leader, records, now.wall)?)
-                    .await
-            }
-            false => Ok(CONDITION_FAILED.code()),
+        let code = if turn.is_none_or(|node| node == self.stamp.node) {
+            topic.append(leader, Some(replica.end), self.batch(leader, records, now.wall)?).await
+        } else {
+            Ok(CONDITION_FAILED.code())
         };
         if code != Ok(CONDITION_FAILED.code()) {
             return match (

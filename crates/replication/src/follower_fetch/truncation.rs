@@ -193,9 +193,10 @@ impl ReplicaManager {
         let state = image.partition(key.topic_id, key.index);
         let (first, last) = (log.end, end.0 - 1);
         // A tiered log that diverges below its local log start offset also drops the records before that point.
-        let range = match log.end == log.start && partition.is_tiered() {
-            true => format!("the diverging offsets up to {last}"),
-            false => format!("offsets {first} to {last}"),
+        let range = if log.end == log.start && partition.is_tiered() {
+            format!("the diverging offsets up to {last}")
+        } else {
+            format!("offsets {first} to {last}")
         };
         // After an unclean election, the leader is `Recovering` until another replica is in sync with it.
         if state.is_some_and(|state| state.leader_recovery == LeaderRecovery::Recovering) {

@@ -88,9 +88,10 @@ impl LockedPartition<'_> {
     ) -> Result<((LeaderEpoch, Offset), Offsets), PartitionError> {
         let state = &*self.state;
         state.check_replica(leader_epoch, leader_only)?;
-        let end = match state.is_leader {
-            true => state.log.end_offset_as_leader(epoch, state.leader_epoch),
-            false => state.log.end_offset_for_epoch(epoch),
+        let end = if state.is_leader {
+            state.log.end_offset_as_leader(epoch, state.leader_epoch)
+        } else {
+            state.log.end_offset_for_epoch(epoch)
         };
         Ok((end, state.offsets()))
     }

@@ -205,9 +205,10 @@ impl Parser<'_> {
             let (name, request) = (this.lexer.identifier()?, this.method_type()?);
             this.lexer.expect("returns")?;
             let types = [request, this.method_type()?];
-            let options = match this.lexer.take(";") {
-                true => Options::new(),
-                false => this.block(&mut |this| this.lexer.expected("option"))?,
+            let options = if this.lexer.take(";") {
+                Options::new()
+            } else {
+                this.block(&mut |this| this.lexer.expected("option"))?
             };
             methods.push(Method { name, types, options });
             Ok(())

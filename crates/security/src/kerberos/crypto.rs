@@ -126,9 +126,10 @@ impl Key {
     pub(super) fn new(number: i32, bytes: &[u8]) -> Result<Self, KerberosError> {
         let kind =
             EncryptionType::from_number(number).ok_or(KerberosError::EncryptionType(number))?;
-        match bytes.len() == kind.key_bytes() {
-            true => Ok(Self { kind, bytes: bytes.into() }),
-            false => Err(KerberosError::Malformed("a key has the wrong length")),
+        if bytes.len() == kind.key_bytes() {
+            Ok(Self { kind, bytes: bytes.into() })
+        } else {
+            Err(KerberosError::Malformed("a key has the wrong length"))
         }
     }
 
@@ -176,9 +177,10 @@ impl Key {
 
     fn integrity(&self, usage: u32, plain: &[u8], ciphertext: &[u8]) -> Vec<u8> {
         let key = self.derive(usage, Purpose::Integrity);
-        let mut sum = match self.kind.has_sha1() {
-            true => self.kind.hmac(&key, &[plain]),
-            false => self.kind.hmac(&key, &[&[0; BLOCK], ciphertext]),
+        let mut sum = if self.kind.has_sha1() {
+            self.kind.hmac(&key, &[plain])
+        } else {
+            self.kind.hmac(&key, &[&[0; BLOCK], ciphertext])
         };
         sum.truncate(self.kind.mac_bytes());
         sum

@@ -55,9 +55,12 @@ impl Keytab {
     /// The entries of a principal or, if it has none, those whose name differs only in case.
     fn entries(&self, principal: &Principal) -> impl Iterator<Item = &Entry> {
         let has_exact = self.0.iter().any(|entry| entry.principal == *principal);
-        self.0.iter().filter(move |entry| match has_exact {
-            true => entry.principal == *principal,
-            false => entry.principal.eq_ignore_case(principal),
+        self.0.iter().filter(move |entry| {
+            if has_exact {
+                entry.principal == *principal
+            } else {
+                entry.principal.eq_ignore_case(principal)
+            }
         })
     }
 

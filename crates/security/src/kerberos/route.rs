@@ -89,9 +89,10 @@ impl Route {
     }
 
     fn target(&self) -> Principal {
-        match self.is_in_service_realm() {
-            true => self.service.clone(),
-            false => Principal::granting(&self.service.realm, self.granting.kdc_realm()),
+        if self.is_in_service_realm() {
+            self.service.clone()
+        } else {
+            Principal::granting(&self.service.realm, self.granting.kdc_realm())
         }
     }
 }

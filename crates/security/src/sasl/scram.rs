@@ -343,13 +343,12 @@ impl Client {
         if let Some(signature) = self.signature.take() {
             let received =
                 text.strip_prefix("v=").and_then(|received| STANDARD.decode(received).ok());
-            return match received.is_some_and(|received| signature.is(&received)) {
-                true => Ok(None),
-                false => {
-                    Err("the server's signature is invalid: it does not know the password and may \
+            return if received.is_some_and(|received| signature.is(&received)) {
+                Ok(None)
+            } else {
+                Err("the server's signature is invalid: it does not know the password and may \
                          be the wrong server"
-                        .to_owned())
-                }
+                    .to_owned())
             };
         }
         let mut parts = text.split(',');

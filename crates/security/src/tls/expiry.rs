@@ -92,9 +92,10 @@ impl Credential {
             let time = Duration::from_secs(time.max(0).unsigned_abs());
             check_chain(trust, chain, Scope::Issuers, UnixTime::since_unix_epoch(time)).is_ok()
         };
-        let ca = match holds(trust, NEVER) {
-            true => None,
-            false => Some(latest_first(above).into_iter().find(|ca| holds(trust, end(ca)))?),
+        let ca = if holds(trust, NEVER) {
+            None
+        } else {
+            Some(latest_first(above).into_iter().find(|ca| holds(trust, end(ca)))?)
         };
         let chain_end = ca.as_ref().map_or(NEVER, end);
 

@@ -48,9 +48,10 @@ impl Console {
     pub(crate) fn url(&self, address: SocketAddr) -> Option<String> {
         let token = self.inner.token().map(|token| format!("#token={token}"));
         // Browsers reject a wildcard address.
-        let address = match address.ip().is_unspecified() {
-            true => format!("localhost:{}", address.port()),
-            false => address.to_string(),
+        let address = if address.ip().is_unspecified() {
+            format!("localhost:{}", address.port())
+        } else {
+            address.to_string()
         };
         Some(format!("http://{address}/{}", token.unwrap_or_default()))
     }

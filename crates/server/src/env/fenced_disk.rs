@@ -54,9 +54,10 @@ impl FencedDisk {
 
 impl Fence {
     fn check(&self) -> io::Result<()> {
-        match self.fail_stop.has_ended() {
-            true => Err(io::Error::other("the node has stopped")),
-            false => Ok(()),
+        if self.fail_stop.has_ended() {
+            Err(io::Error::other("the node has stopped"))
+        } else {
+            Ok(())
         }
     }
 

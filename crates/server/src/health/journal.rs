@@ -25,9 +25,10 @@ impl Journal {
         for finding in assessment.findings.iter().filter(|finding| finding.issue.is_none()) {
             let key = key(finding);
             let mut entry = ended.remove(&key).unwrap_or(Entry { since: now, is_logged: false });
-            let is_wanted = match is_ready {
-                true => finding.cause != cause::REASSIGNMENT.name,
-                false => finding.cause == cause::NO_ACTIVE_CONTROLLER.name,
+            let is_wanted = if is_ready {
+                finding.cause != cause::REASSIGNMENT.name
+            } else {
+                finding.cause == cause::NO_ACTIVE_CONTROLLER.name
             };
             let is_due = now.monotonic >= entry.since.monotonic.plus_millis(LOGGED_AFTER_MS);
             if is_wanted && is_due && !entry.is_logged {

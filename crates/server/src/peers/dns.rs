@@ -71,9 +71,10 @@ impl DnsCache {
     ) -> io::Result<Vec<SocketAddr>> {
         let (since, mut lookup, cached) = self.join_lookup(host);
         let completed = lookup.wait_for(Option::is_some);
-        let result = match cached.is_empty() {
-            true => Some(completed.await),
-            false => timeout_at(since + FALLBACK_AFTER, completed).await.ok(),
+        let result = if cached.is_empty() {
+            Some(completed.await)
+        } else {
+            timeout_at(since + FALLBACK_AFTER, completed).await.ok()
         };
         let result = result.and_then(|result| result.ok()?.clone());
         let found = match result {

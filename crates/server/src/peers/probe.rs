@@ -35,9 +35,10 @@ impl Prober {
         let connected = TcpStream::connect(&*resolved).await.and_then(|stream| stream.peer_addr());
         let address = connected.map_err(|error| {
             let message = format!("failed to connect to {}:{}: {error}", to.host, to.port);
-            match reached.is_some() && is_unreachable(&error) {
-                true => CallError::Refused(message),
-                false => CallError::NoAnswer(message),
+            if reached.is_some() && is_unreachable(&error) {
+                CallError::Refused(message)
+            } else {
+                CallError::NoAnswer(message)
             }
         })?;
         self.reached.lock().insert(to.clone(), address);

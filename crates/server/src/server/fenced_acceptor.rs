@@ -105,9 +105,10 @@ impl Connection for Fenced<Box<dyn Connection>> {
     }
 
     fn should_close(&self) -> Option<String> {
-        match self.fail_stop.has_ended() {
-            true => Some("the node has stopped".to_owned()),
-            false => self.inner.should_close(),
+        if self.fail_stop.has_ended() {
+            Some("the node has stopped".to_owned())
+        } else {
+            self.inner.should_close()
         }
     }
 

@@ -37,9 +37,10 @@ impl ShutdownWait {
     /// Requests a controlled shutdown and waits for it. The broker serves clients while its leaderships move.
     pub(super) fn run(&self, broker: &Broker, fail_stop: &FailStop) {
         *self.waiting.lock() = Some(thread::current());
-        broker.begin_controlled_shutdown(match self.is_fixture || fail_stop.is_embedded() {
-            true => FIXTURE_SHUTDOWN_TIMEOUT,
-            false => CONTROLLED_SHUTDOWN_TIMEOUT,
+        broker.begin_controlled_shutdown(if self.is_fixture || fail_stop.is_embedded() {
+            FIXTURE_SHUTDOWN_TIMEOUT
+        } else {
+            CONTROLLED_SHUTDOWN_TIMEOUT
         });
         let is_over = |stage| stage == Stage::Gone || self.waiting.lock().is_none();
         // Ignore the error: a broker that the controller rejected, or that has halted, cannot move leaderships.

@@ -265,9 +265,10 @@ impl Starting<'_> {
         for Binding { listener, socket, settings, mapping_rules: users } in bound {
             let (name, broker) = (listener.name.clone(), Arc::clone(&self.status.broker));
             let inner = BrokerAcceptor { broker, listener, clock: env.clock(), users };
-            let acceptor: Arc<dyn Acceptor> = match env.fail_stop.is_embedded() {
-                true => Arc::new(Fenced { inner, fail_stop: env.fail_stop.clone() }),
-                false => Arc::new(inner),
+            let acceptor: Arc<dyn Acceptor> = if env.fail_stop.is_embedded() {
+                Arc::new(Fenced { inner, fail_stop: env.fail_stop.clone() })
+            } else {
+                Arc::new(inner)
             };
             let counters = net
                 .serve(&name, socket, (settings, budget.clone()), acceptor)

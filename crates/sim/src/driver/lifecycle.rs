@@ -302,9 +302,10 @@ impl Simulation {
             );
         }
         // A single node has a short run, so it restarts as soon as its disk has space.
-        let backoff = match self.profile.is_single_node() {
-            true => self.faults.full_until.saturating_sub(self.now),
-            false => 3 * SECOND,
+        let backoff = if self.profile.is_single_node() {
+            self.faults.full_until.saturating_sub(self.now)
+        } else {
+            3 * SECOND
         };
         self.crash(id, crash_kind.unwrap_or(CrashKind::Kill), backoff);
     }

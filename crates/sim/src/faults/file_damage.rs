@@ -82,9 +82,10 @@ impl FileDamage {
             F::MetadataLogs,
         ]);
         // As in Kafka, retention by time trusts a well-formed time index.
-        let change = match files == F::Indexes && retention.ms.is_some() {
-            true => Change::Deleted,
-            false => *rng.pick(&[Change::Emptied, Change::Deleted, Change::Older]),
+        let change = if files == F::Indexes && retention.ms.is_some() {
+            Change::Deleted
+        } else {
+            *rng.pick(&[Change::Emptied, Change::Deleted, Change::Older])
         };
         let is_on_all = files == F::MetadataLogs && rng.chance(1, 2);
         Self {

@@ -77,9 +77,10 @@ impl Transactions {
         }
         match marker_of(batch).map(|marker| marker.end) {
             None if is_mirrored_marker(batch) => {
-                match std::mem::take(&mut self.has_unmarked_records) {
-                    true => Control::Timestamp,
-                    false => Control::Obsolete,
+                if std::mem::take(&mut self.has_unmarked_records) {
+                    Control::Timestamp
+                } else {
+                    Control::Obsolete
                 }
             }
             None => Control::Needed(None),

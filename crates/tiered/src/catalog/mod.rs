@@ -106,9 +106,10 @@ impl CatalogWriter {
         self.deps.runtime.submit(self.job(|this| this.begin_round(State::default())));
         let release = self.job(|this| {
             if !this.has_compared.load(Ordering::Acquire) {
-                this.source.hold_retention(&match this.source.has_unsettled_rollback() {
-                    true => RetentionHold::Copied,
-                    false => RetentionHold::Remote,
+                this.source.hold_retention(&if this.source.has_unsettled_rollback() {
+                    RetentionHold::Copied
+                } else {
+                    RetentionHold::Remote
                 });
             }
         });

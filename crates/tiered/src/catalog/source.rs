@@ -121,11 +121,10 @@ impl Source for CatalogSource {
         let overrides = image.config(&ConfigResource::topic(&topic.name)).cloned();
         let (current, _) = defaults.clone().with(&overrides.unwrap_or_default());
         let wanted =
-            match broker.get(keys::OTTLA_REMOTE_STORAGE_RETENTION_CONFIRMED_AT) >= lost.time_ms {
-                true => Retention::of(&current),
-                false => Retention::of(
-                    &defaults.with(&lost.topic.inherited).0.with(&lost.topic.settings).0,
-                ),
+            if broker.get(keys::OTTLA_REMOTE_STORAGE_RETENTION_CONFIRMED_AT) >= lost.time_ms {
+                Retention::of(&current)
+            } else {
+                Retention::of(&defaults.with(&lost.topic.inherited).0.with(&lost.topic.settings).0)
             };
         // A replica applies a change after the image has it.
         let replicas =

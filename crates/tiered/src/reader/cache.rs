@@ -254,9 +254,10 @@ impl Cache {
         }
         if self.queue.len() >= turn.limits.queued_max {
             let urgency = demand.map_or(Urgency::ReadAhead, |demand| {
-                match self.served.contains(demand.waiter) {
-                    true => Urgency::Deferred,
-                    false => Urgency::Blocked,
+                if self.served.contains(demand.waiter) {
+                    Urgency::Deferred
+                } else {
+                    Urgency::Blocked
                 }
             });
             let Some(displaced) = self.displaceable(urgency, priority, turn.now) else {

@@ -136,9 +136,10 @@ fn advise_settings(error: &mut clap::Error) {
     let given = text(error, ContextKind::InvalidArg).unwrap_or_default();
     let key = given.trim_start_matches('-').split('=').next().unwrap_or_default();
     let key = key.replace(['-', '_'], ".");
-    let tip = match ottla_config::Kind::Broker.find(&key).is_some() {
-        true => format!("to set this broker setting, use '--set {key}=VALUE'"),
-        false => "to set a broker setting, use '--set KEY=VALUE'".to_owned(),
+    let tip = if ottla_config::Kind::Broker.find(&key).is_some() {
+        format!("to set this broker setting, use '--set {key}=VALUE'")
+    } else {
+        "to set a broker setting, use '--set KEY=VALUE'".to_owned()
     };
     error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
 }

@@ -39,9 +39,10 @@ impl Values<'_> {
     }
 
     pub(crate) fn isolation(&self) -> IsolationLevel {
-        match self.is("isolation.level", "read_committed") {
-            true => IsolationLevel::ReadCommitted,
-            false => IsolationLevel::ReadUncommitted,
+        if self.is("isolation.level", "read_committed") {
+            IsolationLevel::ReadCommitted
+        } else {
+            IsolationLevel::ReadUncommitted
         }
     }
 
@@ -66,9 +67,10 @@ impl Values<'_> {
     fn member(&self) -> Outcome<MemberSettings> {
         let mut member = MemberSettings::default();
         member.is_consumer_protocol = self.is("group.protocol", "consumer");
-        let (protocol, excluded) = match member.is_consumer_protocol {
-            true => ("consumer", &[STRATEGY, "session.timeout.ms", "heartbeat.interval.ms"][..]),
-            false => ("classic", &["group.remote.assignor"][..]),
+        let (protocol, excluded) = if member.is_consumer_protocol {
+            ("consumer", &[STRATEGY, "session.timeout.ms", "heartbeat.interval.ms"][..])
+        } else {
+            ("classic", &["group.remote.assignor"][..])
         };
         if let Some(name) = excluded.iter().find(|name| self.text(name).is_some()) {
             return Err(Failure::Usage(format!(

@@ -46,13 +46,14 @@ fn print_client_settings(dir: &Path, out: &mut dyn Write) -> Outcome {
     let word = |name: &str| shell_word(&at(name)).into_owned();
     let (java, librdkafka) = (word("java.properties"), word("librdkafka.conf"));
     // In a directory of an earlier release, librdkafka.conf uses PLAIN.
-    let kcat = match dir.join(PLAIN_FILE).exists() {
-        true => format!(
+    let kcat = if dir.join(PLAIN_FILE).exists() {
+        format!(
             "librdkafka    {librdkafka}, from version 2.6.1\n  \
              kcat          kcat -F {} -L (as user {PLAIN_USER}, which may only produce and consume)",
             word(PLAIN_FILE)
-        ),
-        false => format!("librdkafka    kcat -F {librdkafka} -L"),
+        )
+    } else {
+        format!("librdkafka    kcat -F {librdkafka} -L")
     };
     let text = format!(
         "ottla: clients authenticate as {ADMIN} with the files in {}:\n  \

@@ -166,9 +166,10 @@ async fn check_resolved(found: &[ActiveProducer], cluster: &mut Cluster) -> Outc
     let is_unknown = |one: &ActiveProducer| {
         one.producer.current_txn_start_offset >= 0 && one.transaction.is_none()
     };
-    match found.iter().any(is_unknown) {
-        true => cluster.check_coordinators(Coordinator::Transaction).await,
-        false => Ok(()),
+    if found.iter().any(is_unknown) {
+        cluster.check_coordinators(Coordinator::Transaction).await
+    } else {
+        Ok(())
     }
 }
 

@@ -305,9 +305,10 @@ fn with_variables(message: &str, environment: &Environment) -> String {
     let named = environment.settings.iter().filter(|(key, _)| is_named(key));
     let variables: BTreeSet<_> = named.map(|(_, (_, variable))| variable.as_str()).collect();
     let variables: Vec<_> = variables.into_iter().collect();
-    match variables.is_empty() {
-        true => message.to_owned(),
-        false => format!("{message} (set by {})", variables.join(", ")),
+    if variables.is_empty() {
+        message.to_owned()
+    } else {
+        format!("{message} (set by {})", variables.join(", "))
     }
 }
 

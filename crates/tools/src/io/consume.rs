@@ -176,10 +176,11 @@ impl<'a, S: Sink> Reader<'a, S> {
                     self.resolved_at = None;
                 }
             }
-            match self.member.is_some() && self.must_join {
+            if self.member.is_some() && self.must_join {
                 // Other members may own the partitions by now.
-                true => tokio::time::sleep(PAUSE).await,
-                false => self.delivery.run_for(PAUSE).await,
+                tokio::time::sleep(PAUSE).await;
+            } else {
+                self.delivery.run_for(PAUSE).await;
             }
         }
         self.delivery.end.take().unwrap_or(Ok(()))
@@ -242,9 +243,10 @@ impl<'a, S: Sink> Reader<'a, S> {
 
     /// Resolves the subscription again if its metadata is too old.
     async fn refresh(&mut self, cluster: &mut Cluster) -> Outcome {
-        let age_max = match self.resolved.is_complete() {
-            true => self.reading.settings.metadata_age_max,
-            false => INCOMPLETE_AGE_MAX,
+        let age_max = if self.resolved.is_complete() {
+            self.reading.settings.metadata_age_max
+        } else {
+            INCOMPLETE_AGE_MAX
         };
         if self.resolved_at.is_some_and(|at| at.elapsed() < age_max) {
             return Ok(());

@@ -125,9 +125,10 @@ impl Fields {
                 let value = text(header.value.as_deref(), self.headers_as)?;
                 all.push([&header.key, &b":"[..], &value].concat());
             }
-            parts.push(match all.is_empty() {
-                true => b"NO_HEADERS".to_vec(),
-                false => all.join(self.headers_separator.as_bytes()),
+            parts.push(if all.is_empty() {
+                b"NO_HEADERS".to_vec()
+            } else {
+                all.join(self.headers_separator.as_bytes())
             });
         }
         if self.key {

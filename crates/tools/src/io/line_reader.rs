@@ -72,9 +72,10 @@ impl Reader {
                 headers = self.headers(part, number)?;
             }
         }
-        let key = match self.parse_key {
-            true => self.part(&mut rest, "key separator", &self.key_separator, number)?,
-            false => None,
+        let key = if self.parse_key {
+            self.part(&mut rest, "key separator", &self.key_separator, number)?
+        } else {
+            None
         };
         let marked = |bytes: &[u8]| self.null_marker.as_deref().map(str::as_bytes) == Some(bytes);
         let owned = |bytes: &[u8]| (!marked(bytes)).then(|| Cow::Owned(bytes.to_vec()));

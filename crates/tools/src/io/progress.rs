@@ -20,9 +20,10 @@ impl Progress {
 
     /// A bar that counts items, hidden if standard output is also a terminal.
     pub(crate) fn of_count(total: u64) -> Self {
-        match std::io::stdout().is_terminal() {
-            true => Self::none(),
-            false => Self::new(total, "{wide_bar} {human_pos}/{human_len} {per_sec} {eta}"),
+        if std::io::stdout().is_terminal() {
+            Self::none()
+        } else {
+            Self::new(total, "{wide_bar} {human_pos}/{human_len} {per_sec} {eta}")
         }
     }
 

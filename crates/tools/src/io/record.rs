@@ -74,9 +74,12 @@ pub(crate) fn bytes_value(bytes: Option<&[u8]>) -> Value {
 
 /// Parses the output of [`to_json`]. Fields are optional; `offset` and `topic` are ignored.
 pub(crate) fn from_json(line: &str) -> Result<Line, String> {
-    let value: Value = serde_json::from_str(line).map_err(|error| match error.is_eof() {
-        true => "incomplete JSON object: each record must be on one line".to_owned(),
-        false => format!("invalid JSON: {error}"),
+    let value: Value = serde_json::from_str(line).map_err(|error| {
+        if error.is_eof() {
+            "incomplete JSON object: each record must be on one line".to_owned()
+        } else {
+            format!("invalid JSON: {error}")
+        }
     })?;
     let Value::Object(members) = value else {
         return Err("expected a JSON object, such as {\"key\":\"k\",\"value\":\"v\"}".into());

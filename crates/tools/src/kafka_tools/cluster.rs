@@ -65,9 +65,10 @@ fn unregister(options: &Options, id: i32) -> Exit {
 
 fn list_endpoints(options: &Options) -> Exit {
     let fenced = options.has("include-fenced-brokers");
-    let (kind, name) = match options.has("bootstrap-controller") {
-        true => (EndpointType::Controller, "controller"),
-        false => (EndpointType::Broker, "broker"),
+    let (kind, name) = if options.has("bootstrap-controller") {
+        (EndpointType::Controller, "controller")
+    } else {
+        (EndpointType::Broker, "broker")
     };
     exit(with_cluster(options, async |cluster, out| {
         let response = cluster.describe_cluster(kind, fenced).await?;
@@ -77,9 +78,10 @@ fn list_endpoints(options: &Options) -> Exit {
         let mut line = |cells: [&str; 6]| {
             let [id, name, port, rack, state, kind] = cells;
             // Controllers are never fenced.
-            let state = match options.has("bootstrap-controller") {
-                true => String::new(),
-                false => format!("{state:<10} "),
+            let state = if options.has("bootstrap-controller") {
+                String::new()
+            } else {
+                format!("{state:<10} ")
             };
             out.line(&format!("{id:<10} {name:<host$} {port:<10} {rack:<racks$} {state}{kind:<15}"))
         };

@@ -102,9 +102,10 @@ fn wrapped(failure: Failure) -> Failure {
 
 fn checked(options: &Options, action: &str) -> Result<Vec<Entity>, String> {
     if options.has("bootstrap-server") == options.has("bootstrap-controller") {
-        let text = match options.has("bootstrap-server") {
-            true => "Only one of --bootstrap-server or --bootstrap-controller can be specified",
-            false => "Either --bootstrap-server or --bootstrap-controller must be specified.",
+        let text = if options.has("bootstrap-server") {
+            "Only one of --bootstrap-server or --bootstrap-controller can be specified"
+        } else {
+            "Either --bootstrap-server or --bootstrap-controller must be specified."
         };
         return Err(text.to_owned());
     }

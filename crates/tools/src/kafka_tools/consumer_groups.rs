@@ -116,13 +116,15 @@ async fn reset_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) 
         if reset.skip_if_active(group, state.as_deref(), out)? {
             continue;
         }
-        let current = match is_for_all || reset.is_relative() {
-            true => reset::committed_offsets(cluster, group).await?,
-            false => Offsets::new(),
+        let current = if is_for_all || reset.is_relative() {
+            reset::committed_offsets(cluster, group).await?
+        } else {
+            Offsets::new()
         };
-        let partitions = match scopes.is_empty() {
-            true => current.keys().cloned().collect(),
-            false => reset::existing_partitions(cluster, &scopes).await?,
+        let partitions = if scopes.is_empty() {
+            current.keys().cloned().collect()
+        } else {
+            reset::existing_partitions(cluster, &scopes).await?
         };
         reset.run(group, partitions, &current, cluster, out).await?;
     }

@@ -156,9 +156,10 @@ fn payload(options: &Options) -> Outcome<Payload> {
             let delimiter = delimiter.replace("\\n", "\n").replace("\\t", "\t");
             let values = text.split(&delimiter).filter(|value| !value.is_empty());
             let values: Vec<_> = values.map(|value| value.as_bytes().to_vec()).collect();
-            match values.is_empty() {
-                true => Err(invalid(format!("{path} contains no values"))),
-                false => Ok(Payload::OneOf(values)),
+            if values.is_empty() {
+                Err(invalid(format!("{path} contains no values")))
+            } else {
+                Ok(Payload::OneOf(values))
             }
         }
         (None, None, false) => Err(invalid(

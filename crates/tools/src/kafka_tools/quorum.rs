@@ -64,12 +64,11 @@ pub(super) fn main(arguments: &[String]) -> Exit {
 fn describe(options: &Options) -> Outcome {
     let (status, replication) = (options.has("status"), options.has("replication"));
     if status == replication {
-        return Err(invalid(match status {
-            true => {
-                "Only one of --status or --replication should be specified with describe \
+        return Err(invalid(if status {
+            "Only one of --status or --replication should be specified with describe \
                  sub-command"
-            }
-            false => "One of --status or --replication must be specified with describe sub-command",
+        } else {
+            "One of --status or --replication must be specified with describe sub-command"
         }));
     }
     if status && options.has("human-readable") {

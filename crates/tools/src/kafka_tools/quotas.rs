@@ -112,9 +112,10 @@ async fn check_set(entities: &[Entity], removed: &[String], cluster: &mut Cluste
     let found = cluster.describe_client_quotas(&filter, true).await?;
     let set = |key: &String| found.iter().any(|quotas| quotas.values.iter().any(|(k, _)| k == key));
     let missing: Vec<_> = removed.iter().filter(|key| !set(key)).map(String::as_str).collect();
-    match missing.is_empty() {
-        true => Ok(()),
-        false => Err(invalid(format!("Invalid config(s): {}", missing.join(",")))),
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(invalid(format!("Invalid config(s): {}", missing.join(","))))
     }
 }
 

@@ -110,9 +110,10 @@ pub(super) fn main(arguments: &[String]) -> Exit {
 fn action(options: &Options) -> Result<&'static str, String> {
     let action = options.action(&ACTIONS.map(|(name, ..)| name))?;
     if options.has("bootstrap-server") == options.has("bootstrap-controller") {
-        let text = match options.has("bootstrap-server") {
-            true => "Please don't specify both --bootstrap-server and --bootstrap-controller",
-            false => "Please specify either --bootstrap-server or --bootstrap-controller",
+        let text = if options.has("bootstrap-server") {
+            "Please don't specify both --bootstrap-server and --bootstrap-controller"
+        } else {
+            "Please specify either --bootstrap-server or --bootstrap-controller"
         };
         return Err(text.to_owned());
     }
@@ -381,9 +382,10 @@ async fn cancel(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
         out.line("None of the specified partition moves are active.")?;
     }
     move_replicas(cluster, stay, move_timeout(options)?, out).await?;
-    match options.has("preserve-throttles") {
-        true => Ok(()),
-        false => clear_throttles(cluster, &topics_of(&wanted), out).await,
+    if options.has("preserve-throttles") {
+        Ok(())
+    } else {
+        clear_throttles(cluster, &topics_of(&wanted), out).await
     }
 }
 
@@ -394,9 +396,8 @@ async fn list(cluster: &mut Cluster, out: &mut Out) -> Outcome {
     }
     out.line("Current partition reassignments:")?;
     for (partition, PartitionReassignment { replicas, adding, removing }) in moving {
-        let part = |name: &str, ids: Vec<i32>| match ids.is_empty() {
-            true => String::new(),
-            false => format!(" {name}: {}.", join(ids)),
+        let part = |name: &str, ids: Vec<i32>| {
+            if ids.is_empty() { String::new() } else { format!(" {name}: {}.", join(ids)) }
         };
         let (adding, removing) = (part("adding", adding), part("removing", removing));
         out.line(&format!("{partition}: replicas: {}.{adding}{removing}", join(replicas)))?;

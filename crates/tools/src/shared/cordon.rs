@@ -35,12 +35,13 @@ pub(crate) async fn cordon(node: i32, cluster: &mut Cluster, out: &mut Out) -> O
         }
         None => format!("ottla cluster uncordon {node}"),
     };
-    match alter_broker(cluster, node, &[AlterConfigOp::Set(KEY.into(), "*".into())]).await? {
-        true => say(out, &format!("Cordoned broker {node}. To undo that, run `{undo}`.")),
-        false => warn(&format!(
+    if alter_broker(cluster, node, &[AlterConfigOp::Set(KEY.into(), "*".into())]).await? {
+        say(out, &format!("Cordoned broker {node}. To undo that, run `{undo}`."));
+    } else {
+        warn(&format!(
             "broker {node} is not cordoned, because neither it nor the controller listener accepted \
              the change; if it returns, it can receive new partitions"
-        )),
+        ));
     }
     Ok(())
 }

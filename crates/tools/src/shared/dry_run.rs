@@ -12,9 +12,10 @@ pub(crate) async fn check_group(
     group: &str,
     operation: Operation,
 ) -> Outcome {
-    match cluster.is_denied_on_group(group, operation).await? {
-        true => Err(denied(operation, &format!("group {group}"))),
-        false => Ok(()),
+    if cluster.is_denied_on_group(group, operation).await? {
+        Err(denied(operation, &format!("group {group}")))
+    } else {
+        Ok(())
     }
 }
 

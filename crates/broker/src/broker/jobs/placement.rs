@@ -105,10 +105,13 @@ impl BrokerJob {
             Work::Coordinator(CoordinatorJob::Marker(partition, _)) => {
                 JobSequence::Markers(id(partition))
             }
-            Work::Replication(ReplicationJob::Replicate(fetched)) => match fetched.may_sync() {
-                true => JobSequence::FetcherSyncs(fetched.leader(), fetched.fetcher()),
-                false => JobSequence::Fetcher(fetched.leader(), fetched.fetcher()),
-            },
+            Work::Replication(ReplicationJob::Replicate(fetched)) => {
+                if fetched.may_sync() {
+                    JobSequence::FetcherSyncs(fetched.leader(), fetched.fetcher())
+                } else {
+                    JobSequence::Fetcher(fetched.leader(), fetched.fetcher())
+                }
+            }
             Work::Log(LogJob::Task(task)) => task.sequence(),
             Work::Tiered(job) => match job.partition() {
                 Some(key) => JobSequence::Partition((key.topic_id, key.index)),

@@ -50,9 +50,10 @@ impl Deletion {
         if first_base <= before.first_base {
             return None;
         }
-        let reason = match first_base > log_start && log.is_tiered() {
-            true => format!("they exceed {} and are in remote storage", exceeded_limit(log, bytes)),
-            false => format!("they are below the log start offset {log_start}"),
+        let reason = if first_base > log_start && log.is_tiered() {
+            format!("they exceed {} and are in remote storage", exceeded_limit(log, bytes))
+        } else {
+            format!("they are below the log start offset {log_start}")
         };
         let line = format!(
             "deleted the local segments of offsets {} to {} ({freed} bytes): {reason}",
@@ -75,8 +76,9 @@ fn exceeded_limit(log: &Log, remaining_bytes: u64) -> String {
         _ => ("", settings.topic.retention_ms, settings.topic.retention_bytes),
     };
     let is_by_size = ms < 0 || u64::try_from(bytes).is_ok_and(|limit| remaining_bytes >= limit);
-    match is_by_size {
-        true => format!("{prefix}retention.bytes={bytes}"),
-        false => format!("{prefix}retention.ms={ms}"),
+    if is_by_size {
+        format!("{prefix}retention.bytes={bytes}")
+    } else {
+        format!("{prefix}retention.ms={ms}")
     }
 }

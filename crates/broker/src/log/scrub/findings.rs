@@ -150,9 +150,10 @@ impl Findings {
             }
         }));
         let path = directory.path.join(CHECKPOINT);
-        let saved = match self.by_log.is_empty() {
-            true => files::remove(ctx.disk(), &path).map(drop),
-            false => files::replace(ctx.disk(), &path, text.as_bytes()),
+        let saved = if self.by_log.is_empty() {
+            files::remove(ctx.disk(), &path).map(drop)
+        } else {
+            files::replace(ctx.disk(), &path, text.as_bytes())
         };
         if let Err(error) = saved {
             tracing::debug!("failed to save the list of corrupt batches; retrying: {error}");

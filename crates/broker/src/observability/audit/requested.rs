@@ -219,9 +219,12 @@ fn quota(entry: &EntryData) -> Part {
     let entity = entry.entity.iter();
     let entity = entity.map(|part| (&*part.entity_type, part.entity_name.as_deref()));
     let key = entity_key(entity);
-    let ops = entry.ops.iter().map(|op| match op.remove {
-        true => format!("{} removed", printable(&op.key)),
-        false => format!("{}={}", printable(&op.key), op.value),
+    let ops = entry.ops.iter().map(|op| {
+        if op.remove {
+            format!("{} removed", printable(&op.key))
+        } else {
+            format!("{}={}", printable(&op.key), op.value)
+        }
     });
     let ops = ops.collect::<Vec<_>>().join(", ");
     Part::named("quota", &key, format!("quota of {key} altered ({ops})"))

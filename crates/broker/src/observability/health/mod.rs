@@ -215,12 +215,13 @@ impl Registry {
             known.last_seen = now.monotonic;
             return None;
         }
-        let mut message = match is_full {
-            true => format!(
+        let mut message = if is_full {
+            format!(
                 "more than {SUBJECTS_MAX} health issues have this cause; further ones are only \
                  counted"
-            ),
-            false => message(),
+            )
+        } else {
+            message()
         };
         if is_from_client && message.len() > MESSAGE_BYTES_MAX {
             message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));

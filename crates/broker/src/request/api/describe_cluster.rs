@@ -43,9 +43,10 @@ impl ApiHandler for DescribeCluster {
             return Reply::Now(error_with_message(error, Some(message)));
         }
         // A broker names itself as controller, since it forwards requests; a controller names the active one.
-        let (controller, nodes) = match is_controller {
-            true => (raft::leader(ctx).id, controllers(ctx)),
-            false => (ctx.cache.node_id(), brokers(ctx, request.include_fenced_brokers)),
+        let (controller, nodes) = if is_controller {
+            (raft::leader(ctx).id, controllers(ctx))
+        } else {
+            (ctx.cache.node_id(), brokers(ctx, request.include_fenced_brokers))
         };
         let mut response = DescribeClusterResponse {
             endpoint_type: listener_type,

@@ -168,9 +168,10 @@ fn unwrap_request(
             _ => parse_error(ctx),
         }
     })?;
-    let is_allowed = match is_from_console(ctx) {
-        true => CONSOLE_APIS.contains(&request.row.api),
-        false => request.row.forwarded,
+    let is_allowed = if is_from_console(ctx) {
+        CONSOLE_APIS.contains(&request.row.api)
+    } else {
+        request.row.forwarded
     };
     let body = body.filter(|_| is_allowed).ok_or(ErrorCode::InvalidRequest)?;
     let mut connection =

@@ -32,9 +32,10 @@ impl ApiHandler for FetchSnapshot {
             return reject(ErrorCode::InvalidRequest);
         };
         let known = *topic.name == *raft::METADATA_TOPIC && partition.partition == 0;
-        let chunk = match known {
-            true => read(ctx, partition, request.max_bytes),
-            false => Err(ErrorCode::UnknownTopicOrPartition),
+        let chunk = if known {
+            read(ctx, partition, request.max_bytes)
+        } else {
+            Err(ErrorCode::UnknownTopicOrPartition)
         };
         if chunk.is_ok() {
             let (id, directory_id) = (BrokerId(request.replica_id), partition.replica_directory_id);

@@ -42,10 +42,8 @@ impl ApiHandler for FindCoordinator {
         ctx: &Context<'_>,
         request: FindCoordinatorRequest,
     ) -> Reply<FindCoordinatorResponse> {
-        let keys = match ctx.version() >= BATCHED {
-            true => request.coordinator_keys,
-            false => vec![request.key],
-        };
+        let keys =
+            if ctx.version() >= BATCHED { request.coordinator_keys } else { vec![request.key] };
         let lookups: Vec<_> = keys
             .into_iter()
             .map(|key| Lookup { topic: topic_of(ctx, request.key_type, &key), key })

@@ -191,9 +191,10 @@ impl Lookup {
             if result.is_some() {
                 continue;
             }
-            let allowed = match self.is_from_broker {
-                true => Ok(()),
-                false => ctx.check_records(Operation::Describe, topic),
+            let allowed = if self.is_from_broker {
+                Ok(())
+            } else {
+                ctx.check_records(Operation::Describe, topic)
             };
             let allowed = allowed.and_then(|()| check_timestamp(ctx, requested));
             let found = allowed.and_then(|()| ctx.partition(topic, requested.partition_index));

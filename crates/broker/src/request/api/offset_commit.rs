@@ -59,9 +59,10 @@ impl ApiHandler for OffsetCommit {
             if let Some(audit_context) = audit_context
                 && partitions.any(|partition| partition.error_code == 0)
             {
-                match is_mirror {
-                    true => audit_context.report_periodic_commit(&group_id),
-                    false => audit_context.report_offsets(&group_id),
+                if is_mirror {
+                    audit_context.report_periodic_commit(&group_id);
+                } else {
+                    audit_context.report_offsets(&group_id);
                 }
             }
             if !rejected.is_empty() {
@@ -78,9 +79,8 @@ fn merge_topics(
     mut topics: Vec<OffsetCommitResponseTopic>,
     by_id: bool,
 ) -> Vec<OffsetCommitResponseTopic> {
-    let key = |topic: &OffsetCommitResponseTopic| match by_id {
-        true => (topic.topic_id, ByteString::new()),
-        false => (Uuid::ZERO, topic.name.clone()),
+    let key = |topic: &OffsetCommitResponseTopic| {
+        if by_id { (topic.topic_id, ByteString::new()) } else { (Uuid::ZERO, topic.name.clone()) }
     };
     super::merge_by_key(&mut topics, key, |first, topic| first.partitions.extend(topic.partitions));
     topics
@@ -94,15 +94,17 @@ pub(super) fn readable<'a>(
     id: Uuid,
     name: &str,
 ) -> (Option<&'a TopicImage>, ErrorCode) {
-    let (found, error) = match by_id {
-        true => (ctx.image.topic_by_id(id), ErrorCode::UnknownTopicId),
-        false => (ctx.image.topic(name), ErrorCode::UnknownTopicOrPartition),
+    let (found, error) = if by_id {
+        (ctx.image.topic_by_id(id), ErrorCode::UnknownTopicId)
+    } else {
+        (ctx.image.topic(name), ErrorCode::UnknownTopicOrPartition)
     };
     let name = found.map_or(name, |topic| &topic.name);
     // An unknown topic id is reported without an ACL check.
-    let checked = match by_id && found.is_none() {
-        true => Ok(()),
-        false => ctx.check(Operation::Read, Resource::Topic(name)),
+    let checked = if by_id && found.is_none() {
+        Ok(())
+    } else {
+        ctx.check(Operation::Read, Resource::Topic(name))
     };
     match checked {
         Ok(()) => (found, error),

@@ -148,9 +148,10 @@ fn headers(
     letters: &DeadLetters,
     offset: i64,
 ) -> [(&'static str, String); 6] {
-    let reason = match letters.rejected {
-        true => "Offset rejected by client.",
-        false => "Offset delivery count exceeded the threshold.",
+    let reason = if letters.rejected {
+        "Offset rejected by client."
+    } else {
+        "Offset delivery count exceeded the threshold."
     };
     [
         ("__dlq.errors.topic", shared.partition.name.topic.to_string()),

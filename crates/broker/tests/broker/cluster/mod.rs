@@ -99,12 +99,11 @@ const OFFSETS: &str = "__consumer_offsets";
 fn settings(id: i32, controllers: i32, changes: bool) -> Vec<(&'static str, String)> {
     let port = PORTS + 10 * id;
     let server = |id| format!("localhost:{}", PORTS + 10 * id + 1);
-    let (key, servers): (_, Vec<_>) = match changes {
-        true => ("controller.quorum.bootstrap.servers", (1..=controllers).map(server).collect()),
-        false => {
-            let voter = |id| format!("{id}@{}", server(id));
-            ("controller.quorum.voters", (1..=controllers).map(voter).collect())
-        }
+    let (key, servers): (_, Vec<_>) = if changes {
+        ("controller.quorum.bootstrap.servers", (1..=controllers).map(server).collect())
+    } else {
+        let voter = |id| format!("{id}@{}", server(id));
+        ("controller.quorum.voters", (1..=controllers).map(voter).collect())
     };
     let mut settings = vec![
         ("node.id", id.to_string()),
@@ -339,9 +338,10 @@ impl Cluster {
                     continue;
                 }
                 let is_controller = call.to.port % 10 == 1;
-                let mut client = match is_controller {
-                    true => target.connect_to("CONTROLLER", ListenerKind::Controller, call.to.port),
-                    false => target.connect_to("PLAINTEXT", ListenerKind::Broker, call.to.port),
+                let mut client = if is_controller {
+                    target.connect_to("CONTROLLER", ListenerKind::Controller, call.to.port)
+                } else {
+                    target.connect_to("PLAINTEXT", ListenerKind::Broker, call.to.port)
                 };
                 client.send(target, call.frame.slice(4..));
                 self.carried.push(Carried { from, to: to as usize, client, call: Some(call) });

@@ -52,9 +52,10 @@ fn a_malformed_acl_is_rejected_but_an_existing_one_is_marked_and_deletable() {
             until("the ACL is listed", || console.get("acls")["total"] == 1);
             assert!(console.get("acls")["rows"][0]["warning"].to_string().contains(reason));
             assert!(node.ok(&["acl", "list"]).contains(reason), "{reason}");
-            match in_console {
-                true => drop(console.ok("DELETE acls", &body)),
-                false => drop(node.ok(&words("remove"))),
+            if in_console {
+                console.ok("DELETE acls", &body);
+            } else {
+                node.ok(&words("remove"));
             }
             until("the ACL is deleted", || console.get("acls")["total"] == 0);
         }

@@ -366,15 +366,17 @@ fn transaction(one: &Lagging<'_>) -> LagCause {
         None => format!("producer {id}"),
     };
     let target = format!("{}:{}", partition.topic, partition.partition);
-    let arguments = match target.starts_with('-') {
-        true => format!("--start-offset {start} -- {target}"),
-        false => format!("{target} --start-offset {start}"),
+    let arguments = if target.starts_with('-') {
+        format!("--start-offset {start} -- {target}")
+    } else {
+        format!("{target} --start-offset {start}")
     };
-    let end = match found.is_hanging() {
-        true => format!(
+    let end = if found.is_hanging() {
+        format!(
             "It is a hanging transaction that no coordinator will end; abort it with `ottla txn abort {arguments}`"
-        ),
-        false => "Consumers with isolation.level=read_committed wait until it ends".to_owned(),
+        )
+    } else {
+        "Consumers with isolation.level=read_committed wait until it ends".to_owned()
     };
     let age = show_duration(transaction_age_ms(found));
     cause(

@@ -46,9 +46,10 @@ impl Default for Binding {
 pub(super) async fn list(ctx: Context<'_>) -> Handled<Acls> {
     ctx.check(Operation::Describe, Resource::Cluster)?;
     let has_authorizer = ctx.console.cluster.broker.has_authorizer();
-    let mut acls = match has_authorizer {
-        true => ctx.kafka().await?.describe_acls(&ANY_FILTER).await?,
-        false => Vec::new(),
+    let mut acls = if has_authorizer {
+        ctx.kafka().await?.describe_acls(&ANY_FILTER).await?
+    } else {
+        Vec::new()
     };
     acls.retain(|acl| ctx.matches_search(&[&acl.to_string()]));
     let operations = ResourceType::ALL.iter().map(|kind| {

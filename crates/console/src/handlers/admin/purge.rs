@@ -85,9 +85,10 @@ async fn purge_partitions(ctx: Context<'_>, name: &str) -> Handled<String> {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
-    match left.is_empty() {
-        true => Ok(format!("Purged topic {name}.")),
-        false => Err(incomplete(name, total, &left)),
+    if left.is_empty() {
+        Ok(format!("Purged topic {name}."))
+    } else {
+        Err(incomplete(name, total, &left))
     }
 }
 

@@ -110,9 +110,10 @@ fn contains_folded(letters: impl Iterator<Item = char>, needles: &[Finder<'_>]) 
     let is_found = |text: &str| needles.iter().any(|one| one.find(text.as_bytes()).is_some());
     let mut text = String::new();
     for letter in letters {
-        match letter.is_ascii() {
-            true => text.push(letter.to_ascii_lowercase()),
-            false => text.extend(fold(letter)),
+        if letter.is_ascii() {
+            text.push(letter.to_ascii_lowercase());
+        } else {
+            text.extend(fold(letter));
         }
         if text.len() >= CHUNK_BYTES + overlap {
             if is_found(&text) {

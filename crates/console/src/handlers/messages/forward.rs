@@ -130,9 +130,10 @@ fn read(
         if let Some(row) = row {
             scan.push(row);
         }
-        match scan.is_full() || scan.is_exhausted() {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
+        if scan.is_full() || scan.is_exhausted() {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
         }
     });
     scan.unavailable.extend(progress.error.map(|error| (partition, error)));

@@ -219,9 +219,10 @@ impl Reserve {
 /// Fails if most of the file has no blocks. On ZFS, `fallocate` succeeds and only extends the file.
 fn check_blocks(file: &File) -> io::Result<()> {
     let found = file.metadata()?;
-    match found.blocks() * 512 >= found.len() / 2 {
-        true => Ok(()),
-        false => Err(io::Error::other("the file system does not allocate blocks in advance")),
+    if found.blocks() * 512 >= found.len() / 2 {
+        Ok(())
+    } else {
+        Err(io::Error::other("the file system does not allocate blocks in advance"))
     }
 }
 

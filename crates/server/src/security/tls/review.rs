@@ -233,9 +233,10 @@ impl Review<'_> {
                 )
             });
         }
-        let is_other_ca = match self.usage.connects {
-            true => check_mutual_trust(old, new).is_err(),
-            false => self.lost_trust(old, new).is_some(),
+        let is_other_ca = if self.usage.connects {
+            check_mutual_trust(old, new).is_err()
+        } else {
+            self.lost_trust(old, new).is_some()
         };
         is_other_ca.then(|| {
             format!(

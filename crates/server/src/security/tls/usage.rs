@@ -73,9 +73,10 @@ impl<'a> Usage<'a> {
 
     /// Whether the node needs connections to this listener on other nodes.
     pub(super) fn has_peers(self, config: &BrokerConfig, peers: Peers) -> bool {
-        match self.is_controller_listener(config) {
-            true => self.connects && peers.controllers,
-            false => self.connects && config.is_broker() && peers.brokers,
+        if self.is_controller_listener(config) {
+            self.connects && peers.controllers
+        } else {
+            self.connects && config.is_broker() && peers.brokers
         }
     }
 

@@ -96,9 +96,10 @@ impl Client for VoterAdmin {
         if self.in_flight.is_none() {
             self.connections.to(ANY);
             let voter = *cx.rng.pick(&self.controllers);
-            match (cx.model.stopping && self.lost.is_none()) || cx.rng.chance(1, 2) {
-                true => self.add(cx, voter),
-                false => self.remove(cx, self.lost.unwrap_or(voter)),
+            if (cx.model.stopping && self.lost.is_none()) || cx.rng.chance(1, 2) {
+                self.add(cx, voter);
+            } else {
+                self.remove(cx, self.lost.unwrap_or(voter));
             }
         }
         let pause = if cx.model.stopping { SECOND / 4 } else { 2 * SECOND };

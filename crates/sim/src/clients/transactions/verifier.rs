@@ -239,9 +239,10 @@ impl Client for TxnVerifier {
             session.on_response(cx, correlation, frame);
         } else if self.connections.is(cx.connection) {
             self.in_flight = false;
-            match self.found {
-                true => self.positions_read(cx, frame),
-                false => self.found = is_coordinator_found(cx, frame),
+            if self.found {
+                self.positions_read(cx, frame);
+            } else {
+                self.found = is_coordinator_found(cx, frame);
             }
         }
     }

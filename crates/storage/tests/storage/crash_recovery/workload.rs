@@ -124,9 +124,10 @@ pub(crate) fn open(disk: &MemDisk, config: &LogConfig, now: Now) -> Result<Log, 
 fn sync_recovered(disk: &MemDisk, log: &mut Log, now: Now) -> Result<(), Stop> {
     let flush = log.shared_flush()?;
     let covers = flush.covers;
-    match SharedFlush::run(disk, Path::new(ROOT), &[flush])? {
-        true => log.flushed(covers, now),
-        false => log.sync(now)?,
+    if SharedFlush::run(disk, Path::new(ROOT), &[flush])? {
+        log.flushed(covers, now);
+    } else {
+        log.sync(now)?;
     }
     Ok(())
 }

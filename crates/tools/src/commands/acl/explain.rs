@@ -111,9 +111,10 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
             let denied = syntax::operation(acl.operation);
             let host = (acl.host != "*").then(|| format!(" --host {}", shell_word(&acl.host)));
             let host = host.unwrap_or_default();
-            let literal = match acl.pattern_type == PatternType::Literal.code() {
-                true => literal_flag(Resource::new(ask.resource.kind(), &acl.resource_name)),
-                false => "",
+            let literal = if acl.pattern_type == PatternType::Literal.code() {
+                literal_flag(Resource::new(ask.resource.kind(), &acl.resource_name))
+            } else {
+                ""
             };
             format!(
                 "denied by the ACL \"{}\", which takes precedence over allow ACLs. To remove it, \

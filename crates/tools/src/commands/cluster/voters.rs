@@ -98,9 +98,10 @@ impl Quorum {
         if live.len() > size / 2 {
             return Ok(());
         }
-        let why = match lost.is_empty() {
-            true => String::new(),
-            false => format!(" (down or lagging: {})", list(lost.iter().map(|voter| voter.id))),
+        let why = if lost.is_empty() {
+            String::new()
+        } else {
+            format!(" (down or lagging: {})", list(lost.iter().map(|voter| voter.id)))
         };
         Err(format!(
             "without node {node}, only {} of {size} voters are running and caught up{why}, which \

@@ -70,12 +70,10 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         if is_wanted
             && matches.as_ref().map_or(Ok(true), |pattern| pattern.is_match(&group.group_id))?
         {
-            let progress = match Instant::now() < deadline {
-                true => {
-                    optional::fetch(cluster, async |c| Progress::fetch(&group.group_id, c).await)
-                        .await
-                }
-                false => None,
+            let progress = if Instant::now() < deadline {
+                optional::fetch(cluster, async |c| Progress::fetch(&group.group_id, c).await).await
+            } else {
+                None
             };
             selected.push((group, progress));
         }

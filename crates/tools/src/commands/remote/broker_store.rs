@@ -83,9 +83,10 @@ impl BrokerStore {
 
     /// Returns the name of [`Self::difference`]. Accepting a hidden store must not excuse a broker that reveals another.
     pub(super) fn unknown(&self) -> Unknown {
-        match [self.has_same_address, self.has_same_prefix].contains(&Some(false)) {
-            true => Unknown::BrokerAddress,
-            false => Unknown::BrokerStore,
+        if [self.has_same_address, self.has_same_prefix].contains(&Some(false)) {
+            Unknown::BrokerAddress
+        } else {
+            Unknown::BrokerStore
         }
     }
 

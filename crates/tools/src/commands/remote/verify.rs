@@ -171,9 +171,10 @@ async fn check_store(
     for store in &brokers.stores {
         let Some(finding) = store.difference(bucket) else { continue };
         let remedy = "restart it with this store (--copy only verifies a backup)";
-        problems.extend(match store.is_other_bucket || store.has_same_prefix == Some(false) {
-            true => Some(format!("{finding}; {remedy}")),
-            false => args.accepted.problem(store.unknown(), finding, remedy),
+        problems.extend(if store.is_other_bucket || store.has_same_prefix == Some(false) {
+            Some(format!("{finding}; {remedy}"))
+        } else {
+            args.accepted.problem(store.unknown(), finding, remedy)
         });
     }
     for id in cluster.list_fenced_brokers().await? {

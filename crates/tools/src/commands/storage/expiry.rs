@@ -26,9 +26,12 @@ pub(super) fn describe(
         }
     }
     ends.sort();
-    let topics = list(ends.iter().map(|(end_ms, name)| match *end_ms <= now_millis() {
-        true => format!("{name} at the start"),
-        false => format!("{name} by {}", show_millis(*end_ms)),
+    let topics = list(ends.iter().map(|(end_ms, name)| {
+        if *end_ms <= now_millis() {
+            format!("{name} at the start")
+        } else {
+            format!("{name} by {}", show_millis(*end_ms))
+        }
     }));
     (!ends.is_empty()).then(|| {
         format!(

@@ -128,15 +128,16 @@ fn standalone(args: &StandaloneArgs, out: &mut Out) -> Outcome {
         let node = found.node;
         let names: Vec<_> = voters.iter().map(ToString::to_string).collect();
         let (names, end, epoch) = (names.join(", "), found.log_end, found.epoch);
-        match args.execute {
-            true => format!(
+        if args.execute {
+            format!(
                 "Node {node} is now the only voter (previous voters: {names}). Start the node.\n"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "Node {node}: voters {names}; the metadata log ends at offset {end}, epoch \
                  {epoch}.\nNothing was changed: add --execute to make this node the only \
                  voter.\n"
-            ),
+            )
         }
     })
 }

@@ -92,9 +92,10 @@ pub(super) fn recover(args: &RecoverArgs, out: &mut Out) -> Outcome {
     let broker = configs.iter().find(|config| config.is_broker());
     let notes = broker.map(|config| tiered::describe_store(config, &plan)).unwrap_or_default();
     lines.extend(notes.iter().cloned());
-    lines.push(match args.execute {
-        true => format!("Start the nodes once all of them have applied plan {:016x}.\n", plan.id),
-        false => "Nothing was changed: add --execute to apply this plan.\n".to_owned(),
+    lines.push(if args.execute {
+        format!("Start the nodes once all of them have applied plan {:016x}.\n", plan.id)
+    } else {
+        "Nothing was changed: add --execute to apply this plan.\n".to_owned()
     });
     out.report(&to_json(&plan, &notes, args.execute), || lines.join("\n"))
 }

@@ -140,9 +140,10 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
         "kept_until_ms": kept_until_ms, "notes": notes,
     });
     out.report(&summary, || {
-        let format = match targets.iter().all(|it| it.files.contains_key(META_PROPERTIES)) {
-            true => "",
-            false => "First run `ottla storage format --ignore-formatted`. ",
+        let format = if targets.iter().all(|it| it.files.contains_key(META_PROPERTIES)) {
+            ""
+        } else {
+            "First run `ottla storage format --ignore-formatted`. "
         };
         let next = next_step.unwrap_or("Start the node.");
         let names = names.join(", ");

@@ -87,16 +87,18 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         "settings": changes.len(),
         "dry_run": args.dry_run,
     });
-    out.report(&value, || match args.dry_run {
-        true => {
+    out.report(&value, || {
+        if args.dry_run {
             let growth = growth.map(|count| format!("  partitions: {current} -> {count}\n"));
             let lines: String = growth.into_iter().chain(changes.iter().map(describe)).collect();
-            match lines.is_empty() {
-                true => format!("Topic {} would not change.", args.topic),
-                false => format!("Topic {} would be altered:\n{lines}", args.topic),
+            if lines.is_empty() {
+                format!("Topic {} would not change.", args.topic)
+            } else {
+                format!("Topic {} would be altered:\n{lines}", args.topic)
             }
+        } else {
+            format!("Topic {} altered.", args.topic)
         }
-        false => format!("Topic {} altered.", args.topic),
     })
 }
 

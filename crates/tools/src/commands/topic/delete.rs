@@ -116,11 +116,10 @@ async fn matching(pattern: &Pattern, cluster: &mut Cluster) -> Outcome<Vec<Strin
             "skipped {topic}, which stores a schema registry; to delete it, give its name"
         ));
     }
-    match topics.is_empty() {
-        true => {
-            Err(Failure::NotFound(format!("no topic matches {pattern}, except protected ones")))
-        }
-        false => Ok(topics),
+    if topics.is_empty() {
+        Err(Failure::NotFound(format!("no topic matches {pattern}, except protected ones")))
+    } else {
+        Ok(topics)
     }
 }
 
@@ -160,9 +159,10 @@ async fn preview(args: &Args, topics: &[String], cluster: &mut Cluster, out: &mu
     check_enabled(cluster).await?;
     dry_run::check_topics(cluster, &existing, Operation::Delete).await?;
     check_restores(existing, cluster).await?;
-    out.note(match args.dry_run {
-        true => "\nNothing was deleted.",
-        false => "\nNothing was deleted: add --execute to delete these topics.",
+    out.note(if args.dry_run {
+        "\nNothing was deleted."
+    } else {
+        "\nNothing was deleted: add --execute to delete these topics."
     })
 }
 

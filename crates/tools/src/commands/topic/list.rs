@@ -40,9 +40,10 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let with_sizes = matches!(cluster.may_describe_cluster().await, Ok(true));
     let extents = cluster.probe_extents(&topics, with_sizes, optional::limit(cluster)).await;
     let moves = Moves::fetch(cluster, &topics).await;
-    let tiered = match has_tiering && with_sizes {
-        true => tiered_names(cluster, &topic_names(&topics)).await,
-        false => BTreeSet::new(),
+    let tiered = if has_tiering && with_sizes {
+        tiered_names(cluster, &topic_names(&topics)).await
+    } else {
+        BTreeSet::new()
     };
     let wanted =
         topics.iter().filter(|one| tiered.contains(one.name.as_deref().unwrap_or_default()));

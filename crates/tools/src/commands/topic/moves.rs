@@ -22,9 +22,12 @@ impl Moves {
             return Self::default();
         }
         // Check the permission first, because a denied request raises a health issue.
-        let found = optional::fetch(cluster, async |c| match c.may_describe_cluster().await? {
-            true => c.list_partition_reassignments().await,
-            false => Ok(BTreeMap::new()),
+        let found = optional::fetch(cluster, async |c| {
+            if c.may_describe_cluster().await? {
+                c.list_partition_reassignments().await
+            } else {
+                Ok(BTreeMap::new())
+            }
         });
         Self(found.await.unwrap_or_default())
     }

@@ -51,9 +51,10 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     super::tiering::protect_metadata(cluster, &args.topic, "trim").await?;
     let named: BTreeSet<_> =
         args.partitions.iter().map(|index| TopicPartition::new(&args.topic, *index)).collect();
-    let partitions = match named.is_empty() {
-        true => cluster.partitions_of(std::slice::from_ref(&args.topic)).await?,
-        false => named.into_iter().collect(),
+    let partitions = if named.is_empty() {
+        cluster.partitions_of(std::slice::from_ref(&args.topic)).await?
+    } else {
+        named.into_iter().collect()
     };
     let starts = cluster.list_offsets_at(&partitions, OffsetSpec::Earliest).await?;
     let mut targets = BTreeMap::new();
@@ -87,9 +88,10 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         let start = starts.get(&partition).copied().unwrap_or(0);
         targets.insert(partition, offset.max(start));
     }
-    let results = match args.execute {
-        true => cluster.delete_records(&targets).await?,
-        false => targets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect(),
+    let results = if args.execute {
+        cluster.delete_records(&targets).await?
+    } else {
+        targets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect()
     };
     let mut rows = Vec::new();
     for (partition, result) in results {
@@ -108,9 +110,10 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     if !args.execute {
         check_trimmable(&args.topic, cluster).await?;
     }
-    out.note(match args.execute {
-        true => "\nThe records before the new start offsets were deleted.",
-        false => "\nNothing was deleted: add --execute to move the start offsets.",
+    out.note(if args.execute {
+        "\nThe records before the new start offsets were deleted."
+    } else {
+        "\nNothing was deleted: add --execute to move the start offsets."
     })
 }
 

@@ -77,9 +77,10 @@ impl<'a, S: Sink> Delivery<'a, S> {
 
     /// Delivers records for some time. Returns early at the end of the delivery, or of its last partition.
     pub(super) async fn run_for(&mut self, time: Duration) {
-        match self.is_empty() {
-            true => tokio::time::sleep(time).await,
-            false => _ = timeout(time, self.run()).await,
+        if self.is_empty() {
+            tokio::time::sleep(time).await;
+        } else {
+            _ = timeout(time, self.run()).await;
         }
     }
 

@@ -85,12 +85,10 @@ pub(super) fn times(path: &Path, base: i64, options: &Options, out: &mut Out) ->
 }
 
 fn sanity(path: &Path, sound: bool, out: &mut Out) -> Outcome {
-    match sound {
-        true => out.line(&format!("{} passed sanity check.", path.display())),
-        false => Err(broken(
-            path,
-            "the entries are out of order; the broker rebuilds this index at startup",
-        )),
+    if sound {
+        out.line(&format!("{} passed sanity check.", path.display()))
+    } else {
+        Err(broken(path, "the entries are out of order; the broker rebuilds this index at startup"))
     }
 }
 

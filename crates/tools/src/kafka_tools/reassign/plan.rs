@@ -84,11 +84,12 @@ impl Plan {
             format!("{partition} contains multiple entries for {}", join(&ids))
         });
         let twice = join_with(twice, ". ");
-        match twice.is_empty() {
-            true => Ok(self.assignment()),
-            false => Err(failed(format!(
+        if twice.is_empty() {
+            Ok(self.assignment())
+        } else {
+            Err(failed(format!(
                 "Partition replica lists may not contain duplicate entries: {twice}"
-            ))),
+            )))
         }
     }
 }

@@ -65,9 +65,12 @@ fn print_members(group: &DescribedGroup, verbose: bool, out: &mut Out) -> Outcom
     let ids = || members().map(|member| &*member.member_id);
     let topology_epoch = or_missing(group.topology.as_ref().map(|topology| topology.epoch));
     let protocols = members().map(|member| if member.is_classic { "classic" } else { "streams" });
-    let assignments = members().map(|member| match verbose {
-        true => tasks(&member.assignment, "") + &tasks(&member.target_assignment, "TARGET-"),
-        false => tasks(&member.assignment, ""),
+    let assignments = members().map(|member| {
+        if verbose {
+            tasks(&member.assignment, "") + &tasks(&member.target_assignment, "TARGET-")
+        } else {
+            tasks(&member.assignment, "")
+        }
     });
     let target_epochs = repeat_n(group.assignment_epoch, count);
     let columns = [

@@ -74,14 +74,16 @@ pub(super) async fn delete_after_reset(
     cluster: &mut Cluster,
     out: &mut Out,
 ) -> Outcome {
-    let topics = match options.has("delete-all-internal-topics") {
-        true => of(group, out)?,
-        false => options.values("delete-internal-topic").into_iter().map(str::to_owned).collect(),
+    let topics = if options.has("delete-all-internal-topics") {
+        of(group, out)?
+    } else {
+        options.values("delete-internal-topic").into_iter().map(str::to_owned).collect()
     };
     let Some((_, failure)) = delete(&topics, cluster).await?.pop() else { return Ok(()) };
-    let why = match failure.is_not_found() {
-        true => "because the topics do not exist.".to_owned(),
-        false => format!("due to {}", error::with_class(&failure)),
+    let why = if failure.is_not_found() {
+        "because the topics do not exist.".to_owned()
+    } else {
+        format!("due to {}", error::with_class(&failure))
     };
     let id = &group.group_id;
     print_error(out, &format!("Deleting internal topics for group '{id}' failed {why}"))

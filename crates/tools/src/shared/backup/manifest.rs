@@ -110,9 +110,10 @@ pub(crate) fn incomplete_note(skipped: &[String]) -> String {
 
 /// The sentence that ends the summary of a verification without checksums; otherwise empty.
 pub(crate) const fn checksum_note(has_checksums: bool) -> &'static str {
-    match has_checksums {
-        true => "",
-        false => " An older release made the backup, so only counts and batch CRCs were checked.",
+    if has_checksums {
+        ""
+    } else {
+        " An older release made the backup, so only counts and batch CRCs were checked."
     }
 }
 

@@ -28,12 +28,13 @@ impl Cordon {
             nodes: vec![node],
             partitions: Vec::new(),
             partition_count: 0,
-            message: match self.is_complete {
-                true => format!("broker {node} is cordoned and receives no new replicas"),
-                false => format!(
+            message: if self.is_complete {
+                format!("broker {node} is cordoned and receives no new replicas")
+            } else {
+                format!(
                     "broker {node} has cordoned log directories: {}",
                     self.directories.join(", ")
-                ),
+                )
             },
             remedy: "Finish the maintenance, or run `ottla cluster uncordon ID`; see \
                      docs/OPERATIONS.md#decommission-a-broker",

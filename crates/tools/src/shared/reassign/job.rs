@@ -179,10 +179,7 @@ impl Review {
     /// Prints the warnings and the blocked partitions of a plan that is only shown.
     pub(crate) fn report(&self, view: &View) -> Outcome {
         self.warnings.iter().for_each(|warning| warn(warning));
-        match self.is_blocked() {
-            true => Err(self.reject(view, "nothing was changed")),
-            false => Ok(()),
-        }
+        if self.is_blocked() { Err(self.reject(view, "nothing was changed")) } else { Ok(()) }
     }
 
     /// Prints the blocked partitions with their remedies, and returns the command's failure.

@@ -161,9 +161,10 @@ impl Throttles {
         }
         let ops = RATE_KEYS.map(|key| AlterConfigOp::Set(key.to_owned(), rate.to_string()));
         for id in saved {
-            match alter_broker(cluster, id, &ops).await? {
-                true => drop(self.applied.insert(id, rate)),
-                false => silent.push(id),
+            if alter_broker(cluster, id, &ops).await? {
+                self.applied.insert(id, rate);
+            } else {
+                silent.push(id);
             }
         }
         Ok(silent)

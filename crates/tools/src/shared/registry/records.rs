@@ -99,9 +99,10 @@ impl EncodeArgs {
         settings: &Properties,
         target: &Target,
     ) -> SubjectCheck {
-        match self.encodes_values() {
-            true => SubjectCheck(None),
-            false => SubjectCheck(self.registry.connect_if_known(settings, target).await),
+        if self.encodes_values() {
+            SubjectCheck(None)
+        } else {
+            SubjectCheck(self.registry.connect_if_known(settings, target).await)
         }
     }
 
@@ -206,9 +207,10 @@ impl DecodeArgs {
     }
 
     pub(crate) async fn load(&self, settings: &Properties, target: &Target) -> Outcome<Schemas> {
-        let client = match self.needs_registry() {
-            true => Some(self.registry.connect(settings, target).await?),
-            false => None,
+        let client = if self.needs_registry() {
+            Some(self.registry.connect(settings, target).await?)
+        } else {
+            None
         };
         let unframed = self.unframed.load(client.as_ref())?;
         let registry = client.filter(|_| self.decode).map(|client| {

@@ -88,9 +88,10 @@ impl UnframedArgs {
             Format::Json => ottla_schema::Format::Json,
         };
         let absolute = std::path::absolute(path).map_err(|error| file_error(path, &error))?;
-        let directories: Vec<&Path> = match self.proto_path.is_empty() {
-            true => absolute.ancestors().skip(1).collect(),
-            false => self.proto_path.iter().map(PathBuf::as_path).collect(),
+        let directories: Vec<&Path> = if self.proto_path.is_empty() {
+            absolute.ancestors().skip(1).collect()
+        } else {
+            self.proto_path.iter().map(PathBuf::as_path).collect()
         };
         let missing = std::cell::RefCell::new(Vec::new());
         let read = |name: &str| {

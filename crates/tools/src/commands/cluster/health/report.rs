@@ -88,12 +88,13 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
         }
         text + "\n" + &nodes_text(snapshot, &impacts)
     })?;
-    match assessment.is_healthy() {
-        true => Ok(()),
-        false => Err(Failure::Failed(format!(
+    if assessment.is_healthy() {
+        Ok(())
+    } else {
+        Err(Failure::Failed(format!(
             "{} health issue(s)",
             super::findings::distinct(&assessment).count()
-        ))),
+        )))
     }
 }
 
@@ -233,10 +234,9 @@ fn ranges(partitions: &[i32]) -> String {
     }
     let shown = ranges.iter().take(NAMED_MAX);
     let shown_count: i32 = shown.clone().map(|(first, last)| last - first + 1).sum();
-    let text = shown.map(|(first, last)| match first == last {
-        true => first.to_string(),
-        false => format!("{first}-{last}"),
-    });
+    let text = shown.map(
+        |(first, last)| if first == last { first.to_string() } else { format!("{first}-{last}") },
+    );
     let text = text.collect::<Vec<_>>().join(",");
     match partitions.len() - usize::try_from(shown_count).unwrap_or(0) {
         0 => text,

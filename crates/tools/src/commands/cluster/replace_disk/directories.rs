@@ -78,13 +78,12 @@ fn check_empty(dir: &Path, configured: &[PathBuf]) -> Outcome {
         path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix))
     };
     for path in children(dir)? {
-        let is_harmless = match path.ends_with(METADATA_LOG) {
-            true => children(&path)?.iter().all(|file| starts_with(file, BOOTSTRAP_SNAPSHOT)),
-            false => {
-                ["lost+found", LOCK].iter().any(|name| path.ends_with(name))
-                    || starts_with(&path, META_PROPERTIES)
-                    || configured.iter().any(|other| other.starts_with(&path))
-            }
+        let is_harmless = if path.ends_with(METADATA_LOG) {
+            children(&path)?.iter().all(|file| starts_with(file, BOOTSTRAP_SNAPSHOT))
+        } else {
+            ["lost+found", LOCK].iter().any(|name| path.ends_with(name))
+                || starts_with(&path, META_PROPERTIES)
+                || configured.iter().any(|other| other.starts_with(&path))
         };
         if !is_harmless {
             return Err(Failure::Failed(format!(

@@ -191,11 +191,10 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
     let has_own_remedies = report.topics.iter().any(|topic| topic.is_rejected)
         || problems.iter().all(|problem| problem.contains("--accept-unknown"));
-    let advice = match args.allow_incomplete || has_own_remedies {
-        true => "see docs/REMOTE-RESTORE.md for the remedies",
-        false => {
-            "fix the cause and run the command again, or add --allow-incomplete to accept a loss"
-        }
+    let advice = if args.allow_incomplete || has_own_remedies {
+        "see docs/REMOTE-RESTORE.md for the remedies"
+    } else {
+        "fix the cause and run the command again, or add --allow-incomplete to accept a loss"
     };
     require_none(&problems, "the restore is incomplete", advice).and(printed)
 }

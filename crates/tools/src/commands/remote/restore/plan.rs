@@ -63,12 +63,13 @@ impl<'a> Plan<'a> {
             return Ok(None);
         }
         chains.iter_mut().zip(0..).for_each(|(chain, index)| report.add_chain(index, chain));
-        let (state, id) = match args.take_ownership {
-            true => (RestoreState::Pending, source.id),
-            false => (
+        let (state, id) = if args.take_ownership {
+            (RestoreState::Pending, source.id)
+        } else {
+            (
                 RestoreState::ReadOnly,
                 drill_id(restore, &source, &report.topic, existing.as_ref(), &chains),
-            ),
+            )
         };
         let definition = Definition {
             name: report.topic.clone(),

@@ -26,9 +26,10 @@ pub(super) async fn run(
     }
     report_ignored_options(args, topic, report);
     let leaders = topic.leader_logs(cluster).await?;
-    match args.dry_run {
-        true => restore.metadata.catch_up(cluster).await?,
-        false => topics::await_metadata(restore, cluster).await?,
+    if args.dry_run {
+        restore.metadata.catch_up(cluster).await?;
+    } else {
+        topics::await_metadata(restore, cluster).await?;
     }
     let scan = Scan::new(bucket, topic.id, args.verify);
     let target_topic = TargetTopic {
@@ -105,9 +106,10 @@ async fn missing_objects(
     live: &mut LivePartition<'_>,
 ) -> Outcome<Vec<String>> {
     // Until an undo, the other cluster may have deleted listed objects too.
-    let mut segments = match restore.contested.contains(&topic.id) {
-        true => live.served().collect(),
-        false => served::unlisted(scan, live),
+    let mut segments = if restore.contested.contains(&topic.id) {
+        live.served().collect()
+    } else {
+        served::unlisted(scan, live)
     };
     // The segments under the brokers' own, other prefix are no part of this restore.
     segments.retain(|it| !restore.brokers.use_other_prefix() || pinned_prefix(it).is_some());

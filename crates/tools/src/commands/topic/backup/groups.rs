@@ -22,9 +22,10 @@ pub(super) async fn fetch(
     // One deadline for all groups, so that a share coordinator that stays down delays the backup only once.
     let deadline = cluster.deadline();
     for (id, is_share) in listed {
-        let found = match is_share {
-            true => start_offsets(cluster, &id, topics, deadline).await,
-            false => committed_offsets(cluster, &id, topics).await,
+        let found = if is_share {
+            start_offsets(cluster, &id, topics, deadline).await
+        } else {
+            committed_offsets(cluster, &id, topics).await
         };
         let offsets = match found {
             Ok(offsets) => offsets,

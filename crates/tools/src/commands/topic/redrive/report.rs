@@ -223,9 +223,10 @@ impl Report {
         ] {
             text.extend((count > 0).then(|| format!(", {count} {what}")));
         }
-        match self.is_dry_run {
-            true => format!("{text}. Nothing was changed."),
-            false => format!("{text}. Group {} has the progress.", self.group),
+        if self.is_dry_run {
+            format!("{text}. Nothing was changed.")
+        } else {
+            format!("{text}. Group {} has the progress.", self.group)
         }
     }
 }

@@ -105,9 +105,10 @@ impl<'a> Selection<'a> {
                 Choice::Undecided(origin.clone())
             });
         }
-        match self.matches(known, letter)? {
-            true => origin.map(Choice::Selected),
-            false => Ok(Choice::Unmatched),
+        if self.matches(known, letter)? {
+            origin.map(Choice::Selected)
+        } else {
+            Ok(Choice::Unmatched)
         }
     }
 

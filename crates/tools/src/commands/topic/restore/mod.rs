@@ -136,9 +136,10 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     warn(&problems);
     retry.iter().for_each(|retry| print_error(format_args!("ottla: {retry}")));
     let skipped = [backup.manifest.skipped.as_slice(), &backup.defects, &problems].concat();
-    let (topics, records) = match args.only_groups.is_empty() {
-        true => (restore.topics.len(), backup.total_records()),
-        false => (0, 0),
+    let (topics, records) = if args.only_groups.is_empty() {
+        (restore.topics.len(), backup.total_records())
+    } else {
+        (0, 0)
     };
     let groups = restore.groups.len() - restore.failed_groups.len();
     let summary = json!({

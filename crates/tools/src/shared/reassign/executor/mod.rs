@@ -162,9 +162,10 @@ impl Run<'_> {
         let (is_balance, changed) = (self.job.goal == Goal::Balance, &self.changed);
         leaders::elect(self.cluster, &view.layout, |one| is_balance || changed.contains_key(one))
             .await?;
-        match review.is_blocked() {
-            true => Err(review.reject(view, "all others are in place")),
-            false => Ok(()),
+        if review.is_blocked() {
+            Err(review.reject(view, "all others are in place"))
+        } else {
+            Ok(())
         }
     }
 

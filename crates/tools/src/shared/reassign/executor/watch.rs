@@ -128,12 +128,11 @@ impl Run<'_> {
         let stalled = progress.observe(&sample, Instant::now());
         if stalled > self.job.options.stall_timeout {
             let why = progress.explain(&sample, self.rate().filter(|_| is_own));
-            let hint = match is_own {
-                true => "",
-                false => {
-                    ". This command did not start it; cancel it with `ottla \
+            let hint = if is_own {
+                ""
+            } else {
+                ". This command did not start it; cancel it with `ottla \
                      kafka-reassign-partitions --cancel`"
-                }
             };
             let time = show_duration(i64::try_from(stalled.as_millis()).unwrap_or(i64::MAX));
             return Err(Failure::Failed(format!(
@@ -142,9 +141,10 @@ impl Run<'_> {
             )));
         }
         if is_own && let Some(adaptive) = &mut self.adaptive {
-            match stalled >= OUTPACED_AFTER && progress.is_outpaced(&sample) {
-                true => adaptive.speed_up(),
-                false => adaptive.adapt(self.cluster, names).await,
+            if stalled >= OUTPACED_AFTER && progress.is_outpaced(&sample) {
+                adaptive.speed_up();
+            } else {
+                adaptive.adapt(self.cluster, names).await;
             }
             self.brokers.retain(|id| status.running.contains(id));
             self.throttles.set_rate(self.cluster, &self.brokers, adaptive.rate()).await?;
