@@ -91,7 +91,6 @@ pub struct BrokerConfig {
     replication_rates: [Option<f64>; 2],
 }
 
-/// Shows names only: the values may be passwords.
 /// A configuration file with a set of dynamic settings.
 pub(crate) struct Overlay {
     pub(crate) config: BrokerConfig,
@@ -100,6 +99,7 @@ pub(crate) struct Overlay {
     pub(crate) listener_problem: Option<Warning>,
 }
 
+/// Shows names only: the values may be passwords.
 impl fmt::Debug for BrokerConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = |settings: &Settings| settings.keys().cloned().collect::<Vec<_>>();

@@ -124,6 +124,7 @@ impl LogReader<'_> {
                     // Only a read that needs a corrupt batch reports it.
                     Step::Invalid(_) => return Ok(found),
                 };
+                // A batch with invalid offsets is corrupt too.
                 let is_readable =
                     entry.last_offset < bound && entry.offset_error(segment.base, next).is_none();
                 if !is_readable {

@@ -267,6 +267,7 @@ fn most_complete<'a>(logs: &[Survivor<'a>], state: &PartitionImage) -> Option<Su
 }
 
 /// Removes the partition's leader, and the evidence that would let the controller elect one without comparing the logs.
+/// A sole replica stays in the ISR, because there is nothing to compare.
 fn await_election(state: &mut PartitionImage, most_complete: Option<BrokerId>) {
     state.leader = BrokerId::NONE;
     state.leader_recovery = LeaderRecovery::Recovered;
