@@ -97,7 +97,7 @@ func expect(got, want any) error {
 	return nil
 }
 
-// suite runs the scenarios that standard input names; see harness/client_scenarios.py.
+// suite runs the scenarios that standard input names; see harness/clients/client_scenarios.py.
 func suite(broker string) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(broker))
 	must(err)

@@ -40,7 +40,7 @@ import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Scenarios of the Java producer, consumer and Admin client. See harness/client_scenarios.py. */
+/** Scenarios of the Java producer, consumer and Admin client. See harness/clients/client_scenarios.py. */
 public final class JavaSuite {
     private static final long PAST = 1_000_000_000_000L;
 

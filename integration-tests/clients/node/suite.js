@@ -1,4 +1,4 @@
-// Scenarios of kafkajs: producer, consumer, admin client. See harness/client_scenarios.py.
+// Scenarios of kafkajs: producer, consumer, admin client. See harness/clients/client_scenarios.py.
 const readline = require('readline');
 const { kafka, until } = require('./kafka');
 

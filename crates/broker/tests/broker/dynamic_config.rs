@@ -273,7 +273,8 @@ const OF_DEAD_LETTERS: &[&str] = &[
     "errors.deadletterqueue.topic.name.prefix",
 ];
 
-/// Keys and certificates, which `integration-tests/suites/test_tls.py` replaces while clients work.
+/// Keys and certificates, which `integration-tests/suites/security/test_tls.py` replaces while
+/// clients work.
 const OF_KEYS: &[&str] = &[
     "ssl.cipher.suites",
     "ssl.client.auth",
