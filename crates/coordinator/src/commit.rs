@@ -15,7 +15,7 @@ use ottla_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
     TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
-use ottla_protocol::private_tags::{OFFSET_AGE, numbers, with_numbers};
+use ottla_protocol::private_tags::{OffsetAge, PrivateField};
 use ottla_protocol::{ErrorCode, Uuid};
 
 use crate::classic::{ClassicGroup, GroupState};
@@ -196,7 +196,7 @@ impl GroupCoordinatorShard {
         let offsets =
             if require_stable { self.offsets.latest(id) } else { self.offsets.replicated(id) };
         let exists = |found: &Committed| !self.topics.is_deleted(found.topic_id);
-        let wants_age = numbers::<0>(&group.unknown_tagged_fields, OFFSET_AGE).is_some();
+        let wants_age = OffsetAge::is_in(&group.unknown_tagged_fields);
         let fetch_partition = |topic: &ByteString, id: Uuid, partition: i32| {
             if require_stable
                 && offsets.is_pending(topic, partition)
@@ -208,9 +208,9 @@ impl GroupCoordinatorShard {
                 Some(found) if same_topic(found.topic_id, id) && exists(found) => {
                     let mut known = known_offset(partition, found);
                     if wants_age {
-                        let age = now.wall.0.saturating_sub(found.changed_timestamp);
-                        known.unknown_tagged_fields =
-                            with_numbers(OFFSET_AGE, &[age, found.progress.rate()]);
+                        let age_ms = now.wall.0.saturating_sub(found.changed_timestamp);
+                        OffsetAge { age_ms, rate: found.progress.rate() }
+                            .attach(&mut known.unknown_tagged_fields);
                     }
                     known
                 }

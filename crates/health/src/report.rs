@@ -96,3 +96,31 @@ impl WireReport {
         serde_json::from_slice(bytes).ok()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_has_its_released_bytes() {
+        let space = Some(Space { free_bytes: 2, total_bytes: 3 });
+        let directory = LogDir { path: "/a".to_owned(), is_failed: true, space };
+        let issue = Issue {
+            cause: "b".to_owned(),
+            subject: "c".to_owned(),
+            is_critical: true,
+            message: "d".to_owned(),
+            since_ms: Some(4),
+            count: 5,
+        };
+        let report = WireReport {
+            node: 1,
+            report: NodeReport { directories: vec![directory], issues: vec![issue] },
+            min_isr: 6,
+            reachable: [(7, true)].into(),
+            relayed: [(8, NodeReport::default())].into(),
+        };
+        assert_eq!((REPORT_TAG, report.encode()), ottla_testkit::released_field("WireReport"));
+        assert_eq!(WireReport::decode(&report.encode()), Some(report));
+    }
+}

@@ -40,6 +40,8 @@ mod random;
 mod record;
 mod recovery;
 mod recovery_history;
+#[cfg(test)]
+mod released_fields;
 mod remote_tombstones;
 mod restored_topic;
 #[cfg(test)]

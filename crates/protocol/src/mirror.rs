@@ -4,8 +4,7 @@
 //! promotion therefore changes nothing, however long it was delayed.
 
 use crate::codec::{UnknownTaggedField, UnknownTaggedFields};
-use crate::ids::Offset;
-use crate::private_tags::{MIRROR_CONDITION, MIRROR_LOG_START};
+use crate::private_tags::MIRROR_CONDITION;
 use crate::{ErrorCode, Uuid};
 
 /// The topic setting that holds the [`MirrorState`]. An ordinary topic lacks it.
@@ -84,18 +83,6 @@ impl MirrorCondition {
             .map(|it| parse(it).ok_or(ErrorCode::InvalidRequest))
             .transpose()
     }
-}
-
-/// Adds the source's log start offset to a partition's entry in a Produce request, after its append condition.
-pub fn attach_log_start(fields: &mut UnknownTaggedFields, offset: Offset) {
-    let data = offset.0.to_be_bytes().to_vec().into();
-    fields.push(UnknownTaggedField { tag: MIRROR_LOG_START, data });
-}
-
-/// The offset that [`attach_log_start`] added.
-#[must_use]
-pub fn log_start(fields: &UnknownTaggedFields) -> Option<Offset> {
-    Some(Offset(i64::from_be_bytes(find(fields, MIRROR_LOG_START)?.try_into().ok()?)))
 }
 
 fn find(fields: &UnknownTaggedFields, tag: u32) -> Option<&[u8]> {

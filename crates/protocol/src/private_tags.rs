@@ -1,8 +1,49 @@
 //! The tagged fields that Ottla adds to Kafka's messages. Kafka ignores them; its own tags count from 0.
 //!
-//! A tag has one meaning per API, and a released tag keeps it. Give a new field the next unused number.
+//! A tag has one meaning per API, and a released tag keeps it. Give a new field the next unused number, one type
+//! that encodes and decodes it, and a line in `integration-tests/interfaces/tagged-fields.hex`.
+
+mod fields;
+
+pub use fields::{
+    FenceDuplicates, LastBatch, MirrorLogStart, OffsetAge, OtherCredentials, QueueStatus,
+    RecordTimes, ReleasedEnd, RemoteStatus, SaslNodes, WaitingRecords,
+};
 
 use crate::codec::{UnknownTaggedField, UnknownTaggedFields};
+
+/// The content of a private tagged field.
+pub trait PrivateField: Sized {
+    /// The field's tag.
+    const TAG: u32;
+
+    /// Returns the field's bytes.
+    fn encode(&self) -> Vec<u8>;
+
+    /// Parses the field's bytes; `None` if they are too few, or otherwise invalid.
+    fn decode(data: &[u8]) -> Option<Self>;
+
+    /// Appends this field. Its tag must be the highest so far.
+    fn attach(&self, fields: &mut UnknownTaggedFields) {
+        fields.push(UnknownTaggedField { tag: Self::TAG, data: self.encode().into() });
+    }
+
+    /// Appends the field without content, which requests it or announces support for it.
+    fn attach_empty(fields: &mut UnknownTaggedFields) {
+        fields.push(UnknownTaggedField { tag: Self::TAG, data: bytes::Bytes::new() });
+    }
+
+    /// Whether the field is present, with any content.
+    fn is_in(fields: &UnknownTaggedFields) -> bool {
+        fields.as_slice().iter().any(|field| field.tag == Self::TAG)
+    }
+
+    /// Returns the field's content; `None` if it is missing or malformed.
+    fn read(fields: &UnknownTaggedFields) -> Option<Self> {
+        let field = fields.as_slice().iter().find(|field| field.tag == Self::TAG)?;
+        Self::decode(&field.data)
+    }
+}
 
 macro_rules! private_tags {
     ($($(#[$doc:meta])+ $name:ident = $tag:literal in $($api:ident),+;)+) => {
@@ -19,78 +60,46 @@ macro_rules! private_tags {
 }
 
 private_tags! {
-    /// Requests and carries a node's health report.
+    /// Requests and carries a node's health report, `ottla_health::WireReport`.
     HEALTH_REPORT = 20_300 in DescribeLogDirs, DescribeQuorum;
-    /// Has no content. Asks the controller to fence the earlier copies of a retried request.
+    /// See [`FenceDuplicates`].
     FENCE_DUPLICATES = 20_300 in AlterPartition;
-    /// In a partition's entry: 64-bit offsets in the request, and in the response a 64-bit timestamp
-    /// for each, or -1.
+    /// See [`RecordTimes`].
     RECORD_TIMES = 20_300 in ListOffsets;
-    /// Carries the log positions of a broker's replicas, for unclean recovery.
+    /// Carries the log positions of a broker's replicas, `ottla_metadata::LogReport`.
     LOG_REPORT = 20_300 in BrokerHeartbeat;
-    /// Requests and carries a broker's disk space and replica sizes, for self-healing.
+    /// Requests and carries a broker's disk space and replica sizes, `ottla_metadata::StorageReport`.
     STORAGE_REPORT = 20_301 in BrokerHeartbeat;
-    /// Carries the brokers that the controller suspects, and the other brokers' observations of them.
+    /// Carries the suspected brokers and the observations of them; see `ottla_metadata::fast_failover`.
     FAST_FAILOVER = 20_302 in BrokerHeartbeat;
-    /// A request with this field gets it back in the entry of each tiered partition that the broker
-    /// leads. It holds six 64-bit integers; a later release may append more.
+    /// See [`RemoteStatus`].
     REMOTE_STATUS = 20_303 in DescribeLogDirs;
-    /// Carries the state of a broker's disks. A controller that acts on it responds with an empty field.
+    /// Carries the state of a broker's disks, `ottla_metadata::DiskReport`.
     DISK_REPORT = 20_304 in BrokerHeartbeat;
-    /// Carries the topics whose acknowledged records the broker's previous process had all synced.
+    /// Carries the topics that the broker's previous process had synced, `ottla_metadata::SyncedTopics`.
     SYNCED_TOPICS = 20_305 in BrokerRegistration;
-    /// In a fetch of the metadata log: the 32-bit CRC of the fetcher's last batch.
+    /// See [`LastBatch`].
     LAST_BATCH = 20_306 in Fetch;
-    /// Carries the replicas for which the broker withdraws the claim of its previous registration.
+    /// Carries the replicas that may lack acknowledged records, `ottla_metadata::DamagedReplicas`.
     DAMAGED_REPLICAS = 20_307 in BrokerRegistration;
-    /// In a topic's entry: the topic id, leader epoch and producer id of a restore from remote storage.
+    /// In a topic's entry: the state of a restored topic, `ottla_metadata::RestoredTopic`.
     RESTORED_TOPIC = 20_308 in CreateTopics;
-    /// Carries the 64-bit end offset of the committed metadata that the broker had when it sent the request.
+    /// Carries the end of the broker's committed metadata, `ottla_metadata::MetadataEnd`.
     METADATA_END = 20_309 in BrokerRegistration;
-    /// In a partition's entry of the response to a follower: the 64-bit offset from which remote storage may hold
-    /// retained records, if damage may have raised the listed log start offset above it.
+    /// See [`ReleasedEnd`].
     RELEASED_END = 20_310 in ListOffsets;
-    /// In a partition's entry: the 32-bit leader epoch and the 64-bit log end offset that the append requires.
+    /// In a partition's entry: a [`crate::append_condition::AppendCondition`].
     APPEND_CONDITION = 20_311 in Produce;
-    /// In a partition's entry: the 64-bit log start offset of a mirror topic's source.
+    /// See [`MirrorLogStart`].
     MIRROR_LOG_START = 20_312 in Produce;
-    /// In a topic's entry: the id and the 8-bit state of the mirror topic that the change requires.
+    /// In a topic's entry: a [`crate::mirror::MirrorCondition`].
     MIRROR_CONDITION = 20_313 in CreateTopics, CreatePartitions, IncrementalAlterConfigs, OffsetCommit;
-    /// A request with this field and one user gets it back twice. In the user's entry: the 32-bit number of the user's
-    /// delegation tokens, then the comma-separated listeners of this node with a PLAIN password for the user. In the
-    /// response itself: the 32-bit ids of all nodes that have a SASL listener.
+    /// See [`OtherCredentials`] and [`SaslNodes`].
     OTHER_CREDENTIALS = 20_314 in DescribeUserScramCredentials;
-    /// In a group's entry of the request. Each committed offset then carries two 64-bit integers: the milliseconds for
-    /// which it has had its value, and its recent progress in thousandths of an offset per second.
+    /// See [`OffsetAge`].
     OFFSET_AGE = 20_315 in OffsetFetch;
-    /// In a group's entry of the request and of the response: the broker responds as a partition leader, not as the
-    /// coordinator. A partition whose records wait for a retry carries four 64-bit integers: their number, the first
-    /// one's offset, the milliseconds until one is due, and 1 if they block the delivery of new records.
+    /// See [`WaitingRecords`].
     WAITING_RECORDS = 20_316 in DescribeShareGroupOffsets;
-    /// In each entry of a response with [`WAITING_RECORDS`]. In a group's, it is empty, and also means that this broker as a
-    /// share coordinator reports exact start offsets. In a partition's, it has seven 64-bit integers: the acquired records,
-    /// the unwritten dead letters, the first offset that no member has received or -1, the expired locks, the milliseconds
-    /// since the last of those or -1, the written dead letters, and the discarded records.
+    /// See [`QueueStatus`].
     QUEUE_STATUS = 20_317 in DescribeShareGroupOffsets;
-}
-
-/// Returns a field of 64-bit integers.
-#[must_use]
-pub fn with_numbers(tag: u32, numbers: &[i64]) -> UnknownTaggedFields {
-    let mut fields = UnknownTaggedFields::default();
-    add_numbers(&mut fields, tag, numbers);
-    fields
-}
-
-/// Appends a field of 64-bit integers. Its tag must be the highest so far.
-pub fn add_numbers(fields: &mut UnknownTaggedFields, tag: u32, numbers: &[i64]) {
-    let data: Vec<u8> = numbers.iter().flat_map(|number| number.to_be_bytes()).collect();
-    fields.push(UnknownTaggedField { tag, data: data.into() });
-}
-
-/// Reads the first `N` 64-bit integers of a field; `None` if it is missing or shorter.
-#[must_use]
-pub fn numbers<const N: usize>(fields: &UnknownTaggedFields, tag: u32) -> Option<[i64; N]> {
-    let field = fields.as_slice().iter().find(|field| field.tag == tag)?;
-    Some(field.data.as_chunks::<8>().0.first_chunk()?.map(i64::from_be_bytes))
 }

@@ -15,11 +15,14 @@ pub mod bless;
 pub mod mem_disk;
 #[doc(hidden)]
 pub mod raw;
+mod released_fields;
 mod rng;
 mod scratch;
 mod script;
 
 pub use mem_disk::{Errno, Fault, MemDisk, OpKind, OpRecord};
+#[doc(hidden)]
+pub use released_fields::released_field;
 pub use rng::Rng;
 pub use scratch::scratch;
 pub use script::run_script;

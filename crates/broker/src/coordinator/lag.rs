@@ -9,16 +9,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut, BytesMut};
 use ottla_coordinator::{ShareKey, ShareState, ShareStateOperation, ShareStateRequest};
 use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::{UnknownTaggedField, UnknownTaggedFields};
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex, Timestamp};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use ottla_protocol::private_tags::RECORD_TIMES;
+use ottla_protocol::private_tags::{self, PrivateField};
 use ottla_replication::partition::PAUSE_PATIENCE;
 pub use ottla_replication::partition::PartitionId;
 use ottla_rpc::{CallError, RequestPurpose, Sender, broker_address};
@@ -41,7 +39,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const PARTITIONS_MAX: usize = 5000;
 
 /// The limit on timestamps that one request or one measurement looks up.
-pub const TIMESTAMPS_MAX: usize = 100_000;
+pub const TIMESTAMPS_MAX: usize = private_tags::RecordTimes::COUNT_MAX;
 
 /// How long timestamp lookups may take, including waits for the disk.
 pub const TIMESTAMPS_TIMEOUT_MS: i64 = 500;
@@ -113,23 +111,6 @@ impl LagLookups<'_> {
     pub fn record_times(&self, times: &mut RecordTimes, deadline: Monotonic) -> bool {
         self.logs.read_record_times(times, deadline)
     }
-}
-
-/// Reads the numbers in the tagged field of a ListOffsets partition; `None` if it has no such field.
-pub(crate) fn read_tag(fields: &UnknownTaggedFields) -> Option<impl Iterator<Item = i64>> {
-    let field = fields.as_slice().iter().find(|field| field.tag == RECORD_TIMES)?;
-    Some(field.data.as_chunks::<8>().0.iter().map(|bytes| i64::from_be_bytes(*bytes)))
-}
-
-pub(crate) fn write_tag(
-    mut fields: UnknownTaggedFields,
-    numbers: impl Iterator<Item = i64>,
-) -> UnknownTaggedFields {
-    let mut data = BytesMut::new();
-    numbers.for_each(|number| data.put_i64(number));
-    fields.clear();
-    fields.push(UnknownTaggedField { tag: RECORD_TIMES, data: data.freeze() });
-    fields
 }
 
 /// The callers that wait for each remote leader. A leader has an entry while a lookup is in flight to it.
@@ -250,15 +231,14 @@ impl Lookup {
         let mut topics: Vec<ListOffsetsTopic> = Vec::new();
         for ((topic_id, index), offsets) in &self.wanted {
             let Some(topic) = self.image.topic_by_id(*topic_id) else { continue };
-            let partition = ListOffsetsPartition {
+            let mut partition = ListOffsetsPartition {
                 partition_index: index.0,
                 current_leader_epoch: -1,
                 timestamp: if is_latest { LATEST } else { EARLIEST },
-                unknown_tagged_fields: write_tag(
-                    <_>::default(),
-                    offsets.iter().copied().filter(|_| is_latest),
-                ),
+                ..ListOffsetsPartition::default()
             };
+            let offsets = if is_latest { offsets.iter().copied().collect() } else { Vec::new() };
+            private_tags::RecordTimes(offsets).attach(&mut partition.unknown_tagged_fields);
             match topics.last_mut().filter(|last| *last.name == *topic.name) {
                 Some(last) => last.partitions.push(partition),
                 None => topics.push(ListOffsetsTopic {
@@ -297,7 +277,8 @@ impl Lookup {
             return self.send(coordinators);
         };
         let found = results.filter_map(|(id, result)| {
-            let times = read_tag(&result.unknown_tagged_fields).into_iter().flatten();
+            let field = private_tags::RecordTimes::read(&result.unknown_tagged_fields);
+            let times = field.map(|field| field.0).unwrap_or_default();
             let times = self.wanted.get(&id)?.iter().zip(times).filter(|(_, time)| *time >= 0);
             let timestamps = times.map(|(offset, time)| (*offset, Timestamp(time))).collect();
             let log_start = *log_starts.get(&id)?;

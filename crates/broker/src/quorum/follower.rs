@@ -14,6 +14,7 @@ use ottla_protocol::messages::{
     FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse,
     fetch_snapshot_request as snapshot_request,
 };
+use ottla_protocol::private_tags::PrivateField;
 use ottla_protocol::records::batches;
 use ottla_protocol::{ErrorCode, Records, Uuid};
 use ottla_raft::{
@@ -81,7 +82,7 @@ impl MetadataQuorum {
             request.max_wait_ms = 0;
         }
         if let Some(field) = last_batch {
-            request.unknown_tagged_fields.push(field);
+            field.attach(&mut request.unknown_tagged_fields);
         }
         let timeout = Duration::from_millis(u64::from(MAX_WAIT_MS.unsigned_abs())) + TIMEOUT_MARGIN;
         let timeout = timeout.max(self.request_timeout());

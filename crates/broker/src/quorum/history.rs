@@ -5,10 +5,9 @@
 //! before it replaces its log.
 
 use ottla_metadata::{Image, RecoveryHistory};
-use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_protocol::messages::FetchRequest;
-use ottla_protocol::private_tags::LAST_BATCH;
+use ottla_protocol::private_tags::{LastBatch, PrivateField};
 use ottla_protocol::records::{BatchHeader, batches};
 use ottla_raft::FetchValidation;
 use ottla_storage::Log;
@@ -25,10 +24,8 @@ impl MetadataQuorum {
     ) -> Option<LogRead> {
         let state = self.state.lock();
         state.raft.check_leader(fetch.leader_epoch).ok()?;
-        let fields = request.unknown_tagged_fields.as_slice();
-        let (epoch, end) = if let Some(field) = fields.iter().find(|field| field.tag == LAST_BATCH)
-        {
-            let crc = u32::from_be_bytes(*field.data.first_chunk()?);
+        let (epoch, end) = if LastBatch::is_in(&request.unknown_tagged_fields) {
+            let LastBatch { crc } = LastBatch::read(&request.unknown_tagged_fields)?;
             let own = batch_before(&state.log, fetch.offset)?;
             (own.partition_leader_epoch == fetch.last_epoch && own.crc != crc)
                 .then_some((LeaderEpoch(0), Offset::ZERO))?
@@ -72,12 +69,11 @@ impl MetadataQuorum {
 
 impl State {
     /// Returns the checksum for a fetch at `offset`, unless the leader accepted the previous fetch.
-    pub(super) fn last_batch_field(&mut self, offset: Offset) -> Option<UnknownTaggedField> {
+    pub(super) fn last_batch_field(&mut self, offset: Offset) -> Option<LastBatch> {
         if std::mem::take(&mut self.was_fetch_accepted) {
             return None;
         }
-        let data = batch_before(&self.log, offset)?.crc.to_be_bytes().into_iter().collect();
-        Some(UnknownTaggedField { tag: LAST_BATCH, data })
+        Some(LastBatch { crc: batch_before(&self.log, offset)?.crc })
     }
 }
 

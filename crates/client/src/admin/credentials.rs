@@ -6,14 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
-use ottla_protocol::codec::{UnknownTaggedField, UnknownTaggedFields};
 use ottla_protocol::messages::describe_user_scram_credentials_request::UserName;
 use ottla_protocol::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
-use ottla_protocol::private_tags::OTHER_CREDENTIALS;
+use ottla_protocol::private_tags::{OtherCredentials, PrivateField, SaslNodes};
 use ottla_security::sasl::{Hash, Mechanism};
 
 use crate::Cluster;
@@ -47,8 +45,7 @@ impl Cluster {
     pub async fn find_credentials(&mut self, user: &str) -> UserCredentials {
         let users = Some(vec![UserName { name: user.into(), ..Default::default() }]);
         let mut request = DescribeUserScramCredentialsRequest { users, ..Default::default() };
-        let field = UnknownTaggedField { tag: OTHER_CREDENTIALS, data: Bytes::new() };
-        request.unknown_tagged_fields.push(field);
+        OtherCredentials::attach_empty(&mut request.unknown_tagged_fields);
         let ids: Vec<i32> = self.nodes.keys().copied().collect();
         let limit = NODE_TIMEOUT.min(self.target.timeout);
         let mut calls = Vec::new();
@@ -85,16 +82,15 @@ impl UserCredentials {
             let Some(result) = response.results.first() else { continue };
             let hashes = result.credential_infos.iter().map(|info| Hash::from_code(info.mechanism));
             found.scram.get_or_insert_default().extend(hashes.flatten());
-            let Some(nodes) = content(&response.unknown_tagged_fields) else { continue };
-            let Some(own) = content(&result.unknown_tagged_fields) else { continue };
-            let Some((tokens, listeners)) = own.split_first_chunk::<4>() else { continue };
+            let Some(SaslNodes(nodes)) = SaslNodes::read(&response.unknown_tagged_fields) else {
+                continue;
+            };
+            let Some(own) = OtherCredentials::read(&result.unknown_tagged_fields) else { continue };
             checked.insert(*id);
-            found
-                .unchecked
-                .extend(nodes.as_chunks::<4>().0.iter().map(|id| i32::from_be_bytes(*id)));
-            found.tokens = found.tokens.max(u32::from_be_bytes(*tokens));
-            for name in String::from_utf8_lossy(listeners).split_terminator(',') {
-                found.plain.entry(name.to_owned()).or_default().insert(*id);
+            found.unchecked.extend(nodes);
+            found.tokens = found.tokens.max(own.tokens);
+            for name in own.plain_listeners {
+                found.plain.entry(name).or_default().insert(*id);
             }
         }
         found.has_report = !checked.is_empty();
@@ -162,11 +158,6 @@ impl UserCredentials {
     }
 }
 
-fn content(fields: &UnknownTaggedFields) -> Option<&[u8]> {
-    let field = fields.as_slice().iter().find(|field| field.tag == OTHER_CREDENTIALS)?;
-    Some(field.data.as_ref())
-}
-
 fn nodes(ids: &BTreeSet<i32>) -> String {
     let list = ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     if ids.len() == 1 { format!("node {list}") } else { format!("nodes {list}") }
@@ -174,9 +165,11 @@ fn nodes(ids: &BTreeSet<i32>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use ottla_protocol::codec::UnknownTaggedField;
     use ottla_protocol::messages::describe_user_scram_credentials_response::{
         CredentialInfo, DescribeUserScramCredentialsResult,
     };
+    use ottla_protocol::private_tags::OTHER_CREDENTIALS;
 
     use super::*;
 

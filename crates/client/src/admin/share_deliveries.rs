@@ -8,7 +8,7 @@ use ottla_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
 };
 use ottla_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup;
-use ottla_protocol::private_tags::{QUEUE_STATUS, WAITING_RECORDS, numbers, with_numbers};
+use ottla_protocol::private_tags::{PrivateField, QueueStatus, WaitingRecords};
 
 use super::groups::Group;
 use super::lag::PartitionLag;
@@ -42,16 +42,15 @@ pub type DeliveriesByPartition = BTreeMap<TopicPartition, Deliveries>;
 
 impl Deliveries {
     fn read(fields: &UnknownTaggedFields) -> Option<Self> {
-        let [in_flight, unwritten, undelivered, expired_locks, expiry_ms, dead_letters, discarded] =
-            numbers(fields, QUEUE_STATUS)?;
+        let status = QueueStatus::read(fields)?;
         Some(Self {
-            in_flight,
-            unwritten_dead_letters: unwritten,
-            undelivered_start: (undelivered >= 0).then_some(undelivered),
-            expired_locks,
-            last_expiry_ms: (expiry_ms >= 0).then_some(expiry_ms),
-            dead_letters,
-            discarded,
+            in_flight: status.in_flight,
+            unwritten_dead_letters: status.unwritten_dead_letters,
+            undelivered_start: status.undelivered_start,
+            expired_locks: status.expired_locks,
+            last_expiry_ms: status.last_expiry_ms,
+            dead_letters: status.dead_letters,
+            discarded: status.discarded,
         })
     }
 }
@@ -98,7 +97,7 @@ impl Cluster {
     pub(super) async fn has_exact_share_starts(&mut self, group: &str) -> bool {
         for broker in self.nodes.clone().into_keys() {
             let report = self.leader_report(broker, group, &[]).await;
-            if !report.is_ok_and(|it| has_tag(&it, QUEUE_STATUS)) {
+            if !report.is_ok_and(|report| QueueStatus::is_in(&report.unknown_tagged_fields)) {
                 return false;
             }
         }
@@ -116,21 +115,22 @@ impl Cluster {
             partitions,
             ..Default::default()
         };
-        let groups = vec![DescribeShareGroupOffsetsRequestGroup {
+        let mut entry = DescribeShareGroupOffsetsRequestGroup {
             group_id: group.into(),
             topics: Some(index_entries(partitions, topic)),
-            unknown_tagged_fields: with_numbers(WAITING_RECORDS, &[]),
-        }];
-        let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
+            ..Default::default()
+        };
+        WaitingRecords::attach_empty(&mut entry.unknown_tagged_fields);
+        let request =
+            DescribeShareGroupOffsetsRequest { groups: vec![entry], ..Default::default() };
         let response = self.call_broker(leader, &request, i16::MAX).await?;
         // Apache Kafka and older releases ignore the field, and respond as a coordinator.
-        let report = response.groups.into_iter().find(|it| has_tag(it, WAITING_RECORDS));
+        let report = response
+            .groups
+            .into_iter()
+            .find(|group| WaitingRecords::is_in(&group.unknown_tagged_fields));
         let report = report.ok_or_else(|| failed("the broker does not report deliveries"))?;
         check("DescribeShareGroupOffsets", report.error_code, None)?;
         Ok(report)
     }
-}
-
-fn has_tag(report: &DescribeShareGroupOffsetsResponseGroup, tag: u32) -> bool {
-    numbers::<0>(&report.unknown_tagged_fields, tag).is_some()
 }

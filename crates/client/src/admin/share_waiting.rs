@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_protocol::codec::UnknownTaggedFields;
-use ottla_protocol::private_tags::{WAITING_RECORDS, numbers};
+use ottla_protocol::private_tags::{PrivateField, WaitingRecords};
 
 use super::groups::Group;
 use super::lag::PartitionLag;
@@ -30,8 +30,9 @@ pub type WaitingByPartition = BTreeMap<TopicPartition, Waiting>;
 
 impl Waiting {
     pub(super) fn read(fields: &UnknownTaggedFields) -> Option<Self> {
-        let [count, first_offset, due_ms, holds] = numbers(fields, WAITING_RECORDS)?;
-        Some(Self { count, first_offset, due_ms, holds_window: holds != 0 })
+        let WaitingRecords { count, first_offset, due_ms, holds_window } =
+            WaitingRecords::read(fields)?;
+        Some(Self { count, first_offset, due_ms, holds_window })
     }
 }
 

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::messages::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsPartition;
-use ottla_protocol::private_tags::REMOTE_STATUS;
+use ottla_protocol::private_tags::{self, PrivateField};
 
 use super::health::TAGGED_FIELDS_FROM;
 use super::log_dirs::logs_in;
@@ -57,8 +55,7 @@ impl Cluster {
         let mut request = DescribeLogDirsRequest { topics, ..Default::default() };
         let version = self.node(leader).await?.version::<DescribeLogDirsRequest>(i16::MAX)?;
         if version >= TAGGED_FIELDS_FROM {
-            let field = UnknownTaggedField { tag: REMOTE_STATUS, data: Bytes::new() };
-            request.unknown_tagged_fields.push(field);
+            private_tags::RemoteStatus::attach_empty(&mut request.unknown_tagged_fields);
         }
         let response = self.call_broker(leader, &request, i16::MAX).await?;
         check(format_args!("log directories of broker {leader}"), response.error_code, None)?;
@@ -68,33 +65,22 @@ impl Cluster {
 }
 
 fn tiers_of(log: &DescribeLogDirsPartition) -> Tiers {
-    let fields = log.unknown_tagged_fields.as_slice();
-    let field = fields.iter().find(|field| field.tag == REMOTE_STATUS);
-    Tiers {
-        local_bytes: u64::try_from(log.partition_size).unwrap_or(0),
-        remote: field.and_then(|field| decode(&field.data)),
-    }
-}
-
-/// Ignores the bytes that a later release appends.
-fn decode(mut data: &[u8]) -> Option<RemoteStatus> {
-    let mut next = || {
-        let (number, rest) = data.split_first_chunk::<8>()?;
-        data = rest;
-        Some(*number)
-    };
-    Some(RemoteStatus {
-        local_start_offset: i64::from_be_bytes(next()?),
-        highest_remote_offset: i64::from_be_bytes(next()?),
-        bytes: u64::from_be_bytes(next()?),
-        segments: u64::from_be_bytes(next()?),
-        copy_lag_bytes: u64::from_be_bytes(next()?),
-        copy_lag_segments: u64::from_be_bytes(next()?),
-    })
+    let field = private_tags::RemoteStatus::read(&log.unknown_tagged_fields);
+    let remote = field.map(|field| RemoteStatus {
+        local_start_offset: field.local_start_offset,
+        highest_remote_offset: field.highest_remote_offset,
+        bytes: field.bytes,
+        segments: field.segments,
+        copy_lag_bytes: field.copy_lag_bytes,
+        copy_lag_segments: field.copy_lag_segments,
+    });
+    Tiers { local_bytes: u64::try_from(log.partition_size).unwrap_or(0), remote }
 }
 
 #[cfg(test)]
 mod tests {
+    use ottla_protocol::codec::UnknownTaggedField;
+
     use super::*;
 
     #[test]
@@ -109,7 +95,12 @@ mod tests {
             copy_lag_segments: 6,
         };
         for len in 0..=data.len() {
-            assert_eq!(decode(&data[..len]), (len >= 48).then_some(status), "{len} bytes");
+            let mut log = DescribeLogDirsPartition::default();
+            log.unknown_tagged_fields.push(UnknownTaggedField {
+                tag: private_tags::REMOTE_STATUS,
+                data: data[..len].to_vec().into(),
+            });
+            assert_eq!(tiers_of(&log).remote, (len >= 48).then_some(status), "{len} bytes");
         }
         let from_kafka = DescribeLogDirsPartition { partition_size: 9, ..Default::default() };
         assert_eq!(tiers_of(&from_kafka), Tiers { local_bytes: 9, remote: None });

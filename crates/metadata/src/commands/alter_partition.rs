@@ -7,14 +7,13 @@ use std::collections::BTreeSet;
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::MetadataMessage;
-use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages::alter_partition_request::{self as request, BrokerState};
 use ottla_protocol::messages::alter_partition_response as response;
 use ottla_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, PartitionChangeRecord,
 };
-use ottla_protocol::private_tags::FENCE_DUPLICATES;
+use ottla_protocol::private_tags::{FenceDuplicates, PrivateField};
 
 use super::{Env, Run};
 use crate::election::{self, PartitionChange};
@@ -31,13 +30,12 @@ use crate::record::VersionedMessage;
 /// replica is eligible again, and the leader would not know.
 pub fn fence_duplicates(request: &mut AlterPartitionRequest) {
     if !fences_duplicates(request) {
-        let field = UnknownTaggedField { tag: FENCE_DUPLICATES, data: bytes::Bytes::new() };
-        request.unknown_tagged_fields.push(field);
+        FenceDuplicates.attach(&mut request.unknown_tagged_fields);
     }
 }
 
 fn fences_duplicates(request: &AlterPartitionRequest) -> bool {
-    request.unknown_tagged_fields.as_slice().iter().any(|field| field.tag == FENCE_DUPLICATES)
+    FenceDuplicates::is_in(&request.unknown_tagged_fields)
 }
 
 impl Run for AlterPartitionRequest {

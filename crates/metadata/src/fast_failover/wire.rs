@@ -122,6 +122,7 @@ fn get_suspect(data: &mut &[u8]) -> Suspect {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::released_fields::assert_released;
     use crate::{Random, SplitMix64};
 
     fn any_suspect(random: &mut SplitMix64) -> Suspect {
@@ -197,5 +198,20 @@ mod tests {
             Report::read(&request).is_some()
         });
         assert_eq!(readable.collect::<Vec<_>>(), [8]);
+    }
+
+    #[test]
+    fn a_report_and_an_assignment_have_their_released_bytes() {
+        let suspect = Suspect { id: BrokerId(3), epoch: 7 };
+        let observation =
+            Observation { suspect, silence: Duration::from_millis(1234), was_reached: true };
+        let mut request = BrokerHeartbeatRequest::default();
+        Report { token: 9, observations: vec![observation] }.attach(&mut request);
+        assert_released("FastFailoverReport", &request.unknown_tagged_fields);
+
+        let mut response = BrokerHeartbeatResponse::default();
+        Assignment { controller: BrokerId(1), token: 9, suspects: vec![suspect] }
+            .attach(&mut response);
+        assert_released("FastFailoverAssignment", &response.unknown_tagged_fields);
     }
 }

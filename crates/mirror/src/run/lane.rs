@@ -13,7 +13,8 @@ use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_protocol::messages::ProduceRequest;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::produce_response::PartitionProduceResponse;
-use ottla_protocol::mirror::{MIRROR_ACKS, attach_log_start};
+use ottla_protocol::mirror::MIRROR_ACKS;
+use ottla_protocol::private_tags::{MirrorLogStart, PrivateField};
 use tokio::sync::watch;
 
 use super::capacity::Share;
@@ -367,7 +368,7 @@ impl Lane {
                 PartitionProduceData { index: name.partition, records, ..Default::default() };
             let leader_epoch = LeaderEpoch(cursor.route.destination.epoch);
             AppendCondition { leader_epoch, log_end: Offset(cursor.position()?) }.attach(&mut data);
-            attach_log_start(&mut data.unknown_tagged_fields, Offset(cursor.log_start()));
+            MirrorLogStart(Offset(cursor.log_start())).attach(&mut data.unknown_tagged_fields);
             Some((cursor.claim.topic_id, data))
         });
         ProduceRequest {

@@ -8,7 +8,7 @@ use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use ottla_protocol::private_tags::RELEASED_END;
+use ottla_protocol::private_tags::{PrivateField, ReleasedEnd};
 
 use super::assignment::Assignment;
 use crate::partition::Partition;
@@ -43,9 +43,8 @@ impl ListedOffsets {
     /// Returns the offset from which remote storage may hold retained records, if damage may have raised the leader's log
     /// start offset above it. A follower that adopts that log start offset must not delete them.
     pub(super) fn released_end(&self, partition: &Partition) -> Option<Offset> {
-        let fields = self.get(partition)?.unknown_tagged_fields.as_slice();
-        let field = fields.iter().find(|field| field.tag == RELEASED_END)?;
-        Some(Offset(i64::from_be_bytes(*field.data.first_chunk()?)))
+        let ReleasedEnd(end) = ReleasedEnd::read(&self.get(partition)?.unknown_tagged_fields)?;
+        Some(end)
     }
 
     fn get(&self, partition: &Partition) -> Option<&ListOffsetsPartitionResponse> {

@@ -9,7 +9,7 @@ use ottla_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use ottla_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use ottla_protocol::private_tags::REMOTE_STATUS;
+use ottla_protocol::private_tags::{PrivateField, RemoteStatus};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_replication::partition::{Directory, Partition};
 use ottla_replication::{LocalLogs, PartitionKey};
@@ -57,9 +57,8 @@ impl ApiHandler for DescribeLogDirs {
                 .as_ref()
                 .is_none_or(|requested| requested.contains(&(&*name.topic, name.index.0)))
         };
-        let has_tag =
-            |tag: u32| request.unknown_tagged_fields.as_slice().iter().any(|one| one.tag == tag);
-        let remote = ctx.remote.filter(|_| has_tag(REMOTE_STATUS));
+        let remote =
+            if RemoteStatus::is_in(&request.unknown_tagged_fields) { ctx.remote } else { None };
         let mut by_directory: BTreeMap<Uuid, Topics> = BTreeMap::new();
         for partition in ctx.partitions.all() {
             if is_requested(&partition) {
@@ -88,7 +87,8 @@ impl ApiHandler for DescribeLogDirs {
         });
         let mut response =
             DescribeLogDirsResponse { results: results.collect(), ..Default::default() };
-        if has_tag(REPORT_TAG)
+        let fields = request.unknown_tagged_fields.as_slice();
+        if fields.iter().any(|field| field.tag == REPORT_TAG)
             && let Some(data) = ctx.env.health_report()
         {
             response.unknown_tagged_fields.push(UnknownTaggedField { tag: REPORT_TAG, data });
@@ -105,25 +105,24 @@ fn describe(partition: &Partition, remote: Option<&RemoteLogManager>) -> Describ
         ..DescribeLogDirsPartition::default()
     };
     if let Some(field) = remote.and_then(|remote| remote_status(partition, remote)) {
-        described.unknown_tagged_fields.push(field);
+        field.attach(&mut described.unknown_tagged_fields);
     }
     described
 }
 
-/// Encodes a leader's view of remote storage. The local start is current; the rest is as of the latest task.
-fn remote_status(partition: &Partition, remote: &RemoteLogManager) -> Option<UnknownTaggedField> {
+/// Returns a leader's view of remote storage. The local start is current; the rest is as of the latest task.
+fn remote_status(partition: &Partition, remote: &RemoteLogManager) -> Option<RemoteStatus> {
     let key = PartitionKey { topic_id: partition.name.topic_id, index: partition.name.index };
     let status = remote.status(key)?;
     let local_start = partition.with_log(None, |log, _| log.local_log_start_offset()).ok()?;
-    let numbers = [
-        local_start.0.to_be_bytes(),
-        status.highest_remote.0.to_be_bytes(),
-        status.remote_bytes.to_be_bytes(),
-        status.remote_segments.to_be_bytes(),
-        status.copy_lag_bytes.to_be_bytes(),
-        status.copy_lag_segments.to_be_bytes(),
-    ];
-    Some(UnknownTaggedField { tag: REMOTE_STATUS, data: numbers.concat().into() })
+    Some(RemoteStatus {
+        local_start_offset: local_start.0,
+        highest_remote_offset: status.highest_remote.0,
+        bytes: status.remote_bytes,
+        segments: status.remote_segments,
+        copy_lag_bytes: status.copy_lag_bytes,
+        copy_lag_segments: status.copy_lag_segments,
+    })
 }
 
 fn result(ctx: &Context<'_>, directory: &Directory, topics: Topics) -> DescribeLogDirsResult {

@@ -5,14 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytestring::ByteString;
 use ottla_metadata::{Image, Listener};
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use ottla_protocol::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
-use ottla_protocol::private_tags::OTHER_CREDENTIALS;
+use ottla_protocol::private_tags::{OtherCredentials, PrivateField, SaslNodes};
 use ottla_security::{Resource, principal};
 
 use super::delegation_token::names_principal;
@@ -55,8 +54,7 @@ impl ApiHandler for DescribeUserScramCredentials {
         request: DescribeUserScramCredentialsRequest,
     ) -> Reply<DescribeUserScramCredentialsResponse> {
         let by_user = credentials(&ctx.image);
-        let fields = request.unknown_tagged_fields.as_slice();
-        let has_tag = fields.iter().any(|field| field.tag == OTHER_CREDENTIALS);
+        let has_tag = OtherCredentials::is_in(&request.unknown_tagged_fields);
         let results = match request.users {
             // A null or empty list requests all users.
             Some(users) if !users.is_empty() => {
@@ -84,21 +82,19 @@ impl ApiHandler for DescribeUserScramCredentials {
     }
 }
 
-/// Adds the fields that [`OTHER_CREDENTIALS`] describes to the response for one user.
+/// Adds [`OtherCredentials`] and [`SaslNodes`] to the response for one user.
 fn add_other_credentials(ctx: &Context<'_>, response: &mut DescribeUserScramCredentialsResponse) {
     let [result] = response.results.as_mut_slice() else { return };
     let Some(listeners) = ctx.security.plain_listeners(&result.user) else { return };
-    let field = |data: Vec<u8>| UnknownTaggedField { tag: OTHER_CREDENTIALS, data: data.into() };
     let user = principal::user(&result.user);
     let tokens = ctx
         .image
         .delegation_tokens()
         .filter(|(_, token)| token.expires > ctx.now.wall.0 && names_principal(token, &user));
-    let mut own = u32::try_from(tokens.count()).unwrap_or(u32::MAX).to_be_bytes().to_vec();
-    own.extend_from_slice(listeners.join(",").as_bytes());
-    result.unknown_tagged_fields.push(field(own));
-    let nodes = sasl_nodes(&ctx.image).into_iter().flat_map(i32::to_be_bytes).collect();
-    response.unknown_tagged_fields.push(field(nodes));
+    let tokens = u32::try_from(tokens.count()).unwrap_or(u32::MAX);
+    OtherCredentials { tokens, plain_listeners: listeners.to_vec() }
+        .attach(&mut result.unknown_tagged_fields);
+    SaslNodes(Vec::from_iter(sasl_nodes(&ctx.image))).attach(&mut response.unknown_tagged_fields);
 }
 
 /// The registered nodes with a SASL listener, including those that a client cannot ask: fenced brokers and

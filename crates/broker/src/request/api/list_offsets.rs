@@ -9,20 +9,20 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use ottla_config::keys;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::{UnknownTaggedField, UnknownTaggedFields};
+use ottla_protocol::codec::UnknownTaggedFields;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, PartitionIndex, Timestamp};
 use ottla_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use ottla_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use ottla_protocol::private_tags::RELEASED_END;
+use ottla_protocol::private_tags::{self, PrivateField, ReleasedEnd};
 use ottla_replication::partition::{Offsets, Partition};
 use ottla_security::Resource;
 use ottla_storage::{FoundTimestamp, Log};
 
 use super::{ApiHandler, Operation, Reply, Rule, Wait, wait_until};
-use crate::coordinator::lag::{TIMESTAMPS_MAX, TIMESTAMPS_TIMEOUT_MS, read_tag, write_tag};
+use crate::coordinator::lag::{TIMESTAMPS_MAX, TIMESTAMPS_TIMEOUT_MS};
 use crate::log::RecordTimes;
 use crate::log::time_search::{Searched, TimeQuery, TimeSearch};
 use crate::request::admission::AdmissionTicket;
@@ -60,7 +60,7 @@ type Found = (Offset, Timestamp, LeaderEpoch);
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Listed {
     found: Found,
-    /// See [`RELEASED_END`].
+    /// See [`ReleasedEnd`].
     released_end: Option<Offset>,
 }
 
@@ -97,7 +97,8 @@ impl ApiHandler for ListOffsets {
 
     fn handle(ctx: &Context<'_>, request: ListOffsetsRequest) -> Reply<ListOffsetsResponse> {
         let first = request.topics.iter().flat_map(|topic| &topic.partitions).next();
-        let has_tag = first.is_some_and(|p| read_tag(&p.unknown_tagged_fields).is_some());
+        let has_tag =
+            first.is_some_and(|p| private_tags::RecordTimes::is_in(&p.unknown_tagged_fields));
         let is_from_broker = (has_tag || request.replica_id >= 0)
             && ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster);
         let is_from_coordinator = has_tag && is_from_broker;
@@ -250,8 +251,9 @@ fn add_timestamps(
         for requested in &topic.partitions {
             let index = requested.partition_index;
             let Ok(partition) = ctx.partition(&topic.name, index) else { continue };
-            let offsets = read_tag(&requested.unknown_tagged_fields).into_iter().flatten();
-            let offsets: Vec<i64> = offsets.take(left).collect();
+            let field = private_tags::RecordTimes::read(&requested.unknown_tagged_fields);
+            let all_offsets = field.iter().flat_map(|field| &field.0);
+            let offsets: Vec<i64> = all_offsets.copied().take(left).collect();
             left -= offsets.len();
             wanted.insert((topic.name.clone(), index), (partition.name.topic_id, offsets.clone()));
             times.want(partition, offsets);
@@ -271,8 +273,9 @@ fn add_timestamps(
                 };
                 let time = |offset: &i64| times.get((*topic_id, PartitionIndex(index)), *offset);
                 let found = offsets.iter().map(|offset| time(offset).map_or(-1, |time| time.0));
-                result.unknown_tagged_fields =
-                    write_tag(std::mem::take(&mut result.unknown_tagged_fields), found);
+                result.unknown_tagged_fields.clear();
+                private_tags::RecordTimes(found.collect())
+                    .attach(&mut result.unknown_tagged_fields);
             }
         }
         Some(std::mem::take(&mut response))
@@ -298,11 +301,10 @@ fn to_response(
     let Listed { found: (offset, timestamp, leader_epoch), released_end } =
         result.unwrap_or(NOT_FOUND.into());
     let mut unknown_tagged_fields = UnknownTaggedFields::default();
-    if let Some(end) = released_end.filter(|_| ctx.version() >= FLEXIBLE_VERSION) {
-        unknown_tagged_fields.push(UnknownTaggedField {
-            tag: RELEASED_END,
-            data: end.0.to_be_bytes().to_vec().into(),
-        });
+    if ctx.version() >= FLEXIBLE_VERSION
+        && let Some(end) = released_end
+    {
+        ReleasedEnd(end).attach(&mut unknown_tagged_fields);
     }
     ListOffsetsPartitionResponse {
         partition_index,

@@ -1,4 +1,4 @@
-//! Responds to a DescribeShareGroupOffsets request with the tagged field [`WAITING_RECORDS`]. Only a partition's
+//! Responds to a DescribeShareGroupOffsets request with the tagged field [`WaitingRecords`]. Only a partition's
 //! leader knows which records are acquired, wait for the retry backoff, or have failed.
 
 use ottla_coordinator::ShareKey;
@@ -9,9 +9,7 @@ use ottla_protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseGroup, DescribeShareGroupOffsetsResponsePartition,
     DescribeShareGroupOffsetsResponseTopic,
 };
-use ottla_protocol::private_tags::{
-    QUEUE_STATUS, WAITING_RECORDS, add_numbers, numbers, with_numbers,
-};
+use ottla_protocol::private_tags::{PrivateField, QueueStatus, WaitingRecords};
 use ottla_security::Resource;
 
 use super::Operation;
@@ -19,7 +17,7 @@ use crate::request::context::Context;
 use crate::share::PartitionStatus;
 
 pub(super) fn is_requested(group: &DescribeShareGroupOffsetsRequestGroup) -> bool {
-    numbers::<0>(&group.unknown_tagged_fields, WAITING_RECORDS).is_some()
+    WaitingRecords::is_in(&group.unknown_tagged_fields)
 }
 
 /// Omits the partitions that do not exist, and the topics that the user may not describe.
@@ -29,10 +27,10 @@ pub(super) fn describe(
 ) -> DescribeShareGroupOffsetsResponseGroup {
     let mut response = DescribeShareGroupOffsetsResponseGroup {
         group_id: group.group_id.clone(),
-        unknown_tagged_fields: with_numbers(WAITING_RECORDS, &[]),
         ..Default::default()
     };
-    add_numbers(&mut response.unknown_tagged_fields, QUEUE_STATUS, &[]);
+    WaitingRecords::attach_empty(&mut response.unknown_tagged_fields);
+    QueueStatus::attach_empty(&mut response.unknown_tagged_fields);
     if let Err(error) = ctx.check(Operation::Describe, Resource::Group(&group.group_id)) {
         response.error_code = error.code();
         return response;
@@ -73,20 +71,24 @@ fn fields(status: &PartitionStatus, now: Monotonic) -> UnknownTaggedFields {
     };
     let mut fields = UnknownTaggedFields::default();
     if let Some(waiting) = status.waiting {
-        let due_ms = millis(now, waiting.next_due);
-        let values = [waiting.count, waiting.first_offset, due_ms, waiting.holds_window.into()];
-        add_numbers(&mut fields, WAITING_RECORDS, &values);
+        let records = WaitingRecords {
+            count: waiting.count,
+            first_offset: waiting.first_offset,
+            due_ms: millis(now, waiting.next_due),
+            holds_window: waiting.holds_window,
+        };
+        records.attach(&mut fields);
     }
     let counts = status.failures.counts;
-    let values = [
-        status.unfinished.map_or(0, |records| records.acquired),
-        status.unfinished.map_or(0, |records| records.archiving),
-        status.unfinished.map_or(-1, |records| records.undelivered_start),
-        counts.expired_locks.cast_signed(),
-        status.failures.last_lock_expiry.map_or(-1, |expiry| millis(expiry, now)),
-        counts.dead_letters.cast_signed(),
-        counts.discarded.cast_signed(),
-    ];
-    add_numbers(&mut fields, QUEUE_STATUS, &values);
+    let queue = QueueStatus {
+        in_flight: status.unfinished.map_or(0, |records| records.acquired),
+        unwritten_dead_letters: status.unfinished.map_or(0, |records| records.archiving),
+        undelivered_start: status.unfinished.map(|records| records.undelivered_start),
+        expired_locks: counts.expired_locks.cast_signed(),
+        last_expiry_ms: status.failures.last_lock_expiry.map(|expiry| millis(expiry, now)),
+        dead_letters: counts.dead_letters.cast_signed(),
+        discarded: counts.discarded.cast_signed(),
+    };
+    queue.attach(&mut fields);
     fields
 }

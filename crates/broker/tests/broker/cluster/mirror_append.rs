@@ -6,8 +6,9 @@ use ottla_config::TopicSettings;
 use ottla_protocol::append_condition::{AppendCondition, CONDITION_FAILED, CONDITIONAL_ACKS};
 use ottla_protocol::ids::{LeaderEpoch, ProducerEpoch, ProducerId};
 use ottla_protocol::mirror::{
-    MIRROR_ACKS, MirrorCondition, MirrorState, SOURCE_KEY, STATE_KEY, WRONG_STATE, attach_log_start,
+    MIRROR_ACKS, MirrorCondition, MirrorState, SOURCE_KEY, STATE_KEY, WRONG_STATE,
 };
+use ottla_protocol::private_tags::{MirrorLogStart, PrivateField};
 use ottla_protocol::records::{BatchHeader, Compression, placeholder};
 use ottla_storage::LogSettings;
 
@@ -80,7 +81,7 @@ impl Cluster {
         entry.records = Some(Records::Bytes(batches.concat().into()));
         AppendCondition { leader_epoch: replica.leader_epoch(), log_end: replica.log_end_offset() }
             .attach(entry);
-        attach_log_start(&mut entry.unknown_tagged_fields, Offset(log_start));
+        MirrorLogStart(Offset(log_start)).attach(&mut entry.unknown_tagged_fields);
         ProduceRequest { acks: MIRROR_ACKS, timeout_ms: 1000, ..request }
     }
 

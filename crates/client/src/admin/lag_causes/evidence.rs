@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ottla_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use ottla_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
-use ottla_protocol::private_tags::{OFFSET_AGE, numbers, with_numbers};
+use ottla_protocol::private_tags::{OffsetAge, PrivateField};
 use ottla_security::Operation;
 
 use crate::admin::groups::Group;
@@ -179,13 +179,10 @@ async fn commit_history(
     cluster: &mut Cluster,
     group: &str,
 ) -> Outcome<BTreeMap<(TopicPartition, i64), Commits>> {
-    let groups = vec![OffsetFetchRequestGroup {
-        group_id: group.into(),
-        topics: None,
-        unknown_tagged_fields: with_numbers(OFFSET_AGE, &[]),
-        ..Default::default()
-    }];
-    let request = OffsetFetchRequest { groups, ..Default::default() };
+    let mut entry =
+        OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
+    OffsetAge::attach_empty(&mut entry.unknown_tagged_fields);
+    let request = OffsetFetchRequest { groups: vec![entry], ..Default::default() };
     let code =
         |response: &OffsetFetchResponse| response.groups.first().map_or(0, |it| it.error_code);
     let response = cluster
@@ -194,7 +191,7 @@ async fn commit_history(
     let topics = response.groups.iter().flat_map(|group| &group.topics);
     let ages = topics.flat_map(|topic| {
         topic.partitions.iter().filter_map(|part| {
-            let [age_ms, rate] = numbers(&part.unknown_tagged_fields, OFFSET_AGE)?;
+            let OffsetAge { age_ms, rate } = OffsetAge::read(&part.unknown_tagged_fields)?;
             Some((
                 (TopicPartition::new(&*topic.name, part.partition_index), part.committed_offset),
                 Commits { age_ms, rate: rate as f64 / 1000.0 },

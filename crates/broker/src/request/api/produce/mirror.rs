@@ -2,7 +2,8 @@
 
 use ottla_protocol::append_condition::AppendCondition;
 use ottla_protocol::messages::{ProduceRequest, ProduceResponse};
-use ottla_protocol::{ErrorCode, Records, mirror};
+use ottla_protocol::private_tags::{MirrorLogStart, PrivateField};
+use ottla_protocol::{ErrorCode, Records};
 use ottla_security::Resource;
 
 use super::{BY_ID, BatchState, DelayedProduce, Entry, Guards, RequestState, find, reject_all};
@@ -53,7 +54,8 @@ fn append_entry(
     validator: &mut BatchValidator,
     &Entry { topic, data, .. }: &Entry<'_>,
 ) -> Result<BatchState, ErrorCode> {
-    let tags = AppendCondition::of(data).zip(mirror::log_start(&data.unknown_tagged_fields));
+    let log_start = MirrorLogStart::read(&data.unknown_tagged_fields).map(|field| field.0);
+    let tags = AppendCondition::of(data).zip(log_start);
     let (condition, log_start) = tags.ok_or(ErrorCode::InvalidRequest)?;
     let partition = find(ctx, topic, data.index)?;
     let bytes = data.records.as_ref().and_then(Records::as_bytes).map_or(&[][..], |bytes| bytes);
