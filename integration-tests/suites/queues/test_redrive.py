@@ -26,7 +26,9 @@ HEADERS = [("trace", b"\xff\x00"), ("trace", b""), ("none", None)]
 
 @pytest.fixture(scope="module")
 def bootstrap():
+    # Some records are dated 1970, so a time limit would delete them.
     return Broker(settings={"offsets.topic.num.partitions": "1", "share.coordinator.state.topic.num.partitions": "1",
+                            "log.retention.ms": "-1",
                             "group.share.heartbeat.interval.ms": "500", "group.share.min.heartbeat.interval.ms": "500"}).start().address
 
 

@@ -1,6 +1,7 @@
 """A share group as a work queue, with unmodified Java and librdkafka workers, and as its operator sees it."""
 
 import random
+import time
 import urllib.request
 
 import pytest
@@ -17,6 +18,7 @@ pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("queue-worker"), pyt
 
 DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
 LOCK_DURATION = "share.record.lock.duration.ms"
+HOUR_MS = 3_600_000
 
 
 @pytest.fixture(scope="module")
@@ -85,7 +87,9 @@ def test_a_record_that_is_compressed_again_arrives_unchanged(broker, client, cod
 
 def test_a_queue_shows_its_tasks_and_its_failures(broker):
     queue = Queue(broker.address, "shown", {"ottla.share.retry.backoff.ms": "900000", "ottla.share.acquire.mode": "record_limit"})
-    produce(broker.address, queue.topic, [{"value": value, "timestamp": 1000} for value in (b"ok", b"wait", b"bad")])
+    # The tasks are old, but within the topic's retention.
+    written_ms = int(time.time() * 1000) - HOUR_MS
+    produce(broker.address, queue.topic, [{"value": value, "timestamp": written_ms} for value in (b"ok", b"wait", b"bad")])
     seen = []
 
     def verdict(message):
@@ -98,12 +102,12 @@ def test_a_queue_shows_its_tasks_and_its_failures(broker):
     queue.work(verdict, lambda: len(seen) == 3, {"max.poll.records": 1})
     # Only this one delivery gets a short lock, so that a busy machine lets no other expire.
     queue.configure({LOCK_DURATION: "1000"})
-    produce(broker.address, queue.topic, [{"value": b"slow", "timestamp": 1000}])
+    produce(broker.address, queue.topic, [{"value": b"slow", "timestamp": written_ms}])
     queue.work(verdict, lambda: len(seen) == 5, {"max.poll.records": 1})
     assert seen == [b"ok", b"wait", b"bad", b"slow", b"slow"]
     eventually("the finished tasks", lambda: describe(queue)["lag"], 1)
     group = describe(queue)
-    assert group["queue"].pop("oldest_ms") > 10**12
+    assert HOUR_MS < group["queue"].pop("oldest_ms") < 2 * HOUR_MS
     assert group["queue"] == {"in_flight": 0, "waiting": 1, "expired_locks": 1, "dead_letters": 1, "discarded": 0,
                               "dead_letter_topic": queue.dead_letters, "dead_letter_problem": None}
     assert (group["partitions"][0]["committed"], [cause["cause"] for cause in group["causes"]][:2]) == (1, ["locks", "backoff"])
