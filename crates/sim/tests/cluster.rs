@@ -109,6 +109,13 @@ fn a_silent_broker_is_fenced_early() {
     assert!(seeds.any(|seed| simulate(seed, &Options::default()).fast_failovers > 0));
 }
 
+/// All controllers restart, and the new leader gets a forwarded request before it has loaded the ACLs.
+#[test]
+fn a_controller_denies_no_request_while_it_loads_the_acls() {
+    let failure = run(2_526_922_648_220, &Options::default()).err();
+    assert_eq!(failure.map(|failure| failure.to_string()), None);
+}
+
 #[test]
 fn clusters_at_the_levels_of_kafka_3_9_pass() {
     run_seeds(0..12, &Options { is_3_9: true, ..Options::default() });

@@ -94,7 +94,7 @@ impl ApiHandler for Envelope {
         }
         match unwrap_request(ctx, request) {
             // Fail the Envelope itself: only then does the forwarding broker look for the active controller.
-            Ok(_) if !is_from_console(ctx) && !ctx.quorum.is_leading() => {
+            Ok((inner, _)) if !is_from_console(ctx) && !is_ready_controller(ctx, &inner) => {
                 Reply::Now(error_response(ErrorCode::NotController))
             }
             Ok((inner, body)) => inner.run(ctx, body),
@@ -109,6 +109,14 @@ impl ApiHandler for Envelope {
     ) -> Option<EnvelopeResponse> {
         (!is_on_client_listener(ctx)).then(|| error_response(error))
     }
+}
+
+/// Whether this node is the active controller, and can authorize the forwarded request. A restarted node can win an
+/// election before it has loaded the ACLs. It would then deny the request, which the client does not retry.
+fn is_ready_controller(ctx: &Context<'_>, inner: &Inner) -> bool {
+    let can_authorize = ctx.security.is_unrestricted(&inner.connection.principal)
+        || ctx.security.is_current(ctx.quorum, &ctx.image);
+    ctx.quorum.is_leading() && can_authorize
 }
 
 fn is_on_client_listener(ctx: &Context<'_>) -> bool {
