@@ -571,7 +571,7 @@ pub(crate) struct GroupPartition {
     pub(crate) deliveries: Option<Deliveries>,
 }
 
-/// What a partition's leader reports on a share group.
+/// A partition leader's report on a share group.
 #[derive(Debug, Serialize)]
 pub(crate) struct Deliveries {
     pub(crate) in_flight: i64,

@@ -17,7 +17,7 @@ use crate::selection::pattern_of;
 use crate::store::Store;
 use crate::topics::Origin;
 
-/// What a command's selection covers beyond the topics of its inventory.
+/// The findings about a command's selection that its inventory of topics does not show.
 #[derive(Debug, Default, Serialize)]
 pub struct Coverage {
     /// The source's topics that have no mirror topic; empty without the source.
@@ -40,7 +40,7 @@ pub struct MissingTopic {
     pub(crate) is_new: bool,
 }
 
-/// What the mirrors of one source select.
+/// The selections of the mirrors of one source.
 struct Mirrors {
     selections: Vec<TopicSelection>,
     rejected: BTreeSet<String>,

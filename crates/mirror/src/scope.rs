@@ -33,7 +33,7 @@ pub(crate) struct Scope {
     pub(crate) names: BTreeSet<String>,
     /// The first selected topics of the source that the mirror fails to copy.
     pub(crate) rejected: BTreeSet<String>,
-    /// What the source's ACLs may hide from the mirror.
+    /// Warnings that the source's ACLs may hide topics or groups from the mirror.
     pub(crate) warnings: Vec<String>,
 }
 

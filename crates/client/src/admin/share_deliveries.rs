@@ -1,4 +1,4 @@
-//! What the partition leaders report on a share group's deliveries. Apache Kafka and earlier releases report nothing.
+//! The partition leaders' reports on a share group's deliveries. Apache Kafka and earlier releases report nothing.
 
 use std::collections::BTreeMap;
 

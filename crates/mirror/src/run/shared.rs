@@ -28,7 +28,7 @@ pub(super) struct Shared {
     pub(super) options: Options,
     /// The owner's name in this instance's checkpoints.
     pub(super) id: String,
-    /// What this instance stores about its selection.
+    /// The record of its selection that this instance stores.
     pub(super) scope: RefCell<Scope>,
     /// The selected topics that the mirror has created. `None` is one that is promoted, or being promoted.
     pub(super) topics: RefCell<BTreeMap<String, Option<Topic>>>,

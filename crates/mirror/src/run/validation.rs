@@ -7,7 +7,7 @@
 
 use super::shared::{Shared, Topic};
 
-/// What the partitions of one topic say about their source.
+/// The evidence that the partitions of one topic give about their source.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Validation {
     /// Each partition without a gap has been validated at this time or later. `None` if one has never been

@@ -28,11 +28,11 @@ pub struct Expiry {
     pub not_after: i64,
     /// The validity period.
     pub lifetime: Lifetime,
-    /// Who needs the certificate.
+    /// The party that needs the certificate.
     pub need: Need,
 }
 
-/// Who rejects a connection once a certificate has expired.
+/// The party that rejects a connection once a certificate has expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
     /// Every peer.

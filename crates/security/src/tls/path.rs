@@ -33,7 +33,7 @@ pub(super) struct Trust {
 /// How much of a peer's certificates a check covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// What a handshake checks.
+    /// All checks of a handshake.
     Everything,
     /// Everything but the leaf's usage.
     Chain,

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-/// What the latest full handshake showed about the servers' `ssl.client.auth`.
+/// The servers' `ssl.client.auth`, as the latest full handshake showed it.
 #[derive(Debug, Default)]
 pub struct CertificateRequests {
     /// The requests of handshakes that have not reached the verifier yet. In TLS 1.2 and 1.3, `rustls`

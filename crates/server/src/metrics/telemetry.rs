@@ -27,7 +27,7 @@ struct PushedMetrics {
     written: BTreeSet<Series>,
 }
 
-/// What Prometheus distinguishes series by. The client instance id determines the other [`CLIENT_LABELS`].
+/// The identity of a series in Prometheus. The client instance id determines the other [`CLIENT_LABELS`].
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Series {
     client: Uuid,

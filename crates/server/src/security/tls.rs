@@ -40,7 +40,7 @@ pub(crate) struct TlsKeys {
     standing: Mutex<Standing>,
 }
 
-/// What the checks need to know about the node's place in the cluster.
+/// The facts about the node's place in the cluster that the checks need.
 #[derive(Clone, Copy, Default)]
 struct Standing {
     peers: Peers,

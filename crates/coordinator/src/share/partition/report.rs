@@ -1,4 +1,4 @@
-//! What a share partition reports to operators: its unfinished records, and the deliveries that have failed.
+//! A share partition's report to operators: its unfinished records, and the deliveries that have failed.
 
 use super::SharePartition;
 use super::ranges::Range;

@@ -22,7 +22,7 @@ pub(super) struct Originals {
     is_readable: BTreeMap<String, bool>,
 }
 
-/// What an origin has at one offset.
+/// The content of an origin at one offset.
 pub(super) enum Original {
     Record(Record<'static>, Visibility),
     Marker(Timestamp),

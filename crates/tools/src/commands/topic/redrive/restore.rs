@@ -13,7 +13,7 @@ use super::originals::{Original, Visibility};
 /// `--trust-offsets` then overrides this.
 const CLOCK_SKEW_MS: i64 = 1000;
 
-/// What a dead letter stands for.
+/// The meaning of a dead letter for the redrive.
 pub(super) enum Verdict {
     Record(Restored),
     /// Kafka and earlier releases write dead letters for transaction markers.
