@@ -1,7 +1,7 @@
 //! Shows that a run has reached a scenario, by the message that a broker logs in it.
 //!
-//! Any change to the simulation or to the broker's scheduling changes what a seed does. A regression test that pins a
-//! seed must therefore check that the seed still leads to its bug.
+//! Any change to the simulation or to the broker's scheduling changes what a seed does. `ottla-sim --find` then
+//! searches for another seed that reaches the scenario.
 
 use std::collections::BTreeSet;
 use std::io;

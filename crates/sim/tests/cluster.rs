@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ottla_sim::cluster::{
-    FIRST_BUSY_SEED, FaultKind, Mutation, Operation, Options, Outcome, Report, has_rejected_node,
-    run, simulate, tests_fast_failover, tests_frozen_leader,
+    FIRST_BUSY_SEED, FaultKind, Mutation, Operation, Options, Outcome, has_rejected_node, run,
+    simulate, tests_fast_failover, tests_frozen_leader,
 };
-use ottla_sim::{
-    Counts, Coverage, Mutation as Defect, TieredCounts, ViolationKind as Kind, scenario,
-};
+use ottla_sim::{Counts, Coverage, Mutation as Defect, TieredCounts, ViolationKind as Kind};
 
 /// The most seeds that are tried with a defect.
 const TRIES: u64 = 1000;
@@ -109,13 +107,6 @@ fn a_silent_broker_is_fenced_early() {
     assert!(seeds.any(|seed| simulate(seed, &Options::default()).fast_failovers > 0));
 }
 
-/// All controllers restart, and the new leader gets a forwarded request before it has loaded the ACLs.
-#[test]
-fn a_controller_denies_no_request_while_it_loads_the_acls() {
-    let failure = run(2_526_922_648_220, &Options::default()).err();
-    assert_eq!(failure.map(|failure| failure.to_string()), None);
-}
-
 #[test]
 fn clusters_at_the_levels_of_kafka_3_9_pass() {
     run_seeds(0..12, &Options { is_3_9: true, ..Options::default() });
@@ -192,58 +183,6 @@ fn busy_clusters_meet_the_deadline_of_every_operation() {
 fn a_busy_seed_interleaves_its_jobs_in_the_same_way_again() {
     let [first, again] = [(); 2].map(|()| run(FIRST_BUSY_SEED + 13, &Options::default()));
     assert_eq!(first.unwrap(), again.unwrap());
-}
-
-/// Asserts that a pinned seed passes, and that a broker logs `message` in it, which marks the test's scenario.
-#[track_caller]
-fn assert_passes_through(message: &str, seed: u64, options: &Options) -> Report {
-    let (report, found) = scenario::logged(&[message.to_owned()], || simulate(seed, options));
-    assert_eq!(report.result.as_ref().err().map(ToString::to_string), None);
-    let profile = if options.is_tiered { "--tiered" } else { "--cluster" };
-    assert!(
-        found.contains(message),
-        "seed {seed} no longer reaches its scenario; pin one that \
-         `ottla-sim {profile} --random --minutes 10 --find {message:?}` prints"
-    );
-    report
-}
-
-fn tiered() -> Options {
-    Options { is_tiered: true, ..Options::default() }
-}
-
-#[test]
-fn an_election_does_not_prolong_the_wait_of_an_empty_tiered_partition() {
-    for seed in [700_882_388_732, 28_002_458_975] {
-        assert_passes_through("began under an earlier leader", seed, &tiered());
-    }
-}
-
-#[test]
-fn an_interrupted_copy_outlives_a_replacement_that_went_to_another_store() {
-    let report = assert_passes_through("keeping a replaced copy", 672_851_334_241, &tiered());
-    assert!(report.tiered.wrong_stores > 0, "no broker had another store");
-}
-
-#[test]
-fn a_repair_does_not_lower_the_log_start_offset_that_consumers_see() {
-    assert_passes_through("until a repair ends", 909_407_915_921, &tiered());
-}
-
-#[test]
-fn a_voter_fetches_again_from_a_leader_whose_hung_disk_blocks_its_votes() {
-    let report = assert_passes_through("again after a rejected pre-vote", 146, &Options::default());
-    assert!(report.faults.contains_key(&FaultKind::HungDisk), "no disk hung");
-}
-
-#[test]
-fn a_controller_with_a_hung_disk_resigns_after_the_other_voters_have_replaced_it() {
-    assert_passes_through("resigning as the active controller", 542, &Options::default());
-}
-
-#[test]
-fn near_brokers_keep_their_sessions_while_the_refusals_of_distant_ones_are_in_flight() {
-    assert_passes_through("awaiting other probes", 2_480_817_646_707, &Options::default());
 }
 
 #[test]

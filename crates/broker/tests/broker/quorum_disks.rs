@@ -1,10 +1,11 @@
-//! Three controllers, one of which has a full or hung disk or loses its connection.
+//! Three controllers with full or hung disks, lost connections or late metadata.
 
 use std::sync::{Arc, OnceLock};
 
-use ottla_broker::jobs::JobQueue;
-use ottla_broker::{Call, CallError, TrafficClass};
-use ottla_protocol::frame::encode_request;
+use ottla_broker::jobs::{Job, JobQueue};
+use ottla_broker::{Call, CallError, ForwardedClient, TrafficClass};
+use ottla_protocol::frame::{decode_response, encode_request};
+use ottla_protocol::ids::BrokerId;
 use ottla_protocol::{ErrorCode, messages as m};
 use ottla_test_node::node::{Client, Node, formatted_for};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
@@ -24,8 +25,12 @@ struct Controllers {
     in_flight: Vec<Exchange>,
     /// The node that runs no jobs, as if the first one were stuck in an fsync.
     hung: Option<usize>,
+    /// The node to which, and from which, connections are refused.
+    isolated: Option<usize>,
     /// Whether connections for election requests are refused.
     refuses_votes: bool,
+    /// The jobs that would publish metadata, by node, while they are withheld.
+    unpublished: Option<Vec<(usize, Job)>>,
 }
 
 impl Controllers {
@@ -35,6 +40,13 @@ impl Controllers {
 
     /// With an interval of 0, an idle leader appends and syncs nothing.
     fn start_with_idle_interval(interval_ms: &str) -> Self {
+        let mut controllers = Self::prepare(&[("metadata.max.idle.interval.ms", interval_ms)]);
+        controllers.run(2);
+        controllers
+    }
+
+    /// Returns controllers that have not begun an election yet.
+    fn prepare(overrides: &[(&str, &str)]) -> Self {
         let disks: Vec<_> = (0..3).map(|id| formatted_for(id, true)).collect();
         let start = |(id, disk): (usize, _)| {
             let (id, listener) = (id.to_string(), format!("CONTROLLER://localhost:900{id}"));
@@ -44,15 +56,19 @@ impl Controllers {
                 ("listeners", &listener),
                 ("advertised.listeners", &listener),
                 ("controller.quorum.voters", VOTERS),
-                ("metadata.max.idle.interval.ms", interval_ms),
             ];
-            Node::prepare(disk, &settings, usize::MAX).unwrap().0
+            Node::prepare(disk, &[&settings, overrides].concat(), usize::MAX).unwrap().0
         };
         let nodes = disks.iter().enumerate().map(start).collect();
-        let mut controllers =
-            Self { nodes, disks, in_flight: Vec::new(), hung: None, refuses_votes: false };
-        controllers.run(2);
-        controllers
+        Self {
+            nodes,
+            disks,
+            in_flight: Vec::new(),
+            hung: None,
+            isolated: None,
+            refuses_votes: false,
+            unpublished: None,
+        }
     }
 
     fn run(&mut self, seconds: u32) {
@@ -77,15 +93,22 @@ impl Controllers {
         let node = &self.nodes[from];
         node.world.advance(10);
         node.broker.tick();
-        if self.hung != Some(from) {
-            node.run_jobs();
+        while self.hung != Some(from)
+            && let Some(job) = node.world.next_job()
+        {
+            match &mut self.unpublished {
+                Some(withheld) if job.queue() == JobQueue::Metadata => withheld.push((from, job)),
+                _ => node.broker.run(job),
+            }
         }
         for call in node.world.take_calls() {
-            if self.refuses_votes && call.line == TrafficClass::Quorum {
+            let to = usize::from(call.to.port - 9000);
+            let is_refused_vote = self.refuses_votes && call.line == TrafficClass::Quorum;
+            if is_refused_vote || self.isolated == Some(from) || self.isolated == Some(to) {
                 call.complete(&node.broker, Err(CallError::Refused("refused".into())));
                 continue;
             }
-            let mut client = self.nodes[usize::from(call.to.port - 9000)].connect_controller();
+            let mut client = self.nodes[to].connect_controller();
             client.connection.frame(call.frame.slice(4..), node.broker.env().now());
             self.in_flight.push(Exchange { from, client, call });
         }
@@ -154,6 +177,53 @@ fn a_leader_whose_jobs_hang_before_any_sync_resigns() {
     controllers.hung = Some(hung);
     controllers.run(10);
     assert_ne!(controllers.leader_known_to((hung + 1) % 3), hung);
+}
+
+/// The check of the majority is one of the jobs that hang.
+#[test]
+fn a_hung_leader_resigns_after_the_other_voters_have_replaced_it() {
+    let mut controllers = Controllers::start();
+    let hung = controllers.leader_known_to(0);
+    controllers.hung = Some(hung);
+    controllers.isolated = Some(hung);
+    controllers.run(10);
+    assert_ne!(controllers.leader_known_to((hung + 1) % 3), hung);
+    assert_eq!(controllers.nodes[hung].broker.quorum.leader_address(), None);
+}
+
+/// A client does not retry a denied request, but a broker retries an Envelope that fails with NOT_CONTROLLER.
+#[test]
+fn a_controller_denies_no_forwarded_request_while_it_loads_the_acls() {
+    let mut controllers = Controllers::prepare(&[
+        crate::security::AUTHORIZER,
+        ("super.users", "User:ANONYMOUS"),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ]);
+    controllers.unpublished = Some(Vec::new());
+    controllers.run(2);
+    let leader = controllers.leader_known_to(0);
+    let forward = |controllers: &Controllers| {
+        let alice = ForwardedClient {
+            principal: "User:alice".into(),
+            is_by_token: false,
+            address: [127, 0, 0, 1].into(),
+        };
+        let request = encode_request(0, 1, None, &m::ListPartitionReassignmentsRequest::default());
+        let envelope = alice.envelope(BrokerId(4), request.unwrap().bytes.slice(4..)).unwrap();
+        let node = &controllers.nodes[leader];
+        let mut broker = node.connect_controller();
+        broker.send(node, envelope.slice(4..));
+        decode_response::<m::EnvelopeRequest>(broker.response().unwrap().slice(4..), 0).unwrap().1
+    };
+    assert_eq!(forward(&controllers).error_code, ErrorCode::NotController.code());
+
+    for (id, job) in controllers.unpublished.take().unwrap() {
+        controllers.nodes[id].broker.run(job);
+    }
+    controllers.run(1);
+    let inner = forward(&controllers).response_data.unwrap();
+    let (_, response) = decode_response::<m::ListPartitionReassignmentsRequest>(inner, 0).unwrap();
+    assert_eq!(response.error_code, ErrorCode::None.code());
 }
 
 /// The activation aborts a metadata transaction that the previous leader left open.

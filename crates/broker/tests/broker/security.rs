@@ -19,7 +19,7 @@ use ottla_security::sasl::client::{Client as SaslClient, Credentials};
 use ottla_security::sasl::{Hash, Mechanism};
 use ottla_test_node::node::{Client, Node, formatted};
 
-const AUTHORIZER: (&str, &str) =
+pub(crate) const AUTHORIZER: (&str, &str) =
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
 pub(crate) const SETTINGS: [(&str, &str); 2] = [AUTHORIZER, ("super.users", "User:admin")];
 

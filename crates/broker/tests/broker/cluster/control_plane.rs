@@ -25,6 +25,28 @@ fn a_listener_that_was_never_reached_does_not_fence_its_broker() {
     assert_eq!([leader, 4].map(|id| image.is_alive(BrokerId(id))), [false, true]);
 }
 
+/// A proxy fails, and breaks all connections at once. Brokers 3 to 5 look connected for another 300 ms.
+#[test]
+fn a_near_broker_keeps_its_session_while_the_refusals_of_distant_ones_are_in_flight() {
+    let mut cluster = Cluster::start(5);
+    cluster.run_for(1000);
+    cluster.holds = |_, _| true;
+    cluster.close_connections_from(2);
+    for _ in 0..30 {
+        cluster.step(10);
+        let near: Vec<_> = cluster.held.extract_if(.., |(_, call)| call.to.port == 9020).collect();
+        for (from, call) in near {
+            call.complete(&cluster.node(from).broker, Err(CallError::Refused("refused".into())));
+        }
+    }
+    (3..=5).for_each(|id| cluster.close_connections_from(id));
+    for _ in 0..50 {
+        cluster.fail_held(CallError::Refused);
+        cluster.step(10);
+    }
+    assert_eq!([2, 3, 4, 5].map(|id| cluster.is_fenced(id)), [false; 4]);
+}
+
 #[test]
 fn heartbeats_have_their_own_connection_and_time_out_within_the_session() {
     let mut cluster = Cluster::start(2);

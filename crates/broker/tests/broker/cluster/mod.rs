@@ -270,20 +270,25 @@ impl Cluster {
     fn kill(&mut self, id: i32) {
         let at = id as usize - 1;
         self.nodes[at] = None;
-        for carried in [&mut self.carried, &mut self.answered] {
-            for gone in carried.extract_if(.., |carried| carried.from == at) {
-                // Its connections are closed.
-                if let Some(target) = &self.nodes[gone.to] {
-                    gone.client.connection.closed(target.broker.env().now());
-                }
-            }
-        }
+        self.close_connections_from(id);
         self.answered.retain(|carried| carried.to != at);
         let lost: Vec<_> = self.carried.extract_if(.., |carried| carried.to == at).collect();
         for mut carried in lost {
             let broker = &self.nodes[carried.from].as_ref().unwrap().broker;
             let call = carried.call.take().unwrap();
             call.complete(broker, Err(CallError::Disconnected("the connection broke".to_owned())));
+        }
+    }
+
+    /// The other nodes see the connections that this node has opened as closed.
+    fn close_connections_from(&mut self, id: i32) {
+        let at = id as usize - 1;
+        for carried in [&mut self.carried, &mut self.answered] {
+            for gone in carried.extract_if(.., |carried| carried.from == at) {
+                if let Some(target) = &self.nodes[gone.to] {
+                    gone.client.connection.closed(target.broker.env().now());
+                }
+            }
         }
     }
 

@@ -63,8 +63,7 @@ impl Cluster {
         [1, 2, 3].map(start)
     }
 
-    /// Asserts that a Fetch at `offset` begins with that offset's record.
-    fn assert_readable(&mut self, offset: i64) {
+    fn fetch_events(&mut self, offset: i64) -> m::fetch_response::PartitionData {
         let partition = FetchPartition {
             fetch_offset: offset,
             partition_max_bytes: 1 << 20,
@@ -78,8 +77,12 @@ impl Cluster {
             topics: vec![topic],
             ..Default::default()
         };
-        let response = self.ask(1, 12, &request).unwrap();
-        let read = &response.responses[0].partitions[0];
+        self.ask(1, 12, &request).unwrap().responses.remove(0).partitions.remove(0)
+    }
+
+    /// Asserts that a Fetch at `offset` begins with that offset's record.
+    fn assert_readable(&mut self, offset: i64) {
+        let read = self.fetch_events(offset);
         let Some(Records::Bytes(bytes)) = &read.records else { panic!("{offset}: {read:?}") };
         let batch = batches(bytes).next().unwrap_or_else(|| panic!("{offset}: {read:?}")).unwrap();
         assert_eq!(batch.header().base_offset.0, offset);
@@ -142,6 +145,60 @@ fn a_follower_regains_the_leader_epochs_from_its_log_start_offset() {
     follower.update_log(|log, _| log.replace_lineage(from_local_start)).unwrap();
     assert_ne!(epochs(), whole);
     cluster.until(|_| epochs() == whole, "repaired");
+}
+
+/// An empty leader rejects records for 30 s without the remote log metadata, because they may reuse offsets.
+#[test]
+fn an_election_does_not_prolong_the_wait_of_an_empty_partition() {
+    const METADATA: &str = ottla_config::REMOTE_LOG_METADATA_TOPIC;
+    let mut cluster = Cluster::stopped(4, 1);
+    cluster.store = Some(Arc::default());
+    for id in 1..=4 {
+        cluster.overrides.extend(SETTINGS.map(|(key, value)| (id, key, value)));
+        cluster.start_node(id);
+    }
+    cluster.create(TOPIC.1, &[2, 3]);
+    cluster.configure(TOPIC, &[("remote.storage.enable", "true")]);
+    cluster.until(|it| it.node(1).broker.image().topic(METADATA).is_some(), "tiered");
+    cluster.begin_reassignment(METADATA, &[4], true);
+    cluster.until(|it| it.replicas(METADATA) == [4], "done with the reassignment");
+    cluster.kill(2);
+    cluster.until(|it| it.leader(TOPIC.1) == 3, "led by broker 3");
+    cluster.kill(4);
+    cluster.until(|it| it.leader(METADATA) == -1, "without the remote log metadata");
+    cluster.start_node(2);
+    cluster.until(|it| it.isr(TOPIC.1).len() == 2, "in sync");
+
+    cluster.run_for(20_000);
+    cluster.kill(3);
+    cluster.until(|it| it.leader(TOPIC.1) == 2, "led by broker 2");
+    cluster.run_for(1000);
+    let (error_code, _) = cluster.produce(2, TOPIC.1, "early").unwrap();
+    assert_ne!(error_code, 0);
+    cluster.run_for(10_000);
+    assert_eq!(cluster.produce(2, TOPIC.1, "on time"), Some((0, 0)));
+}
+
+/// Lost local files have raised the log start offset above the remote records. A consumer must not skip them.
+#[test]
+fn a_repair_does_not_lower_the_log_start_offset_that_consumers_see() {
+    let mut cluster = Cluster::start_tiered(&Arc::default());
+    let raise = |log: &mut ottla_storage::Log, _| {
+        assert!(log.increase_log_start_offset(Offset(2)));
+        log.remember_remote_start(Offset(0))
+    };
+    cluster.replica(1, TOPIC.1).update_log(raise).unwrap();
+
+    let earliest = ListOffsetsPartition { timestamp: -2, ..Default::default() };
+    let topic =
+        ListOffsetsTopic { name: TOPIC.1.into(), partitions: vec![earliest], ..Default::default() };
+    let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+    assert_eq!(cluster.ask(1, 5, &request).unwrap().topics[0].partitions[0].offset, 0);
+    assert_eq!(cluster.fetch_events(4).log_start_offset, 0);
+    assert_eq!(cluster.log_start(1, TOPIC.1), 2, "the repair ended before the requests");
+
+    cluster.until(|it| it.log_start(1, TOPIC.1) == 0, "repaired");
+    cluster.assert_readable(0);
 }
 
 #[test]
