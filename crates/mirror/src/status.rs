@@ -259,3 +259,41 @@ fn explain_transaction(name: &TopicPartition, checkpoint: &Checkpoint) -> String
          {offset} -b SOURCE` as an administrator, which discards its records"
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkpoint::Cause;
+
+    #[test]
+    fn a_partition_is_mirroring_only_while_a_healthy_mirror_holds_its_lease() {
+        const NOW_MS: i64 = 10_000_000;
+        let healthy = Checkpoint {
+            owner: "instance".to_owned(),
+            written_ms: NOW_MS,
+            healthy_ms: NOW_MS,
+            lease_ms: 1000,
+            source_end: Some(0),
+            ..Checkpoint::default()
+        };
+        let stop = Some(Cause::SourceTruncated.with("evidence"));
+        for (row, checkpoint, expected) in [
+            ("healthy", healthy.clone(), State::Mirroring),
+            ("stopped", Checkpoint { stop, is_excluded: true, ..healthy.clone() }, State::Stopped),
+            ("excluded", Checkpoint { is_excluded: true, ..healthy.clone() }, State::Stalled),
+            ("no owner", Checkpoint { owner: String::new(), ..healthy.clone() }, State::Stalled),
+            (
+                "expired",
+                Checkpoint { written_ms: NOW_MS - 1000, ..healthy.clone() },
+                State::Stalled,
+            ),
+            ("failing", Checkpoint { healthy_ms: 0, ..healthy.clone() }, State::Failing),
+        ] {
+            let name = TopicPartition::new("t", 0);
+            let phase = Phase::Mirror(MirrorState::Active);
+            let (state, message) = explain(&name, &phase, &checkpoint, NOW_MS);
+            assert_eq!(state, expected, "{row}");
+            assert_eq!(message.is_none(), expected == State::Mirroring, "{row}");
+        }
+    }
+}
