@@ -141,4 +141,28 @@ mod tests {
         }
         assert_eq!(shown(&"a ".repeat(1000)).len(), MESSAGE_CHARS_MAX + 3);
     }
+
+    #[test]
+    fn the_text_of_a_library_error_decides_its_kind() {
+        for (text, is_not_found, expected) in [
+            ("Server returned non-2xx status code: 403 Forbidden: ", false, StoreErrorKind::Denied),
+            (
+                "Server returned non-2xx status code: 404 Not Found: ",
+                true,
+                StoreErrorKind::NotFound,
+            ),
+            ("Server returned non-2xx status code: 503 Busy: ", true, StoreErrorKind::Unavailable),
+            ("The specified container does not exist.", true, StoreErrorKind::NoBucket),
+            ("The specified blob does not exist.", true, StoreErrorKind::NotFound),
+            ("Forbidden (code: 403)", false, StoreErrorKind::Denied),
+            ("Server Busy (code: 503)", false, StoreErrorKind::Unavailable),
+        ] {
+            let error = if is_not_found {
+                object_store::Error::NotFound { path: "key".to_owned(), source: text.into() }
+            } else {
+                object_store::Error::Generic { store: "test", source: text.into() }
+            };
+            assert_eq!(classify(&error).kind, expected, "{text}");
+        }
+    }
 }
