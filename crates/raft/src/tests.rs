@@ -889,3 +889,30 @@ fn an_observer_without_a_leader_grants_a_pre_vote_but_keeps_its_epoch() {
     assert_eq!((result.granted, result.epoch, stored), (true, LeaderEpoch(103), None));
     assert_eq!(quorum.leader().1, LeaderEpoch(4));
 }
+
+#[test]
+fn an_invalid_voter_change_is_rejected_with_its_reason() {
+    let voter = |id: i32| voters(&[id]).get(BrokerId(id)).unwrap().clone();
+    let mut static_quorum = quorum(VoterSource::Static(voters(&[1])), 1, 0);
+    assert_eq!(static_quorum.change_voters(VoterChange::Free), Err(VoterChangeError::NotLeader));
+    elect(&mut static_quorum);
+    static_quorum.step(Input::Flushed { end: Offset(1) }, at(1)).unwrap();
+    assert_eq!(
+        static_quorum.change_voters(VoterChange::Add(voter(2))),
+        Err(VoterChangeError::Fixed)
+    );
+
+    let mut quorum = leader();
+    assert_eq!(quorum.change_voters(VoterChange::Remove(ME)), Err(VoterChangeError::Last(ME.id)));
+    quorum.change_voters(VoterChange::Add(voter(2))).unwrap();
+    quorum.step(Input::Written, at(2)).unwrap();
+    for (change, want) in [
+        (VoterChange::Add(voter(2)), VoterChangeError::Duplicate(BrokerId(2))),
+        (VoterChange::Remove(NON_VOTER), VoterChangeError::Unknown(NON_VOTER.id)),
+        (VoterChange::Update(voter(3)), VoterChangeError::Unknown(BrokerId(3))),
+        (VoterChange::Add(voter(3)), VoterChangeError::InFlight),
+        (VoterChange::Remove(ME), VoterChangeError::InFlight),
+    ] {
+        assert_eq!(quorum.change_voters(change.clone()), Err(want), "{change:?}");
+    }
+}
