@@ -1,7 +1,7 @@
 //! The background verification of stored batches.
 
 use ottla_protocol::ids::Offset;
-use ottla_storage::{Log, ScrubStart, SegmentScrub};
+use ottla_storage::{Log, Recheck, ScrubStart, SegmentScrub};
 use ottla_testkit::MemDisk;
 
 use crate::common::*;
@@ -55,4 +55,21 @@ fn verification_reports_the_batch_with_a_corrupt_base_offset_and_no_adjacent_bat
         assert_eq!(affected, (Offset(2), Offset(2)), "base offset {base}");
         assert_eq!(scrub.step(u64::MAX).1, None, "base offset {base}");
     }
+}
+
+#[test]
+fn a_recheck_confirms_corruption_only_in_an_unchanged_log() {
+    let mut third = placed(2, "v");
+    third[30] ^= 1;
+    let mut log = log_with(&third);
+    let corrupt = begin(&log).step(u64::MAX).1.unwrap();
+    let location = corrupt.location;
+    assert_eq!(begin(&log).recheck(location), Recheck::Corrupt(corrupt));
+
+    let repaired = log_with(&placed(2, "v"));
+    assert_eq!(begin(&repaired).recheck(location), Recheck::Gone);
+
+    let before_truncation = begin(&log);
+    log.truncate_to(Offset(1)).unwrap();
+    assert_eq!(before_truncation.recheck(location), Recheck::Unknown);
 }
