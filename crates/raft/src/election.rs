@@ -157,7 +157,8 @@ impl Quorum {
                 || self.last_epoch >= self.state.epoch;
             let to = ReplicaKey { id, directory_id: Uuid::ZERO };
             self.last_request += 1;
-            let (number, ask) = (self.last_request, self.vote_request(pre_vote, to));
+            let number = self.last_request;
+            let ask = self.vote_request(pre_vote, to);
             out.push(Action::Ask(OutboundRequest { number, to, address, ask }));
         }
     }
@@ -171,7 +172,8 @@ impl Quorum {
     /// Schedules an election shortly, because no live leader is known. The delay grows with the
     /// voter's rank by id, to avoid split votes.
     pub(crate) fn schedule_election(&mut self, now: Now) {
-        let (me, leader) = (self.config.replica.id, self.state.leader);
+        let me = self.config.replica.id;
+        let leader = self.state.leader;
         let others = self.voter_set().iter().map(|voter| voter.key.id);
         let before = others.filter(|id| *id < me && Some(*id) != leader).count();
         let rank = u32::try_from(before).unwrap_or(u32::MAX).min(8);
@@ -231,7 +233,8 @@ impl Quorum {
                 return self.follow_reported_leader(&response, now);
             }
             self.record_vote(number, from, false, now, out);
-            if let Some(leader) = response.leader.filter(|_| matches!(self.role, Role::Follower)) {
+            let is_round_lost = matches!(self.role, Role::Follower);
+            if is_round_lost && let Some(leader) = response.leader {
                 self.become_follower(leader, response.address, now);
             }
             return;
@@ -321,16 +324,7 @@ impl Quorum {
         now: Now,
         out: &mut Vec<Action>,
     ) -> VoteResult {
-        let has_invalid_epoch = if request.pre_vote {
-            request.last_epoch > request.epoch
-        } else {
-            request.last_epoch >= request.epoch
-        };
-        let rejection = match self.check_sender(request.candidate.id, request.epoch) {
-            Err(Rejection::OldEpoch) => Some(Rejection::OldEpoch),
-            _ if has_invalid_epoch || request.epoch > EPOCH_MAX => Some(Rejection::Invalid),
-            checked => checked.err(),
-        };
+        let rejection = self.validate_vote_request(request).err();
         if rejection.is_some() || matches!(self.role, Role::Stopped | Role::New) {
             return VoteResult { refused: rejection, ..self.denied_vote() };
         }
@@ -344,9 +338,8 @@ impl Quorum {
                 // The sole voter stays the leader by moving to an epoch above the request's epoch.
                 // It still responds as an unattached voter in the request's epoch would.
                 self.bump_epoch(request.epoch, out);
-                let (leader, epoch) = (None, request.epoch);
                 let granted = refused.is_none() && is_log_up_to_date;
-                return VoteResult { refused, leader, epoch, granted };
+                return VoteResult { refused, leader: None, epoch: request.epoch, granted };
             }
             // Also for a candidate that is no longer a voter: it cannot fetch from a leader in a lower epoch.
             self.become_unattached(request.epoch, now, out);
@@ -382,6 +375,20 @@ impl Quorum {
         VoteResult { refused, granted, ..self.denied_vote() }
     }
 
+    /// Validates the candidate's id and the epochs of a Vote request.
+    fn validate_vote_request(&self, request: &VoteRequest) -> Result<(), Rejection> {
+        self.check_sender(request.candidate.id, request.epoch)?;
+        let has_invalid_epoch = if request.pre_vote {
+            request.last_epoch > request.epoch
+        } else {
+            request.last_epoch >= request.epoch
+        };
+        if has_invalid_epoch || request.epoch > EPOCH_MAX {
+            return Err(Rejection::Invalid);
+        }
+        Ok(())
+    }
+
     /// Whether this voter withholds its vote because its log is empty. If its disk was wiped, it
     /// has lost acknowledged records, and its vote could elect a candidate that also lacks them. It
     /// abstains only for a limited time, because it may instead be a new node whose vote is needed.
@@ -389,12 +396,12 @@ impl Quorum {
         // If the candidate has only one record, that is the LeaderChange record of a new cluster.
         // An empty local log is then no sign of a wiped disk.
         let may_be_wiped = self.log_end.0 == 0 && request.log_end.0 > 1;
-        if may_be_wiped {
-            self.require_unanimous_pre_vote(now);
+        if !may_be_wiped {
+            return false;
         }
-        may_be_wiped
-            && now.monotonic
-                < *self.abstains_until.get_or_insert(now.monotonic.plus(EMPTY_LOG_VOTE_DELAY))
+        self.require_unanimous_pre_vote(now);
+        let until = *self.abstains_until.get_or_insert(now.monotonic.plus(EMPTY_LOG_VOTE_DELAY));
+        now.monotonic < until
     }
 
     /// Moves a sole voter to an epoch above `seen` without resigning. The new epoch is persisted
@@ -444,9 +451,10 @@ impl Quorum {
         if self.is_leading() || self.state.leader.is_some_and(|known| known != request.leader) {
             return Err(Rejection::Invalid);
         }
-        let (known, deadline) = (self.state.leader, self.election_deadline);
+        let was_known_leader = self.state.leader == Some(request.leader);
+        let deadline = self.election_deadline;
         self.become_follower(request.leader, request.address.clone(), now);
-        if known == Some(request.leader) {
+        if was_known_leader {
             // Only a successful fetch proves that the leader is reachable.
             self.election_deadline = deadline;
         }

@@ -208,7 +208,7 @@ impl Quorum {
         let is_disconnected = failure == FetchFailure::Disconnected && self.fetch.leader.is_some();
         if is_disconnected || now.monotonic.since(last_response) >= timing.fetch_timeout {
             let is_silent = !is_disconnected && !self.may_vote() && self.voter_set().len() > 1;
-            if let Some(address) = self.fetch.leader_address().filter(|_| is_silent) {
+            if is_silent && let Some(address) = self.fetch.leader_address() {
                 self.fetch.avoided = Some((address, now.monotonic.plus(self.fetch.avoid_for)));
             }
             self.fetch.lose_leader();
@@ -311,12 +311,13 @@ impl Quorum {
         // Even if this node already fetches from `leader`, it may have begun to do so in an earlier
         // epoch. So also check that the quorum state records `leader` for this epoch.
         if !is_fetch_target || self.state.leader != Some(leader) {
-            let (before, timeout) = (self.state.leader, self.election_deadline);
+            let was_known_leader = self.state.leader == Some(leader);
+            let deadline = self.election_deadline;
             self.become_follower(leader, response.address.clone(), now);
-            if is_redirect && before == Some(leader) {
+            if is_redirect && was_known_leader {
                 // A redirect does not prove that the leader is alive, so keep the election
                 // deadline.
-                self.election_deadline = timeout;
+                self.election_deadline = deadline;
             }
         }
         if !is_redirect && self.fetch.leader_address().is_none() {

@@ -129,31 +129,51 @@ impl Quorum {
     /// # Errors
     /// See [`VoterChangeError`].
     pub fn change_voters(&mut self, change: VoterChange) -> Result<(), VoterChangeError> {
-        let voters = self.voter_set();
-        let (is_static, is_changing) =
-            (matches!(self.voters(), VoterSource::Static(_)), self.voters.is_changing());
+        self.validate_voter_change(&change)?;
         let next = match change {
-            _ if self.active_epoch().is_none() => return Err(VoterChangeError::NotLeader),
-            VoterChange::Free if is_static => self.upgraded_voters()?,
-            VoterChange::Free => return Err(VoterChangeError::Free),
-            _ if is_static => return Err(VoterChangeError::Fixed),
-            VoterChange::Add(voter) if voters.get(voter.key.id).is_some() => {
-                return Err(VoterChangeError::Duplicate(voter.key.id));
-            }
-            VoterChange::Remove(key) | VoterChange::Update(Voter { key, .. })
-                if !voters.contains(key) =>
-            {
-                return Err(VoterChangeError::Unknown(key.id));
-            }
-            VoterChange::Remove(key) if voters.len() == 1 => {
-                return Err(VoterChangeError::Last(key.id));
-            }
-            _ if is_changing => return Err(VoterChangeError::InFlight),
-            VoterChange::Add(voter) | VoterChange::Update(voter) => voters.with(voter),
-            VoterChange::Remove(key) => voters.without(key.id),
+            VoterChange::Free => self.upgraded_voters()?,
+            VoterChange::Add(voter) | VoterChange::Update(voter) => self.voter_set().with(voter),
+            VoterChange::Remove(key) => self.voter_set().without(key.id),
         };
         if let Role::Leader(leader) = &mut self.role {
             leader.change = Some(next);
+        }
+        Ok(())
+    }
+
+    fn validate_voter_change(&self, change: &VoterChange) -> Result<(), VoterChangeError> {
+        if self.active_epoch().is_none() {
+            return Err(VoterChangeError::NotLeader);
+        }
+        let is_upgrade = matches!(change, VoterChange::Free);
+        if matches!(self.voters(), VoterSource::Static(_)) {
+            // A static quorum allows only its upgrade.
+            return if is_upgrade { Ok(()) } else { Err(VoterChangeError::Fixed) };
+        }
+        let voters = self.voter_set();
+        match change {
+            VoterChange::Free => return Err(VoterChangeError::Free),
+            VoterChange::Add(voter) => {
+                if voters.get(voter.key.id).is_some() {
+                    return Err(VoterChangeError::Duplicate(voter.key.id));
+                }
+            }
+            VoterChange::Update(voter) => {
+                if !voters.contains(voter.key) {
+                    return Err(VoterChangeError::Unknown(voter.key.id));
+                }
+            }
+            VoterChange::Remove(key) => {
+                if !voters.contains(*key) {
+                    return Err(VoterChangeError::Unknown(key.id));
+                }
+                if voters.len() == 1 {
+                    return Err(VoterChangeError::Last(key.id));
+                }
+            }
+        }
+        if self.voters.is_changing() {
+            return Err(VoterChangeError::InFlight);
         }
         Ok(())
     }

@@ -88,14 +88,15 @@ impl QuorumState {
         // If the epochs are equal, prefer the `quorum-state` file to its backup. The backup may be
         // stale if Kafka has run on this directory, because Kafka does not update it.
         let newest = backup.into_iter().chain(stored).max_by_key(|state| state.epoch);
-        match newest.unwrap_or_default() {
-            state if state.epoch >= log_epoch => state,
-            _ if voter.is_none() => Self { epoch: log_epoch, ..Self::default() },
-            _ => {
-                let epoch = LeaderEpoch(log_epoch.0.saturating_add(EPOCHS_SKIPPED));
-                Self { epoch, leader: None, voted: voter }
-            }
+        let state = newest.unwrap_or_default();
+        if state.epoch >= log_epoch {
+            return state;
         }
+        if voter.is_none() {
+            return Self { epoch: log_epoch, ..Self::default() };
+        }
+        let epoch = LeaderEpoch(log_epoch.0.saturating_add(EPOCHS_SKIPPED));
+        Self { epoch, leader: None, voted: voter }
     }
 
     /// Parses the content of a `quorum-state` file.
