@@ -164,10 +164,11 @@ impl Quorum {
 
     fn majority_end_offset(&self, leader: &Leader) -> Offset {
         let me = self.config.replica.id;
-        let end_offset = |id: BrokerId| match leader.followers.get(&id) {
-            _ if id == me => self.flushed,
-            Some(progress) => progress.log_end,
-            None => Offset::ZERO,
+        let end_offset = |id: BrokerId| {
+            if id == me {
+                return self.flushed;
+            }
+            leader.followers.get(&id).map_or(Offset::ZERO, |progress| progress.log_end)
         };
         let mut ends: Vec<_> =
             self.voter_set().iter().map(|voter| end_offset(voter.key.id)).collect();
@@ -178,23 +179,30 @@ impl Quorum {
     /// Whether this node leads, and no majority of voters has fetched for 1.5 fetch timeouts.
     pub(crate) fn has_lost_majority(&self, at: Monotonic) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let last = |id: BrokerId| match leader.followers.get(&id) {
-            _ if id == self.config.replica.id => at,
-            Some(progress) => progress.fetched.max(leader.since),
-            None => leader.since,
+        let last_fetch_of = |id: BrokerId| {
+            if id == self.config.replica.id {
+                return at;
+            }
+            match leader.followers.get(&id) {
+                Some(progress) => progress.fetched.max(leader.since),
+                None => leader.since,
+            }
         };
         let voters = self.voters.current().voters();
-        let mut last_fetch: Vec<_> = voters.iter().map(|voter| last(voter.key.id)).collect();
-        last_fetch.sort_unstable_by(|a, b| b.cmp(a));
-        let last_fetch = last_fetch.get(self.voter_set().majority() - 1).copied().unwrap_or(at);
+        let mut last_fetches: Vec<_> =
+            voters.iter().map(|voter| last_fetch_of(voter.key.id)).collect();
+        last_fetches.sort_unstable_by(|a, b| b.cmp(a));
+        let majority_fetched =
+            last_fetches.get(self.voter_set().majority() - 1).copied().unwrap_or(at);
         let timeout = self.config.timing.fetch_timeout;
-        at.since(last_fetch) >= timeout + timeout / 2 + self.timeout_extension()
+        at.since(majority_fetched) >= timeout + timeout / 2 + self.timeout_extension()
     }
 
     /// Resigns if no majority of voters has fetched for 1.5 fetch timeouts. Otherwise resends
     /// BeginQuorumEpoch to the voters that are not fetching.
     pub(crate) fn check_quorum(&mut self, now: Now, out: &mut Vec<Action>) {
-        let (me, timeout) = (self.config.replica.id, self.config.timing.fetch_timeout);
+        let me = self.config.replica.id;
+        let timeout = self.config.timing.fetch_timeout;
         let at = now.monotonic;
         let Role::Leader(leader) = &mut self.role else { return };
         if at < leader.next_quorum_check {

@@ -405,7 +405,8 @@ impl Quorum {
     #[doc(hidden)]
     #[must_use]
     pub fn reported_high_watermark(&self) -> Option<Offset> {
-        self.high_watermark.filter(|_| !self.is_leading() || self.active_epoch().is_some())
+        let is_new_leader = self.is_leading() && self.active_epoch().is_none();
+        if is_new_leader { None } else { self.high_watermark }
     }
 
     /// Returns the epoch, leader and vote that were last passed to [`Action::PersistQuorumState`].
@@ -486,7 +487,7 @@ impl Quorum {
             voter.unwrap_or(self.config.replica)
         };
         Description {
-            leader: leader.filter(|_| self.is_leading()).map(key),
+            leader: if self.is_leading() { leader.map(key) } else { None },
             epoch: self.state.epoch,
             high_watermark: self.high_watermark.unwrap_or(Offset::NONE),
             voters: self.voter_set().iter().map(describe).collect(),

@@ -57,7 +57,9 @@ impl FetchValidation {
     pub fn of(offset: Offset, last_epoch: LeaderEpoch, log: &LogFacts) -> Self {
         // The bootstrap snapshot (offset 0) is never replicated: each controller has its own.
         let latest = log.latest.filter(|snapshot| snapshot.end > Offset::ZERO);
-        if let Some(latest) = latest.filter(|_| offset == Offset::ZERO) {
+        if offset == Offset::ZERO
+            && let Some(latest) = latest
+        {
             return Self::Snapshot(latest);
         }
         if offset == Offset::ZERO && last_epoch.0 == 0 && log.log_start == Offset::ZERO {
