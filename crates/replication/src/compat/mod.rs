@@ -18,6 +18,7 @@ use ottla_storage::{BatchRules, Log, LogConfig, ProduceRules};
 pub use self::jobs::{FitReplica, ReplicaJob};
 pub use crate::fetch_session::{FetchPosition as FetchWish, PartitionResponse as FetchFound};
 pub use crate::isr::IsrProposal as IsrWish;
+use crate::isr::ProgressCheck;
 use crate::partition::{Directory, Partition, PartitionError, PartitionName, RemovalReason};
 use crate::{Fetcher, Leader};
 
@@ -118,6 +119,21 @@ impl Partition {
 }
 
 impl Leader {
+    /// Computes the new high watermark: the smallest log end offset among the leader, the maximal ISR and the
+    /// eligible followers that were caught up within `lag_max`.
+    /// Returns `current`, the previous value, while the ISR is below `min_isr` (KIP-966). `leader_end` is the
+    /// leader's log end, or its synced end if acks wait for fsync.
+    #[must_use]
+    pub fn high_watermark(
+        &self,
+        (current, leader_end): (Offset, Offset),
+        min_isr: usize,
+        (lag_max, now): (Duration, Monotonic),
+    ) -> Offset {
+        let check = ProgressCheck { high_watermark: current, leader_end, lag_max, now };
+        self.next_high_watermark(check, min_isr)
+    }
+
     /// Proposes a new ISR, or returns `None` if it would be unchanged or a proposal is pending. `may_join`
     /// returns whether a broker is neither fenced nor shutting down.
     pub fn wish(
@@ -126,7 +142,7 @@ impl Leader {
         (lag_max, now): (Duration, Monotonic),
         may_join: impl Fn(BrokerId) -> bool,
     ) -> Option<IsrWish> {
-        self.propose_isr((high_watermark, leader_end), (lag_max, now), may_join)
+        self.propose_isr(ProgressCheck { high_watermark, leader_end, lag_max, now }, may_join)
     }
 
     /// Drops the proposal after a definite rejection. Do not call this after a timeout.

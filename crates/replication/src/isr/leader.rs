@@ -38,6 +38,18 @@ pub struct FollowerFetch {
     pub may_join: bool,
 }
 
+/// The offsets and the time against which a leader checks its followers' progress.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ProgressCheck {
+    /// The current high watermark.
+    pub(crate) high_watermark: Offset,
+    /// The offset that a follower must reach to have all of the leader's records.
+    pub(crate) leader_end: Offset,
+    /// `replica.lag.time.max.ms`.
+    pub(crate) lag_max: Duration,
+    pub(crate) now: Monotonic,
+}
+
 #[derive(Debug, Clone)]
 pub(super) struct Progress {
     log_start: Offset,
@@ -58,6 +70,16 @@ pub(super) struct Progress {
 }
 
 impl Progress {
+    /// Returns when the follower was last caught up, given a new fetch at `offset`, below the leader's log end offset.
+    fn caught_up_after_fetch(&self, offset: Offset) -> Option<Monotonic> {
+        let has_reached_previous_end = offset >= self.leader_end;
+        if has_reached_previous_end {
+            self.caught_up.max(Some(self.fetched))
+        } else {
+            self.caught_up
+        }
+    }
+
     /// Returns when an ISR member was last caught up. A session skips no partition for other followers.
     pub(super) fn member_caught_up(&self) -> Option<Monotonic> {
         self.caught_up.max(self.idle_fetches.as_ref().map(|fetches| fetches.latest()))
@@ -139,12 +161,10 @@ impl Leader {
         let known = self.followers.get_mut(&from);
         let previous =
             known.as_deref().filter(|previous| previous.may_join || self.state.isr.contains(&from));
-        let caught_up = match previous {
-            _ if fetch.offset >= leader_end => Some(now),
-            Some(previous) if fetch.offset >= previous.leader_end => {
-                previous.caught_up.max(Some(previous.fetched))
-            }
-            _ => previous.and_then(|previous| previous.caught_up),
+        let caught_up = if fetch.offset >= leader_end {
+            Some(now)
+        } else {
+            previous.and_then(|previous| previous.caught_up_after_fetch(fetch.offset))
         };
         let progress = Progress {
             log_start: fetch.log_start,
@@ -236,15 +256,10 @@ impl Leader {
 
     /// Computes the new high watermark: the smallest log end offset among the leader, the maximal ISR and the
     /// eligible followers that were caught up within `lag_max`.
-    /// Returns `current`, the previous value, while the ISR is below `min_isr` (KIP-966). `leader_end` is the
+    /// Returns the current high watermark while the ISR is below `min_isr` (KIP-966). `check.leader_end` is the
     /// leader's log end, or its synced end if acks wait for fsync.
-    #[must_use]
-    pub fn high_watermark(
-        &self,
-        (current, leader_end): (Offset, Offset),
-        min_isr: usize,
-        (lag_max, now): (Duration, Monotonic),
-    ) -> Offset {
+    pub(crate) fn next_high_watermark(&self, check: ProgressCheck, min_isr: usize) -> Offset {
+        let ProgressCheck { high_watermark: current, leader_end, lag_max, now } = check;
         if !self.has_quorum(min_isr) {
             return current;
         }

@@ -4,13 +4,12 @@
 //! `Partition.maybeShrinkIsr` and `maybeExpandIsr`.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use ottla_config::keys;
 use ottla_metadata::Image;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, Offset};
 
-use super::leader::Progress;
+use super::leader::{Progress, ProgressCheck};
 use crate::partition::PartitionId;
 use crate::{Leader, LeaderState, ReplicaManager};
 
@@ -41,10 +40,10 @@ impl Leader {
     /// holding back the high watermark.
     pub(crate) fn propose_isr(
         &mut self,
-        (high_watermark, leader_end): (Offset, Offset),
-        (lag_max, now): (Duration, Monotonic),
+        check: ProgressCheck,
         may_join: impl Fn(BrokerId) -> bool,
     ) -> Option<IsrProposal> {
+        let ProgressCheck { high_watermark, leader_end, lag_max, now } = check;
         for (id, progress) in &mut self.followers {
             progress.may_join &= may_join(*id);
         }
@@ -58,7 +57,8 @@ impl Leader {
                 .and_then(Progress::member_caught_up)
                 .map_or(self.since, |at| at.max(self.since));
             let is_at_log_end = progress.is_some_and(|f| f.log_end >= leader_end);
-            *id == me || is_at_log_end || (!self.is_stalled(*id) && now.since(caught_up) <= lag_max)
+            let is_within_lag = now.since(caught_up) <= lag_max;
+            *id == me || is_at_log_end || (is_within_lag && !self.is_stalled(*id))
         };
         let joins = |id: &BrokerId| {
             let progress = self.followers.get(id);

@@ -6,6 +6,7 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_runtime::wait::lock_and_wake;
 
 use super::{LockedPartition, Partition, PartitionError, State};
+use crate::isr::ProgressCheck;
 use crate::{FollowerFetch, IdleFetches, IsrProposal, Leader};
 
 impl LockedPartition<'_> {
@@ -23,7 +24,8 @@ impl LockedPartition<'_> {
     ) -> Result<bool, PartitionError> {
         let Self { partition, state, wakes } = self;
         state.check_leader(leader_epoch)?;
-        let (end, min_isr) = (state.log.log_end_offset(), state.min_isr);
+        let end = state.log.log_end_offset();
+        let min_isr = state.min_isr;
         state.latest_time = state.latest_time.max(now.monotonic);
         let leader = state.leader.as_mut().filter(|leader| leader.is_replica(from));
         let leader = leader.ok_or(PartitionError::NotLeader)?;
@@ -125,9 +127,13 @@ impl Partition {
         // An offline leader rejects fetches, so its healthy followers would seem to lag.
         self.check_online().ok()?;
         lock_and_wake(&self.state, |state, wakes| {
-            let offsets = (state.high_watermark, state.log.log_end_offset());
-            let proposal =
-                state.leader.as_mut()?.propose_isr(offsets, (state.lag_max, now), may_join);
+            let check = ProgressCheck {
+                high_watermark: state.high_watermark,
+                leader_end: state.log.log_end_offset(),
+                lag_max: state.lag_max,
+                now,
+            };
+            let proposal = state.leader.as_mut()?.propose_isr(check, may_join);
             self.advance_high_watermark(state, wakes);
             Some((state.leader_epoch, proposal?))
         })
@@ -197,7 +203,9 @@ impl State {
         epoch: LeaderEpoch,
         partition_epoch: i32,
     ) -> Option<&mut Leader> {
-        let leader = self.leader.as_mut().filter(|_| self.leader_epoch == epoch);
-        leader.filter(|leader| leader.is_proposing(partition_epoch))
+        if self.leader_epoch != epoch {
+            return None;
+        }
+        self.leader.as_mut().filter(|leader| leader.is_proposing(partition_epoch))
     }
 }

@@ -49,6 +49,7 @@ use ottla_storage::{AppendError, CleanProgress, Log, LogSettings, StorageError};
 use self::flush::Flush;
 use self::role::Replicas;
 use crate::Leader;
+use crate::isr::ProgressCheck;
 
 /// The number of appends between wake-ups of the waiters of [`Partition::on_append_batch`].
 pub const APPENDS_PER_WAKE: i64 = 3;
@@ -547,8 +548,13 @@ impl Partition {
         let local_end = if state.synced_acks { state.log.flushed_offset().min(end) } else { end };
         let committed = match &state.leader {
             Some(leader) => {
-                let offsets = (state.high_watermark, local_end);
-                leader.high_watermark(offsets, state.min_isr, (state.lag_max, state.latest_time))
+                let check = ProgressCheck {
+                    high_watermark: state.high_watermark,
+                    leader_end: local_end,
+                    lag_max: state.lag_max,
+                    now: state.latest_time,
+                };
+                leader.next_high_watermark(check, state.min_isr)
             }
             None if state.has_min_isr() => local_end,
             None => return,
