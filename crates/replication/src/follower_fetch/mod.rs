@@ -195,7 +195,9 @@ impl ReplicaManager {
         let is_unopened = local.is_none() && partition.isr.contains(&self.cache.node_id());
         let local = local.filter(|local| local.directory().offline().is_none());
         let leader = partition.leader().filter(|leader| *leader != self.cache.node_id());
-        let Some(leader) = leader.filter(|_| local.is_some() || is_unopened) else {
+        let can_follow = local.is_some() || is_unopened;
+        let leader = if can_follow { leader } else { None };
+        let Some(leader) = leader else {
             state.forget(key);
             return None;
         };

@@ -32,8 +32,8 @@ pub struct Truncation {
 pub(super) enum LogChange {
     /// Truncate the log, so that it ends within a range.
     Range {
-        /// The lowest and the highest valid fetch offset; `None` if a ListOffsets request failed.
-        range: Option<(Offset, Offset)>,
+        /// `None` if a ListOffsets request failed.
+        range: Option<FetchableRange>,
         /// See [`ListedOffsets::released_end`].
         released_end: Option<Offset>,
     },
@@ -41,10 +41,18 @@ pub(super) enum LogChange {
     Rebuild(Rebuilt),
 }
 
+/// The lowest and the highest valid fetch offset.
+#[derive(Clone, Copy)]
+pub(super) struct FetchableRange {
+    start: Offset,
+    end: Offset,
+}
+
 impl Truncation {
     /// Creates a job that truncates the replica to `end`.
     pub(super) fn up_to(end: Offset, assignment: Assignment, partition: Arc<Partition>) -> Self {
-        let change = LogChange::Range { range: Some((Offset::ZERO, end)), released_end: None };
+        let range = FetchableRange { start: Offset::ZERO, end };
+        let change = LogChange::Range { range: Some(range), released_end: None };
         Self { assignment, partition, change }
     }
 }
@@ -65,7 +73,9 @@ impl ReplicaManager {
             manager.send_to_leader(from, LIST_OFFSETS_VERSION, &earliest, |manager, starts| {
                 let (starts, ends) = (ListedOffsets::new(starts), ListedOffsets::new(ends));
                 for (assignment, partition) in partitions {
-                    let range = starts.offset(&partition).ok().zip(ends.offset(&partition).ok());
+                    let start = starts.offset(&partition).ok();
+                    let end = ends.offset(&partition).ok();
+                    let range = start.zip(end).map(|(start, end)| FetchableRange { start, end });
                     let change =
                         LogChange::Range { range, released_end: starts.released_end(&partition) };
                     let job = Truncation { assignment, partition, change };
@@ -130,7 +140,7 @@ impl ReplicaManager {
         &self,
         assignment: Assignment,
         partition: &Partition,
-        (start, end): (Offset, Offset),
+        range: FetchableRange,
         released_end: Option<Offset>,
     ) {
         if !self.fetchers.state.lock().claim(assignment) {
@@ -138,9 +148,11 @@ impl ReplicaManager {
         }
         let Assignment { key, fetcher, leader_epoch, .. } = assignment;
         let before = partition.follower_log();
-        let stale = partition.begin_truncation(None, end, leader_epoch);
-        let result = if stale.is_none_or(|directory| self.logs.checkpoint_directory(&directory)) {
-            partition.truncate_to_range(start, end, released_end, leader_epoch)
+        let stale = partition.begin_truncation(None, range.end, leader_epoch);
+        let is_checkpointed =
+            stale.is_none_or(|directory| self.logs.checkpoint_directory(&directory));
+        let result = if is_checkpointed {
+            partition.truncate_to_range(range.start, range.end, released_end, leader_epoch)
         } else {
             Err(partition.cancel_truncation())
         };

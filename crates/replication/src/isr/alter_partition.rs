@@ -83,7 +83,8 @@ impl State {
     ) {
         let errors = alter_partition_errors(result);
         for (id, proposal) in std::mem::take(&mut self.undecided) {
-            let Some(partition) = manager.partitions.get(id.0, id.1.0) else { continue };
+            let (topic_id, index) = id;
+            let Some(partition) = manager.partitions.get(topic_id, index.0) else { continue };
             match Outcome::of(errors.get(&id).copied()) {
                 Outcome::AwaitMetadata => continue,
                 // The controller rejects the proposal again later.
@@ -233,8 +234,10 @@ pub fn alter_partition_command(
 /// Returns the error code of each partition in an AlterPartition response; empty if the request failed.
 pub fn alter_partition_errors(result: &ControllerReply) -> BTreeMap<PartitionId, ErrorCode> {
     let Ok(ControllerResponse::AlterPartition(response)) = result else { return BTreeMap::new() };
-    let topics = response.topics.iter().filter(|_| response.error_code == 0);
-    let errors = topics.flat_map(|topic| {
+    if response.error_code != 0 {
+        return BTreeMap::new();
+    }
+    let errors = response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().filter_map(|partition| {
             let id = (topic.topic_id, PartitionIndex(partition.partition_index));
             Some((id, ErrorCode::from_code(partition.error_code)?))

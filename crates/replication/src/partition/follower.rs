@@ -367,8 +367,8 @@ impl State {
     fn lower_leader_log_start(&self) -> Option<Offset> {
         let (epoch, start) = self.leader_log_start?;
         let is_current = self.check_following(epoch).is_ok() && self.truncating_to.is_none();
-        (is_current && (Offset::ZERO..self.log.log_start_offset()).contains(&start))
-            .then_some(start)
+        let is_lower = (Offset::ZERO..self.log.log_start_offset()).contains(&start);
+        (is_current && is_lower).then_some(start)
     }
 
     fn follower_log(&self) -> FollowerLog {

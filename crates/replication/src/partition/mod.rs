@@ -347,7 +347,8 @@ impl Partition {
         let mut wakes = Wakes::default();
         {
             let mut state = self.state.lock();
-            let (had_synced_acks, had_min_isr) = (state.synced_acks, state.has_min_isr());
+            let had_synced_acks = state.synced_acks;
+            let had_min_isr = state.has_min_isr();
             if !had_synced_acks {
                 state.synced_acks_from = state.log.log_end_offset();
             }
@@ -489,7 +490,9 @@ impl Partition {
         let leave_directory = lock_and_wake(&self.state, |state, wakes| {
             state.removed = Some(reason);
             self.set_mirror_idle_since(None);
-            (state.is_leader, state.leader_epoch, state.leader) = (false, LeaderEpoch::NONE, None);
+            state.is_leader = false;
+            state.leader_epoch = LeaderEpoch::NONE;
+            state.leader = None;
             state.take_waiters(wakes);
             state.log.leave_directory_later()
         });
@@ -521,7 +524,8 @@ impl Partition {
                 return Ok(false);
             }
             std::mem::swap(&mut state.log, copy);
-            let (epoch, high_watermark) = (state.leader_epoch, state.high_watermark);
+            let epoch = state.leader_epoch;
+            let high_watermark = state.high_watermark;
             if state.is_leader && state.log.log_end_offset() > Offset::ZERO {
                 state.log.assign_epoch_start(epoch);
             }
@@ -644,12 +648,18 @@ impl State {
             return Err(reason.into());
         }
         let ours = self.leader_epoch;
-        match got {
-            Some(got) if got < ours => Err(PartitionError::FencedLeaderEpoch { got, ours }),
-            Some(got) if got > ours => Err(PartitionError::UnknownLeaderEpoch { got, ours }),
-            _ if leader_only && !self.is_leader => Err(PartitionError::NotLeader),
-            _ => Ok(()),
+        if let Some(got) = got {
+            if got < ours {
+                return Err(PartitionError::FencedLeaderEpoch { got, ours });
+            }
+            if got > ours {
+                return Err(PartitionError::UnknownLeaderEpoch { got, ours });
+            }
         }
+        if leader_only && !self.is_leader {
+            return Err(PartitionError::NotLeader);
+        }
+        Ok(())
     }
 
     /// Limits `offset` to the log end offset after a pending truncation.

@@ -36,7 +36,8 @@ impl Partition {
     pub fn apply_metadata(&self, partition: &PartitionImage, cache: &MetadataCache, now: Now) {
         let me = cache.node_id();
         let lag_ms = cache.config().get(keys::REPLICA_LAG_TIME_MAX_MS);
-        let (leader_epoch, is_leader) = (partition.leader_epoch, partition.leader == me);
+        let leader_epoch = partition.leader_epoch;
+        let is_leader = partition.leader == me;
         let replicas = LeaderState {
             me,
             replicas: partition.replicas.to_vec(),
@@ -84,10 +85,13 @@ impl Partition {
                 state.take_waiters(wakes);
             }
             let end = state.log.log_end_offset();
-            match &mut state.leader {
-                leader if !is_leader || assigned <= 1 => *leader = None,
-                Some(leader) if !changed => leader.replace(replicas),
-                leader => *leader = Some(Leader::new(replicas, end, now.monotonic)),
+            let has_followers = is_leader && assigned > 1;
+            if !has_followers {
+                state.leader = None;
+            } else if !changed && let Some(leader) = &mut state.leader {
+                leader.replace(replicas);
+            } else {
+                state.leader = Some(Leader::new(replicas, end, now.monotonic));
             }
             self.advance_high_watermark(state, wakes);
         });
