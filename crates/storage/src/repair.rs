@@ -142,20 +142,24 @@ impl Log {
         let is_current = Arc::ptr_eq(&self.truncations, &repair.truncations)
             && self.truncations.load(Ordering::Acquire) == repair.truncations_seen
             && self.loc.dir == repair.loc.dir;
+        if !is_current {
+            return Ok(RepairStatus::Skipped);
+        }
         let at = self.segment_at(repair.base);
         // Compaction may have replaced the segment with a new one at the same base offset. The new
         // segment is recognized by its `unrepaired_bytes` of 0, and must not be overwritten.
         let segment = self
             .segments
             .get_mut(at)
-            .filter(|it| it.base == repair.base && it.unrepaired_bytes > 0);
-        let Some(segment) = segment.filter(|_| is_current) else {
+            .filter(|found| found.base == repair.base && found.unrepaired_bytes > 0);
+        let Some(segment) = segment else {
             return Ok(RepairStatus::Skipped);
         };
         match repair.phase {
             Phase::NeedsCopy => {
                 let corrected = CorrectedFile::new(Arc::clone(&repair.source), 0..repair.end);
-                (repair.position, repair.end) = (0, segment.size);
+                repair.position = 0;
+                repair.end = segment.size;
                 if repair.base == self.active_segment_base() {
                     self.roll(now)?;
                 }

@@ -154,10 +154,12 @@ impl SegmentScrub {
     /// number of bytes verified, and the corrupt batch if there is one. The segment may have been
     /// deleted or replaced meanwhile, so confirm the corruption with [`Self::recheck`].
     pub fn step(&mut self, budget: u64) -> (u64, Option<CorruptBatch>) {
-        let (file, start) = (Arc::clone(&self.file), self.position);
+        let file = Arc::clone(&self.file);
+        let start = self.position;
         let mut scanner = Scanner::new(&*file, start, self.size, CHUNK).uncached();
         while self.position < self.size && u64::from(self.position - start) < budget {
-            let (position, first_offset) = (self.position, self.expected);
+            let position = self.position;
+            let first_offset = self.expected;
             let (reason, is_unreadable) = match self.verify_next(&mut scanner) {
                 Ok(Ok(())) => continue,
                 Ok(Err(reason)) => (reason, false),
@@ -167,7 +169,8 @@ impl SegmentScrub {
             if self.position == position {
                 // The corrupt batch has no valid length, so the next batch cannot be found. Skip
                 // the rest of the segment.
-                (self.position, self.expected) = (self.size, self.end);
+                self.position = self.size;
+                self.expected = self.end;
             }
             let fingerprint = self.fingerprint(position).unwrap_or(0);
             let location =
@@ -184,22 +187,30 @@ impl SegmentScrub {
     /// Verifies the one batch at `location` again.
     #[must_use]
     pub fn recheck(mut self, location: BatchLocation) -> Recheck {
-        let is_replaced = |found| found != location.fingerprint;
-        let corrupt = if location.position >= self.size
-            || self.fingerprint(location.position).is_ok_and(is_replaced)
-        {
-            None
-        } else {
-            (self.position, self.expected) = (location.position, location.first_offset);
-            self.step(1).1
-        };
-        match corrupt {
-            _ if !self.is_intact() => Recheck::Unknown,
-            Some(corrupt) => Recheck::Corrupt(corrupt),
-            None => Recheck::Gone,
+        let corrupt = self.verify_at(location);
+        if !self.is_intact() {
+            return Recheck::Unknown;
         }
+        corrupt.map_or(Recheck::Gone, Recheck::Corrupt)
     }
 
+    /// Returns the batch at `location` if the segment still has that batch, and it is still corrupt.
+    fn verify_at(&mut self, location: BatchLocation) -> Option<CorruptBatch> {
+        if location.position >= self.size {
+            return None;
+        }
+        let is_replaced =
+            self.fingerprint(location.position).is_ok_and(|found| found != location.fingerprint);
+        if is_replaced {
+            return None;
+        }
+        self.position = location.position;
+        self.expected = location.first_offset;
+        let (_, corrupt) = self.step(1);
+        corrupt
+    }
+
+    /// Whether the log has not been truncated since the verification began.
     fn is_intact(&self) -> bool {
         self.truncations.load(Ordering::Acquire) == self.truncations_seen
     }
@@ -242,7 +253,7 @@ impl SegmentScrub {
         // If this batch's offsets overlap the next batch's, either base offset may be corrupt. This
         // batch is reported only if an offset gap also precedes it.
         let has_gap = entry.base_offset > self.expected;
-        let bound = after.filter(|_| has_gap).map_or(self.end, |after| after.min(self.end));
+        let bound = if has_gap && let Some(after) = after { after.min(self.end) } else { self.end };
         let last = entry.last_offset;
         entry.offset_error(self.base, self.expected).or_else(|| {
             (last >= bound)

@@ -102,22 +102,26 @@ impl Filter<'_> {
         is_obsolete_marker: bool,
     ) -> Result<Retained, BuildError> {
         let header = batch.header();
-        let (mut all, mut tombstone, mut any) = (true, false, false);
+        let mut keeps_all = true;
+        let mut keeps_any = false;
+        let mut keeps_tombstone = false;
         for record in records(batch, &LIMITS)? {
             let record = record?;
             if self.keeps(header, &record) {
-                any = true;
-                tombstone |= record.value.is_none();
+                keeps_any = true;
+                keeps_tombstone |= record.value.is_none();
             } else {
-                all = false;
+                keeps_all = false;
             }
         }
-        if !any {
+        if !keeps_any {
             return Ok(Retained::Nothing);
         }
-        let horizon =
-            header.delete_horizon().or(self.horizon.filter(|_| tombstone || is_obsolete_marker));
-        if all && horizon == header.delete_horizon() {
+        let mut horizon = header.delete_horizon();
+        if horizon.is_none() && (keeps_tombstone || is_obsolete_marker) {
+            horizon = self.horizon;
+        }
+        if keeps_all && horizon == header.delete_horizon() {
             return Ok(Retained::Same);
         }
         self.rebuild(batch, horizon).map(Retained::Changed)

@@ -201,8 +201,13 @@ impl Log {
             return Ok(Installing::Abandoned);
         }
         let names = NamesWork::new(&self.loc, staging_changes(&output));
-        let (stage, replaced) = (Stage::Staged, Vec::new());
-        let swap = Swap { stage, names: names.clone(), sources, output, replaced };
+        let swap = Swap {
+            stage: Stage::Staged,
+            names: names.clone(),
+            sources,
+            output,
+            replaced: Vec::new(),
+        };
         self.swap = Some(Box::new(swap));
         Ok(Installing::Names(names))
     }

@@ -257,7 +257,8 @@ impl Log {
             return Ok(0);
         }
         let until = now.wall.0.saturating_sub(rules.max_lag_ms.max(0));
-        let (sealed, mut delay_ms) = (self.segments.len().saturating_sub(1), 0);
+        let sealed = self.segments.len().saturating_sub(1);
+        let mut delay_ms = 0;
         for segment in self.segments.get(start..sealed).unwrap_or_default() {
             let first = segment.first_timestamp(&self.loc)?;
             if first > Timestamp(0) {

@@ -338,7 +338,8 @@ impl CleanWork {
         }
         for record in records(&batch, &LIMITS).map_err(|error| error.to_string())? {
             let record = record.map_err(|error| error.to_string())?;
-            if let Some(key) = record.key.filter(|_| record.offset >= self.snapshot.first_dirty) {
+            let is_dirty = record.offset >= self.snapshot.first_dirty;
+            if is_dirty && let Some(key) = record.key {
                 self.map.put(&key, record.offset);
             }
         }
@@ -352,18 +353,23 @@ impl CleanWork {
         let sources = &self.snapshot.sources;
         let end = sources.partition_point(|source| source.base <= self.latest);
         let Settings { segment_bytes, index_bytes, .. } = self.settings;
-        let (mut group, mut size, mut index_size) = (0..0, 0, 0);
+        let mut group = 0..0;
+        let mut size = 0;
+        let mut index_size = 0;
         for (at, source) in sources.iter().take(end).enumerate() {
             let first = sources.get(group.start).map_or(source.base, |first| first.base);
-            let own = (u64::from(source.size), self.index_bytes(source));
-            (size, index_size) = (size + own.0, index_size + own.1);
+            let source_size = u64::from(source.size);
+            let source_index_size = self.index_bytes(source);
+            size += source_size;
+            index_size += source_index_size;
             let fits = size <= u64::from(segment_bytes)
                 && index_size <= u64::from(index_bytes)
                 && source.next_base.0 - first.0 <= i64::from(i32::MAX);
             if !group.is_empty() && !fits {
                 self.groups.push_back(group.clone());
                 group.start = at;
-                (size, index_size) = own;
+                size = source_size;
+                index_size = source_index_size;
             }
             group.end = at + 1;
         }
