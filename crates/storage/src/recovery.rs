@@ -287,10 +287,10 @@ impl Log {
             loop {
                 match scanner.step().context("read", &path)? {
                     Step::Entry { position, entry } => {
-                        let other = |hint: &OffsetEntry| entry.last_offset != hint.offset;
-                        if entry.offset_error(segment.base, end).is_some()
-                            || (position == start && hint.as_ref().is_some_and(other))
-                        {
+                        let differs = |hint: &OffsetEntry| entry.last_offset != hint.offset;
+                        let contradicts_index =
+                            position == start && hint.as_ref().is_some_and(differs);
+                        if entry.offset_error(segment.base, end).is_some() || contradicts_index {
                             return Ok(false);
                         }
                         end = entry.next_offset();
@@ -320,7 +320,8 @@ impl Log {
         let interval = self.settings.topic.index_interval_bytes;
         let indexed_to = self.indexes_synced_to(first, recovery_point);
         let checkpointed = self.epochs.entries().to_vec();
-        let (mut at, mut gaps) = (first, Gaps::new(self, first, recovery_point));
+        let mut gaps = Gaps::new(self, first, recovery_point);
+        let mut at = first;
         while at < self.segments.len() {
             let last_indexed = self.last_indexed_offset(at)?;
             // A flushed segment is only reindexed. The scrub reports its corrupt batches.
@@ -396,9 +397,10 @@ impl Log {
     ) -> Result<bool, StorageError> {
         let known_end = self.segments.get(at + 1).map_or(recovery_point, |next| next.base);
         let may_be_unused = self.settings.topic.preallocate && self.next_offset >= known_end;
-        let Some(segment) = self.segments.get(at).filter(|_| may_be_unused) else {
+        if !may_be_unused {
             return Ok(false);
-        };
+        }
+        let Some(segment) = self.segments.get(at) else { return Ok(false) };
         let is_unused = InvalidTail::of(&self.loc, segment, file_size)?.is_zero()?;
         if is_unused {
             segment.trim_log(&self.loc)?;
@@ -703,10 +705,12 @@ impl Reindexer<'_> {
             return Ok(None);
         };
         let newest = times.iter().take_while(|time| time.offset <= hint.offset).last();
-        let timed = newest.map_or(Timestamp::NONE, |time| time.timestamp) >= entry.max_timestamp;
-        let same = entry.last_offset == hint.offset;
-        let intact = scanner.verify(position, &entry).context("read", &path)?.is_ok();
-        Ok((same && timed && intact).then_some((hint.position, hint.offset)))
+        let is_in_time_index =
+            newest.map_or(Timestamp::NONE, |time| time.timestamp) >= entry.max_timestamp;
+        let is_indexed_batch = entry.last_offset == hint.offset;
+        let is_intact = scanner.verify(position, &entry).context("read", &path)?.is_ok();
+        Ok((is_indexed_batch && is_in_time_index && is_intact)
+            .then_some((hint.position, hint.offset)))
     }
 
     /// Truncates the transaction index at the first entry without a matching marker in the log.

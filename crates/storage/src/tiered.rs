@@ -164,7 +164,8 @@ impl Log {
     /// `earlier` has no leader epoch for offset `start`.
     pub fn lower_log_start_offset(&mut self, start: Offset, earlier: &EpochCache) -> bool {
         let Some(epochs) = self.lineage_from(start, earlier) else { return false };
-        (self.epochs, self.log_start) = (epochs, start);
+        self.epochs = epochs;
+        self.log_start = start;
         self.tier.synced_start = self.tier.synced_start.min(start);
         self.unsynced.epochs.change();
         true
@@ -307,7 +308,8 @@ impl Log {
             }
         }
         self.unsynced.dir_entries.change();
-        (self.next_offset, self.producers) = (next, producers);
+        self.next_offset = next;
+        self.producers = producers;
         self.sync(Now { monotonic: self.unsynced.last_flush, wall: created })
     }
 
@@ -395,7 +397,7 @@ impl Log {
     /// In a tiered log, it is the first leader epoch's start offset, or a later marker, if that is lower.
     pub(crate) fn stored_log_start(&self) -> Offset {
         let first = self.segments.first().map(|segment| segment.base);
-        let lineage = self.epochs.entries().first().filter(|_| self.is_tiered());
+        let lineage = if self.is_tiered() { self.epochs.entries().first() } else { None };
         let marked = self.tier.start_markers.iter().copied().max().unwrap_or(Offset::ZERO);
         let starts = first.into_iter().chain(lineage.map(|entry| entry.start_offset.max(marked)));
         starts.min().unwrap_or(Offset::ZERO)

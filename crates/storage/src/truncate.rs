@@ -250,7 +250,8 @@ impl Log {
 
     pub(crate) fn begin_truncation(&mut self, end: Offset) -> Result<(), StorageError> {
         self.discard_pending_abort()?;
-        (self.tier.highest_remote, self.tier.synced_start) = <_>::default();
+        self.tier.highest_remote = None;
+        self.tier.synced_start = Offset::default();
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.discard_pending_snapshot()?;
         self.active = Active::default();
@@ -471,8 +472,9 @@ impl Log {
         let names = NamesWork::new(&self.loc, changes);
         self.retention_renames = Some(names.clone());
         let due = now.monotonic.plus_millis(self.settings.topic.file_delete_delay_ms);
-        let (disk, renames) = (Arc::clone(&self.loc.disk), Some(names.clone()));
-        Ok(Some(Retired { names, files: DeleteWork { disk, names: renames, due, files } }))
+        let disk = Arc::clone(&self.loc.disk);
+        let deletion = DeleteWork { disk, names: Some(names.clone()), due, files };
+        Ok(Some(Retired { names, files: deletion }))
     }
 
     /// Rolls an expired active segment. If the disk is full and the log has older segments, the
@@ -610,8 +612,8 @@ fn truncate_segment(
     }
     let indexed = segment.time_index.last(loc)?;
     segment.set_largest(match (indexed, largest) {
-        (Some(a), Some(b)) if a.timestamp >= b.timestamp => Some(a),
-        (a, b) => b.or(a),
+        (Some(indexed), Some(scanned)) if indexed.timestamp >= scanned.timestamp => Some(indexed),
+        (indexed, scanned) => scanned.or(indexed),
     });
     if size == 0 {
         segment.set_largest(None);

@@ -51,24 +51,26 @@ impl Gaps {
                 gap.start, gap.end
             )));
         }
-        let may_be_loss =
-            !gap.is_empty() && gap.end > self.recovery_point && can_reach(segment.base, gap.end);
         let is_loss = if log.settings.topic.ottla_mirror_state.is_some() {
-            gap.end > gap.start.max(self.recovery_point).max(log.log_start)
-                && !starts_out_of_range(log, next, segment.base)?
+            let lacks_unflushed_offsets =
+                gap.end > gap.start.max(self.recovery_point).max(log.log_start);
+            lacks_unflushed_offsets && !starts_out_of_range(log, next, segment.base)?
         } else {
-            let is_last_batch_missing = log.segments.iter().skip(at + 1).all(|it| it.size == 0);
-            may_be_loss
-                && (gap.contains(&last_indexed)
-                    || is_last_batch_missing
-                    || !self.was_compacted(log)?)
+            let may_be_loss = !gap.is_empty()
+                && gap.end > self.recovery_point
+                && can_reach(segment.base, gap.end);
+            let is_gap_indexed = gap.contains(&last_indexed);
+            let is_last_batch_missing =
+                log.segments.iter().skip(at + 1).all(|later| later.size == 0);
+            may_be_loss && (is_gap_indexed || is_last_batch_missing || !self.was_compacted(log)?)
         };
-        Ok(is_loss.then(|| {
-            format!(
-                "the records from offset {} up to the next segment at offset {} are lost",
-                gap.start, gap.end
-            )
-        }))
+        if !is_loss {
+            return Ok(None);
+        }
+        Ok(Some(format!(
+            "the records from offset {} up to the next segment at offset {} are lost",
+            gap.start, gap.end
+        )))
     }
 
     /// Whether the segments under recovery show signs of compaction: a rewritten batch, or an

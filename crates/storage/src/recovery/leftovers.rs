@@ -76,7 +76,9 @@ fn drop_replaced(
 ) -> Result<(), StorageError> {
     // Kafka stages no transaction index if no abort remains, so `.txnindex` may be the old segment's.
     let aborted = txn_index::read(loc, base).unwrap_or_default();
-    let (mut end, mut is_index_stale) = (base, !aborted.is_empty());
+    // The index is stale unless the `.swap` segment has one of the abort markers that it lists.
+    let mut is_index_stale = !aborted.is_empty();
+    let mut end = base;
     scan_swap(loc, base, |entry| {
         end = entry.next_offset();
         let is_marker =
@@ -89,9 +91,9 @@ fn drop_replaced(
     })?;
     for entry in entries {
         let Some((other, ext)) = parse_name(&entry.name) else { continue };
-        let replaced = (other > base && other < end && !swapped.contains(&other))
-            || (is_index_stale && other == base && ext == ext::TXN_INDEX);
-        if replaced && ext::SEGMENT.contains(&ext) {
+        let is_replaced = other > base && other < end && !swapped.contains(&other);
+        let is_stale_txn_index = is_index_stale && other == base && ext == ext::TXN_INDEX;
+        if (is_replaced || is_stale_txn_index) && ext::SEGMENT.contains(&ext) {
             loc.remove(&loc.path(other, ext))?;
         }
     }

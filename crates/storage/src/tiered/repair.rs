@@ -45,8 +45,10 @@ impl Log {
     #[doc(hidden)]
     #[must_use]
     pub fn released_end(&self) -> Offset {
-        let remembered = self.tier.remembered_start.filter(|_| self.is_tiered());
-        remembered.map_or(self.log_start, |start| start.min(self.log_start))
+        if !self.is_tiered() {
+            return self.log_start;
+        }
+        self.tier.remembered_start.map_or(self.log_start, |start| start.min(self.log_start))
     }
 
     /// Returns the log start offset for consumers. It includes the records that a pending repair may restore, so that
@@ -98,7 +100,8 @@ impl Log {
         let start = self.tier.remembered_start.map_or(end, |known| known.min(end));
         let written = self.write_remote_start(start);
         self.offline_if_fatal(written)?;
-        (self.tier.remembered_start, self.tier.is_start_unrepairable) = (Some(start), false);
+        self.tier.remembered_start = Some(start);
+        self.tier.is_start_unrepairable = false;
         Ok(())
     }
 
@@ -136,14 +139,16 @@ impl Log {
     pub fn replace_lineage(&mut self, epochs: EpochCache) -> Result<(), StorageError> {
         self.begin_change()?;
         let start = epochs.entries().first().map_or(self.log_start, |first| first.start_offset);
-        (self.epochs, self.log_start) = (epochs, self.log_start.min(start));
+        self.epochs = epochs;
+        self.log_start = self.log_start.min(start);
         self.tier.synced_start = self.tier.synced_start.min(start);
         self.unsynced.epochs.change();
         let written = self.write_epochs();
         self.offline_if_fatal(written)
     }
 
-    /// A raise of a tiered log's start offset has a reason, which also covers the records below an unexplained one.
+    /// Forgets the remembered start offset when a tiered log deliberately raises its start offset to `start`. That
+    /// raise also releases the records below an earlier, unexplained one.
     pub(crate) fn release_remembered_start(&mut self, start: Offset) {
         if self.is_tiered() && self.tier.remembered_start.is_some() {
             let removed = self.loc.remove(&self.loc.dir.join(REMOTE_START_FILE));
@@ -169,8 +174,10 @@ impl Log {
     ) -> Result<(), StorageError> {
         let start = options.log_start_offset;
         let is_unknown = self.is_tiered() && self.epochs.entries().is_empty();
-        let Some(first) = self.segments.first().filter(|first| is_unknown && first.base > start)
-        else {
+        if !is_unknown {
+            return Ok(());
+        }
+        let Some(first) = self.segments.first().filter(|first| first.base > start) else {
             return Ok(());
         };
         // A log that really starts at its first segment, after a truncation or retention, shows at most one sign.
@@ -191,21 +198,19 @@ impl Log {
         scanned_from: Offset,
     ) -> Result<(), StorageError> {
         let last = scanned_from.min(self.next_offset).plus(-1);
-        let segment = self.segments.get(self.segment_at(last));
-        let Some(segment) =
-            segment.filter(|_| self.is_tiered() && last >= self.local_log_start_offset())
-        else {
+        if !self.is_tiered() || last < self.local_log_start_offset() {
             return Ok(());
-        };
+        }
+        let Some(segment) = self.segments.get(self.segment_at(last)) else { return Ok(()) };
         let found = match segment.find(&self.loc, last) {
             // The scrub reports a corrupt batch.
             Err(StorageError::Corrupt { .. }) => None,
             found => found?,
         };
-        if found.is_some_and(|(_, batch)| {
+        let is_checkpoint_outdated = found.is_some_and(|(_, batch)| {
             Some(batch.leader_epoch) > self.epochs.epoch_at(batch.last_offset)
-        }) && let Some(local) = self.read_epochs_below(self.next_offset)?
-        {
+        });
+        if is_checkpoint_outdated && let Some(local) = self.read_epochs_below(self.next_offset)? {
             self.tier.has_assumed_epochs = true;
             self.epochs.truncate_from_end(self.local_log_start_offset());
             for entry in local.entries() {

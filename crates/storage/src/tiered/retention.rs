@@ -93,7 +93,10 @@ impl Log {
         }
         let expired =
             self.deletable(limits, high_watermark, now)?.min(self.segments.len().saturating_sub(1));
-        let first = self.segments.get(expired).filter(|_| expired > 0);
+        if expired == 0 {
+            return Ok(self.log_start);
+        }
+        let first = self.segments.get(expired);
         Ok(first.map_or(self.log_start, |first| first.base.max(self.log_start)))
     }
 
@@ -137,8 +140,8 @@ impl Log {
         urgency: Urgency,
     ) -> Result<usize, StorageError> {
         let expired = self.deletable(self.limits(local), high_watermark, now)?;
-        if local.is_copy_disabled && self.local_log_start_offset() == self.log_start && expired > 0
-        {
+        let is_fully_local = self.local_log_start_offset() == self.log_start;
+        if local.is_copy_disabled && is_fully_local && expired > 0 {
             // Uploads are disabled, and no record exists only in remote storage. Retention
             // therefore advances the log start offset, as it does without tiered storage.
             let start = self.segments.get(expired).map_or(self.next_offset, |first| first.base);

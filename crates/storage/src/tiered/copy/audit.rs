@@ -35,7 +35,9 @@ impl SegmentCopy {
         let mut producers = self.producers_at(self.base)?;
         let path = self.loc.path(self.base, ext::LOG);
         let mut scanner = Scanner::new(self.files.log.as_ref(), 0, self.size_bytes, SCAN_CHUNK);
-        let (mut index, mut next, mut is_compacted) = (Vec::new(), self.base, false);
+        let mut index = Vec::new();
+        let mut next = self.base;
+        let mut is_compacted = false;
         let mut max_timestamp = self.max_timestamp;
         while let Step::Entry { position, entry } = scanner.step_headers().context("read", &path)? {
             is_compacted |= entry.base_offset > next || entry.is_compacted();
