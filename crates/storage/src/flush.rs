@@ -78,8 +78,10 @@ struct AuxiliaryFiles {
     /// `None` if the file is up to date.
     epochs: Option<(u32, String)>,
     snapshot: Option<(Offset, Vec<u8>)>,
-    /// The log's truncation counter, and its value when the flush was prepared.
-    truncations: (Arc<AtomicU32>, u32),
+    /// The log's truncation counter.
+    truncations: Arc<AtomicU32>,
+    /// The counter's value when the flush was prepared.
+    truncations_seen: u32,
 }
 
 /// Whether closing the log must sync the active segment's indexes and write a producer snapshot.
@@ -213,8 +215,9 @@ impl AuxiliaryFiles {
         }
         // Skip the producer snapshot if the log was truncated after this flush was prepared,
         // because the snapshot may describe removed records.
-        let is_current = self.truncations.0.load(Ordering::Acquire) == self.truncations.1;
-        let Some((offset, bytes)) = self.snapshot.as_ref().filter(|_| is_current) else {
+        let is_current = self.truncations.load(Ordering::Acquire) == self.truncations_seen;
+        let snapshot = if is_current { self.snapshot.as_ref() } else { None };
+        let Some((offset, bytes)) = snapshot else {
             return Ok((None, epochs.is_some()));
         };
         let path = self.loc.path(*offset, ext::SNAPSHOT);
@@ -267,27 +270,26 @@ impl Log {
     fn flush_work_with(&mut self, snapshot: bool) -> Result<FlushWork, StorageError> {
         self.write_indexes_before(snapshot)?;
         let files = self.unsynced_files(snapshot)?;
-        let auxiliary = self.auxiliary_files(snapshot)?;
-        Ok(self.flush_of(files, auxiliary))
+        let (auxiliary, covers) = self.auxiliary_files(snapshot)?;
+        Ok(self.flush_of(files, auxiliary, covers))
     }
 
     /// Writes the buffered index entries if the flush includes a producer snapshot, because
     /// recovery does not rebuild the index entries below a snapshot's offset.
     fn write_indexes_before(&mut self, snapshot: bool) -> Result<(), StorageError> {
         let bytes = self.settings.topic.segment_index_bytes;
-        match self.segments.last_mut().filter(|_| snapshot) {
-            Some(active) => {
-                active.time_index.write_buffered(&self.loc, bytes)?;
-                active.index.write_buffered(&self.loc, bytes)
-            }
-            None => Ok(()),
+        if snapshot && let Some(active) = self.segments.last_mut() {
+            active.time_index.write_buffered(&self.loc, bytes)?;
+            active.index.write_buffered(&self.loc, bytes)?;
         }
+        Ok(())
     }
 
     fn flush_of(
         &self,
         files: UnsyncedFiles,
-        (auxiliary, covers): (AuxiliaryFiles, Flushed),
+        auxiliary: AuxiliaryFiles,
+        covers: Flushed,
     ) -> FlushWork {
         let needs_dir_sync = self.unsynced.dir_entries.pending() || files.needs_directory_sync();
         let sync_parent = self.unsynced.new_dir;
@@ -324,7 +326,8 @@ impl Log {
             epochs: (unsynced.epochs.pending())
                 .then(|| (unsynced.epochs.made, self.epochs.to_text())),
             snapshot: snapshot.then(|| (end_offset, self.producers.to_snapshot())),
-            truncations: (Arc::clone(&self.truncations), truncations),
+            truncations: Arc::clone(&self.truncations),
+            truncations_seen: truncations,
         };
         let covers = Flushed {
             end_offset,
@@ -390,8 +393,8 @@ impl Log {
 
     fn try_close(&mut self, now: Now) -> Result<(), StorageError> {
         let last = self.trim_active_segment()?;
-        let auxiliary = self.auxiliary_files(last.snapshot)?;
-        let work = self.flush_of(self.unsynced_files(last.indexes)?, auxiliary);
+        let (auxiliary, covers) = self.auxiliary_files(last.snapshot)?;
+        let work = self.flush_of(self.unsynced_files(last.indexes)?, auxiliary, covers);
         if !work.is_empty() {
             work.run().context("sync", &self.loc.dir)?;
             self.flushed(work.covers, now);

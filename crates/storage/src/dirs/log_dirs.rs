@@ -101,7 +101,9 @@ impl LogDirs {
         plan: &OpenDirs<'_>,
     ) -> Result<(String, Vec<Identified>), DirsError> {
         let mut cluster_id = plan.cluster_id.map(str::to_owned);
-        let (mut dirs, mut ids, mut last_error) = (Vec::new(), Vec::new(), String::new());
+        let mut dirs = Vec::new();
+        let mut ids = Vec::new();
+        let mut last_error = String::new();
         for path in plan.paths {
             let (meta, state) = match identify(disk, path, plan, &mut cluster_id) {
                 Ok(meta) => (Some(meta), DirState::Online),
@@ -119,11 +121,11 @@ impl LogDirs {
             }
             dirs.push((LogDir { path: path.clone(), directory_id, state, lock: None }, meta));
         }
-        let Some(cluster_id) = cluster_id.filter(|_| dirs.iter().any(|(_, meta)| meta.is_some()))
-        else {
-            return Err(DirsError::AllOffline(last_error));
-        };
-        Ok((cluster_id, dirs))
+        let is_any_online = dirs.iter().any(|(_, meta)| meta.is_some());
+        if is_any_online && let Some(cluster_id) = cluster_id {
+            return Ok((cluster_id, dirs));
+        }
+        Err(DirsError::AllOffline(last_error))
     }
 
     /// The cluster's id.

@@ -69,9 +69,14 @@ pub struct Listing {
 pub fn list_logs(disk: &dyn Disk, dir: &Path) -> Result<Listing, DirsError> {
     let mut listing = Listing::default();
     for entry in disk.list(dir).at("list", dir)?.into_iter().filter(|entry| entry.is_dir) {
+        if entry.name == METADATA_LOG {
+            listing.has_metadata_log = true;
+            continue;
+        }
+        if TIERED_STORAGE.contains(&entry.name.as_str()) {
+            continue;
+        }
         match parse_dir_name(&entry.name) {
-            _ if entry.name == METADATA_LOG => listing.has_metadata_log = true,
-            _ if TIERED_STORAGE.contains(&entry.name.as_str()) => {}
             Some(log) => listing.logs.push(log),
             None => listing.odd.push(entry.name),
         }
@@ -93,8 +98,11 @@ pub fn parse_dir_name(name: &str) -> Option<FoundLog> {
             })
             .unwrap_or((name, LogKind::Normal));
     let (topic, partition) = plain.rsplit_once('-')?;
-    let digits = !partition.is_empty() && partition.bytes().all(|b| b.is_ascii_digit());
-    let partition = PartitionIndex(partition.parse().ok().filter(|_| digits)?);
+    let is_number = !partition.is_empty() && partition.bytes().all(|b| b.is_ascii_digit());
+    if !is_number {
+        return None;
+    }
+    let partition = PartitionIndex(partition.parse().ok()?);
     let named = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if topic.is_empty() || !topic.bytes().all(named) {
         return None;
