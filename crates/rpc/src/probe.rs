@@ -39,6 +39,7 @@ const PROOF_VALID: Duration = Duration::from_secs(2);
 /// brokers need longer; see [`awaits_comparisons`].
 const CONFIRM_AFTER: Duration = Duration::from_millis(50);
 
+/// The state of the probes of one broker, in one broker epoch.
 pub(crate) struct Target {
     epoch: i64,
     is_suspected: bool,
@@ -47,6 +48,7 @@ pub(crate) struct Target {
     listeners: BTreeMap<Address, Endpoint>,
 }
 
+/// The state of the probes of one listener.
 #[derive(Default)]
 struct Endpoint {
     was_reached: bool,
@@ -96,11 +98,13 @@ impl BrokerLiveness {
 
     /// Sends the probes that are due and submits a job for each dead broker. Returns the next deadline.
     pub(crate) fn send_probes(&self, now: Monotonic) -> Monotonic {
-        let (image, config) = (self.cache.image(), self.cache.config());
+        let image = self.cache.image();
+        let config = self.cache.config();
         if !config.is_controller() {
             return Monotonic::NEVER;
         }
-        let (mut due, mut next) = (Vec::new(), Monotonic::NEVER);
+        let mut due = Vec::new();
+        let mut next = Monotonic::NEVER;
         let mut targets = self.probes.lock();
         targets.retain(|id, target| {
             image.broker(*id).is_some_and(|broker| broker.epoch == target.epoch && !broker.fenced)
@@ -122,7 +126,8 @@ impl BrokerLiveness {
                     );
                 }
                 Some(_) => {
-                    (target.confirm_at, target.is_suspected) = (None, false);
+                    target.confirm_at = None;
+                    target.is_suspected = false;
                     self.runtime.submit(probe);
                 }
                 None => {}
@@ -174,7 +179,8 @@ impl BrokerLiveness {
 fn begin_confirmations(targets: &mut BTreeMap<BrokerId, Target>, now: Monotonic) {
     let mut has_begun = false;
     for target in targets.values_mut() {
-        if !(target.is_suspected && target.is_dead(now)) {
+        let needs_confirmation = target.is_suspected && target.is_dead(now);
+        if !needs_confirmation {
             target.confirm_at = None;
         } else if target.confirm_at.is_none() {
             target.confirm_at = Some(now.plus(CONFIRM_AFTER));
@@ -199,20 +205,28 @@ fn awaits_comparisons(
     now: Monotonic,
 ) -> bool {
     let dead = targets.values().filter(|target| target.is_dead(now)).count();
-    let awaited = targets.values().filter(|it| it.awaits_comparison() && !it.is_dead(now)).count();
-    awaited > 0 && unfenced.saturating_sub(dead + awaited) < unfenced.div_ceil(2)
+    let awaited = targets
+        .values()
+        .filter(|target| target.awaits_comparison() && !target.is_dead(now))
+        .count();
+    let in_contact = unfenced.saturating_sub(dead + awaited);
+    awaited > 0 && in_contact < unfenced.div_ceil(2)
 }
 
 impl Target {
     /// Selects the listeners to probe: the broker's inter-broker listener, or all its listeners if this node
     /// is a dedicated controller without `inter.broker.listener.name` or the broker has no such listener.
     fn new(broker: &BrokerRegistration, config: &BrokerConfig) -> Self {
-        let is_named = config.is_broker() || config.is_set("inter.broker.listener.name");
-        let named = broker.listener(config.inter_broker_listener()).filter(|_| is_named);
-        let listeners =
-            named.map_or(&*broker.listeners, std::slice::from_ref).iter().map(|listener| {
-                (Address { host: listener.host.clone(), port: listener.port }, Endpoint::default())
-            });
+        let knows_listener_name = config.is_broker() || config.is_set("inter.broker.listener.name");
+        let inter_broker = broker.listener(config.inter_broker_listener());
+        let probed = if knows_listener_name && let Some(listener) = inter_broker {
+            std::slice::from_ref(listener)
+        } else {
+            &*broker.listeners
+        };
+        let listeners = probed.iter().map(|listener| {
+            (Address { host: listener.host.clone(), port: listener.port }, Endpoint::default())
+        });
         Self {
             epoch: broker.epoch,
             is_suspected: false,
@@ -230,9 +244,11 @@ impl Target {
     }
 
     fn suspect(&mut self, now: Monotonic) {
-        (self.is_suspected, self.confirm_at) = (true, None);
+        self.is_suspected = true;
+        self.confirm_at = None;
         for endpoint in self.listeners.values_mut().filter(|endpoint| endpoint.was_reached) {
-            (endpoint.probes, endpoint.next_at) = (0, now);
+            endpoint.probes = 0;
+            endpoint.next_at = now;
         }
     }
 
@@ -254,12 +270,13 @@ impl Target {
 
     /// The listeners that need another probe, now or later.
     fn pending_listeners(&mut self) -> impl Iterator<Item = (&Address, &mut Endpoint)> {
-        let (was_reached, is_suspected) = (self.was_reached(), self.is_suspected);
+        let was_reached = self.was_reached();
+        let is_suspected = self.is_suspected;
         self.listeners.iter_mut().filter(move |(_, endpoint)| {
             let may_prove =
                 is_suspected && endpoint.was_reached && endpoint.probes < SUSPECT_PROBES;
-            !endpoint.in_flight
-                && (!was_reached || may_prove || endpoint.comparison == Comparison::Due)
+            let needs_probe = !was_reached || may_prove || endpoint.comparison == Comparison::Due;
+            needs_probe && !endpoint.in_flight
         })
     }
 }
