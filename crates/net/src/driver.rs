@@ -405,7 +405,8 @@ impl Driver {
         now: Instant,
     ) -> Result<Option<Instant>, CloseReason> {
         let is_receiving = self.inbox.has_share() && !self.inbox.is_waiting();
-        let Some((len, got)) = self.inbox.unfinished().filter(|_| is_receiving) else {
+        let unfinished = if is_receiving { self.inbox.unfinished() } else { None };
+        let Some((len, got)) = unfinished else {
             self.receiving = None;
             return Ok(None);
         };
@@ -430,9 +431,11 @@ impl Driver {
 
     /// Closes a client that does not complete a frame or a TLS record in time. Returns when to check again.
     fn check_frame(&mut self, waits: Waits, now: Instant) -> Result<Option<Instant>, CloseReason> {
-        let record = Some((0, self.transport.unfinished())).filter(|(_, got)| *got > 0);
-        let Some((len, got)) = self.inbox.unfinished().or(record).filter(|_| waits == Waits::Bytes)
-        else {
+        let record_bytes = self.transport.unfinished();
+        let record = (record_bytes > 0).then_some((0, record_bytes));
+        let unfinished =
+            if waits == Waits::Bytes { self.inbox.unfinished().or(record) } else { None };
+        let Some((len, got)) = unfinished else {
             self.frame_time = None;
             return Ok(None);
         };
@@ -487,8 +490,10 @@ impl Driver {
         // `check_frame` limits the time of a client whose bytes stay unread.
         let is_silent = waits == Waits::Bytes && !self.transport.is_awaiting_bytes();
         let is_idle = self.ended || (is_silent && self.deadline.is_none());
+        let may_time_out = is_idle || waits == Waits::Room;
         // An idle timeout that overflows the clock never expires.
-        if let Some(idle) = settings.idle.filter(|_| is_idle || waits == Waits::Room)
+        if may_time_out
+            && let Some(idle) = settings.idle
             && let Some(at) = last_active.checked_add(idle)
         {
             if now >= at {

@@ -139,7 +139,7 @@ impl Registry {
         let mut state = self.state.lock();
         let State { limits, listener_buckets, .. } = &mut *state;
         let own = limits.of_listener(&listener.name).rate.map(|rate| (listener.number, rate));
-        let all = limits.rate.filter(|_| !listener.is_exempt).map(|rate| (ALL, rate));
+        let all = if listener.is_exempt { None } else { limits.rate.map(|rate| (ALL, rate)) };
         for (key, rate) in own.into_iter().chain(all) {
             listener_buckets.take(key, rate, now)?;
         }
