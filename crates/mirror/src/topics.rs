@@ -201,10 +201,13 @@ fn adapt(key: &str, value: &str) -> String {
 /// The remedy if the destination's error names a setting that follows the source.
 pub(crate) fn remedy_for_setting(failure: &Failure) -> Option<String> {
     let Failure::Refused(error) = failure else { return None };
-    let key = FOLLOWED
-        .into_iter()
-        .find(|key| error.message.as_ref().is_some_and(|it| it.contains(key)))?;
+    let key = followed_setting_in(error.message.as_deref()?)?;
     Some(format!("the value comes from the source, so set {key} for that topic there"))
+}
+
+/// Returns the followed setting that a broker's error message names. The response has no field for the setting.
+fn followed_setting_in(error_message: &str) -> Option<&'static str> {
+    FOLLOWED.into_iter().find(|key| error_message.contains(key))
 }
 
 pub(crate) fn is_purged_by_streams(topic: &str) -> bool {
@@ -256,7 +259,8 @@ pub(crate) async fn describe_at_leaders(
     cluster: &mut Cluster,
     layout: &Layout,
 ) -> Outcome<BTreeMap<String, Outcome<Settings>>> {
-    let (mut by_leader, mut found) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+    let mut found = BTreeMap::new();
     for (name, topic) in &layout.topics {
         by_leader.entry(topic.leaders.get(&0).map(|leader| leader.id)).or_default().push(name);
     }
@@ -346,6 +350,17 @@ mod tests {
             ("message.timestamp.type", "CreateTime", "CreateTime"),
         ] {
             assert_eq!(adapt(key, value), adapted, "{key}={value}");
+        }
+    }
+
+    #[test]
+    fn only_a_followed_setting_is_found_in_an_error_message() {
+        for (message, expected) in [
+            ("Invalid value 0 for configuration segment.ms", Some("segment.ms")),
+            ("Invalid value x for configuration delete.retention.ms", Some("delete.retention.ms")),
+            ("Invalid value 0 for configuration min.insync.replicas", None),
+        ] {
+            assert_eq!(followed_setting_in(message), expected, "{message}");
         }
     }
 }

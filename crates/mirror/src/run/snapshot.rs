@@ -178,17 +178,23 @@ impl fmt::Display for Hold {
             Self::Failing(error) => ("failing", error),
             Self::Rejected(error) => ("no mirror topic", error),
         };
-        // The log has the general advice for a denied request.
-        let error = error.split_once("; run `").map_or(error.as_str(), |(cause, _)| cause);
+        let error = without_advice(error);
         write!(f, "{label}: {error:.400}")
     }
+}
+
+/// Removes the general advice that the client appends to an error message; the log has it. Only the text is
+/// available for an error in a checkpoint, which another instance or an earlier release may have written.
+fn without_advice(error_message: &str) -> &str {
+    error_message.split_once("; run `").map_or(error_message, |(cause, _)| cause)
 }
 
 #[cfg(test)]
 mod tests {
     use std::rc::Rc;
 
-    use ottla_protocol::Uuid;
+    use ottla_client::failure::check;
+    use ottla_protocol::{ErrorCode, Uuid};
 
     use super::*;
     use crate::layout::{Leader, TopicLayout};
@@ -251,5 +257,14 @@ mod tests {
             shared.claims.borrow_mut().insert((claim.topic_id, 0), Rc::new(claim));
             assert_eq!(snapshot.is_passed(&shared), is_passed, "taken over at {first_offset}");
         }
+    }
+
+    #[test]
+    fn a_hold_omits_the_advice_in_an_error_message() {
+        let denied = check("topic t", ErrorCode::TopicAuthorizationFailed.code(), None);
+        let message = denied.unwrap_err().to_string();
+        assert!(message.contains("ottla acl why"), "{message}");
+        assert_eq!(without_advice(&message), "topic t: TOPIC_AUTHORIZATION_FAILED");
+        assert_eq!(without_advice("no leader; retrying"), "no leader; retrying");
     }
 }

@@ -40,23 +40,39 @@ pub(super) fn classify(error: &object_store::Error) -> Failure {
     }
     let is_not_found = matches!(error, object_store::Error::NotFound { .. });
     let innermost = chain.last().map(ToString::to_string).unwrap_or_default();
-    if let Some(response) = innermost.strip_prefix(STATUS_PREFIX) {
-        let status = response.get(..3).and_then(|digits| digits.parse().ok());
-        return from_response(status.unwrap_or(0), response, is_not_found);
+    if let Some((status, response)) = failed_response_in(&innermost) {
+        return from_response(status, response, is_not_found);
     }
     let cause: String = innermost.chars().take(TEXT_CHARS_MAX).collect();
     let transport = chain.iter().find_map(|error| error.downcast_ref::<HttpError>());
     match transport.map(HttpError::kind) {
         Some(HttpErrorKind::Timeout) => Failure::unavailable("the request timed out"),
         Some(HttpErrorKind::Connect) => Failure::unavailable(format!("failed to connect: {cause}")),
-        // Each result in one of Azure's batches has only a status and a reason phrase.
-        None if innermost.contains("container does not exist") => {
-            Failure::new(StoreErrorKind::NoBucket, "the container does not exist")
-        }
-        None if is_not_found => Failure::new(StoreErrorKind::NotFound, "the object does not exist"),
-        None if innermost.contains("code: 403") => Failure::new(StoreErrorKind::Denied, cause),
-        _ => Failure::unavailable(cause),
+        Some(_) => Failure::unavailable(cause),
+        None => from_text(&innermost, cause, is_not_found),
     }
+}
+
+/// Returns the status, or else 0, and the response that the text of an `object_store` error quotes.
+fn failed_response_in(text: &str) -> Option<(u16, &str)> {
+    let response = text.strip_prefix(STATUS_PREFIX)?;
+    let status = response.get(..3).and_then(|digits| digits.parse().ok());
+    Some((status.unwrap_or(0), response))
+}
+
+/// Classifies an `object_store` error that has neither a response nor a transport error. Each result in one of
+/// Azure's batches has only a status and a reason phrase.
+fn from_text(text: &str, cause: String, is_not_found: bool) -> Failure {
+    if text.contains("container does not exist") {
+        return Failure::new(StoreErrorKind::NoBucket, "the container does not exist");
+    }
+    if is_not_found {
+        return Failure::new(StoreErrorKind::NotFound, "the object does not exist");
+    }
+    if text.contains("code: 403") {
+        return Failure::new(StoreErrorKind::Denied, cause);
+    }
+    Failure::unavailable(cause)
 }
 
 /// `is_not_found` says that the request was for an object, and not for a batch of them.
@@ -73,12 +89,13 @@ pub(super) fn from_response(status: u16, body: &str, is_not_found: bool) -> Fail
         _ => StoreErrorKind::Unavailable,
     };
     let named = code.map(|code| format!(" {code}")).unwrap_or_default();
-    let region = element(body, "Region").filter(|_| code == Some("AuthorizationHeaderMalformed"));
+    let may_be_wrong_region = code == Some("AuthorizationHeaderMalformed");
+    let region = if may_be_wrong_region { element(body, "Region") } else { None };
     let region = region.map(|name| format!(" (the bucket's region is {name})")).unwrap_or_default();
     // The message about invalid credentials may quote them, and the one about a missing object adds nothing.
     let is_useful = kind == StoreErrorKind::Unavailable || code == Some("AccessDenied");
-    let message =
-        message(body).filter(|_| is_useful).map(|text| format!(" ({text})")).unwrap_or_default();
+    let message = if is_useful { message(body) } else { None };
+    let message = message.map(|text| format!(" ({text})")).unwrap_or_default();
     Failure {
         kind,
         cause: format!("HTTP {status}{named}{region}{message}"),
