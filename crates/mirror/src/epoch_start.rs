@@ -65,11 +65,20 @@ impl Excerpt {
 
     fn find_difference(&self, other: &Self, is_compacted: bool) -> Option<Sample> {
         let mut records = self.records.iter().chain(&other.records).copied();
-        records.find(|Sample { offset, .. }| match (self.get(*offset), other.get(*offset)) {
-            _ if !self.offsets.contains(offset) || !other.offsets.contains(offset) => false,
+        records.find(|record| self.differs_at(other, record.offset, is_compacted))
+    }
+
+    /// Whether the excerpts contradict each other at an offset at which at least one has a record.
+    fn differs_at(&self, other: &Self, offset: i64, is_compacted: bool) -> bool {
+        let is_in_both = self.offsets.contains(&offset) && other.offsets.contains(&offset);
+        if !is_in_both {
+            return false;
+        }
+        match (self.get(offset), other.get(offset)) {
             (Some(left), Some(right)) => left != right,
+            // Only compaction explains a record that one side lacks.
             _ => !is_compacted,
-        })
+        }
     }
 
     fn get(&self, offset: i64) -> Option<&Sample> {

@@ -14,7 +14,7 @@ pub use crate::checkpoint::State;
 use crate::groups::OVERDUE_MS;
 use crate::inventory::{Inventory, Phase};
 use crate::layout::Layout;
-use crate::offsets::{self, Bound};
+use crate::offsets::{self, Bound, Found};
 use crate::store::{Store, TOPIC};
 use crate::{Coverage, TopicSelection, visibility};
 
@@ -63,6 +63,13 @@ pub struct PartitionStatus {
     pub message: Option<String>,
 }
 
+/// The partitions of the source, with their current offsets.
+struct SourceLogs {
+    layout: Layout,
+    last_stable: Found<i64>,
+    high_watermarks: Found<i64>,
+}
+
 /// Reads the status. Without the source, its ends are those that the mirror last saw.
 pub async fn status(
     destination: &mut Cluster,
@@ -77,30 +84,28 @@ pub async fn status(
     let mut live = None;
     if let Some(source) = source {
         let layout = add_source(&mut coverage, source, &inventory, &store, selection).await?;
-        let stable = offsets::list(source, layout.partitions(), Bound::LastStable).await;
-        let ends = offsets::list(source, layout.partitions(), Bound::HighWatermark).await;
-        live = Some((layout, [stable, ends]));
+        live = Some(SourceLogs::read(source, layout).await);
     }
     let positions =
         offsets::list(destination, inventory.layout.partitions(), Bound::HighWatermark).await;
-    let (mut partitions, mut group_offsets_problems, mut is_overdue) =
-        (Vec::new(), BTreeSet::new(), false);
+    let mut partitions = Vec::new();
+    let mut group_offsets_problems = BTreeSet::new();
+    let mut is_overdue = false;
     let mut are_records_current = true;
     let mut reporters = BTreeSet::new();
     for ((name, topic), layout) in inventory.topics.iter().zip(inventory.layout.topics.values()) {
-        let found = live.as_ref().map(|(layout, _)| topic.origin.find(layout, name));
-        let at_source = found.iter().flatten().next().map_or(0, |it| it.partition_count());
+        let found = live.as_ref().map(|source| topic.origin.find(&source.layout, name));
+        let source_partitions = found.iter().flatten().next().map_or(0, |it| it.partition_count());
         let is_excluded = store.is_excluded(topic.id);
-        for index in 0..layout.partition_count().max(at_source) {
+        for index in 0..layout.partition_count().max(source_partitions) {
             let name = TopicPartition::new(name, index);
             let mut checkpoint =
                 store.checkpoints.get(&(topic.id, index)).cloned().unwrap_or_default();
             checkpoint.is_excluded = is_excluded;
-            let mut live_end = live
-                .as_ref()
-                .map(|(_, [stable, ends])| Some(stable.get(&name).ok()?..ends.get(&name).ok()?));
+            let mut live_end = live.as_ref().map(|source| source.unstable_offsets(&name));
             if let Some(Err(stop)) = &found {
-                (checkpoint.mismatch, live_end) = (Some(stop.clone()), Some(None));
+                checkpoint.mismatch = Some(stop.clone());
+                live_end = Some(None);
             }
             let position = match &topic.phase {
                 Phase::Promoted(promotion) => {
@@ -109,25 +114,17 @@ pub async fn status(
                 Phase::Mirror(_) if index >= layout.partition_count() => Some(0),
                 Phase::Mirror(_) => positions.get(&name).ok(),
             };
-            if let (Phase::Mirror(_), Some(_)) = (&topic.phase, &checkpoint.group_offsets_problem) {
+            if matches!(topic.phase, Phase::Mirror(_)) && checkpoint.group_offsets_problem.is_some()
+            {
                 if reporters.insert(checkpoint.owner.clone()) {
                     group_offsets_problems
                         .extend(store.group_offsets_problem(&checkpoint).map(str::to_owned));
                 }
-                let age_ms =
-                    checkpoint.written_ms.saturating_sub(checkpoint.group_offsets_ms.unwrap_or(0));
-                is_overdue |= age_ms > OVERDUE_MS.max(checkpoint.lease_ms);
+                is_overdue |= are_group_offsets_overdue(&checkpoint);
             }
             let status =
                 PartitionStatus::new(name, &topic.phase, &checkpoint, position, live_end, now_ms);
-            // The records behind an open transaction cannot be copied, so they do not excuse old offsets.
-            let behind_ms = if checkpoint.has_caught_up {
-                status.lag_ms.min(Some(checkpoint.behind_ms(now_ms)))
-            } else {
-                status.lag_ms
-            };
-            are_records_current &=
-                status.state == State::Promoted || behind_ms.is_some_and(|ms| ms < OVERDUE_MS);
+            are_records_current &= status.has_current_records(&checkpoint, now_ms);
             partitions.push(status);
         }
     }
@@ -138,6 +135,25 @@ pub async fn status(
         group_offsets_problems,
         group_offsets_stalled: is_overdue && are_records_current,
     })
+}
+
+fn are_group_offsets_overdue(checkpoint: &Checkpoint) -> bool {
+    let age_ms = checkpoint.written_ms.saturating_sub(checkpoint.group_offsets_ms.unwrap_or(0));
+    age_ms > OVERDUE_MS.max(checkpoint.lease_ms)
+}
+
+impl SourceLogs {
+    async fn read(source: &mut Cluster, layout: Layout) -> Self {
+        let last_stable = offsets::list(source, layout.partitions(), Bound::LastStable).await;
+        let high_watermarks =
+            offsets::list(source, layout.partitions(), Bound::HighWatermark).await;
+        Self { layout, last_stable, high_watermarks }
+    }
+
+    /// Returns the offsets from the last stable offset to the high watermark; `None` if a lookup has failed.
+    fn unstable_offsets(&self, name: &TopicPartition) -> Option<Range<i64>> {
+        Some(self.last_stable.get(name).ok()?..self.high_watermarks.get(name).ok()?)
+    }
 }
 
 /// Adds what only the source shows to the mirror's report. Returns the source's layout of the inventory's topics.
@@ -170,26 +186,32 @@ impl PartitionStatus {
         live_end: Option<Option<Range<i64>>>,
         now_ms: i64,
     ) -> Self {
-        let (state, message) = explain(&name, phase, checkpoint, now_ms);
-        let is_unknown = state != State::Promoted && (position.is_none() || live_end == Some(None));
-        let message = message
-            .or(is_unknown
-                .then(|| "the lag is unknown, because a leader is unavailable".to_owned()));
+        let (state, mut message) = explain(&name, phase, checkpoint, now_ms);
+        let is_promoted = state == State::Promoted;
+        let has_lookup_failed = position.is_none() || live_end == Some(None);
+        if message.is_none() && !is_promoted && has_lookup_failed {
+            message = Some("the lag is unknown, because a leader is unavailable".to_owned());
+        }
         let reported = checkpoint.source_end.zip(checkpoint.high_watermark());
         let copied = position.unwrap_or(0);
         let ends =
             live_end.unwrap_or(reported.map(|(stable, end)| stable.max(copied)..end.max(copied)));
         let lag_records =
             position.and_then(|position| checkpoint.lag(position, ends.as_ref().map(|it| it.end)));
-        let is_left_behind = state == State::Promoted && lag_records > Some(0);
-        let message = message.or(is_left_behind
-            .then(|| "the source has later offsets; run `ottla mirror verify`".to_owned()));
-        let lag_ms = match (phase, state) {
-            (Phase::Promoted(promotion), _) => promotion.lag_ms,
-            (_, State::Mirroring) if lag_records == Some(0) && message.is_none() => Some(0),
-            _ => checkpoint.lag_ms(now_ms),
+        let is_left_behind = is_promoted && lag_records > Some(0);
+        if message.is_none() && is_left_behind {
+            message = Some("the source has later offsets; run `ottla mirror verify`".to_owned());
+        }
+        let is_in_sync = state == State::Mirroring && lag_records == Some(0) && message.is_none();
+        let lag_ms = if let Phase::Promoted(promotion) = phase {
+            promotion.lag_ms
+        } else if is_in_sync {
+            Some(0)
+        } else {
+            checkpoint.lag_ms(now_ms)
         };
-        let offsets_ms = checkpoint.group_offsets_ms.filter(|_| state != State::Promoted);
+        let offsets_ms = if is_promoted { None } else { checkpoint.group_offsets_ms };
+        let stop = if state == State::Stopped { checkpoint.stopped() } else { None };
         Self {
             topic: name.topic,
             partition: name.partition,
@@ -202,52 +224,70 @@ impl PartitionStatus {
             skipped_offsets: checkpoint.skipped_offsets,
             unstable_offsets: ends
                 .map_or(checkpoint.unstable_offsets, |it| (it.end - it.start).max(0)),
-            cause: checkpoint
-                .stopped()
-                .filter(|_| state == State::Stopped)
-                .map(|it| it.cause.to_string()),
+            cause: stop.map(|stop| stop.cause.to_string()),
             message,
         }
     }
+
+    /// Whether the partition's records are too recent to explain old group offsets.
+    fn has_current_records(&self, checkpoint: &Checkpoint, now_ms: i64) -> bool {
+        // The records behind an open transaction cannot be copied, so they do not excuse old offsets.
+        let behind_ms = if checkpoint.has_caught_up {
+            self.lag_ms.min(Some(checkpoint.behind_ms(now_ms)))
+        } else {
+            self.lag_ms
+        };
+        self.state == State::Promoted || behind_ms.is_some_and(|ms| ms < OVERDUE_MS)
+    }
 }
 
+/// Returns a partition's state, and its problem with the remedy.
 fn explain(
     name: &TopicPartition,
     phase: &Phase,
     checkpoint: &Checkpoint,
     now_ms: i64,
 ) -> (State, Option<String>) {
-    let (state, message) = match (phase, checkpoint.stopped()) {
-        (Phase::Promoted(_), _) => return (State::Promoted, None),
-        (Phase::Mirror(MirrorState::Promoting), _) => {
-            (State::Promoting, "a promotion has begun; if it was interrupted, repeat it".to_owned())
-        }
-        (_, Some(stop)) => (State::Stopped, stop.explain(&name.topic)),
-        _ if checkpoint.is_excluded => (
-            State::Stalled,
+    if matches!(phase, Phase::Promoted(_)) {
+        return (State::Promoted, None);
+    }
+    if matches!(phase, Phase::Mirror(MirrorState::Promoting)) {
+        let message = "a promotion has begun; if it was interrupted, repeat it";
+        return (State::Promoting, Some(message.to_owned()));
+    }
+    if let Some(stop) = checkpoint.stopped() {
+        return (State::Stopped, Some(stop.explain(&name.topic)));
+    }
+    if let Some(message) = explain_stall(checkpoint, now_ms) {
+        return (State::Stalled, Some(message));
+    }
+    let state = checkpoint.state(checkpoint.written_ms);
+    if state == State::Failing {
+        return (state, Some(checkpoint.failure().to_owned()));
+    }
+    if checkpoint.waits_for_transaction() {
+        return (state, Some(explain_transaction(name, checkpoint)));
+    }
+    (state, checkpoint.error.clone())
+}
+
+/// Returns why no mirror copies the partition; `None` if one does.
+fn explain_stall(checkpoint: &Checkpoint, now_ms: i64) -> Option<String> {
+    if checkpoint.is_excluded {
+        return Some(
             "the mirror runs with --exclude for this topic, so the copy is stale".to_owned(),
-        ),
-        _ if checkpoint.owner.is_empty() => {
-            (State::Stalled, "no mirror has reported yet; check `ottla mirror run`".to_owned())
-        }
-        _ if !checkpoint.is_leased(now_ms) => {
-            let since = show_millis(checkpoint.written_ms);
-            (
-                State::Stalled,
-                format!(
-                    "no mirror has reported since {since}; check that `ottla mirror run` runs and can write to {TOPIC}"
-                ),
-            )
-        }
-        _ => match checkpoint.state(checkpoint.written_ms) {
-            State::Failing => (State::Failing, checkpoint.failure().to_owned()),
-            state if checkpoint.waits_for_transaction() => {
-                (state, explain_transaction(name, checkpoint))
-            }
-            state => return (state, checkpoint.error.clone()),
-        },
-    };
-    (state, Some(message))
+        );
+    }
+    if checkpoint.owner.is_empty() {
+        return Some("no mirror has reported yet; check `ottla mirror run`".to_owned());
+    }
+    if checkpoint.is_leased(now_ms) {
+        return None;
+    }
+    let since = show_millis(checkpoint.written_ms);
+    Some(format!(
+        "no mirror has reported since {since}; check that `ottla mirror run` runs and can write to {TOPIC}"
+    ))
 }
 
 fn explain_transaction(name: &TopicPartition, checkpoint: &Checkpoint) -> String {

@@ -90,7 +90,8 @@ impl Promoter<'_> {
     }
 
     async fn await_records(&mut self, source: &IdleSource, plan: &Plan) -> Outcome {
-        let (started, mut is_first) = (Instant::now(), true);
+        let started = Instant::now();
+        let mut is_first = true;
         while let Some(lag) = self.find_lag(source).await? {
             if started.elapsed() >= plan.wait {
                 return Err(failed(format_args!(
@@ -266,7 +267,8 @@ impl Promoter<'_> {
         let own = self.destination.list_consumer_group_offsets(group).await?;
         let mut ahead = None;
         for (name, commit) in commits {
-            let (own, wanted) = (own.get(name).map(|it| it.offset), commit.offset);
+            let own = own.get(name).map(|it| it.offset);
+            let wanted = commit.offset;
             let state = format!(
                 "clients have used group {group} on the destination: its offset of {name} is {}, but {wanted} on the source",
                 own.map_or("missing".to_owned(), |it| it.to_string())
@@ -291,14 +293,17 @@ async fn may_have_records(
     name: &TopicPartition,
     mut offsets: Range<i64>,
 ) -> Outcome<bool> {
-    let ((_, leader), mut is_found) = (Leader::find(source, name).await?, false);
+    let (_, leader) = Leader::find(source, name).await?;
+    let mut is_found = false;
     while !is_found && !offsets.is_empty() {
         let next = batches::fetch_records(source, name, leader, offsets.start, &mut |record| {
             is_found |= offsets.contains(&record.offset.0);
             Ok(())
         })
         .await?;
-        is_found |= std::mem::replace(&mut offsets.start, next) == next;
+        // A fetch without progress does not show that the offsets are empty.
+        is_found |= next == offsets.start;
+        offsets.start = next;
     }
     Ok(is_found)
 }

@@ -142,7 +142,8 @@ impl Cursor {
     pub(super) fn open(&mut self, lookup: Lookup, now_ms: i64) -> Result<(), Halt> {
         let Lookup { position, source_start, .. } = lookup;
         self.check_history(lookup)?;
-        let (mut checkpoint, name) = (self.claim.checkpoint.borrow_mut(), &self.claim.name);
+        let mut checkpoint = self.claim.checkpoint.borrow_mut();
+        let name = &self.claim.name;
         if position > 0 && checkpoint.epochs.is_empty() {
             self.accept_gap(Cause::NoCheckpoint.with(format!(
                 "the checkpoint is lost, so the records before offset {position} cannot be validated"
@@ -178,8 +179,8 @@ impl Cursor {
         }
         let synced_ms = *checkpoint.synced_ms.get_or_insert(now_ms);
         checkpoint.complete_ms.get_or_insert(synced_ms);
-        (checkpoint.position, checkpoint.validated_epoch) =
-            (position, Some(self.route.source.epoch));
+        checkpoint.position = position;
+        checkpoint.validated_epoch = Some(self.route.source.epoch);
         self.position = Some(position);
         self.fetched_end = position;
         self.expected =
@@ -189,7 +190,8 @@ impl Cursor {
 
     /// Checks that the source still has the mirrored records.
     pub(super) fn check_history(&self, lookup: Lookup) -> Result<(), Halt> {
-        let (position, leader_epoch) = (lookup.position, self.route.source.epoch);
+        let position = lookup.position;
+        let leader_epoch = self.route.source.epoch;
         match self.epoch_before(position).zip(lookup.epoch_end) {
             // A deposed leader that is cut off looks the same as a restored cluster, so this is no evidence.
             Some((epoch, _)) if (0..epoch).contains(&leader_epoch) => {
@@ -279,7 +281,8 @@ impl Cursor {
         let mut checkpoint = self.claim.checkpoint.borrow_mut();
         if self.position <= Some(self.claim.source_start.get()) {
             // The destination retains no key that could be stale, so a first copy begins now.
-            (checkpoint.synced_ms, checkpoint.has_caught_up) = (Some(now_ms), false);
+            checkpoint.synced_ms = Some(now_ms);
+            checkpoint.has_caught_up = false;
         }
         let behind_ms = checkpoint.behind_ms(now_ms);
         if behind_ms <= retention_ms {
@@ -334,10 +337,11 @@ impl Cursor {
     }
 
     pub(super) fn on_appended(&mut self, appended: &Converted, log_start: i64) {
-        (self.position, self.destination_start) = (Some(appended.end), log_start);
+        self.position = Some(appended.end);
+        self.destination_start = log_start;
         let mut checkpoint = self.claim.checkpoint.borrow_mut();
-        (checkpoint.position, checkpoint.sample) =
-            (appended.end, appended.sample.or(checkpoint.sample));
+        checkpoint.position = appended.end;
+        checkpoint.sample = appended.sample.or(checkpoint.sample);
     }
 
     /// Ends a round. `fetched_ms` is when its fetch was sent, unless the round was throttled.
@@ -346,7 +350,8 @@ impl Cursor {
         let mut checkpoint = self.claim.checkpoint.borrow_mut();
         let fetched = self.source_end.zip(fetched_ms);
         if fetched.is_some() {
-            (checkpoint.error, self.failures) = (None, 0);
+            checkpoint.error = None;
+            self.failures = 0;
         }
         if checkpoint.error.is_none() {
             checkpoint.healthy_ms = now_ms;
@@ -362,7 +367,9 @@ impl Cursor {
     }
 
     pub(super) fn close(&mut self, halt: Halt) {
-        (self.position, self.in_session, self.source_end) = (None, None, None);
+        self.position = None;
+        self.in_session = None;
+        self.source_end = None;
         self.retry_at = Instant::now() + BACKOFF.delay(self.failures);
         self.failures = self.failures.saturating_add(1);
         let mut checkpoint = self.claim.checkpoint.borrow_mut();

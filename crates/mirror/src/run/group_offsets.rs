@@ -48,7 +48,8 @@ struct Targets {
 
 pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination: Cluster) {
     destination.target.timeout = destination.target.timeout.min(COMMIT_TIMEOUT);
-    let (mut healthy_ms, mut renewed_at) = (now_millis(), None::<Instant>);
+    let mut healthy_ms = now_millis();
+    let mut renewed_at: Option<Instant> = None;
     let mut copier = Copier::new(Rc::clone(&shared), destination.fork());
     loop {
         let interval = shared.interval();
@@ -68,7 +69,8 @@ pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination
             {
                 tokio::time::sleep(interval / 10).await;
             }
-            if !copier.advance(fresh).await && is_due {
+            let has_committed_all = copier.advance(fresh).await;
+            if is_due && !has_committed_all {
                 copier.renew().await;
             }
         }
@@ -96,8 +98,10 @@ impl Copier {
 
     /// Returns a snapshot, unless the end of a partition is unknown.
     async fn read(&mut self, source: &mut Cluster) -> Option<Snapshot> {
-        let (shared, read_ms) = (Rc::clone(&self.shared), now_millis());
-        let (options, starts) = (&shared.options, Snapshot::read_starts(&shared, source).await);
+        let shared = Rc::clone(&self.shared);
+        let read_ms = now_millis();
+        let options = &shared.options;
+        let starts = Snapshot::read_starts(&shared, source).await;
         // A busy transactional application always has newer offsets pending, so do not wait for those.
         let query =
             Query { groups: &options.groups, topics: &options.topics, require_stable: false };
@@ -157,32 +161,41 @@ impl Copier {
     async fn advance(&mut self, mut fresh: Option<Snapshot>) -> bool {
         let shared = &self.shared;
         self.holds.add(fresh.iter().chain(&self.waiting).flat_map(|it| it.holds(shared)));
-        self.waiting.take_if(|waiting| {
-            fresh.as_ref().is_some_and(|fresh| {
-                !waiting.reconcile(fresh) || waiting.holds(shared).any(|(_, it)| it == Hold::Gap)
-            })
-        });
+        // The mirror can never pass a snapshot whose records the source has lost, or the mirror has skipped.
+        let is_void = |waiting: &mut Snapshot| {
+            let Some(fresh) = &fresh else { return false };
+            let source_has_records = waiting.reconcile(fresh);
+            !source_has_records || waiting.holds(shared).any(|(_, hold)| hold == Hold::Gap)
+        };
+        self.waiting.take_if(is_void);
         let is_passed = |snapshot: &mut Snapshot| snapshot.is_passed(shared);
         let passed = fresh.take_if(is_passed).or_else(|| self.waiting.take_if(is_passed));
         if passed.is_some() || self.waiting.is_none() {
             self.waiting = fresh;
         }
-        self.waiting.iter().chain(&passed).take(1).for_each(|it| it.remove_earlier_gaps(shared));
+        if let Some(latest) = self.waiting.as_ref().or(passed.as_ref()) {
+            latest.remove_earlier_gaps(shared);
+        }
         let Some(mut snapshot) = passed else { return false };
         self.passed_ms = snapshot.read_ms;
-        let (targets, offsets) = (Targets::new(shared), &mut snapshot.offsets);
-        offsets.values_mut().for_each(|commits| groups::limit_to_ends(commits, &snapshot.ends));
+        let targets = Targets::new(shared);
+        for commits in snapshot.offsets.values_mut() {
+            groups::limit_to_ends(commits, &snapshot.ends);
+        }
         let is_complete = self.commit(&targets, snapshot.offsets).await && snapshot.is_complete;
-        for (key, claim) in targets.claims.iter().filter(|_| is_complete) {
-            claim.checkpoint.borrow_mut().group_offsets_ms = Some(snapshot.read_ms);
-            claim.purgeable.set(snapshot.starts.get(key).copied().unwrap_or(0));
+        if is_complete {
+            for (key, claim) in &targets.claims {
+                claim.checkpoint.borrow_mut().group_offsets_ms = Some(snapshot.read_ms);
+                claim.purgeable.set(snapshot.starts.get(key).copied().unwrap_or(0));
+            }
         }
         is_complete
     }
 
     /// Commits the offsets that the destination has again, because no newer ones keep them from expiring.
     async fn renew(&mut self) {
-        let (targets, options) = (Targets::new(&self.shared), &self.shared.options);
+        let targets = Targets::new(&self.shared);
+        let options = &self.shared.options;
         let query =
             Query { groups: &options.groups, topics: &options.topics, require_stable: false };
         let Listing { offsets, mut failures, .. } =
@@ -258,16 +271,19 @@ impl Copier {
         if at_source.is_empty() {
             return Ok(true);
         }
-        let own = self.destination.list_consumer_group_offsets(group).await?;
+        let at_destination = self.destination.list_consumer_group_offsets(group).await?;
         let first = self.taken_over.entry(group.to_owned()).or_insert_with(|| {
             self.shared
                 .log(&format!("clients use group {group} on the destination; their offsets stay"));
             Commits::new()
         });
+        // The fold visits every partition, because it also records the first offset of each.
         Ok(at_source.iter().fold(true, |has_moved, (name, commit)| {
             let is_unchanged =
                 first.entry(name.clone()).or_insert_with(|| commit.clone()).offset == commit.offset;
-            has_moved && is_unchanged && own.get(name).is_some_and(|it| it.offset >= commit.offset)
+            let has_caught_up =
+                at_destination.get(name).is_some_and(|own| own.offset >= commit.offset);
+            has_moved && is_unchanged && has_caught_up
         }))
     }
 
@@ -275,18 +291,19 @@ impl Copier {
     fn report(&mut self, is_failing: bool) {
         let holds =
             std::mem::take(&mut self.holds).describe(now_millis() - self.passed_ms > OVERDUE_MS);
-        let lasting = self.problems.first().filter(|_| is_failing);
+        let lasting = if is_failing { self.problems.first() } else { None };
         let with_lasting = |text: fn(&Description) -> &String| {
             let texts = Vec::from_iter(holds.iter().map(text).chain(lasting).map(String::as_str));
             (!texts.is_empty()).then(|| texts.join(". Also, "))
         };
-        let (summary, mut details) =
-            (with_lasting(|it| &it.summary), with_lasting(|it| &it.details));
+        let summary = with_lasting(|it| &it.summary);
+        let mut details = with_lasting(|it| &it.details);
         let mut last_topic = None;
         for ((topic_id, _), claim) in self.shared.claims.borrow().iter() {
-            let is_first = last_topic.replace(*topic_id) != Some(*topic_id);
+            let is_first_of_topic = last_topic.replace(*topic_id) != Some(*topic_id);
             let mut checkpoint = claim.checkpoint.borrow_mut();
-            checkpoint.group_offsets_problem = summary.as_ref().filter(|_| is_first).cloned();
+            checkpoint.group_offsets_problem =
+                if is_first_of_topic { summary.clone() } else { None };
             checkpoint.group_offsets_details = details.take();
         }
         let problems = holds.map(|it| it.details).into_iter().chain(self.problems.drain(..));

@@ -97,9 +97,12 @@ impl Leases {
 
     /// Drops the claims that have ended. Returns the checkpoints to write, which include new claims.
     fn review(&self, lease_ms: i64) -> Vec<(Key, TopicPartition, Checkpoint)> {
-        let (shared, now_ms) = (&self.shared, now_millis());
-        let (mut ended, topics) = (shared.claims.take(), shared.topics.borrow());
-        let (mut standby, mut due) = (BTreeMap::new(), Vec::new());
+        let shared = &self.shared;
+        let now_ms = now_millis();
+        let mut ended = shared.claims.take();
+        let topics = shared.topics.borrow();
+        let mut standby = BTreeMap::new();
+        let mut due = Vec::new();
         for (name, topic) in topics.iter().filter_map(|(name, topic)| Some((name, topic.as_ref()?)))
         {
             for key in (0..topic.partitions).map(|index| (topic.id, index)) {
@@ -167,8 +170,8 @@ impl Leases {
             stop: stored
                 .stop
                 .filter(|stop| !(stop.cause.is_gap() && self.shared.skips_gaps(topic))),
-            error: stored.error.filter(|_| is_failing),
-            group_offsets_ms: stored.group_offsets_ms.filter(|_| !stored.is_excluded),
+            error: if is_failing { stored.error } else { None },
+            group_offsets_ms: if stored.is_excluded { None } else { stored.group_offsets_ms },
             group_offsets_problem: None,
             group_offsets_details: None,
             is_excluded: false,
@@ -212,8 +215,9 @@ fn renewal(
     let is_recent = stored.is_some_and(|stored| {
         (0..lease_ms / INTERVALS_PER_LEASE / 2).contains(&now_ms.saturating_sub(stored.written_ms))
             && stored.has_caught_up == current.has_caught_up
-            && (stored.lease_ms, &stored.epochs, stored.stopped())
-                == (lease_ms, &current.epochs, current.stopped())
+            && stored.lease_ms == lease_ms
+            && stored.epochs == current.epochs
+            && stored.stopped() == current.stopped()
     });
     (!is_recent || !claim.are_epochs_stored()).then(|| Checkpoint {
         written_ms: now_ms,

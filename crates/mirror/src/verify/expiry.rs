@@ -45,7 +45,10 @@ pub(super) async fn check(
     };
     original.seek(expired.start);
     while original.advance(expired.end, &mut add).await? {}
-    let Some(recent) = found.first_recent.filter(|_| found.has_records) else { return Ok(()) };
+    if !found.has_records {
+        return Ok(());
+    }
+    let Some(recent) = found.first_recent else { return Ok(()) };
 
     let is_explained = if let Some(limit) = settings.retention_bytes() {
         has_bytes(copy, limit).await?
@@ -94,8 +97,9 @@ impl Expired {
         self.has_records |= fetched.is_visible;
         if header.max_timestamp.0 >= since_ms {
             self.first_recent.get_or_insert(offset);
-            self.last_recent_marker =
-                fetched.is_marker().then_some(offset).or(self.last_recent_marker);
+            if fetched.is_marker() {
+                self.last_recent_marker = Some(offset);
+            }
         }
     }
 }
