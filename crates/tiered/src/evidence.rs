@@ -72,13 +72,19 @@ impl Evidence {
     pub(crate) fn standing(&self, id: Uuid) -> Standing {
         let Some(image) = &self.image else { return Standing::InUse };
         let was_tiered = self.tiered_at.contains_key(&id);
-        match (image.topic_by_id(id), self.tombstone(id)) {
-            (Some(topic), _) if is_tiered(image, topic) => Standing::InUse,
-            (Some(_), _) if was_tiered => Standing::Disabled(Timestamp(i64::MAX)),
-            (Some(_), Some(RemoteTombstone::Disabled(at))) => Standing::Disabled(at),
-            (None, tombstone) if was_tiered || tombstone == Some(RemoteTombstone::Deleted) => {
-                Standing::Deleted
-            }
+        let tombstone = self.tombstone(id);
+        let Some(topic) = image.topic_by_id(id) else {
+            let is_deleted = was_tiered || tombstone == Some(RemoteTombstone::Deleted);
+            return if is_deleted { Standing::Deleted } else { Standing::Stray };
+        };
+        if is_tiered(image, topic) {
+            return Standing::InUse;
+        }
+        if was_tiered {
+            return Standing::Disabled(Timestamp(i64::MAX));
+        }
+        match tombstone {
+            Some(RemoteTombstone::Disabled(at)) => Standing::Disabled(at),
             _ => Standing::Stray,
         }
     }

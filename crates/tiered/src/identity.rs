@@ -104,7 +104,7 @@ impl StoreIdentity {
     fn id(&self) -> Option<Uuid> {
         self.recorded_id().or_else(|| {
             let state = self.state.lock();
-            state.proposed.filter(|_| state.is_denied)
+            if state.is_denied { state.proposed } else { None }
         })
     }
 

@@ -167,13 +167,21 @@ pub(crate) fn plan(
 
     let gap = first_gap(&chain, log_start, lineage.local_start);
     let covered_end = gap.map_or_else(|| remote.first_uncopied(lineage), |(first, _)| first);
-    let is_obsolete = |segment: &&Arc<RemoteSegment>| match segment.state {
-        SegmentState::DeleteStarted => true,
-        _ if (leader.released_end..lineage.log_start).contains(&segment.end) => is_expired(segment),
-        _ if is_before(segment, leader, log_start, is_expired(segment)) => true,
-        // An interrupted copy. Its leader may still confirm it, so other segments must hold its records.
-        SegmentState::CopyStarted => segment.end < covered_end && lineage.contains(segment),
-        SegmentState::CopyFinished | SegmentState::DeleteFinished => false,
+    let is_obsolete = |segment: &&Arc<RemoteSegment>| {
+        if segment.state == SegmentState::DeleteStarted {
+            return true;
+        }
+        // Corruption may have raised the log start offset above these records, so only their age releases them.
+        let may_be_retained = (leader.released_end..lineage.log_start).contains(&segment.end);
+        if may_be_retained {
+            return is_expired(segment);
+        }
+        if is_before(segment, leader, log_start, is_expired(segment)) {
+            return true;
+        }
+        // The leader of an interrupted copy may still confirm it, so other segments must hold its records.
+        let is_interrupted = segment.state == SegmentState::CopyStarted;
+        is_interrupted && segment.end < covered_end && lineage.contains(segment)
     };
     let obsolete = remote.segments().filter(is_obsolete).cloned().collect();
     RetentionPlan { log_start, exceeded, obsolete, gap, total_bytes }
@@ -181,7 +189,8 @@ pub(crate) fn plan(
 
 /// Returns the segments that hold the lineage's offsets, in order. The chain continues after a gap.
 fn chain(remote: &RemoteLog, lineage: &Lineage) -> Vec<Link> {
-    let (mut links, mut next) = (Vec::new(), lineage.log_start);
+    let mut links = Vec::new();
+    let mut next = lineage.log_start;
     loop {
         if let Some(located) = remote.find(next, lineage) {
             let link = Link { first: next, located };

@@ -137,9 +137,11 @@ impl Source for CatalogSource {
     }
 
     fn hold_retention(&self, hold: &RetentionHold) {
-        let (true, RetentionHold::Topics(held)) = (self.manager.hold_retention(hold), hold) else {
+        let has_changed = self.manager.hold_retention(hold);
+        if !has_changed {
             return;
-        };
+        }
+        let RetentionHold::Topics(held) = hold else { return };
         let state = if held.is_empty() { self.last_recovery() } else { SUSPENDED.to_owned() };
         if !self.has_stored(&state)
             && let Err(error) = files::replace(&*self.disk, &self.checked_path(), state.as_bytes())

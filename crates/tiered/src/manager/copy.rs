@@ -154,7 +154,9 @@ impl RemoteLogManager {
         if attempt.is_uploaded {
             return self.confirm(attempt);
         }
-        if let Some(cause) = attempt.corruption.clone().filter(|_| self.has_other_replicas(key)) {
+        if let Some(cause) = attempt.corruption.clone()
+            && self.has_other_replicas(key)
+        {
             return self.request_follower(attempt, &cause, &remote);
         }
         self.copy_quota.record(candidate.local.size_bytes.into(), self.copy_limit(), now);
@@ -222,7 +224,8 @@ impl RemoteLogManager {
         let failed = self.copies.lock().progress.entry(key).or_default().failed.take();
         if let Some(attempt) = failed {
             let is_same = attempt.leader_epoch == leader_epoch
-                && (attempt.segment.start, attempt.segment.end.plus(1)) == (local.base, local.next);
+                && attempt.segment.start == local.base
+                && attempt.segment.end.plus(1) == local.next;
             let state = remote.get(attempt.segment.id).map(|segment| segment.state);
             let awaits_follower = attempt.corruption.is_some()
                 && attempt.indexes_crc.is_none()
@@ -234,13 +237,13 @@ impl RemoteLogManager {
         }
         let SegmentAudit { transactions, missing_from, max_timestamp } = local.audit()?;
         // If a follower lacks the same offsets, compaction has removed them.
-        let missing = missing_from.filter(|_| partition.is_leader());
+        let missing =
+            if missing_from.is_some() && partition.is_leader() { missing_from } else { None };
         let corruption =
             missing.map(|first| format!("it lacks the offsets {first} to {}", local.next.plus(-1)));
-        if let Some(cause) = corruption
-            .as_deref()
-            .or(transactions.as_ref().map(|_| "its transaction index is incomplete"))
-        {
+        let index_corruption =
+            transactions.is_some().then_some("its transaction index is incomplete");
+        if let Some(cause) = corruption.as_deref().or(index_corruption) {
             tracing::warn!(partition = %name, "the segment at offset {} is corrupt: {cause}", local.base);
         }
         let segment = RemoteSegment {
@@ -288,15 +291,16 @@ impl RemoteLogManager {
             .segments_from(segment.end)
             .any(|other| other.end == segment.end && needs_follower(other));
         let flags = SegmentFlags { needs_follower: true, ..SegmentFlags::default() };
-        let request = (!is_requested).then(|| {
-            MetadataEvent::Add(RemoteSegment {
+        let mut events = Vec::new();
+        if !is_requested {
+            events.push(MetadataEvent::Add(RemoteSegment {
                 id: self.deps.runtime.random_uuid(),
                 custom_metadata: CustomMetadata::default().encode_with_flags(flags),
                 ..RemoteSegment::clone(segment)
-            })
-        });
+            }));
+        }
         let then = self.callback(move |this, _| this.attempt_failed(attempt, &cause));
-        self.deps.metadata.write(request.into_iter().collect(), then);
+        self.deps.metadata.write(events, then);
     }
 
     /// Continues with `next` if the store is this cluster's, and the cluster still owns the topic.
@@ -419,7 +423,8 @@ impl RemoteLogManager {
     }
 
     fn attempt_failed(&self, attempt: Attempt, cause: &str) {
-        let (key, name) = (attempt.segment.partition, attempt.name.clone());
+        let key = attempt.segment.partition;
+        let name = attempt.name.clone();
         self.copy_failed(key, &name, Some(attempt), cause);
     }
 
@@ -478,7 +483,8 @@ impl RemoteLogManager {
     /// Ends a copy that this broker will not resume, and deletes its objects unless they may be in use.
     fn abandon(&self, attempt: &Attempt) {
         let is_unused = !attempt.is_uploaded || self.is_deleted(&attempt.segment);
-        if attempt.indexes_crc.is_some() && is_unused {
+        let has_upload_begun = attempt.indexes_crc.is_some();
+        if has_upload_begun && is_unused {
             self.delete_objects(&attempt.segment);
         }
     }
@@ -540,7 +546,10 @@ fn next_segment(
     let uncopied = remote.first_uncopied(&lineage);
     let mut segments = log.segment_summaries().skip_while(|segment| segment.next <= uncopied);
     let next = segments.next().filter(|next| next.is_sealed && next.next <= offsets.last_stable);
-    let Some(next) = next.filter(|_| log.is_tiered()) else { return Ok(None) };
+    let Some(next) = next else { return Ok(None) };
+    if !log.is_tiered() {
+        return Ok(None);
+    }
     Ok(log.segment_to_copy(next.base)?.map(|local| Candidate {
         local: Arc::new(local),
         epochs: lineage.epochs_between(next.base, next.next.plus(-1)),

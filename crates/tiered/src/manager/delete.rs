@@ -61,11 +61,36 @@ impl Reason {
 
 type Segments = Vec<Arc<RemoteSegment>>;
 
+/// The segments that a partition has yet to delete.
+struct PendingDeletion {
+    reason: Reason,
+    segments: VecDeque<Arc<RemoteSegment>>,
+}
+
+/// One step of a partition's deletion.
+struct Step {
+    reason: Reason,
+    /// The segments to mark and delete.
+    segments: Segments,
+    /// The later segments, which this step only marks.
+    ahead: Segments,
+}
+
+impl PendingDeletion {
+    fn take_step(&mut self) -> Step {
+        let count = self.segments.len().min(SEGMENTS_PER_STEP);
+        let segments = self.segments.drain(..count).collect();
+        let ahead_max = if self.reason == Reason::Retention { 0 } else { ORPHANS_MARKED_AHEAD };
+        let ahead = self.segments.iter().take(ahead_max).cloned().collect();
+        Step { reason: self.reason, segments, ahead }
+    }
+}
+
 /// The deletions of all partitions.
 #[derive(Default)]
 pub(super) struct Deletions {
     slots: Slots,
-    pending: BTreeMap<PartitionKey, (Reason, VecDeque<Arc<RemoteSegment>>)>,
+    pending: BTreeMap<PartitionKey, PendingDeletion>,
     failed_at: Option<Monotonic>,
 }
 
@@ -94,7 +119,7 @@ impl RemoteLogManager {
             deletions.pending.remove(&key);
             return;
         }
-        deletions.pending.insert(key, (reason, segments.into()));
+        deletions.pending.insert(key, PendingDeletion { reason, segments: segments.into() });
         deletions.slots.request(key);
         drop(deletions);
         self.start_deletions();
@@ -103,13 +128,14 @@ impl RemoteLogManager {
     /// Drops the deletions that a former leader has planned. The next leader may retain those segments.
     pub(super) fn cancel_retention(&self, key: PartitionKey) {
         let mut deletions = self.deletions.lock();
-        if deletions.pending.get(&key).is_some_and(|(reason, _)| *reason == Reason::Retention) {
+        if deletions.pending.get(&key).is_some_and(|pending| pending.reason == Reason::Retention) {
             deletions.pending.remove(&key);
         }
     }
 
     pub(super) fn expire_deletion_failure(&self) {
-        let (now, timeout_ms) = (self.deps.runtime.monotonic(), self.task_interval_ms());
+        let now = self.deps.runtime.monotonic();
+        let timeout_ms = self.task_interval_ms();
         let is_old =
             |at: &mut Monotonic| now >= at.plus_millis(timeout_ms).plus_millis(FAILURE_TIMEOUT_MS);
         if self.deletions.lock().failed_at.take_if(is_old).is_some() {
@@ -130,13 +156,9 @@ impl RemoteLogManager {
 
     /// Runs with a slot, which every path releases through [`Self::end_deletion`].
     fn mark_next(&self, key: PartitionKey) {
-        let step = self.deletions.lock().pending.get_mut(&key).map(|(reason, segments)| {
-            let count = segments.len().min(SEGMENTS_PER_STEP);
-            let step: Segments = segments.drain(..count).collect();
-            let ahead = if *reason == Reason::Retention { 0 } else { ORPHANS_MARKED_AHEAD };
-            (*reason, step, segments.iter().take(ahead).cloned().collect::<Segments>())
-        });
-        let (Some((reason, segments, ahead)), Some(log)) = (step, self.loaded_log(key)) else {
+        let step = self.deletions.lock().pending.get_mut(&key).map(PendingDeletion::take_step);
+        let (Some(Step { reason, segments, ahead }), Some(log)) = (step, self.loaded_log(key))
+        else {
             return self.end_deletion(key, false);
         };
         if let Reason::Disabled(until) = reason
@@ -203,8 +225,8 @@ impl RemoteLogManager {
                     if let Err(error) = result {
                         return then(this, Err(error.with_remedy()));
                     }
-                    let (limits, now) =
-                        (this.deps.cache.log_limits(), this.deps.runtime.monotonic());
+                    let limits = this.deps.cache.log_limits();
+                    let now = this.deps.runtime.monotonic();
                     for segment in &segments {
                         let is_abandoned = segment.state == SegmentState::CopyStarted;
                         let reason = if is_abandoned { "their copy was abandoned" } else { reason };
@@ -252,7 +274,9 @@ impl RemoteLogManager {
     fn end_deletion(&self, key: PartitionKey, continues: bool) {
         let mut deletions = self.deletions.lock();
         deletions.slots.release(key);
-        if continues && deletions.pending.get(&key).is_some_and(|(_, left)| !left.is_empty()) {
+        let has_more =
+            deletions.pending.get(&key).is_some_and(|pending| !pending.segments.is_empty());
+        if continues && has_more {
             deletions.slots.request(key);
         } else {
             deletions.pending.remove(&key);

@@ -15,8 +15,10 @@ impl RemoteLogManager {
     pub(super) fn is_kept(&self, segment: &RemoteSegment) -> bool {
         let flags = SegmentFlags::of(segment);
         flags.is_kept(self.deps.runtime.now().wall)
-            || self.delaying_recovery().is_some_and(|it| {
-                segment.last_epoch() < it.leader_epoch && flags.after_recovery != Some(it.id)
+            || self.delaying_recovery().is_some_and(|recovery| {
+                let has_earlier_epoch = segment.last_epoch() < recovery.leader_epoch;
+                let is_exempt = flags.after_recovery == Some(recovery.id);
+                has_earlier_epoch && !is_exempt
             })
     }
 
@@ -34,6 +36,9 @@ impl RemoteLogManager {
     fn delaying_recovery(&self) -> Option<PastRecovery> {
         let cache = &self.deps.cache;
         let end_ms = cache.config().get(keys::OTTLA_REMOTE_STORAGE_KEPT_UNTIL);
-        (self.deps.runtime.now().wall.0 < end_ms).then(|| PastRecovery::latest(&cache.image()))?
+        if self.deps.runtime.now().wall.0 >= end_ms {
+            return None;
+        }
+        PastRecovery::latest(&cache.image())
     }
 }

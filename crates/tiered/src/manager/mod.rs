@@ -331,7 +331,11 @@ impl RemoteLogManager {
     /// Returns a partition's remote segments; `None` while its metadata is loading or has lost records.
     fn loaded_log(&self, key: PartitionKey) -> Option<RemoteLog> {
         let metadata = &self.deps.metadata;
-        let log = metadata.is_intact(key).then(|| metadata.log(key))?;
+        if !metadata.is_intact(key) {
+            return None;
+        }
+        let log = metadata.log(key);
+        // The replay may have started over since the first check.
         metadata.is_intact(key).then_some(log)
     }
 

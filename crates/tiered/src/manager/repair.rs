@@ -16,7 +16,7 @@ use ottla_metadata::RemoteTombstone;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, Timestamp};
 use ottla_replication::PartitionKey;
 use ottla_replication::partition::Partition;
-use ottla_storage::RemoteState;
+use ottla_storage::{Log, RemoteState};
 
 use super::RemoteLogManager;
 use crate::{
@@ -46,12 +46,14 @@ impl RemoteLogManager {
         partition: &Partition,
         remote: &RemoteLog,
     ) -> bool {
-        let Some((false, is_whole)) = self.with_repairs(key, |it| {
-            it.unloaded_since = None;
-            (it.is_running, it.is_lineage_whole)
-        }) else {
+        let repairs = self.with_repairs(key, |repairs| {
+            repairs.unloaded_since = None;
+            (repairs.is_running, repairs.is_lineage_whole)
+        });
+        let Some((is_running, is_whole)) = repairs else { return false };
+        if is_running {
             return false;
-        };
+        }
         let Ok((lineage, remembered, is_assumed)) = partition.with_replica(|log, _| {
             (Lineage::of(log), log.remembered_remote_start(), log.has_assumed_epochs())
         }) else {
@@ -105,7 +107,8 @@ impl RemoteLogManager {
         remote: &RemoteLog,
         log_start: Offset,
     ) -> RemoteLog {
-        let (mut kept, disabled_at) = (remote.clone(), self.disabled_at(key));
+        let mut kept = remote.clone();
+        let disabled_at = self.disabled_at(key);
         let below = remote.segments().take_while(|segment| segment.end < log_start);
         below
             .filter(|segment| segment.event_time <= disabled_at)
@@ -277,18 +280,16 @@ fn repair_lineage(
         .finished_from(start)
         .next()
         .is_some_and(|it| it.start.max(start) < lineage.log_start);
+    // A truncation or a rebuild may have changed the log since `lineage` was taken.
+    let has_start_changed = |log: &Log| {
+        log.log_start_offset() != lineage.log_start || log.remembered_remote_start() != remembered
+    };
+    let has_same_records = |log: &Log| {
+        log.is_tiered() && log.epochs() == lineage.epochs && log.log_end_offset() >= lineage.log_end
+    };
     let updated = partition.update_log(|log, _| match rebuilt {
-        // A truncation or a rebuild has changed the log since `lineage` was taken.
-        _ if (log.log_start_offset(), log.remembered_remote_start())
-            != (lineage.log_start, remembered) =>
-        {
-            Ok(())
-        }
-        Some(epochs)
-            if log.is_tiered()
-                && log.epochs() == lineage.epochs
-                && log.log_end_offset() >= lineage.log_end =>
-        {
+        _ if has_start_changed(log) => Ok(()),
+        Some(epochs) if has_same_records(log) => {
             tracing::warn!(
                 partition = %partition.name,
                 "the local files lacked the leader epochs of remote records; restoring them"

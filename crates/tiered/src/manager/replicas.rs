@@ -52,8 +52,10 @@ pub(super) struct Replica {
 impl RemoteLogManager {
     /// Lists the tiered replicas, subscribes to their metadata, and checks those that are new or changed leader.
     pub(super) fn refresh_replicas(&self) {
-        let (mut current, mut changed) = (BTreeMap::new(), Vec::new());
-        let (image, all) = (self.deps.cache.image(), self.deps.partitions.all());
+        let mut current = BTreeMap::new();
+        let mut changed = Vec::new();
+        let image = self.deps.cache.image();
+        let all = self.deps.partitions.all();
         let tiered = all.iter().filter(|partition| partition.topic_settings().tiering().is_some());
         let metadata_topic = image.topic(REMOTE_LOG_METADATA_TOPIC).map(|topic| topic.id);
         self.evidence.lock().observe(&image, self.deps.runtime.monotonic());
@@ -173,12 +175,11 @@ impl RemoteLogManager {
             return self.stop_leading(key, &partition.name);
         }
         self.update_highest_remote(&partition, &remote);
+        let must_copy_as_follower =
+            || partition.with_replica(|log, _| is_copy_requested(log, &remote)).unwrap_or(false);
         match leader_log(&partition) {
             Some(leader) => self.lead(key, &partition, &leader),
-            None if partition
-                .with_replica(|log, _| is_copy_requested(log, &remote))
-                .unwrap_or(false) =>
-            {
+            None if must_copy_as_follower() => {
                 self.stop_retention(key, &partition.name);
                 self.request_copy(key);
             }
@@ -194,7 +195,8 @@ impl RemoteLogManager {
         if self.retention_hold.lock().covers_local(partition.name.topic_id) {
             return;
         }
-        let (epoch, now) = (partition.leader_epoch(), self.deps.runtime.now());
+        let epoch = partition.leader_epoch();
+        let now = self.deps.runtime.now();
         let found = partition.with_log(Some(epoch), |log, offsets| {
             let start = log.retained_start(offsets.high_watermark, now).ok()?;
             (start > offsets.log_start).then(|| (Lineage::of(log), start))
@@ -210,7 +212,8 @@ impl RemoteLogManager {
     pub(super) fn update_highest_remote(&self, partition: &Arc<Partition>, remote: &RemoteLog) {
         let key = PartitionKey { topic_id: partition.name.topic_id, index: partition.name.index };
         let remote = if self.is_held(key, remote) { &RemoteLog::default() } else { remote };
-        let (found, now) = (self.presence.lock().found(key), self.deps.runtime.now());
+        let found = self.presence.lock().found(key);
+        let now = self.deps.runtime.now();
         let updated = partition.update_log(|log, offsets| {
             let before = log.highest_remote_offset().unwrap_or(Offset::NONE);
             let lineage = Lineage::of(log);
@@ -333,7 +336,8 @@ impl RemoteLogManager {
     }
 
     fn report_gap(&self, name: &PartitionName, gap: Option<(Offset, Offset)>) {
-        let (problems, subject) = (&self.deps.problems, name.to_string());
+        let problems = &self.deps.problems;
+        let subject = name.to_string();
         let Some((first, last)) = gap else {
             return problems.resolve(ProblemKind::Metadata, &subject);
         };
