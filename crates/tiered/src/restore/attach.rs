@@ -65,10 +65,12 @@ impl Replay {
 
     /// Returns the events that are still needed to make `segment` readable.
     pub fn missing_events(&self, segment: RemoteSegment) -> Vec<MetadataEvent> {
+        if self.is_deleted(segment.id) {
+            return Vec::new();
+        }
         let log = self.logs.get(&(segment.partition.topic_id, segment.partition.index.0));
         let finish = segment.update(SegmentState::CopyFinished, segment.broker, segment.event_time);
         match log.and_then(|log| log.get(segment.id)).map(|known| known.state) {
-            _ if self.is_deleted(segment.id) => Vec::new(),
             None => vec![MetadataEvent::Add(segment), MetadataEvent::Update(finish)],
             Some(SegmentState::CopyStarted) => vec![MetadataEvent::Update(finish)],
             Some(_) => Vec::new(),
@@ -100,7 +102,8 @@ impl TargetTopic<'_> {
             // Brokers identify a segment by its id alone, and may also serve the original.
             let [own, topic] = [segment.id, self.topic_id].map(|id| u128::from_be_bytes(id.0));
             segment.id = Uuid::from_u128(own ^ topic);
-            (segment.topic, segment.partition.topic_id) = (self.name.into(), self.topic_id);
+            segment.topic = self.name.into();
+            segment.partition.topic_id = self.topic_id;
         }
         let custom = CustomMetadata {
             remote_size: None,

@@ -137,8 +137,8 @@ impl Catalog {
 
     /// Returns when a cluster's broker last wrote its catalog.
     pub fn written_ms(&self, store_id: Uuid, broker: BrokerId) -> Option<i64> {
-        let (written, suffix) =
-            (&self.clusters.get(&store_id)?.written_ms, format!("-{broker}.json"));
+        let written = &self.clusters.get(&store_id)?.written_ms;
+        let suffix = format!("-{broker}.json");
         written.iter().filter(|(key, _)| key.ends_with(&suffix)).map(|(_, time_ms)| *time_ms).max()
     }
 
@@ -197,8 +197,9 @@ impl Catalog {
             self.clusters.values().filter(|it| Some(it.store_id) != ignored && it.mentions(&text));
         let owner = mentioning.max_by_key(|cluster| {
             let epoch = cluster.topics.topics.get(&text).map(|topic| topic.leader_epoch);
-            let fence = cluster.takeover(&text).map(|it| it.number);
-            (!cluster.has_transferred(&text), fence, epoch, cluster.topics.time_ms)
+            let takeover_number = cluster.takeover(&text).map(|takeover| takeover.number);
+            let is_unfenced = !cluster.has_transferred(&text);
+            (is_unfenced, takeover_number, epoch, cluster.topics.time_ms)
         });
         let definition = owner.and_then(|cluster| cluster.topics.topics.get(&text));
         let status = match definition {
@@ -315,25 +316,32 @@ impl<'a> TopicRecord<'a> {
     /// An idle cluster that takes a topic back writes no catalog, so only their epochs expose the segments that it
     /// gave up. That also flags an upload between a recovery and its first catalog, which the operator can choose.
     pub fn has_discarded(&self, segment: &RemoteSegment) -> bool {
-        let (end, epoch) = (segment.end.0, segment.last_epoch().0);
-        let is_later = |time_ms| segment.event_time.0 < time_ms;
-        let defined =
-            self.definition.filter(|_| self.owner.is_some_and(|it| is_later(it.topics.time_ms)));
-        let leader = self.partitions().and_then(|it| it.get(&segment.partition.index.0));
-        let contradicts =
-            |log: &PartitionOffsets| match log.epochs.iter().rfind(|(_, start)| *start <= end) {
-                Some((own, _)) => epoch < *own || (epoch > *own && end < log.high_watermark),
-                None => log.epochs.first().is_some_and(|(first, _)| epoch > *first),
-            };
-        let has_takeover_epoch = self.definition.is_some_and(|topic| {
-            // A fenced cluster's successor has such epochs too, but an undone one has left its catalog.
-            (self.owner().is_some() || self.leader_epoch_max > Some(topic.leader_epoch))
-                && epoch.saturating_sub(topic.leader_epoch) > LEADER_EPOCH_MARGIN / 2
-        });
-        defined.is_some_and(|topic| epoch > topic.leader_epoch)
-            || (has_takeover_epoch
-                && (self.has_fence || leader.is_some_and(|it| is_later(it.time_ms))))
-            || leader.is_some_and(|it| is_later(it.time_ms) && contradicts(&it.value))
+        let epoch = segment.last_epoch().0;
+        let upload_ms = segment.event_time.0;
+        let is_defined_later = self.owner.is_some_and(|owner| upload_ms < owner.topics.time_ms);
+        let exceeds_defined_epoch = self.definition.is_some_and(|topic| epoch > topic.leader_epoch);
+        if is_defined_later && exceeds_defined_epoch {
+            return true;
+        }
+        let later_leader = self.leader_of(segment).filter(|leader| upload_ms < leader.time_ms);
+        if self.is_takeover_epoch(epoch) && (self.has_fence || later_leader.is_some()) {
+            return true;
+        }
+        later_leader.is_some_and(|leader| contradicts_last_record(&leader.value, segment))
+    }
+
+    /// Whether `epoch` is so far above the definition's that it comes from a takeover, which was then undone.
+    fn is_takeover_epoch(&self, epoch: i32) -> bool {
+        let Some(topic) = self.definition else { return false };
+        // A fenced cluster's successor has such epochs too, but an undone one has left its catalog.
+        let may_be_undone =
+            self.owner().is_some() || self.leader_epoch_max > Some(topic.leader_epoch);
+        may_be_undone && epoch.saturating_sub(topic.leader_epoch) > LEADER_EPOCH_MARGIN / 2
+    }
+
+    /// Returns the latest leader's description of the segment's partition.
+    fn leader_of(&self, segment: &RemoteSegment) -> Option<&'a Dated<PartitionOffsets>> {
+        self.partitions()?.get(&segment.partition.index.0)
     }
 
     /// Returns those of a partition's `segments` that its leader did not count as copied after their upload began.
@@ -342,10 +350,10 @@ impl<'a> TopicRecord<'a> {
         &self,
         segments: impl Iterator<Item = &'b RemoteSegment>,
     ) -> BTreeSet<Uuid> {
-        let (mut unknown, mut is_evident) = (BTreeSet::new(), false);
+        let mut unknown = BTreeSet::new();
+        let mut is_evident = false;
         for segment in segments.filter(|it| !self.has_discarded(it)) {
-            if let Some(leader) =
-                self.partitions().and_then(|it| it.get(&segment.partition.index.0))
+            if let Some(leader) = self.leader_of(segment)
                 && segment.end.0 >= leader.value.copied_end
                 && segment.last_epoch().0 <= leader.leader_epoch
                 && segment.event_time.0.saturating_add(DESCRIPTION_LAG_MS) < leader.time_ms
@@ -363,17 +371,19 @@ impl<'a> TopicRecord<'a> {
         &self,
         segments: impl Iterator<Item = &'b RemoteSegment> + Clone,
     ) -> Option<&'b RemoteSegment> {
-        let (described_ms, unknown) =
-            (self.described_ms(), self.unknown_to_leader(segments.clone()));
-        segments.filter(|it| !self.has_discarded(it) && !unknown.contains(&it.id)).max_by_key(
-            |it| {
-                // The last upload may repeat a lost segment, or precede the restore of another backup.
-                let leader =
-                    self.offsets(it.partition.index.0).filter(|log| !log.epochs.is_empty());
-                let is_last = leader.is_none_or(|log| it.end.0 + 1 >= log.copied_end);
-                (is_last || Some(it.event_time.0) > described_ms, it.event_time, it.end)
-            },
-        )
+        let described_ms = self.described_ms();
+        let unknown = self.unknown_to_leader(segments.clone());
+        let candidates = segments
+            .filter(|segment| !self.has_discarded(segment) && !unknown.contains(&segment.id));
+        candidates.max_by_key(|segment| {
+            // The last upload may repeat a lost segment, or precede the restore of another backup.
+            let leader =
+                self.offsets(segment.partition.index.0).filter(|log| !log.epochs.is_empty());
+            let reaches_copied_end = leader.is_none_or(|log| segment.end.0 + 1 >= log.copied_end);
+            let is_newer_than_catalog = Some(segment.event_time.0) > described_ms;
+            let may_be_last = reaches_copied_end || is_newer_than_catalog;
+            (may_be_last, segment.event_time, segment.end)
+        })
     }
 
     /// Returns the committed offsets by group id and partition index.
@@ -413,7 +423,10 @@ impl ClusterCatalog {
 
     /// Returns the takeover that has fenced this cluster, unless it was undone.
     fn takeover(&self, topic_id: &str) -> Option<&Takeover> {
-        self.identity.as_ref()?.takeovers.get(topic_id).filter(|_| self.has_transferred(topic_id))
+        if !self.has_transferred(topic_id) {
+            return None;
+        }
+        self.identity.as_ref()?.takeovers.get(topic_id)
     }
 
     fn has_transferred(&self, topic_id: &str) -> bool {
@@ -430,4 +443,16 @@ impl<T> Dated<T> {
             known.insert(index, self);
         }
     }
+}
+
+/// Whether a leader's `log` has another leader epoch than `segment` at the segment's last offset.
+fn contradicts_last_record(log: &PartitionOffsets, segment: &RemoteSegment) -> bool {
+    let end = segment.end.0;
+    let epoch = segment.last_epoch().0;
+    let Some(&(epoch_in_log, _)) = log.epochs.iter().rfind(|(_, start)| *start <= end) else {
+        // The segment ends below the log's first epoch, so its own epoch cannot be higher.
+        return log.epochs.first().is_some_and(|(first, _)| epoch > *first);
+    };
+    let is_committed = end < log.high_watermark;
+    epoch < epoch_in_log || (epoch > epoch_in_log && is_committed)
 }
