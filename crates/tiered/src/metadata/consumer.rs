@@ -38,7 +38,7 @@ pub(super) enum Need {
 
 /// The replay of one metadata partition.
 pub(super) struct Consumer {
-    /// The request or job whose result it waits for. Other results are stale.
+    /// The request or job whose result the consumer waits for. Other results are stale.
     pub(super) request: Option<RequestId>,
     pub(super) retry: Retry,
     /// The state that the replay has discarded, until the driver takes it.
@@ -115,13 +115,18 @@ impl Consumer {
 
     /// Returns what to request now; `None` while it waits for a result or backs off.
     pub(super) fn need(&self, now: Monotonic) -> Option<Need> {
-        self.next_need(now).filter(|_| self.request.is_none())
+        if self.request.is_some() {
+            return None;
+        }
+        self.next_need(now)
     }
 
     /// Like [`Consumer::need`], but also while a request is in flight.
     pub(super) fn next_need(&self, now: Monotonic) -> Option<Need> {
+        if !self.retry.is_due(now) {
+            return None;
+        }
         match self.phase {
-            _ if !self.retry.is_due(now) => None,
             Phase::Restoring => None,
             Phase::NeedsStart => Some(Need::Start),
             Phase::NeedsEnd { .. } => Some(Need::End),
@@ -132,12 +137,15 @@ impl Consumer {
 
     pub(super) fn on_restored(&mut self, snapshot: Snapshot) {
         self.saved_entries = snapshot.entries();
-        (self.state, self.phase, self.request) = (snapshot, Phase::NeedsStart, None);
+        self.state = snapshot;
+        self.phase = Phase::NeedsStart;
+        self.request = None;
     }
 
     pub(super) fn on_leader_changed(&mut self) {
         if self.phase != Phase::Restoring {
-            (self.phase, self.request) = (Phase::NeedsStart, None);
+            self.phase = Phase::NeedsStart;
+            self.request = None;
             self.retry.reset_backoff();
         }
     }
@@ -150,7 +158,7 @@ impl Consumer {
 
     /// Returns the latest refresh, once the replay has reached an end offset that was requested after it.
     pub(super) fn refreshed(&self) -> Option<RequestId> {
-        self.refresh.filter(|_| self.has_caught_up())
+        if self.has_caught_up() { self.refresh } else { None }
     }
 
     /// Handles the result of [`Need::Start`] or [`Need::End`].
@@ -180,7 +188,8 @@ impl Consumer {
             let message = format!("{REMOTE_LOG_METADATA_TOPIC}-{}: {lost}", self.state.index);
             self.loss.report(message);
             self.loss_reported_until = now.plus_millis(LOSS_REPORT_MS);
-            (self.state.next, self.state.last_crc) = (log.start, None);
+            self.state.next = log.start;
+            self.state.last_crc = None;
             self.unsaved_records += 1;
         }
         self.on_log_start(log.start);
@@ -200,7 +209,8 @@ impl Consumer {
         if self.expects_loss || start < Offset::ZERO || has_lost_records == self.has_lost_records {
             return;
         }
-        (self.has_lost_records, self.is_snapshot_urgent) = (has_lost_records, has_lost_records);
+        self.has_lost_records = has_lost_records;
+        self.is_snapshot_urgent = has_lost_records;
         if !has_lost_records {
             return self.loss.resolve();
         }
@@ -229,8 +239,9 @@ impl Consumer {
             };
             let header = batch.header();
             if self.phase == Phase::Verifying {
-                let last = (self.state.next, self.state.last_crc);
-                if (header.next_offset(), Some(header.crc)) != last {
+                let is_last_replayed = header.next_offset() == self.state.next
+                    && Some(header.crc) == self.state.last_crc;
+                if !is_last_replayed {
                     return self.start_over("its log has other records than were replayed");
                 }
                 self.phase = Phase::Reading;
@@ -304,7 +315,8 @@ impl Consumer {
         for event in events {
             self.state.logs.entry(event.partition()).or_default().apply(event);
         }
-        (self.state.next, self.state.last_crc) = (header.next_offset(), Some(header.crc));
+        self.state.next = header.next_offset();
+        self.state.last_crc = Some(header.crc);
         Ok(())
     }
 
@@ -342,7 +354,8 @@ impl Consumer {
 
     /// Stops before records that cannot be replayed: any later state would be wrong.
     fn stop(&mut self, reason: &str, now: Monotonic) {
-        (self.phase, self.is_loaded) = (Phase::NeedsStart, false);
+        self.phase = Phase::NeedsStart;
+        self.is_loaded = false;
         let message = self.error(reason);
         self.retry.fail_permanently(now, message);
     }
@@ -354,8 +367,10 @@ impl Consumer {
              replaying it from the start"
         );
         self.discarded.push(std::mem::replace(&mut self.state, Snapshot::empty(topic, index)));
-        (self.phase, self.is_loaded) = (Phase::NeedsStart, false);
-        (self.unsaved_records, self.saved_entries) = (0, 0);
+        self.phase = Phase::NeedsStart;
+        self.is_loaded = false;
+        self.unsaved_records = 0;
+        self.saved_entries = 0;
     }
 
     fn error(&self, reason: &str) -> String {

@@ -124,7 +124,7 @@ impl Producer {
         self.queue.push_back(write);
     }
 
-    /// Whether it has writes, or recently had.
+    /// Whether the producer has writes, or recently had.
     pub(super) fn is_active(&self, now: Monotonic) -> bool {
         !self.queue.is_empty() || now < self.active_until
     }
@@ -151,7 +151,8 @@ impl Producer {
         }
         if self.batch.is_none() {
             if self.id.is_none() {
-                (self.id, self.sequence) = (ids.next().map(ProducerId), 0);
+                self.id = ids.next().map(ProducerId);
+                self.sequence = 0;
             }
             match self.build(self.id?, bytes_max, now) {
                 Ok(batch) => self.batch = Some(batch),
@@ -181,6 +182,9 @@ impl Producer {
         let Err(AppendFailure { code, reason }) = result else {
             return self.set_delivery(Delivery::Appended);
         };
+        if code == ErrorCode::DuplicateSequenceNumber {
+            return self.set_delivery(Delivery::Appended);
+        }
         let is_first_attempt = self.batch.as_ref().is_some_and(|batch| batch.attempts == 1);
         let is_sequence_error = matches!(
             code,
@@ -188,16 +192,21 @@ impl Producer {
                 | ErrorCode::UnknownProducerId
                 | ErrorCode::InvalidProducerEpoch
         );
-        match code {
-            ErrorCode::DuplicateSequenceNumber => return self.set_delivery(Delivery::Appended),
-            // No other copy of the batch exists, so its events can safely be sent under a new id.
-            _ if is_sequence_error && is_first_attempt => (self.id, self.batch) = (None, None),
-            _ if is_sequence_error => self.abandon_batch(&reason, finished),
+        let is_invalid_batch = matches!(
+            code,
             ErrorCode::MessageTooLarge
-            | ErrorCode::RecordListTooLarge
-            | ErrorCode::InvalidRecord
-            | ErrorCode::InvalidTimestamp => self.abandon_batch(&reason, finished),
-            _ => self.set_delivery(Delivery::Due),
+                | ErrorCode::RecordListTooLarge
+                | ErrorCode::InvalidRecord
+                | ErrorCode::InvalidTimestamp
+        );
+        if is_sequence_error && is_first_attempt {
+            // No other copy of the batch exists, so its events can safely be sent under a new id.
+            self.id = None;
+            self.batch = None;
+        } else if is_sequence_error || is_invalid_batch {
+            self.abandon_batch(&reason, finished);
+        } else {
+            self.set_delivery(Delivery::Due);
         }
         self.fail(reason, now);
     }
@@ -211,7 +220,10 @@ impl Producer {
     /// Completes the batch in flight if `header` is its header.
     pub(super) fn on_replayed(&mut self, header: &BatchHeader, finished: &mut Vec<Finished>) {
         let is_own = self.id == Some(header.producer_id) && self.sequence == header.base_sequence;
-        let Some(batch) = self.batch.take_if(|_| is_own) else { return };
+        if !is_own {
+            return;
+        }
+        let Some(batch) = self.batch.take() else { return };
         self.sequence = sequence_plus(header.last_sequence(), 1);
         self.last_failure = None;
         self.retry.succeed();
@@ -233,11 +245,14 @@ impl Producer {
         if now < self.deadline() {
             return;
         }
-        let cause = match self.last_failure.as_deref() {
-            _ if !is_loaded => "the partition is not loaded",
-            Some(failure) => failure,
-            None if self.id.is_none() => "the controller allocated no producer id",
-            None => "the records were not committed; check the partition's in-sync replicas",
+        let cause = if !is_loaded {
+            "the partition is not loaded"
+        } else if let Some(failure) = &self.last_failure {
+            failure.as_str()
+        } else if self.id.is_none() {
+            "the controller allocated no producer id"
+        } else {
+            "the records were not committed; check the partition's in-sync replicas"
         };
         let reason = format!("timed out after {WRITE_TIMEOUT_MS} ms: {cause}");
         self.abandon_batch(&reason, finished);
@@ -250,7 +265,8 @@ impl Producer {
     }
 
     pub(super) fn fail_all(&mut self, reason: &str, finished: &mut Vec<Finished>) {
-        (self.id, self.batch) = (None, None);
+        self.id = None;
+        self.batch = None;
         finished.extend(self.queue.drain(..).map(|write| write.fail(reason)));
     }
 
@@ -314,7 +330,8 @@ pub(super) fn allocated_ids(result: &ControllerReply) -> Result<Range<i64>, Erro
     else {
         return Err(ErrorCode::UnknownServerError);
     };
-    let (start, len) = (block.producer_id_start, i64::from(block.producer_id_len));
+    let start = block.producer_id_start;
+    let len = i64::from(block.producer_id_len);
     match ErrorCode::from_code(block.error_code) {
         Some(ErrorCode::None) if start >= 0 && len > 0 => Ok(start..start.saturating_add(len)),
         Some(ErrorCode::None) | None => Err(ErrorCode::UnknownServerError),

@@ -85,8 +85,12 @@ struct Pool {
     used: u64,
 }
 
-/// A place in the queue.
-type Ticket = (Priority, u64);
+/// A place in the queue, which is ordered by priority and then by arrival.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Ticket {
+    priority: Priority,
+    number: u64,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Priority {
@@ -132,11 +136,11 @@ enum Victim {
     Consumed,
     Idle,
     Unleased,
-    /// Leased, but it has had its turn.
+    /// The block is leased, but has had its turn.
     Slow,
-    /// It awaits a continuation that is not urgent.
+    /// The block awaits a continuation that is not urgent.
     Deferred,
-    /// It has served records, and a blocked reader awaits its continuation.
+    /// The block has served records, and a blocked reader awaits its continuation.
     Served,
 }
 
@@ -148,13 +152,13 @@ impl Demand<'_> {
 
 impl Place {
     fn is_urgent_continuation(self) -> bool {
-        self.ticket.0 == Priority::Continuation && self.urgency <= Urgency::Blocked
+        self.ticket.priority == Priority::Continuation && self.urgency <= Urgency::Blocked
     }
 
     /// Returns the order in which downloads start. Deferred ones are in order of arrival, so that a consumer's
     /// partitions take turns.
     fn rank(self) -> (Urgency, bool, u64) {
-        (self.urgency, !self.is_urgent_continuation(), self.ticket.1)
+        (self.urgency, !self.is_urgent_continuation(), self.ticket.number)
     }
 }
 
@@ -178,7 +182,8 @@ impl Cache {
 
     /// Makes the next call of [`Cache::start`] examine the queue.
     pub(super) const fn reconsider(&mut self) {
-        (self.is_changed, self.retry_at) = (true, None);
+        self.is_changed = true;
+        self.retry_at = None;
     }
 
     /// Returns the extent of the block that includes `position`, in any state.
@@ -212,7 +217,8 @@ impl Cache {
         let pool = if is_block(key) { &mut self.blocks } else { &mut self.indexes };
         let entry = pool.entries.get_mut(&key)?;
         let urgency = entry.urgency(now);
-        (entry.used_at, entry.leased_at) = (now, Some(now));
+        entry.used_at = now;
+        entry.leased_at = Some(now);
         match &mut entry.state {
             State::Ready(content) => {
                 // A reader extracts what it needs from a manifest or an index at once.
@@ -221,9 +227,9 @@ impl Cache {
                 return Some(Claim::Ready(content.clone()));
             }
             State::Queued { ticket, held_bytes: held, .. } => {
-                if demand.priority() < ticket.0 || held_bytes > *held {
+                if demand.priority() < ticket.priority || held_bytes > *held {
                     self.queue.remove(&*ticket);
-                    ticket.0 = ticket.0.min(demand.priority());
+                    ticket.priority = ticket.priority.min(demand.priority());
                     *held = held_bytes;
                     self.queue.insert(*ticket, key);
                     self.is_changed = true;
@@ -247,7 +253,9 @@ impl Cache {
         demand: Option<Demand<'_>>,
         turn: &mut Turn,
     ) -> bool {
-        let (key, cost, end) = (request.key(), request.cost(), request.extent().end);
+        let key = request.key();
+        let cost = request.cost();
+        let end = request.extent().end;
         let priority = demand.map_or(Priority::ReadAhead, Demand::priority);
         if priority == Priority::ReadAhead && cost > fill_limit(budget(key, turn.limits)) {
             return false;
@@ -266,7 +274,7 @@ impl Cache {
             self.remove(displaced, &mut turn.wakes);
         }
         self.tickets_issued += 1;
-        let ticket = (priority, self.tickets_issued);
+        let ticket = Ticket { priority, number: self.tickets_issued };
         let entry = Entry {
             state: State::Queued { ticket, request, held_bytes: 0 },
             end,
@@ -300,7 +308,8 @@ impl Cache {
         let spares_idle = order.last().is_some_and(|place| place.urgency == Urgency::Dormant);
         self.retry_at = None;
         // Within a pool, only urgent continuations overtake a download that waits for memory.
-        let (mut blocks_wait, mut indexes_wait) = (false, false);
+        let mut blocks_wait = false;
+        let mut indexes_wait = false;
         for place in order {
             let waits = if is_block(place.key) { &mut blocks_wait } else { &mut indexes_wait };
             if self.running >= turn.limits.running_max || place.urgency == Urgency::Dormant {
@@ -332,7 +341,9 @@ impl Cache {
         entry.cost = content.cost();
         entry.state = State::Ready(content);
         entry.used_at = turn.now;
-        entry.leased_at = entry.leased_at.and(Some(turn.now));
+        if entry.leased_at.is_some() {
+            entry.leased_at = Some(turn.now);
+        }
         entry.waiters.take_into(&mut turn.wakes);
     }
 
@@ -365,7 +376,9 @@ impl Cache {
     /// Frees the bytes of a block before `position`, if memory is short and they are most of it. A reader that
     /// awaits the rest of a batch then holds only its beginning, instead of a whole compressed chunk.
     pub(super) fn trim(&mut self, key: Key, position: u32) {
-        let (tail_key, pool) = ((key.0, Part::Block(position)), &mut self.blocks);
+        let (segment_id, _) = key;
+        let tail_key = (segment_id, Part::Block(position));
+        let pool = &mut self.blocks;
         if self.retry_at.is_none() || pool.entries.contains_key(&tail_key) {
             return;
         }
@@ -450,7 +463,7 @@ impl Cache {
             return (last.urgency > urgency).then_some(last.key);
         }
         let (ticket, key) = self.queue.last_key_value()?;
-        (urgency == Urgency::Blocked && ticket.0 > priority).then_some(*key)
+        (urgency == Urgency::Blocked && ticket.priority > priority).then_some(*key)
     }
 
     /// Evicts what a queued download may displace, and returns whether it then fits.
@@ -458,7 +471,8 @@ impl Cache {
         let Place { urgency, key, .. } = place;
         let Some(entry) = self.pool(key).entries.get(&key) else { return false };
         let State::Queued { held_bytes, .. } = entry.state else { return false };
-        let (cost, budget) = (entry.cost, budget(key, turn.limits));
+        let cost = entry.cost;
+        let budget = budget(key, turn.limits);
         let limit = fill_limit(budget);
         let worst = match urgency {
             Urgency::Starving if !place.is_urgent_continuation() => Victim::Served,
@@ -469,12 +483,9 @@ impl Cache {
         if self.pool(key).used + cost > limit {
             for (class, _, victim) in self.pool(key).victims(worst, turn.now) {
                 // Freeing some more of what is useless spreads the cost of the search over many downloads.
-                let slack = if class == Victim::Consumed || (class == Victim::Idle && !spares_idle)
-                {
-                    limit / 16
-                } else {
-                    0
-                };
+                let is_useless =
+                    class == Victim::Consumed || (class == Victim::Idle && !spares_idle);
+                let slack = if is_useless { limit / 16 } else { 0 };
                 if self.pool(key).used + cost + slack <= limit {
                     break;
                 }
@@ -496,7 +507,8 @@ impl Cache {
         let pool = self.pool_mut(key);
         let entry = pool.entries.get_mut(&key)?;
         let State::Queued { ticket, request, .. } = &entry.state else { return None };
-        let (ticket, request) = (*ticket, request.clone());
+        let ticket = *ticket;
+        let request = request.clone();
         entry.state = State::Running;
         pool.used += entry.cost;
         self.queue.remove(&ticket);
@@ -540,6 +552,7 @@ impl Pool {
         victims
     }
 
+    /// Returns the class of an entry; `None` if it must not be evicted.
     fn classify(&self, entry: &Entry, now: Monotonic) -> Option<Victim> {
         if !entry.is_ready() {
             return None;
@@ -548,24 +561,30 @@ impl Pool {
             return Some(Victim::Consumed);
         }
         let next = entry.continuation.and_then(|key| self.entries.get(&key));
-        match next.and_then(|next| next.urgency(now)) {
-            Some(urgency) if urgency >= Urgency::Deferred => return Some(Victim::Deferred),
-            Some(_) => return entry.served_at.map(|_| Victim::Served),
-            None if next.is_some_and(|next| !next.is_ready() || next.is_leased(now)) => {
+        if let Some(next) = next {
+            if let Some(urgency) = next.urgency(now) {
+                // The continuation is still queued.
+                if urgency >= Urgency::Deferred {
+                    return Some(Victim::Deferred);
+                }
+                return entry.served_at.is_some().then_some(Victim::Served);
+            }
+            let extends_lease = !next.is_ready() || next.is_leased(now);
+            if extends_lease {
                 return None;
             }
-            None => {}
         }
         if !entry.is_leased(now) {
             let is_idle = now.since(entry.used_at) >= ACTIVE;
             return Some(if is_idle { Victim::Idle } else { Victim::Unleased });
         }
-        entry.served_at.filter(|at| now.since(*at) >= TURN).map(|_| Victim::Slow)
+        let has_had_turn = entry.served_at.is_some_and(|at| now.since(at) >= TURN);
+        has_had_turn.then_some(Victim::Slow)
     }
 
     fn is_queued_continuation(&self, key: Key) -> bool {
         self.entries.get(&key).is_some_and(|entry| {
-            matches!(entry.state, State::Queued { ticket: (Priority::Continuation, _), .. })
+            matches!(entry.state, State::Queued { ticket, .. } if ticket.priority == Priority::Continuation)
         })
     }
 }
@@ -585,7 +604,10 @@ impl Entry {
     fn short_tail(&self, position: u32) -> Option<Content> {
         let State::Ready(Content::Bytes(bytes)) = &self.state else { return None };
         let len = self.end.checked_sub(position)? as usize;
-        let tail = bytes.get(bytes.len().checked_sub(len)?..).filter(|_| len <= bytes.len() / 2)?;
+        if len > bytes.len() / 2 {
+            return None;
+        }
+        let tail = bytes.get(bytes.len() - len..)?;
         Some(Content::Bytes(Bytes::copy_from_slice(tail)))
     }
 

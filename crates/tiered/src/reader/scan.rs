@@ -131,8 +131,8 @@ impl<'a> Scanner<'a> {
         cursor: &'a mut Cursor,
         block_bytes: u32,
     ) -> Self {
-        let (released, batch_bytes_max) =
-            (cursor.position, view.downloads.limits().batch_bytes_max);
+        let released = cursor.position;
+        let batch_bytes_max = view.downloads.limits().batch_bytes_max;
         let window = Window::default();
         Self { view, located, cursor, window, released, block_bytes, batch_bytes_max }
     }
@@ -161,9 +161,14 @@ impl<'a> Scanner<'a> {
     /// that end below `bound` and fit into `bytes_max`. Like a consumer's local read, it omits the empty batches
     /// that are not the last.
     pub(super) fn run(&self, first: &Batch, bound: Offset, bytes_max: u32) -> Run {
-        let (start, bound) = (self.cursor.position, bound.min(self.located.end.plus(1)));
-        let (mut next, mut is_transactional) = (self.cursor.after(first), first.is_transactional);
-        let (mut kept, mut kept_from, mut previous) = (Vec::new(), start, *first);
+        let start = self.cursor.position;
+        let bound = bound.min(self.located.end.plus(1));
+        let mut next = self.cursor.after(first);
+        let mut is_transactional = first.is_transactional;
+        // `kept` has the batches before the last omitted one, and `kept_from` is the position after it.
+        let mut kept = Vec::new();
+        let mut kept_from = start;
+        let mut previous = *first;
         while let Ok(Parsed::Batch(batch)) =
             self.parse(next, bytes_max.saturating_sub(next.position - start))
             && batch.last < bound
@@ -209,7 +214,8 @@ impl<'a> Scanner<'a> {
 
     /// Returns the batch at the cursor, without moving; `None` at the end of the file.
     fn peek(&mut self) -> Result<Option<Batch>, Stop> {
-        let (view, segment) = (self.view, &self.located.segment);
+        let view = self.view;
+        let segment = &self.located.segment;
         while self.cursor.position < segment.size_bytes {
             let Cursor { position, hint_for, .. } = *self.cursor;
             match self.parse(*self.cursor, u32::MAX) {
@@ -233,7 +239,8 @@ impl<'a> Scanner<'a> {
                 // The offset index is wrong, or the batch is corrupt. A scan from the start tells which.
                 Ok(Parsed::Batch(_)) | Err(_) => {
                     view.downloads.abandon(segment.id, position..self.window.end());
-                    (*self.cursor, self.released) = (Cursor::start_of(segment), 0);
+                    *self.cursor = Cursor::start_of(segment);
+                    self.released = 0;
                 }
             }
         }
@@ -243,15 +250,17 @@ impl<'a> Scanner<'a> {
     /// Parses and verifies the batch at `cursor` from the window, unless it is larger than `size_max`.
     fn parse(&self, cursor: Cursor, size_max: u32) -> Result<Parsed, String> {
         let segment = &self.located.segment;
-        let (bytes, left) =
-            (self.window.tail(cursor.position), segment.size_bytes - cursor.position);
+        let bytes = self.window.tail(cursor.position);
+        let left = segment.size_bytes - cursor.position;
         let header_len = left.min(BATCH_HEADER_LEN as u32);
         if left == 0 || bytes.len() < header_len as usize {
             return Ok(Parsed::Needs(header_len));
         }
         let bounds = entry_bounds(bytes).map_err(|error| error.to_string())?;
         let bounds = bounds.ok_or("the segment ends inside a batch header")?;
-        let (base, min, max) = (bounds.offset, cursor.offset_min, segment.end);
+        let base = bounds.offset;
+        let min = cursor.offset_min;
+        let max = segment.end;
         if !(min..=max).contains(&base) {
             return Err(format!("the batch has offset {base}, expected {min} to {max}"));
         }
@@ -268,12 +277,16 @@ impl<'a> Scanner<'a> {
             return Ok(Parsed::Needs(needed));
         }
         let batch = verify(bytes, size, bounds.magic)?;
-        let next = bytes.get(size as usize..).and_then(<[u8]>::first_chunk::<8>);
-        let next = next.filter(|_| checks_next).map(|field| Offset(i64::from_be_bytes(*field)));
-        let max = next.map_or(max, |next| max.min(next.plus(-1)));
-        if !(base..=max).contains(&batch.last) {
+        let mut last_max = max;
+        if checks_next
+            && let Some(field) = bytes.get(size as usize..).and_then(<[u8]>::first_chunk::<8>)
+        {
+            let next_base = Offset(i64::from_be_bytes(*field));
+            last_max = max.min(next_base.plus(-1));
+        }
+        if !(base..=last_max).contains(&batch.last) {
             return Err(format!(
-                "the batch ends at offset {}, expected {base} to {max}",
+                "the batch ends at offset {}, expected {base} to {last_max}",
                 batch.last
             ));
         }
