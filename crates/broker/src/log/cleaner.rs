@@ -71,6 +71,13 @@ struct DeferredPass {
     scope: Scope,
 }
 
+/// A log that is due for compaction. Demoted logs come last; within each kind, the dirtiest comes first.
+struct DueLog {
+    is_demoted: bool,
+    dirty_ratio: f64,
+    partition: Arc<Partition>,
+}
+
 struct Compaction {
     partition: Arc<Partition>,
     work: CleanWork,
@@ -145,7 +152,8 @@ impl Cleaner {
 
     /// Returns true if a worker has the log. That worker then applies retention before its next compaction.
     fn defer_retention(&self, partition: &Arc<Partition>, scope: Scope) -> bool {
-        let (name, mut state) = (log_name(partition), self.state.lock());
+        let name = log_name(partition);
+        let mut state = self.state.lock();
         let is_reserved = state.is_reserved(&name);
         if is_reserved {
             let scope =
@@ -244,8 +252,10 @@ impl Cleaner {
                 self.state.lock().paused.insert(log_name(&current.partition), current);
             }
             Ok(Cleaning::Finished) => {
-                let (partition, progress) = (&current.partition, current.work.progress());
-                let (name, stats) = (&partition.name, current.work.stats());
+                let partition = &current.partition;
+                let progress = current.work.progress();
+                let name = &partition.name;
+                let stats = current.work.stats();
                 info_if!(
                     self.ctx.cache.log_limits().allows(COMPACTIONS, name.topic_id, now.monotonic),
                     partition = %name,
@@ -255,8 +265,8 @@ impl Cleaner {
                     stats.written_bytes
                 );
                 self.checkpoints.set_cleaner_offset(partition, Some(progress));
-                let (monitor, took) =
-                    (&self.monitor, self.ctx.runtime.monotonic().since(current.began));
+                let monitor = &self.monitor;
+                let took = self.ctx.runtime.monotonic().since(current.began);
                 monitor.on_finished(current.worker, stats, took);
                 monitor.resolve(now, |log, _| log == id(partition));
             }
@@ -289,15 +299,19 @@ impl Cleaner {
         if is_stale(work) {
             return Err(AbortReason::Interrupted);
         }
-        let status = work.step(budget).map_err(|error| match error {
-            _ if is_stale(work) => AbortReason::Interrupted,
-            CleanError::Changed => {
-                AbortReason::Failed(Failure::Retriable("a segment file is missing".to_owned()))
+        let status = work.step(budget).map_err(|error| {
+            if is_stale(work) {
+                return AbortReason::Interrupted;
             }
-            CleanError::Unreadable { .. } => {
-                AbortReason::Failed(Failure::Corrupt(error.to_string()))
+            match error {
+                CleanError::Changed => {
+                    AbortReason::Failed(Failure::Retriable("a segment file is missing".to_owned()))
+                }
+                CleanError::Unreadable { .. } => {
+                    AbortReason::Failed(Failure::Corrupt(error.to_string()))
+                }
+                CleanError::Storage(error) => failed(partition.storage_failed(&error)),
             }
-            CleanError::Storage(error) => failed(partition.storage_failed(&error)),
         })?;
         if status == Cleaning::Ready {
             match install(partition, work, now) {
@@ -348,8 +362,11 @@ impl Cleaner {
         rules: impl Fn(&Partition) -> CleanRules,
         workers: usize,
     ) -> Vec<Arc<Partition>> {
-        let (monitor, now) = (&self.monitor, self.ctx.runtime.now());
-        let (mut due, mut backlogs, mut has_work) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+        let monitor = &self.monitor;
+        let now = self.ctx.runtime.now();
+        let mut due = Vec::new();
+        let mut backlogs = BTreeMap::new();
+        let mut has_work = BTreeMap::new();
         for partition in
             self.ctx.partitions.matching(|it| it.topic_settings().cleanup_policy.compact)
         {
@@ -359,17 +376,17 @@ impl Cleaner {
                 continue;
             }
             let found = self.backlog(&partition, &rules(&partition));
-            has_work
-                .insert(log, !matches!(found, Ok(None | Some(CleanBacklog { is_due: false, .. }))));
+            let is_idle = matches!(found, Ok(None | Some(CleanBacklog { is_due: false, .. })));
+            has_work.insert(log, !is_idle);
             match found {
                 Ok(Some(backlog)) => {
                     backlogs.insert(log, backlog);
                     if backlog.is_due && !monitor.is_corrupt(log) {
-                        due.push((
-                            monitor.is_demoted(log, now.monotonic),
-                            backlog.range.dirty_ratio,
+                        due.push(DueLog {
+                            is_demoted: monitor.is_demoted(log, now.monotonic),
+                            dirty_ratio: backlog.range.dirty_ratio,
                             partition,
-                        ));
+                        });
                     }
                 }
                 Ok(None) => {}
@@ -382,8 +399,10 @@ impl Cleaner {
             Failure::Retriable(_) => has_work.get(&log) != Some(&true),
         });
         // A log past `max.compaction.lag.ms` gets no priority: a busy one is past it again after each compaction.
-        due.sort_by(|a, b| a.0.cmp(&b.0).then(b.1.total_cmp(&a.1)));
-        due.into_iter().map(|(_, _, partition)| partition).collect()
+        due.sort_by(|a, b| {
+            a.is_demoted.cmp(&b.is_demoted).then(b.dirty_ratio.total_cmp(&a.dirty_ratio))
+        });
+        due.into_iter().map(|log| log.partition).collect()
     }
 
     fn backlog(

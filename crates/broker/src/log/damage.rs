@@ -57,7 +57,8 @@ pub(super) fn track_emptied(
     partition: &PartitionImage,
     is_damaged: bool,
 ) -> Result<bool, DirsError> {
-    let (marker, end) = (dir.join(EMPTIED_MARKER), log.log_end_offset());
+    let marker = dir.join(EMPTIED_MARKER);
+    let end = log.log_end_offset();
     // The marker lapses with the next election. One from an earlier release holds only the offset.
     let content = format!("{end} {}", partition.leader_epoch).into_bytes();
     let found = files::read(disk, &marker)?;

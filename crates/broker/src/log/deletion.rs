@@ -59,13 +59,14 @@ impl Deleter {
         }
     }
 
-    /// Names no offsets, because a hung disk may hold the partition's lock.
+    /// Logs a deletion. The message names no offsets, because a hung disk may hold the partition's lock.
     fn log_deletion(&self, partition: &Partition, reason: RemovalReason) {
         let reason = match reason {
             RemovalReason::TopicDeleted => "the topic was deleted",
             RemovalReason::MovedAway => "the partition was reassigned to other brokers",
         };
-        let (name, now) = (&partition.name, self.ctx.runtime.monotonic());
+        let name = &partition.name;
+        let now = self.ctx.runtime.monotonic();
         info_if!(
             self.ctx.cache.log_limits().allows(DELETED_REPLICAS, name.topic_id, now),
             partition = %name,

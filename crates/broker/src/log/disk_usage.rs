@@ -80,7 +80,7 @@ impl DiskMonitor {
     /// Measures the free space of a directory and updates its health issues. May block.
     pub(super) fn check(&self, state: &Arc<DirectoryState>) {
         let directory = &state.directory;
-        let usage = directory.offline().is_none().then(|| self.measure(directory)).flatten();
+        let usage = if directory.offline().is_none() { self.measure(directory) } else { None };
         let now = self.ctx.runtime.now();
         if let Some(space) = &usage {
             self.check_low_space(space, now);

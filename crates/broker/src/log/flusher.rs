@@ -103,7 +103,8 @@ impl Flusher {
     /// Flushes each log of a directory whose `flush.ms` has expired. Also flushes all its unsynced logs
     /// together, once any of them has waited for `ottla.log.background.flush.ms`.
     pub(super) fn flush_aged(&self, state: &DirectoryState) {
-        let (directory, now) = (&state.directory, self.ctx.runtime.now());
+        let directory = &state.directory;
+        let now = self.ctx.runtime.now();
         if directory.offline().is_some() {
             return;
         }

@@ -282,7 +282,10 @@ impl LocalLogs for LogManager {
 
     fn checkpoint_directory(&self, directory: &Directory) -> bool {
         let is_closed = self.is_closed.read();
-        let state = self.ctx.state_of(directory).filter(|_| !*is_closed);
+        if *is_closed {
+            return false;
+        }
+        let state = self.ctx.state_of(directory);
         state.is_some_and(|state| self.checkpoints.checkpoint_log_offsets(state))
     }
 }

@@ -147,12 +147,17 @@ impl Moves {
                     && self.ctx.directories.iter().any(|dir| dir.offline().is_some());
                 let is_unknown =
                     partition.is_none() && RecoveryHistory::read(&image).latest_id().is_some();
-                let keep = has_failed_source
-                    .then_some(SOURCE_FAILED)
-                    .or(is_unknown.then_some("is unknown to the recovered metadata"));
-                match partition.filter(|_| is_resumable) {
-                    Some(partition) => self.resume_move(&partition, directory, &found.dir_name),
-                    None => self.set_aside_or_delete(directory, found, keep),
+                let reason_to_keep = if has_failed_source {
+                    Some(SOURCE_FAILED)
+                } else if is_unknown {
+                    Some("is unknown to the recovered metadata")
+                } else {
+                    None
+                };
+                if is_resumable && let Some(partition) = partition {
+                    self.resume_move(&partition, directory, &found.dir_name);
+                } else {
+                    self.set_aside_or_delete(directory, found, reason_to_keep);
                 }
             }
         }
@@ -252,7 +257,8 @@ impl Moves {
         let future = match future {
             Some(future) => future,
             None => {
-                let (name, id) = (&partition.name, self.ctx.runtime.random_uuid());
+                let name = &partition.name;
+                let id = self.ctx.runtime.random_uuid();
                 let dir_name = dirs::future_dir_name(&name.topic, name.index, id);
                 future.insert(FutureLog::new(target, dir_name, None))
             }
@@ -291,17 +297,23 @@ impl Moves {
     ) -> MoveResult<Option<i64>> {
         let rate =
             self.ctx.cache.config().text(RATE_KEY).and_then(|text| text.trim().parse::<f64>().ok());
-        let (rate, now) = (rate.unwrap_or(f64::INFINITY).max(1.0), self.ctx.runtime.now());
+        let rate = rate.unwrap_or(f64::INFINITY).max(1.0);
+        let now = self.ctx.runtime.now();
         let end = partition.log_end_offset();
         let pause = self.throttle.pause(worker, rate, now.monotonic);
-        if let Some(until) = pause.filter(|_| future.end() < end) {
+        if let Some(until) = pause
+            && future.end() < end
+        {
             return Ok(Some(self.ctx.millis_until(until)));
         }
         let budget = (rate / STEPS_PER_SECOND).clamp(STEP_BYTES_MIN, CHUNK_BYTES.into());
         let copied = future.copy_chunk(partition, budget as u32, now)?;
         let due = copied.map(|bytes| self.throttle.charge(worker, bytes, now.monotonic));
-        // The worker's next move waits for the last chunk of this one.
-        Ok(due.filter(|_| future.end() < end).map(|due| self.ctx.millis_until(due)))
+        if future.end() >= end {
+            // The worker's next move waits for the last chunk of this one.
+            return Ok(None);
+        }
+        Ok(due.map(|due| self.ctx.millis_until(due)))
     }
 
     /// Whether the metadata assigns the replica to `target`. True if `metadata.version` has no directories.
@@ -345,10 +357,10 @@ impl Moves {
     ) -> MoveResult<()> {
         let is_unreadable =
             matches!(stop, MoveError::SourceIo(_) | MoveError::Source(PartitionError::Read(_)));
-        let has_failed =
+        let has_source_failed =
             partition.directory().offline().is_some() || (is_unreadable && future.is_reported);
         // The next start promotes the future log if the metadata names its directory, or else sets it aside.
-        if has_failed { Ok(()) } else { self.discard(partition, future) }
+        if has_source_failed { Ok(()) } else { self.discard(partition, future) }
     }
 
     fn abort_move(

@@ -43,7 +43,8 @@ impl LogManager {
 
     /// Raises a health issue for each log that stays unopened, unless a disk's issue explains that.
     pub(crate) fn report_unopened(&self, now: Now) {
-        let (health, image) = (&self.ctx.health, self.ctx.cache.image());
+        let health = &self.ctx.health;
+        let image = self.ctx.cache.image();
         let is_explained =
             health.has(NodeCause::DirectoryOffline) || health.has(NodeCause::DiskFull);
         let failures = self.ctx.postponed.partitions.lock().clone();
@@ -130,8 +131,9 @@ impl LogManager {
         let is_hung = |dir: &Arc<Directory>| {
             dir.holds_replicas() && dir.offline().is_none() && self.ctx.is_unresponsive(&dir.path)
         };
-        if self.deleter.is_deferred(&name) || (is_retry && self.ctx.directories.iter().any(is_hung))
-        {
+        let waits_for_disk = self.deleter.is_deferred(&name)
+            || (is_retry && self.ctx.directories.iter().any(is_hung));
+        if waits_for_disk {
             return self.postpone(topic, index, &OpenError::Hung);
         }
         let Some(_claim) = self.ctx.claims.try_claim(name, timeout) else {
@@ -202,9 +204,8 @@ impl LogManager {
             Err(error) if error.is_temporary() => self.postpone(topic, index, &error),
             Err(error) => {
                 directory.take_offline(&format!("failed to open {}-{index}: {error}", topic.name));
-                if (is_new && self.ctx.directories.len() > 1)
-                    || self.promote_abandoned(&topic.name, index)
-                {
+                let may_create_elsewhere = is_new && self.ctx.directories.len() > 1;
+                if may_create_elsewhere || self.promote_abandoned(&topic.name, index) {
                     self.open_claimed(topic, config, index, partition);
                 }
             }
@@ -265,8 +266,8 @@ impl LogManager {
         let &Replica { topic, index, recovery, ref path, .. } = replica;
         let has_topic_id = self.remove_predecessor(replica)?;
         let (recovery_point, mut log_start_offset) = recovery.offsets(&topic.name, index);
-        if let Some(by_id) =
-            recovery.log_starts_by_id.as_ref().filter(|_| topic_config.tiering().is_some())
+        if let Some(by_id) = &recovery.log_starts_by_id
+            && topic_config.tiering().is_some()
         {
             log_start_offset =
                 by_id.confirm(self.ctx.disk(), path, topic, index, log_start_offset)?;
@@ -365,6 +366,9 @@ impl LogManager {
         };
         let candidates: Vec<_> = online.clone().filter(has_files).collect();
         let chosen = candidates.iter().copied().find(is_assigned).or_else(|| {
+            if candidates.len() < 2 {
+                return None;
+            }
             let rank = |candidate: &&(&Arc<Directory>, _)| {
                 let dir = candidate.0.path.join(&name);
                 // A log of an earlier topic with the same name ranks last, whatever its size.
@@ -372,7 +376,7 @@ impl LogManager {
                     .is_ok_and(|stored| stored.is_some_and(|stored| stored.topic_id != topic.id));
                 (!is_foreign, self.log_bytes(&dir))
             };
-            candidates.iter().filter(|_| candidates.len() > 1).max_by_key(rank).copied()
+            candidates.iter().max_by_key(rank).copied()
         });
         if let Some(found) = chosen {
             for (other, _) in candidates.iter().filter(|(other, _)| other.id != found.0.id) {

@@ -83,8 +83,11 @@ impl Repairer {
         match stored.get(&(topic.to_owned(), index)).copied() {
             Some(PENDING) => false,
             found => {
-                found == entry(log)
-                    || !(was_shutdown_clean || log.settings().topic.cleanup_policy.compact)
+                let is_unchanged = found == entry(log);
+                // After a crash the fingerprints are stale, so only a compacted log needs a matching one.
+                let needs_fingerprint =
+                    was_shutdown_clean || log.settings().topic.cleanup_policy.compact;
+                is_unchanged || !needs_fingerprint
             }
         }
     }

@@ -82,12 +82,11 @@ impl RestartProof {
             directory
                 .on_failure(move || paths.iter().for_each(|path| drop(disk.remove_file(path))));
         }
-        let (state, is_same_mount) = <_>::default();
         Self {
             ctx: Arc::clone(ctx),
             volumes,
-            state,
-            is_same_mount,
+            state: Mutex::default(),
+            is_same_mount: AtomicBool::new(false),
             refuted_epoch: AtomicI64::new(i64::MIN),
             damaged: Mutex::default(),
         }
@@ -103,7 +102,10 @@ impl RestartProof {
             all.synced.ids.retain(|id| proof.synced.ids.contains(id));
         }
         self.is_same_mount.store(all.is_same_mount, Ordering::Release);
-        Some(all).filter(|_| !self.has_failed())
+        if self.has_failed() {
+            return None;
+        }
+        Some(all)
     }
 
     pub(super) fn is_same_mount(&self) -> bool {
@@ -168,11 +170,12 @@ impl RestartProof {
                 continue;
             };
             let replica = self.replicas(topic).flatten().next();
-            if replica.is_some_and(|it| it.topic_settings().flush_messages == 1)
-                && ![&state.listed, &state.unlisting, &state.unlisted]
-                    .iter()
-                    .any(|ids| ids.contains(&id))
-            {
+            let syncs_every_record =
+                replica.is_some_and(|replica| replica.topic_settings().flush_messages == 1);
+            let is_tracked = state.listed.contains(&id)
+                || state.unlisting.contains(&id)
+                || state.unlisted.contains(&id);
+            if syncs_every_record && !is_tracked {
                 state.pending.insert(id);
             }
         }
@@ -245,7 +248,8 @@ impl RestartProof {
 
     /// Lists the pending topics that are synced. Returns the content to write, if it has changed.
     fn next_content(&self) -> Option<SyncedTopics> {
-        let (image, broker_epoch) = (self.ctx.cache.image(), self.ctx.cache.epoch());
+        let image = self.ctx.cache.image();
+        let broker_epoch = self.ctx.cache.epoch();
         if self.refuted_epoch.load(Ordering::Acquire) == broker_epoch || self.has_failed() {
             return None;
         }
@@ -273,7 +277,8 @@ impl RestartProof {
 
     fn schedule(&self, state: &mut State, wait_ms: i64) {
         let is_current = self.has_failed() || (state.is_written && state.pending.is_empty());
-        if !(state.is_queued || (is_current && state.unlisting.is_empty())) {
+        let needs_update = !is_current || !state.unlisting.is_empty();
+        if needs_update && !state.is_queued {
             state.is_queued = true;
             self.ctx.submit_step(wait_ms, Task::RestartProof);
         }

@@ -128,6 +128,7 @@ impl Retention {
         })?;
         match wait.map_err(|error| partition.storage_failed(&error))? {
             None if !is_stale || !self.ctx.cache.config().has_tiered_storage() => {}
+            // With `None`, retention waits for nothing, but the stale lineage needs the flush.
             None | Some(RetentionWait::Flush) => {
                 self.ctx.request_flush(partition);
                 self.queue(partition, scope, FLUSH_WAIT_MS);
@@ -149,9 +150,10 @@ impl Retention {
             tracing::info!(partition = %partition.name, "postponed retention until the next check: a compaction or a move is using the log");
             return Ok(());
         };
-        let (now, is_stalled) = (self.ctx.runtime.now(), partition.directory().is_stalled());
-        // Otherwise only the leader epochs would show that the records below the log start offset are deleted and
-        // not remote. A full disk needs the space first.
+        let now = self.ctx.runtime.now();
+        let is_stalled = partition.directory().is_stalled();
+        // Checkpoint a tiered log's new start offset first. Otherwise only the leader epochs would show that the records
+        // below it are deleted and not remote. A full disk skips the checkpoint, because it needs the space first.
         let has_new_start = |log: &Log| {
             log.has_stale_lineage() || log.segment_bases().next() < Some(log.log_start_offset())
         };

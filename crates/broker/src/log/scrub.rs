@@ -178,19 +178,20 @@ impl Scrubber {
     /// Runs one step of a directory's scrub, and schedules the next if work remains.
     pub(super) fn run_step(&self, of: &Arc<DirectoryState>) {
         let mut state = of.scrub.state.lock();
-        let (now, rate) =
-            (self.ctx.runtime.monotonic(), self.summaries.share(of, self.scrub_rate()));
+        let now = self.ctx.runtime.monotonic();
+        let rate = self.summaries.share(of, self.scrub_rate());
         let begins_pass = rate > 0 && self.is_pass_due(&state, now);
         for log in state.findings.recheck(&self.ctx, &of.directory, now, begins_pass) {
-            let Some(partition) = self.ctx.partitions.get(log.0, log.1.0) else { continue };
-            match self
-                .ctx
-                .state_of(&partition.directory())
-                .filter(|owner| owner.number != of.number)
+            let (topic_id, index) = log;
+            let Some(partition) = self.ctx.partitions.get(topic_id, index.0) else { continue };
+            if let Some(owner) = self.ctx.state_of(&partition.directory())
+                && owner.number != of.number
             {
-                Some(owner) => self.summaries.update(owner, |other| other.arrivals.insert(log)),
-                None => Some(state.rescans.insert(log)),
-            };
+                // The log has moved, so the scrub of its new directory verifies it.
+                self.summaries.update(owner, |other| other.arrivals.insert(log));
+            } else {
+                state.rescans.insert(log);
+            }
         }
         if begins_pass {
             let logs = self.ctx.replicas_in(&of.directory).iter().map(|log| id(log)).collect();
@@ -327,7 +328,8 @@ impl Scrubber {
     fn end_pass(&self, state: &mut State) {
         let Some(pass) = state.pass.take() else { return };
         let now = self.ctx.runtime.now();
-        (state.idle_since, state.has_passed) = (Some(now.monotonic), true);
+        state.idle_since = Some(now.monotonic);
+        state.has_passed = true;
         if pass.has_skipped {
             tracing::warn!(
                 "the scrub skipped logs that it failed to open; check for offline log directories \

@@ -61,7 +61,8 @@ impl LogManager {
         partitions: &[&Arc<Partition>],
         now: Now,
     ) -> Result<(), StorageError> {
-        let (mut open, mut flushes) = (Vec::new(), Vec::new());
+        let mut open = Vec::new();
+        let mut flushes = Vec::new();
         for partition in partitions {
             if let Some(flush) = partition.shared_close()? {
                 open.push((partition, flush.covers));
@@ -94,9 +95,10 @@ impl LogManager {
                 self.proof.close(directory);
             }
         }
-        let clean = CleanShutdown {
-            broker_epoch: Some(self.ctx.cache.epoch()).filter(|_| !self.proof.is_refuted()),
-        };
+        let epoch = self.ctx.cache.epoch();
+        // The next process must not claim intact logs for an epoch in which records were found missing.
+        let broker_epoch = if self.proof.is_refuted() { None } else { Some(epoch) };
+        let clean = CleanShutdown { broker_epoch };
         for (path, error) in dirs.close(clean) {
             let path = path.display();
             tracing::warn!("failed to write the clean shutdown marker in {path}: {error}");

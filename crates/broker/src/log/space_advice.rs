@@ -24,7 +24,7 @@ struct Usage {
     is_partly_deleted: bool,
     /// The setting that expires the local segments; `None` if none does.
     setting: Option<&'static str>,
-    /// Why `retention.ms` is not that setting.
+    /// The reason why `setting` is not `retention.ms`.
     remark: &'static str,
 }
 
@@ -34,35 +34,35 @@ pub(super) fn advise(replicas: &[Arc<Partition>], retention: &Retention, now: No
     for replica in replicas {
         topics.entry(&replica.name.topic).or_default().add(replica, retention, now);
     }
-    let mut topics: Vec<_> = topics.into_iter().filter(|(_, it)| it.bytes > 0).collect();
+    let mut topics: Vec<_> = topics.into_iter().filter(|(_, usage)| usage.bytes > 0).collect();
     if topics.is_empty() {
         return "No topic has records there, so retention can free nothing. Delete other files, or add disk space"
             .to_owned();
     }
-    let outlook = match topics.iter().map(|(_, it)| it.expired_bytes).sum() {
+    let outlook = match topics.iter().map(|(_, usage)| usage.expired_bytes).sum() {
         0 => "The current settings can free nothing".to_owned(),
         bytes => format!(
             "Retention frees {} once those records are replicated and, if tiered, copied",
             show(bytes)
         ),
     };
-    topics.sort_by_key(|(_, it)| Reverse(it.bytes));
+    topics.sort_by_key(|(_, usage)| Reverse(usage.bytes));
     topics.truncate(TOPICS_NAMED_MAX);
     let largest: Vec<_> = topics
         .iter()
-        .map(|(name, it)| {
-            let rest = if it.is_partly_deleted {
+        .map(|(name, usage)| {
+            let rest = if usage.is_partly_deleted {
                 ", with deleted records whose segment needs another trim"
             } else {
                 ""
             };
-            format!("{name} ({}{}{rest})", show(it.bytes), it.remark)
+            format!("{name} ({}{}{rest})", show(usage.bytes), usage.remark)
         })
         .collect();
-    // A small topic is not worth its records.
-    let total: u64 = topics.iter().map(|(_, it)| it.bytes).sum();
-    let mut large = topics.iter().filter(|(_, it)| it.bytes >= total / 4);
-    let lowering = large.find_map(|(name, it)| it.lowering(name, replicas, now));
+    // Deleting the records of a small topic would free too little space to justify their loss.
+    let total: u64 = topics.iter().map(|(_, usage)| usage.bytes).sum();
+    let mut large = topics.iter().filter(|(_, usage)| usage.bytes >= total / 4);
+    let lowering = large.find_map(|(name, usage)| usage.lowering(name, replicas, now));
     format!(
         "The largest topics there are {}. {outlook}. {}You can delete records with `ottla topic trim-prefix`, \
          delete topics, or add disk space. `ottla top` names the producers to stop or throttle",
@@ -75,23 +75,30 @@ impl Usage {
     /// Returns the command that expires a quarter of the topic, unless that much has expired and only waits.
     fn lowering(&self, name: &str, replicas: &[Arc<Partition>], now: Now) -> Option<String> {
         let wanted = self.bytes.div_ceil(4);
-        let setting = self.setting.filter(|_| self.expired_bytes < wanted)?;
-        let own = replicas.iter().filter(|it| it.name.topic == name);
-        let dated =
-            own.filter_map(|it| it.with_replica(|log, _| log.retention_timestamps()).ok()?.ok());
+        let setting = self.setting?;
+        if self.expired_bytes >= wanted {
+            return None;
+        }
+        let own = replicas.iter().filter(|replica| replica.name.topic == name);
+        let dated = own.filter_map(|replica| {
+            replica.with_replica(|log, _| log.retention_timestamps()).ok()?.ok()
+        });
         let mut segments: Vec<_> = dated.flatten().collect();
         segments.sort_unstable();
         let mut freed = 0;
-        let (cut, _) = segments.iter().find(|(_, bytes)| {
+        let (newest_to_delete, _) = segments.iter().find(|(_, bytes)| {
             freed += bytes;
             freed >= wanted
         })?;
-        let ms = now.wall.0.saturating_sub(cut.0).saturating_sub(1);
+        let ms = now.wall.0.saturating_sub(newest_to_delete.0).saturating_sub(1);
+        if ms < RETENTION_MS_MIN {
+            return None;
+        }
         let freed = show(freed);
         let command = format!("ottla config set topic {name}");
         let loss = "and from then on all its segments of that age, so afterwards restore the value, and \
                     bound the topic with retention.bytes";
-        (ms >= RETENTION_MS_MIN).then(|| match setting {
+        Some(match setting {
             LOCAL_RETENTION => format!(
                 "`{command} {setting}={ms}` frees {freed} if a store on another disk accepts the copies. \
                  Otherwise `{command} retention.ms={ms} {setting}=-2` deletes those and its remote records, {loss}. "
@@ -103,13 +110,20 @@ impl Usage {
     fn add(&mut self, replica: &Partition, retention: &Retention, now: Now) {
         let settings = Arc::clone(&replica.topic_settings());
         let is_suspended = retention.is_suspended(replica);
-        (self.setting, self.remark) = match settings.tiering() {
-            _ if is_suspended => (None, ", retention suspended"),
-            _ if replica.name.topic.starts_with("__") => (None, ", internal"),
-            Some(tiering) if !tiering.copy_disabled => (Some(LOCAL_RETENTION), ", tiered"),
-            _ if settings.cleanup_policy.delete => (Some("retention.ms"), ""),
-            _ => (None, ", no retention by its cleanup.policy"),
-        };
+        self.setting = None;
+        if is_suspended {
+            self.remark = ", retention suspended";
+        } else if replica.name.topic.starts_with("__") {
+            self.remark = ", internal";
+        } else if settings.tiering().is_some_and(|tiering| !tiering.copy_disabled) {
+            self.setting = Some(LOCAL_RETENTION);
+            self.remark = ", tiered";
+        } else if settings.cleanup_policy.delete {
+            self.setting = Some("retention.ms");
+            self.remark = "";
+        } else {
+            self.remark = ", no retention by its cleanup.policy";
+        }
         // An offline or deleted replica adds nothing.
         let _ = replica.with_replica(|log, _| {
             self.bytes += log.size_bytes();

@@ -78,8 +78,9 @@ impl StorageReporter {
         if !missing.remove(&state.number) {
             return;
         }
-        if let Some(usage) =
-            usage.filter(|_| directory.holds_replicas() && !self.ctx.is_cordoned(directory))
+        if let Some(usage) = usage
+            && directory.holds_replicas()
+            && !self.ctx.is_cordoned(directory)
         {
             report.add_disk(usage.total, usage.available);
         }

@@ -98,8 +98,10 @@ impl FutureLog {
             self.source_truncations = truncations;
             return Ok(Some(0));
         }
-        if start > end || (start < log.log_start_offset() && !log.is_tiered()) {
-            // Retention or DeleteRecords has overtaken the copy, or a crash has undone it in the replica only.
+        // Retention or DeleteRecords may have overtaken the copy, or a crash may have undone a deletion in the replica only.
+        let is_overtaken = start > end;
+        let is_deletion_undone = start < log.log_start_offset() && !log.is_tiered();
+        if is_overtaken || is_deletion_undone {
             log.truncate_fully_and_start_at(start, now.wall)?;
             return Ok(Some(0));
         }
@@ -126,7 +128,8 @@ impl FutureLog {
 
     /// Copies the records that the replica has now, without the rate limit. Returns their bytes.
     pub(super) fn catch_up(&mut self, partition: &Partition, now: Now) -> MoveResult<u64> {
-        let (end, mut total) = (partition.log_end_offset(), 0);
+        let end = partition.log_end_offset();
+        let mut total = 0;
         while let Some(bytes) = self.copy_chunk(partition, CHUNK_BYTES, now)? {
             total += bytes;
             if self.end() >= end {
@@ -222,5 +225,9 @@ fn divergence(future: &Log, source: &Log) -> Option<Offset> {
     let last = end.plus(-1);
     let (copied, current) = (future.epoch_at(last)?, source.epoch_at(last)?);
     let newer = if copied > current { future } else { source };
-    (copied != current).then(|| newer.end_offset_for_epoch(copied.min(current)).1)
+    if copied == current {
+        return None;
+    }
+    let (_, common_end) = newer.end_offset_for_epoch(copied.min(current));
+    Some(common_end)
 }

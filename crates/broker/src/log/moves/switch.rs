@@ -126,9 +126,10 @@ impl Moves {
         let mut previous = u64::MAX;
         loop {
             let bytes = future.catch_up(partition, now)?;
-            if bytes <= CHUNK_BYTES.into() || bytes >= std::mem::replace(&mut previous, bytes) {
+            if bytes <= CHUNK_BYTES.into() || bytes >= previous {
                 break;
             }
+            previous = bytes;
         }
         let Some(log) = future.log.as_mut() else { return Ok(false) };
         let Some(source) = self.ctx.state_of(source) else { return Ok(false) };
@@ -170,7 +171,8 @@ impl Moves {
         let released_end = partition.with_replica(|log, _| log.released_end())?;
         let own = (&*partition.name.topic, partition.name.index, start.min(released_end));
         let is_tiered = future.log.as_ref().is_some_and(Log::is_tiered);
-        let own = Some(own).filter(|_| start > Offset::ZERO || is_tiered);
+        let needs_entry = start > Offset::ZERO || is_tiered;
+        let own = needs_entry.then_some(own);
         self.checkpoints.write_entries(
             &future.target,
             checkpoint::LOG_START,

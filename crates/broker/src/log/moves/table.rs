@@ -162,13 +162,16 @@ impl MoveTable {
         now: Monotonic,
     ) -> NextAction {
         let State { workers, moves, .. } = &mut *self.state.lock();
-        let is_needed = workers.len() <= moves.len();
+        let has_spare_worker = workers.len() > moves.len();
         let free = moves.values_mut().filter(|entry| !entry.is_taken);
         let next =
             free.min_by_key(|entry| (entry.due.max(now), entry.is_copying(partitions), entry.turn));
-        let Some(entry) = next.filter(|_| is_needed) else {
-            workers.remove(&worker);
-            return NextAction::Exit;
+        let entry = match next {
+            Some(entry) if !has_spare_worker => entry,
+            _ => {
+                workers.remove(&worker);
+                return NextAction::Exit;
+            }
         };
         if entry.due > now {
             return NextAction::Wait(entry.due);
@@ -189,7 +192,9 @@ impl MoveTable {
                 if let Some(successor) = entry.successor.take() {
                     entry.partition = successor;
                 }
-                (entry.is_taken, entry.progress, entry.assigned) = (false, None, None);
+                entry.is_taken = false;
+                entry.progress = None;
+                entry.assigned = None;
             }
             _ => drop(state.moves.remove(&id)),
         }
@@ -201,11 +206,13 @@ impl MoveTable {
         let lag = partition.log_end_offset().0 - end.0;
         let State { moves, last_turn, .. } = &mut *self.state.lock();
         let Some(entry) = moves.get_mut(&id(partition)) else { return };
-        (entry.is_taken, entry.due) = (false, due);
+        entry.is_taken = false;
+        entry.due = due;
         let turn_end = Offset(end.0.saturating_add(lag.saturating_mul(TURN_LAG_FACTOR)));
         if entry.progress.is_some() && end >= *entry.turn_end.get_or_insert(turn_end) {
             *last_turn += 1;
-            (entry.turn, entry.turn_end) = (*last_turn, None);
+            entry.turn = *last_turn;
+            entry.turn_end = None;
         }
         entry.progress = future.as_ref().and_then(|future| {
             let log = future.log.as_ref()?;

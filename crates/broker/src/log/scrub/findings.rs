@@ -59,7 +59,8 @@ impl Findings {
             self.untracked.insert(log);
         } else if let Recheck::Corrupt(corrupt) = read_again(ctx, directory, log, location) {
             self.by_log.entry(log).or_default().insert(location, Some(corrupt));
-            (self.is_report_stale, self.is_checkpoint_stale) = (true, true);
+            self.is_report_stale = true;
+            self.is_checkpoint_stale = true;
         }
     }
 
@@ -88,7 +89,10 @@ impl Findings {
                     return has_segment(ctx, directory, *log, location.segment);
                 }
                 match read_again(ctx, directory, *log, *location) {
-                    Recheck::Corrupt(corrupt) => (*known, is_corrupt) = (Some(corrupt), true),
+                    Recheck::Corrupt(corrupt) => {
+                        *known = Some(corrupt);
+                        is_corrupt = true;
+                    }
                     Recheck::Gone => return false,
                     Recheck::Unknown => {}
                 }
@@ -109,8 +113,8 @@ impl Findings {
 
     /// Returns the health issue's message for each partition, if they may have changed since the last call.
     pub(super) fn take_messages(&mut self, ctx: &LogContext) -> Option<BTreeMap<String, String>> {
-        let messages = self.by_log.iter().filter_map(|(log, batches)| {
-            let partition = ctx.partitions.get(log.0, log.1.0)?;
+        let messages = self.by_log.iter().filter_map(|((topic_id, index), batches)| {
+            let partition = ctx.partitions.get(*topic_id, index.0)?;
             Some((partition.name.to_string(), message(&partition, batches)?))
         });
         std::mem::take(&mut self.is_report_stale).then(|| messages.collect())
