@@ -107,8 +107,8 @@ impl MetadataQuorum {
     /// Has the controller judge a broker whose listener refuses connections, unless it has a heartbeat connection.
     pub(crate) fn fence_dead_broker(&self, Probe { id, epoch }: Probe) {
         let now = self.runtime.monotonic();
-        let (refusing, connected) =
-            (self.liveness.refusing(now), self.liveness.connected_brokers());
+        let refusing = self.liveness.refusing(now);
+        let connected = self.liveness.connected_brokers();
         if !self.is_leading() || connected.contains(&id) || !refusing.contains(&id) {
             return;
         }
@@ -129,8 +129,11 @@ impl MetadataQuorum {
     pub(crate) fn end_replaced_session(&self, request: &BrokerRegistrationRequest) {
         let id = BrokerId(request.broker_id);
         let image = self.cache.image();
-        let known = image.broker(id).filter(|known| known.incarnation != request.incarnation_id);
-        let Some(known) = known.filter(|_| !self.liveness.is_connected(id)) else { return };
+        let Some(known) = image.broker(id) else { return };
+        let is_same_process = known.incarnation == request.incarnation_id;
+        if is_same_process || self.liveness.is_connected(id) {
+            return;
+        }
         let shares_listener = known.listeners.iter().any(|old| {
             let old = (&*old.name, &*old.host, old.port);
             request.listeners.iter().any(|new| (&*new.name, &*new.host, new.port) == old)

@@ -79,8 +79,12 @@ impl MetadataQuorum {
         };
         let count = voters.iter().count();
         let prevent_majority = |absent: &[BrokerId]| count - absent.len() < voters.majority();
-        let stopped = voters_with(|it| it.has_closed);
-        prevent_majority(&voters_with(|it| it.result.is_err())).then(|| Outage {
+        let stopped = voters_with(|contact| contact.has_closed);
+        let failing = voters_with(|contact| contact.result.is_err());
+        if !prevent_majority(&failing) {
+            return None;
+        }
+        Some(Outage {
             has_majority_stopped: prevent_majority(&stopped),
             has_standbys: count > 1,
             stopped,

@@ -160,18 +160,22 @@ impl DecisionLog {
     }
 
     pub(super) fn log_notices(&self, notices: &[String], now: Monotonic) {
-        for notice in notices.iter().filter(|_| self.offline.allows("offline partitions", now)) {
-            tracing::warn!("{notice}");
+        for notice in notices {
+            if self.offline.allows("offline partitions", now) {
+                tracing::warn!("{notice}");
+            }
         }
     }
 }
 
 fn describe(old: &PartitionImage, new: &PartitionImage) -> String {
     let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect::<Vec<_>>();
-    let leader = match new.leader() {
-        _ if new.leader == old.leader => String::new(),
-        Some(id) => format!("elected leader {id} in epoch {}, ", new.leader_epoch),
-        None => format!("no replica can replace leader {}, ", old.leader),
+    let leader = if new.leader == old.leader {
+        String::new()
+    } else if let Some(id) = new.leader() {
+        format!("elected leader {id} in epoch {}, ", new.leader_epoch)
+    } else {
+        format!("no replica can replace leader {}, ", old.leader)
     };
     format!("{leader}ISR {:?} -> {:?}, ELR {:?}", ids(&old.isr), ids(&new.isr), ids(&new.elr))
 }

@@ -96,7 +96,8 @@ impl MetadataQuorum {
         if let Err(error) = self.step(input, self.runtime.now(), &mut effects) {
             self.on_write_error(&error);
             // Reject the request; its sender retries or tries other voters.
-            (effects.vote, effects.checked) = (None, None);
+            effects.vote = None;
+            effects.checked = None;
         }
         let rejection = Rejection::NotLeader;
         match requester {
@@ -302,7 +303,8 @@ impl MetadataQuorum {
             promise.complete(response);
         }
         // The only voter follows no leader, so nothing truncates its log.
-        if let Some(position) = position.filter(|_| !self.is_alone())
+        if let Some(position) = position
+            && !self.is_alone()
             && let Err(error) = self.divergence.checkpoint(position)
         {
             // The log's own writes report a full or failed disk.
@@ -415,7 +417,8 @@ impl MetadataQuorum {
     /// Stops leading and voting, and makes the other voters elect a leader immediately.
     #[doc(hidden)]
     pub fn begin_shutdown(&self) {
-        let (mut effects, now) = (Effects::default(), self.runtime.now());
+        let mut effects = Effects::default();
+        let now = self.runtime.now();
         if let Err(error) = self.step(Input::Shutdown, now, &mut effects) {
             tracing::warn!("failed to resign from the metadata quorum: {error}");
         }

@@ -203,7 +203,8 @@ impl MetadataQuorum {
                     return Ok(());
                 };
                 drop(state);
-                let (Address { host, port }, end) = (&from, id.end);
+                let Address { host, port } = &from;
+                let end = id.end;
                 tracing::info!(
                     "loading the metadata snapshot up to offset {end} from {host}:{port}"
                 );
@@ -387,8 +388,11 @@ fn fetch_request(quorum: &MetadataQuorum, outbound: &OutboundFetch) -> FetchRequ
 
 /// The error code of the whole response, or else that of the metadata partition.
 fn error_code(response: &FetchResponse) -> i16 {
+    if response.error_code != 0 {
+        return response.error_code;
+    }
     let data = response.responses.first().and_then(|topic| topic.partitions.first());
-    data.filter(|_| response.error_code == 0).map_or(response.error_code, |data| data.error_code)
+    data.map_or(0, |data| data.error_code)
 }
 
 /// Converts a fetch response into Raft's input and the fetched records.

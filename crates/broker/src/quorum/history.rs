@@ -27,13 +27,22 @@ impl MetadataQuorum {
         let (epoch, end) = if LastBatch::is_in(&request.unknown_tagged_fields) {
             let LastBatch { crc } = LastBatch::read(&request.unknown_tagged_fields)?;
             let own = batch_before(&state.log, fetch.offset)?;
-            (own.partition_leader_epoch == fetch.last_epoch && own.crc != crc)
-                .then_some((LeaderEpoch(0), Offset::ZERO))?
+            let is_other_batch = own.partition_leader_epoch == fetch.last_epoch && own.crc != crc;
+            if !is_other_batch {
+                return None;
+            }
+            (LeaderEpoch(0), Offset::ZERO)
         } else if fetch.offset < state.log.log_start_offset() {
             // Kafka and earlier releases examine no snapshot, and would delete the topics that it lacks.
             let history = RecoveryHistory::read(state.controller.speculative());
-            let (epoch, end) = history.recoveries.iter().find(|it| fetch.offset < it.start)?.source;
-            (fetch.last_epoch > epoch || fetch.offset > end).then_some((epoch, end))?
+            let missed =
+                history.recoveries.iter().find(|recovery| fetch.offset < recovery.start)?;
+            let (kept_epoch, kept_end) = missed.source;
+            let has_discarded_records = fetch.last_epoch > kept_epoch || fetch.offset > kept_end;
+            if !has_discarded_records {
+                return None;
+            }
+            (kept_epoch, kept_end)
         } else {
             return None;
         };
@@ -56,7 +65,7 @@ impl MetadataQuorum {
         let epoch =
             state.log.epoch_at(end.plus(-1)).unwrap_or(state.controller.image().provenance().epoch);
         let own = state.controller.speculative();
-        let cause = missed_recovery(own, (epoch, end), snapshot).or_else(|| {
+        let cause = missed_recovery(own, epoch, end, snapshot).or_else(|| {
             let cause = "the active controller's snapshot has none of this node's topics and lacks its broker \
                          registration, so it belongs to a new quorum with the same cluster ID";
             let node = self.cache.node_id();
@@ -87,35 +96,45 @@ fn batch_before(log: &Log, end: Offset) -> Option<BatchHeader> {
 /// Describes a recovery in `snapshot` that excludes a node whose committed log ends at `epoch` and `end`.
 fn missed_recovery(
     own: &Image,
-    (epoch, end): (LeaderEpoch, Offset),
+    epoch: LeaderEpoch,
+    end: Offset,
     snapshot: &Image,
 ) -> Option<String> {
+    // An image without features is empty, so the node has no history to contradict.
     own.features().next()?;
-    let (applied, history) =
-        (RecoveryHistory::read(own).latest_id(), RecoveryHistory::read(snapshot));
+    let applied = RecoveryHistory::read(own).latest_id();
+    let history = RecoveryHistory::read(snapshot);
     let latest = history.latest_id()?;
-    if let Some(id) = applied.filter(|id| history.recoveries.iter().all(|it| it.id != *id)) {
+    if let Some(id) = applied
+        && history.recoveries.iter().all(|recovery| recovery.id != id)
+    {
         return Some(format!(
             "this node applied recovery plan {id:016x}, but the active controller plan {latest:016x}"
         ));
     }
-    let mut missed = history.recoveries.iter().rev().take_while(|it| Some(it.id) != applied);
-    missed.find_map(|recovery| match recovery.continues.then_some(recovery.source) {
-        None => Some(format!("this node did not apply recovery plan {:016x}", recovery.id)),
-        Some((kept_epoch, kept_end)) => (epoch > kept_epoch || end > kept_end).then(|| {
-            format!(
+    let missed =
+        history.recoveries.iter().rev().take_while(|recovery| Some(recovery.id) != applied);
+    for recovery in missed {
+        if !recovery.continues {
+            return Some(format!("this node did not apply recovery plan {:016x}", recovery.id));
+        }
+        let (kept_epoch, kept_end) = recovery.source;
+        if epoch > kept_epoch || end > kept_end {
+            return Some(format!(
                 "`ottla storage standalone` kept the metadata up to offset {kept_end} in epoch {kept_epoch}, \
                  but this node saw offset {end} committed in epoch {epoch}"
-            )
-        }),
-    })
+            ));
+        }
+    }
+    None
 }
 
 /// Whether `snapshot` lacks all topics of `own` and this node's broker registration, or on a controller-only node
 /// all registrations. Only registrations below the committed `end` count.
 fn is_unrelated(own: &Image, end: Offset, snapshot: &Image, node: BrokerId) -> bool {
     let is_relevant = |id| id == node || own.broker(node).is_none();
-    let mut brokers = own.brokers().filter(|it| it.epoch < end.0 && is_relevant(it.id)).peekable();
+    let mut brokers =
+        own.brokers().filter(|broker| broker.epoch < end.0 && is_relevant(broker.id)).peekable();
     own.topic_count() > 0
         && brokers.peek().is_some()
         && brokers.all(|broker| snapshot.broker(broker.id).is_none())

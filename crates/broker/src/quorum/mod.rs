@@ -330,7 +330,8 @@ impl MetadataQuorum {
 
     /// Resigns if this node leads and another voter can take over. Returns whether it did.
     fn try_resign(&self, reason: &dyn std::fmt::Display) -> bool {
-        let (mut effects, now) = (Effects::default(), self.runtime.now());
+        let mut effects = Effects::default();
+        let now = self.runtime.now();
         let mut state = self.state.lock();
         let actions = state.raft.cannot_write(now);
         if actions.is_empty() {
@@ -365,7 +366,8 @@ impl MetadataQuorum {
             return ErrorCode::RequestTimedOut;
         }
         self.directory.take_offline(&error.to_string());
-        let (mut effects, now) = (Effects::default(), self.runtime.now());
+        let mut effects = Effects::default();
+        let now = self.runtime.now();
         let mut state = self.state.lock();
         for action in state.raft.step(Input::LogFailed, now).unwrap_or_default() {
             state.apply(action, now, &mut effects);

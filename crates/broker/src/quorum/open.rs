@@ -102,13 +102,16 @@ impl MetadataQuorum {
             Start { quorum_state, log_end: log.log_end_offset(), last_epoch, voters, before };
         let settings = quorum_config(config, replica, open.endpoints, open.seed);
         let raft = Quorum::new(settings, start)?;
-        let epoch_at = |offset| log.epoch_at(offset).filter(|_| offset < log.log_end_offset());
+        let epoch_at = |offset: Offset| {
+            if offset < log.log_end_offset() { log.epoch_at(offset) } else { None }
+        };
         let divergence = DivergenceGuard::open(Arc::clone(&disk), dir.clone(), epoch_at);
         let state = State::new(raft, controller, log, snapshot::list(&*disk, &dir)?);
         let state = StateLock::new(state);
         let QuorumDeps { runtime, cache, peers, controller_transport, liveness, health } = deps;
-        let (transport, leader) = (controller_transport, state.leader_reader());
-        let channel = ControllerChannel::new(runtime.clone(), transport, cache.clone(), leader);
+        let leader = state.leader_reader();
+        let channel =
+            ControllerChannel::new(runtime.clone(), controller_transport, cache.clone(), leader);
         let quorum = Self {
             runtime,
             cache,
@@ -282,7 +285,8 @@ pub(super) fn replay(
     controller: &mut Controller,
     on_batch: &mut dyn FnMut(Provenance, Option<VoterSet>),
 ) -> Result<(), QuorumError> {
-    let (mut at, end) = (start.max(log.log_start_offset()), log.log_end_offset());
+    let mut at = start.max(log.log_start_offset());
+    let end = log.log_end_offset();
     while at < end {
         let corrupt = |error: &dyn std::fmt::Display| QuorumError::Damaged {
             offset: at,

@@ -29,10 +29,10 @@ pub(super) fn recover(
         // Kafka or an earlier Ottla ran since the backup was written, so it may lack a vote.
         files::remove(disk, &backup_path)?;
     }
-    if voter.is_some()
+    let has_skipped_epoch = voter.is_some()
         && state.epoch > log_epoch
-        && ![stored, backup].contains(&Some(state.clone()))
-    {
+        && ![stored, backup].contains(&Some(state.clone()));
+    if has_skipped_epoch {
         tracing::warn!(
             "{QUORUM_STATE} in {} is missing or older than the log; advancing from epoch {log_epoch} \
              to {}, so that this node does not vote twice in an epoch",

@@ -36,16 +36,23 @@ impl MetadataQuorum {
     /// Returns this node's state and counters.
     #[must_use]
     pub fn stats(&self) -> QuorumStats {
-        let (state, me) = (self.state.lock(), self.cache.node_id());
+        let state = self.state.lock();
+        let me = self.cache.node_id();
         let raft = &state.raft;
         let vote = raft.quorum_state().voted.map(|key| key.id);
-        let name = match (raft.leader().0, vote) {
-            (Some(leader), _) if leader == me => "leader",
-            _ if !raft.may_vote() => "observer",
-            (Some(_), _) => "follower",
-            (None, Some(vote)) if vote == me => "candidate",
-            (None, Some(_)) => "voted",
-            (None, None) => "unattached",
+        let (leader, _) = raft.leader();
+        let name = if leader == Some(me) {
+            "leader"
+        } else if !raft.may_vote() {
+            "observer"
+        } else if leader.is_some() {
+            "follower"
+        } else if vote == Some(me) {
+            "candidate"
+        } else if vote.is_some() {
+            "voted"
+        } else {
+            "unattached"
         };
         QuorumStats { state: name, vote, log_end: raft.log_end(), counters: state.counters }
     }

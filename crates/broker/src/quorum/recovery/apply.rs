@@ -29,14 +29,15 @@ impl StoppedNode {
     /// # Errors
     /// The node's report is missing or stale.
     pub fn check(&self, plan: &Plan) -> Result<(), RecoveryError> {
-        let (now, id) = (&self.report, self.report.node_id());
+        let current = &self.report;
+        let id = current.node_id();
         let cause = match plan.reports.iter().find(|report| report.node_id() == id) {
             None => format!("node {id} has no report"),
-            Some(then) if then.node.cluster_id != now.node.cluster_id => format!(
+            Some(planned) if planned.node.cluster_id != current.node.cluster_id => format!(
                 "the reports belong to cluster {}, but node {id} to cluster {}",
-                then.node.cluster_id, now.node.cluster_id
+                planned.node.cluster_id, current.node.cluster_id
             ),
-            Some(then) if then.has_state_of(now) || self.has_snapshot_of(plan) => {
+            Some(planned) if planned.has_state_of(current) || self.has_snapshot_of(plan) => {
                 return Ok(());
             }
             Some(_) => {
@@ -54,7 +55,9 @@ impl StoppedNode {
     /// [`Self::check`] or a disk operation fails.
     pub fn apply(&self, plan: &Plan) -> Result<PathBuf, RecoveryError> {
         self.check(plan)?;
-        let (disk, dir, key) = (&*self.disk, &self.metadata_log, plan.counters.snapshot);
+        let disk = &*self.disk;
+        let dir = &self.metadata_log;
+        let key = plan.counters.snapshot;
         let bytes = snapshot::to_bytes(key, &plan.image, plan.voters.as_ref())?;
         files::create_dir(disk, dir)?;
         files::replace(disk, &dir.join(MARKER), b"")?;

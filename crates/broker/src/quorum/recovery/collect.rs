@@ -47,7 +47,8 @@ impl StoppedNode {
         endpoints: Vec<Endpoint>,
         nonce: u64,
     ) -> Result<Self, RecoveryError> {
-        let (id, metadata_dir) = (dirs.node_id(), Path::new(config.metadata_log_dir()));
+        let id = dirs.node_id();
+        let metadata_dir = Path::new(config.metadata_log_dir());
         let metadata_log = metadata_dir.join(METADATA_LOG);
         let stored = StoredMetadata::read(&*disk, &metadata_log).map_err(|error| {
             RecoveryError::Rejected(format!(
@@ -141,8 +142,8 @@ impl ReplicaReader<'_> {
         log: FoundLog,
         recovery_point: Offset,
     ) -> Result<Replica, DirsError> {
-        let (path, directory_id) =
-            (dir.path().join(&log.dir_name), dir.directory_id().unwrap_or(Uuid::ZERO));
+        let path = dir.path().join(&log.dir_name);
+        let directory_id = dir.directory_id().unwrap_or(Uuid::ZERO);
         let topic_id = stored_topic_id(self.disk, &path)?.or_else(|| {
             let topic = self.image.topic(&log.topic)?;
             let assigned = topic.partition(log.partition)?.directory_of(self.id);

@@ -60,7 +60,8 @@ impl Plan {
     }
 
     fn with_voters(reports: Vec<Report>, voters: Option<VoterSet>) -> Result<Self, RecoveryError> {
-        let (id, source) = (plan_id("recover", &reports), newest(&reports)?);
+        let id = plan_id("recover", &reports);
+        let source = newest(&reports)?;
         let counters = Counters::past(&reports, id)?;
         let mut survey = Survey::new(&reports);
         let mut image = advance(&source.image, &counters, |topic, index, state| {
@@ -70,7 +71,8 @@ impl Plan {
         for mut broker in source.image.brokers().cloned() {
             // The new epoch also rejects the heartbeats of a process that is still running.
             broker.epoch = counters.snapshot.end.0 - 1;
-            (broker.fenced, broker.in_controlled_shutdown) = (true, false);
+            broker.fenced = true;
+            broker.in_controlled_shutdown = false;
             let takes_part = survey.brokers.contains(&broker.id);
             broker.incarnation =
                 if takes_part { Uuid::ZERO } else { RecoveryHistory::ABSENT_BROKER };
@@ -89,7 +91,8 @@ impl Plan {
         }
         let recovery = history_entry(id, &counters, source, false);
         add_to_history(&mut image, recovery, &reports)?;
-        let (source, Survey { partitions, risks, .. }) = (source.node_id(), survey);
+        let source = source.node_id();
+        let Survey { partitions, risks, .. } = survey;
         Ok(Self { id, reports, source, counters, partitions, risks, image, voters })
     }
 
@@ -99,13 +102,16 @@ impl Plan {
     /// # Errors
     /// The node has no metadata, or is not a voter of a dynamic quorum.
     pub fn standalone(report: &Report) -> Result<Self, RecoveryError> {
-        let (voters, reports) = (Some(voters::alone(report)?), vec![report.clone()]);
-        let (id, source) = (plan_id("standalone", &reports), newest(&reports)?.node_id());
+        let voters = Some(voters::alone(report)?);
+        let reports = vec![report.clone()];
+        let id = plan_id("standalone", &reports);
+        let source = newest(&reports)?.node_id();
         let counters = Counters::past(&reports, id)?;
         let mut image = advance(&report.image, &counters, |_, _, _| {})?;
         let recovery = history_entry(id, &counters, report, true);
         add_to_history(&mut image, recovery, &reports)?;
-        let (partitions, risks) = <_>::default();
+        let partitions = Vec::new();
+        let risks = BTreeMap::new();
         Ok(Self { id, reports, source, counters, partitions, risks, image, voters })
     }
 
@@ -129,17 +135,17 @@ fn plan_id(kind: &str, reports: &[Report]) -> u64 {
 
 fn check_one_cluster(sorted: &[Report]) -> Result<(), RecoveryError> {
     let nodes = sorted.iter().map(|report| &report.node);
-    for (one, next) in nodes.clone().zip(nodes.skip(1)) {
-        if one.cluster_id != next.cluster_id {
+    for (node, next) in nodes.clone().zip(nodes.skip(1)) {
+        if node.cluster_id != next.cluster_id {
             return Err(RecoveryError::Rejected(format!(
                 "node {} belongs to cluster {}, but node {} to cluster {}; include only the nodes of one cluster",
-                one.id, one.cluster_id, next.id, next.cluster_id
+                node.id, node.cluster_id, next.id, next.cluster_id
             )));
         }
-        if one.id == next.id {
+        if node.id == next.id {
             return Err(RecoveryError::Rejected(format!(
                 "node {} has two reports; keep only the current one",
-                one.id
+                node.id
             )));
         }
     }
@@ -149,8 +155,9 @@ fn check_one_cluster(sorted: &[Report]) -> Result<(), RecoveryError> {
 /// Chooses the metadata log by epoch, then offset.
 fn newest(reports: &[Report]) -> Result<&Report, RecoveryError> {
     let candidates = reports.iter().filter(|report| report.has_metadata());
-    let newest = candidates
-        .max_by_key(|it| (content_position(it), it.node.metadata_epoch, Reverse(it.node.id)));
+    let newest = candidates.max_by_key(|report| {
+        (content_position(report), report.node.metadata_epoch, Reverse(report.node.id))
+    });
     newest.ok_or_else(|| {
         let text = "found no metadata to recover; include a controller or a broker that still has its __cluster_metadata-0";
         RecoveryError::Rejected(text.to_owned())
@@ -163,7 +170,8 @@ fn advance<'a>(
     counters: &Counters,
     mut change: impl FnMut(&'a TopicImage, PartitionIndex, &mut PartitionImage),
 ) -> Result<Image, QuorumError> {
-    let (mut image, version) = (source.clone(), source.metadata_version().partition_record());
+    let mut image = source.clone();
+    let version = source.metadata_version().partition_record();
     for topic in source.topics() {
         for (index, state) in topic.partitions() {
             let mut state = state.clone();
@@ -183,8 +191,8 @@ fn advance<'a>(
 fn content_position(report: &Report) -> (LeaderEpoch, Offset) {
     let at = report.position();
     PastRecovery::latest(&report.image)
-        .filter(|it| it.start == at.end)
-        .map_or((at.epoch, at.end), |it| it.source)
+        .filter(|recovery| recovery.start == at.end)
+        .map_or((at.epoch, at.end), |recovery| recovery.source)
 }
 
 fn history_entry(id: u64, counters: &Counters, source: &Report, continues: bool) -> PastRecovery {

@@ -65,9 +65,10 @@ fn check_static(controllers: &[(&Report, &ControllerState)]) -> Result<(), Recov
     let present: BTreeSet<_> = controllers.iter().map(|(report, _)| report.node.id).collect();
     let listed = controllers.iter().flat_map(|(_, state)| &state.static_voters);
     let all: BTreeSet<_> = listed.chain(&present).collect();
+    let has_majority = present.len() > all.len() / 2;
     for (report, state) in controllers {
-        if present.len() <= all.len() / 2 || !all.iter().all(|id| state.static_voters.contains(id))
-        {
+        let lists_all = all.iter().all(|id| state.static_voters.contains(id));
+        if !has_majority || !lists_all {
             return Err(RecoveryError::Rejected(format!(
                 "the quorum is static, and controller.quorum.voters of node {} lists {:?}, but the \
                  controllers that take part are {:?}; include the others, or list exactly these on every node",
