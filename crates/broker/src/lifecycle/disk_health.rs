@@ -96,13 +96,17 @@ impl DiskHealth {
     fn update_withdrawal(&mut self, is_fenced: bool) {
         let withdraws =
             is_fenced && (self.wants_fence || self.report.condition != DiskCondition::Working);
-        match (std::mem::replace(&mut self.is_withdrawn, withdraws), withdraws) {
-            (false, true) => tracing::error!(
+        if withdraws == self.is_withdrawn {
+            return;
+        }
+        self.is_withdrawn = withdraws;
+        if withdraws {
+            tracing::error!(
                 "this broker is fenced and rejects clients: a log directory is full or hung; free \
                  disk space or repair the disk"
-            ),
-            (true, false) => tracing::info!("this broker serves clients again"),
-            _ => {}
+            );
+        } else {
+            tracing::info!("this broker serves clients again");
         }
     }
 

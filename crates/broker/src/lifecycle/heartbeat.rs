@@ -288,10 +288,17 @@ impl State {
         let image = node.cache.image();
         let mut others =
             image.brokers().filter(|it| it.is_active() && it.id != node.cache.node_id());
-        others.all(|broker| outage.stopped.contains(&broker.id))
-            || (outage.has_majority_stopped
-                && now.since(*self.quorum_stopped_at.get_or_insert(now)) >= STOPPED_QUORUM_TIMEOUT)
-            || (outage.has_standbys && now.since(self.silent_since) >= SILENT_QUORUM_TIMEOUT)
+        let has_no_successor = others.all(|broker| outage.stopped.contains(&broker.id));
+        if has_no_successor {
+            return true;
+        }
+        if outage.has_majority_stopped {
+            let stopped_at = *self.quorum_stopped_at.get_or_insert(now);
+            if now.since(stopped_at) >= STOPPED_QUORUM_TIMEOUT {
+                return true;
+            }
+        }
+        outage.has_standbys && now.since(self.silent_since) >= SILENT_QUORUM_TIMEOUT
     }
 
     /// Whether a controlled shutdown ends without the controller's approval. Logs the reason.
@@ -313,6 +320,20 @@ impl State {
         };
         tracing::warn!("stopping although this broker may still lead partitions: {reason}");
         true
+    }
+
+    /// Returns the time of the heartbeat after a successful one. It comes early while the broker awaits a change.
+    fn next_heartbeat_at(&self, is_fenced: bool, interval: Duration, now: Monotonic) -> Monotonic {
+        if self.is_urgent {
+            return now.plus_millis(1);
+        }
+        let awaits_controller = match self.stage {
+            Stage::Registered => false,
+            // A serving broker should be fenced exactly while it has withdrawn because of its disks.
+            Stage::Serving => is_fenced != self.disks.is_withdrawn(),
+            _ => true,
+        };
+        now.plus(if awaits_controller { FAST_HEARTBEAT_INTERVAL } else { interval })
     }
 
     fn heartbeat(&mut self, node: &NodeLifecycle, now: Now) -> Option<Stage> {
@@ -367,7 +388,8 @@ node.cache.epoch(), node.cache.node_id()
         }
         if matches!(self.stage, Stage::Serving | Stage::Leaving) {
             node.quorum.forget_contacts();
-            (self.quorum_stopped_at, self.silent_since) = (None, now.monotonic);
+            self.quorum_stopped_at = None;
+            self.silent_since = now.monotonic;
         }
         self.disks.on_heartbeat_response(&response);
         if StorageReport::is_requested(&response) {
@@ -375,14 +397,7 @@ node.cache.epoch(), node.cache.node_id()
         }
         let interval = (node.quorum.liveness().on_heartbeat_response(&response))
             .unwrap_or_else(|| node.cache.duration(keys::BROKER_HEARTBEAT_INTERVAL_MS));
-        self.next_at = match self.stage {
-            _ if self.is_urgent => now.monotonic.plus_millis(1),
-            Stage::Registered => now.monotonic.plus(interval),
-            Stage::Serving if response.is_fenced == self.disks.is_withdrawn() => {
-                now.monotonic.plus(interval)
-            }
-            _ => now.monotonic.plus(FAST_HEARTBEAT_INTERVAL),
-        };
+        self.next_at = self.next_heartbeat_at(response.is_fenced, interval, now.monotonic);
         match self.stage {
             Stage::Joining if !response.is_fenced => Some(Stage::Serving),
             Stage::Leaving if response.should_shut_down => Some(Stage::Gone),

@@ -49,12 +49,17 @@ impl NodeLifecycle {
 
     /// Adds what the clean shutdown in `previous_epoch`, or else the restart proof, says about the logs.
     fn claim_intact_logs(&self, request: &mut BrokerRegistrationRequest, previous_epoch: i64) {
-        match self.logs.proof.read().filter(|_| previous_epoch < 0) {
-            None => request.previous_broker_epoch = previous_epoch,
-            Some(proof) if proof.is_same_mount => {
-                request.previous_broker_epoch = proof.synced.broker_epoch
+        // Read the proof after a clean shutdown too: the read also records whether the mount is the same.
+        let proof = self.logs.proof.read();
+        let was_shutdown_clean = previous_epoch >= 0;
+        if !was_shutdown_clean && let Some(proof) = proof {
+            if proof.is_same_mount {
+                request.previous_broker_epoch = proof.synced.broker_epoch;
+            } else {
+                proof.synced.attach(request);
             }
-            Some(proof) => proof.synced.attach(request),
+        } else {
+            request.previous_broker_epoch = previous_epoch;
         }
     }
 
