@@ -32,6 +32,11 @@ pub(crate) fn denial_message(principal: &str) -> String {
     format!("{DENIED_PRINCIPAL}{principal}")
 }
 
+/// Reads the principal from another node's [`denial_message`]. The response has no other field for it.
+fn denied_principal(message: &str) -> Option<&str> {
+    message.strip_prefix(DENIED_PRINCIPAL).filter(|name| !name.contains(char::is_control))
+}
+
 impl Denial {
     /// Reads the error of a response; `None` if it is no denial.
     pub(super) fn of(
@@ -44,10 +49,11 @@ impl Denial {
             error,
             ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed
         );
-        let principal = message.and_then(|message| message.strip_prefix(DENIED_PRINCIPAL));
-        let principal =
-            principal.filter(|name| !name.contains(char::is_control)).map(str::to_owned);
-        is_denied.then(|| Self { operation, topic: topic.to_owned(), principal })
+        if !is_denied {
+            return None;
+        }
+        let principal = message.and_then(denied_principal).map(str::to_owned);
+        Some(Self { operation, topic: topic.to_owned(), principal })
     }
 
     fn subject(&self) -> String {
@@ -98,5 +104,18 @@ impl SharePartitionManager {
         self.deps.health.resolve(self.deps.runtime.now(), |issue| {
             issue.cause == NodeCause::DeadLetters && issue.subject == subject
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{denial_message, denied_principal};
+
+    #[test]
+    fn only_a_denial_with_a_printable_principal_names_it() {
+        assert_eq!(denial_message("User:a"), "not authorized as User:a");
+        assert_eq!(denied_principal("not authorized as User:a"), Some("User:a"));
+        assert_eq!(denied_principal("not authorized"), None);
+        assert_eq!(denied_principal("not authorized as User:a\nb"), None);
     }
 }
