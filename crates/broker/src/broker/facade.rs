@@ -323,7 +323,8 @@ impl Broker {
         then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
     ) {
         let is_unfenced = self.image().broker(to).is_some_and(|broker| !broker.fenced);
-        let Some(address) = broker_address(&self.cache, to).filter(|_| is_unfenced) else {
+        let address = if is_unfenced { broker_address(&self.cache, to) } else { None };
+        let Some(address) = address else {
             return then(Err(CallError::Refused(format!("broker {to} is unavailable"))));
         };
         let then = Box::new(|(): &(), response| then(response));

@@ -67,8 +67,8 @@ impl Broker {
         if !image.brokers().eq(before.brokers()) {
             self.replicas.on_brokers_changed(&image);
         }
-        if let Some(remote) =
-            self.remote_log().filter(|_| has_new_settings || !delta.topics.is_empty())
+        if let Some(remote) = self.remote_log()
+            && (has_new_settings || !delta.topics.is_empty())
         {
             remote.on_metadata_changed();
         }

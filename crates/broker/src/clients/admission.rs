@@ -49,7 +49,8 @@ impl Admission {
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
-        let first = state.queue.values().next().filter(|_| self.has_capacity(&state)).cloned();
+        let first =
+            if self.has_capacity(&state) { state.queue.values().next().cloned() } else { None };
         drop(state);
         if let Some(first) = first {
             first.fire();

@@ -187,8 +187,11 @@ impl Sessions {
                 return self.by_id.remove(&id).is_some();
             }
         }
-        let consumer = for_follower.then(|| self.least_recent(|session| !session.is_follower));
-        consumer.flatten().is_some_and(|(_, id)| self.by_id.remove(&id).is_some())
+        if !for_follower {
+            return false;
+        }
+        let consumer = self.least_recent(|session| !session.is_follower);
+        consumer.is_some_and(|(_, id)| self.by_id.remove(&id).is_some())
     }
 
     fn least_recent(&self, is_candidate: impl Fn(&Session) -> bool) -> Option<(Monotonic, i32)> {

@@ -88,9 +88,11 @@ pub(crate) fn check_health(
 ) {
     // Report too few brokers only on a lone combined node: elsewhere more brokers may be about to register.
     let is_alone = is_only_voter && cache.config().is_broker();
-    for topic in [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].into_iter().filter(|_| is_alone) {
-        if let Some(message) = creation_error(cache, topic) {
-            health.raise(NodeCause::CoordinatorTopic, topic, now, || message);
+    if is_alone {
+        for topic in [OFFSETS_TOPIC, TRANSACTIONS_TOPIC] {
+            if let Some(message) = creation_error(cache, topic) {
+                health.raise(NodeCause::CoordinatorTopic, topic, now, || message);
+            }
         }
     }
     let image = cache.image();

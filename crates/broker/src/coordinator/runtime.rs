@@ -275,7 +275,9 @@ impl<M: Coordinator> AnyCoordinator for CoordinatorRuntime<M> {
         for shard in &shards {
             shard.state.publish(update.clone());
         }
-        if let Some(now) = update.topics_deleted.filter(|_| !shards.is_empty()) {
+        if let Some(now) = update.topics_deleted
+            && !shards.is_empty()
+        {
             coordinators.runtime.schedule(now.monotonic);
         }
     }

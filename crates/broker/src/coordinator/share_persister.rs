@@ -133,10 +133,13 @@ impl Persister {
 
     fn send_waiting(self: &Arc<Self>, coordinators: &Coordinators, key: &ShareKey) {
         while let Some(queued) = self.begin_sending(key, &*coordinators.runtime) {
-            let (this, command) = (Arc::clone(self), queued.command.clone());
+            let this = Arc::clone(self);
+            let command = queued.command.clone();
             let is_expired =
                 queued.deadline.is_some_and(|at| at <= coordinators.runtime.monotonic());
-            match find_coordinator(coordinators, key).filter(|_| !is_expired) {
+            let coordinator = find_coordinator(coordinators, key);
+            let target = if is_expired { None } else { coordinator };
+            match target {
                 None => self.finish(&*coordinators.runtime, queued, &unavailable()),
                 // Do not wait for the response: a local shard handles commands in submission order.
                 Some(target) if target.leader == coordinators.cache.node_id() => {
@@ -200,7 +203,9 @@ impl Persister {
     /// Completes an operation, or queues its retry.
     fn finish(&self, runtime: &dyn Runtime, mut queued: Operation, state: &ShareState) {
         let ShareStateRequest { key, operation } = &queued.command;
-        if let Some(deadline) = queued.deadline.filter(|_| is_retriable(operation, state.error)) {
+        if let Some(deadline) = queued.deadline
+            && is_retriable(operation, state.error)
+        {
             let now = runtime.monotonic();
             if now < deadline {
                 let mut queues = self.queues.lock();

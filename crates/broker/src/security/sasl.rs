@@ -265,7 +265,8 @@ impl Sasl {
         let none = || TokenError("the listener does not accept bearer tokens".to_owned());
         let keys = self.keys.load();
         self.validator.as_ref().ok_or_else(none)?.check(&keys, token, now_ms).inspect_err(|_| {
-            if let Some(callback) = self.on_unknown_key.get().filter(|_| keys.lacks_key_for(token))
+            if let Some(callback) = self.on_unknown_key.get()
+                && keys.lacks_key_for(token)
             {
                 callback();
             }
@@ -358,7 +359,10 @@ fn node_principal(
     let is_used = listener.eq_ignore_ascii_case(config.inter_broker_listener())
         && matches!(mechanism, Mechanism::Plain | Mechanism::Scram(_))
         && config.text("sasl.mechanism.inter.broker.protocol")?.trim() == mechanism.name();
-    let user = section.for_client(mechanism).filter(|_| is_used)?.option("username")?;
+    if !is_used {
+        return None;
+    }
+    let user = section.for_client(mechanism)?.option("username")?;
     Some(ottla_security::principal::user(user))
 }
 

@@ -137,7 +137,9 @@ impl HealthIssues {
         self.update_causes(&current);
         drop(current);
         // Do not log an offline directory here: `Directory::take_offline` has already logged it.
-        if let Some(message) = new_message.filter(|_| cause != NodeCause::DirectoryOffline) {
+        if let Some(message) = new_message
+            && cause != NodeCause::DirectoryOffline
+        {
             tracing::warn!(trouble = cause.name(), "{message}");
         }
     }
