@@ -123,6 +123,19 @@ mod tests {
     }
 
     #[test]
+    fn a_denial_of_a_node_is_not_about_a_client() {
+        for (subject, is_about_client) in [
+            ("User:alice READ TOPIC orders", true),
+            ("User:node Envelope", false),
+            ("User:node CLUSTER_ACTION CLUSTER kafka-cluster", false),
+        ] {
+            let issue =
+                crate::Issue { cause: "denied".into(), subject: subject.into(), ..<_>::default() };
+            assert_eq!(Finding::of_issue(1, issue).is_about_client(), is_about_client, "{subject}");
+        }
+    }
+
+    #[test]
     fn a_repetition_says_nothing_new() {
         let rows = [
             ("disk-full", 1, "", None),

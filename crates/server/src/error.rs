@@ -142,3 +142,21 @@ fn listen_hint(error: &io::Error) -> &'static str {
         _ => "",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advice_for_an_unformatted_directory_follows_the_options_of_the_command() {
+        for (options, want) in [
+            ("--standalone", "Only to create a new cluster"),
+            ("--cluster-id ID", "with the ID that `ottla cluster info` shows"),
+            ("--ignore-formatted", "For a new node"),
+        ] {
+            let advice = format_advice(&format!("ottla storage format {options} --config f"));
+            assert!(advice.contains(want), "{options}: {advice}");
+            assert_eq!(advice.contains("with the ID"), options == "--cluster-id ID", "{advice}");
+        }
+    }
+}

@@ -203,6 +203,18 @@ fn a_listener_for_clients_follows_a_new_ca_that_only_the_nodes_trust() {
 }
 
 #[test]
+fn an_expired_certificate_precedes_the_issues_of_earlier_listeners() {
+    let outer = "listeners=CLIENT://node:1,OUTER://node:4,INTERNAL://node:2,CONTROLLER://node:3\n\
+        listener.security.protocol.map=CLIENT:SSL,OUTER:SSL,INTERNAL:SSL,CONTROLLER:SSL\n\
+        listener.name.outer.ssl.keystore.location=DIR/outer.pem\n";
+    let files = Files::new("tls-order");
+    files.issue("other.pem", "other-host");
+    files.issue("outer.pem", "expired");
+    let mut node = files.start(&[OWN_CLIENT_KEYS, outer]).unwrap();
+    assert_eq!(node.issues(), "OUTER (expired), CLIENT (rejected)");
+}
+
+#[test]
 fn a_renewal_may_keep_a_defect_or_repair_it() {
     let files = Files::new("tls-repair");
     files.issue("other.pem", "other-host");
