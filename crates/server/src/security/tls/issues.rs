@@ -17,6 +17,8 @@ const EXPIRY_WARNING_DAYS: i64 = 30;
 pub(super) struct Issue {
     pub(super) subject: String,
     pub(super) message: String,
+    /// Whether the issue is listed first: a certificate in use has expired, or the node could not restart.
+    pub(super) is_urgent: bool,
 }
 
 /// The current issues of a listener's keys.
@@ -26,16 +28,22 @@ pub(super) fn of_listener(entry: &ListenerKeys, config: &BrokerConfig, peers: Pe
     let is_presented = review.usage.serves || review.presents(&keys);
     let state = entry.state.lock();
     let mut all = Vec::new();
-    let mut add = |suffix: &str, messages: Vec<String>| {
-        let (subject, message) = (format!("{listener}{suffix}"), messages.join(". Also, "));
-        all.extend((!messages.is_empty()).then_some(Issue { subject, message }));
+    let issue = |suffix: &str, messages: Vec<String>| {
+        if messages.is_empty() {
+            return None;
+        }
+        let subject = format!("{listener}{suffix}");
+        Some(Issue { subject, message: messages.join(". Also, "), is_urgent: false })
     };
 
     let is_outage = |it: &&Expiry| is_presented && it.need == Need::Always && days_until(it) < 0;
     let due = keys.expiries.iter().filter(|it| is_due(it));
     let (expired, expiring): (Vec<_>, Vec<_>) = due.partition(is_outage);
     problems.retain(|problem| problem.defect != Defect::Validity || expired.is_empty());
-    add(EXPIRED_SUFFIX, expired.iter().map(|it| describe(listener, it, is_presented)).collect());
+    let expired = expired.iter().map(|it| describe(listener, it, is_presented));
+    if let Some(outage) = issue(EXPIRED_SUFFIX, expired.collect()) {
+        all.push(Issue { is_urgent: true, ..outage });
+    }
 
     let failed = state.problem.iter().map(|problem| {
         format!(
@@ -43,16 +51,17 @@ pub(super) fn of_listener(entry: &ListenerKeys, config: &BrokerConfig, peers: Pe
              remain in use"
         )
     });
-    add("", failed.collect());
+    all.extend(issue("", failed.collect()));
 
     let caution = state.caution.iter().filter(|(since, _)| since.elapsed() < CAUTION_TIME);
     let rejected = problems.iter().map(|problem| describe_error(config, listener, &problem.error));
-    add(" (rejected)", rejected.chain(caution.map(|(_, message)| message.clone())).collect());
+    let cautions = caution.map(|(_, message)| message.clone());
+    all.extend(issue(" (rejected)", rejected.chain(cautions).collect()));
 
     let hidden =
         state.hidden.iter().filter(|it| is_due(it)).map(|it| describe_hidden(listener, it));
     let expiring = expiring.iter().map(|it| describe(listener, it, is_presented));
-    add(" (expiry)", expiring.chain(hidden).collect());
+    all.extend(issue(" (expiry)", expiring.chain(hidden).collect()));
     all
 }
 
@@ -63,13 +72,8 @@ pub(super) fn days_left<'a>(all: impl IntoIterator<Item = &'a Expiry>) -> Option
 }
 
 fn describe(listener: &str, expiry: &Expiry, is_presented: bool) -> String {
-    let effect = match expiry.need {
-        _ if days_until(expiry) >= 0 => "",
-        Need::Always if is_presented => ", and clients reject it",
-        Need::Always => ", which prevents the next start",
-        Need::Anchor => ", and clients that check a trusted CA's validity period reject it",
-        Need::Possibly => ", and any client that needs it fails",
-    };
+    let has_expired = days_until(expiry) < 0;
+    let effect = if has_expired { effect_of_expiry(expiry, is_presented) } else { "" };
     format!(
         "the certificate of listener {listener} {}{effect}: {} in {}; replace it. Ottla reloads key \
          files without a restart, but not its configuration file or environment",
@@ -77,6 +81,15 @@ fn describe(listener: &str, expiry: &Expiry, is_presented: bool) -> String {
         expiry.subject,
         expiry.store
     )
+}
+
+fn effect_of_expiry(expiry: &Expiry, is_presented: bool) -> &'static str {
+    match expiry.need {
+        Need::Always if is_presented => ", and clients reject it",
+        Need::Always => ", which prevents the next start",
+        Need::Anchor => ", and clients that check a trusted CA's validity period reject it",
+        Need::Possibly => ", and any client that needs it fails",
+    }
 }
 
 fn describe_hidden(listener: &str, expiry: &Expiry) -> String {

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_broker::Broker;
-use ottla_broker::observability::health::EXPIRED_SUFFIX;
 use ottla_config::BrokerConfig;
 use ottla_health::restart::RESTART_SUBJECT;
 use tokio::runtime::Runtime;
@@ -75,7 +74,7 @@ impl KeyWatcher {
                 broker.report_certificate(&subject, None);
             }
         }
-        for Issue { subject, message } in issues {
+        for Issue { subject, message, .. } in issues {
             broker.report_certificate(&subject, Some(message));
             self.reported.push(subject);
         }
@@ -89,13 +88,12 @@ impl KeyWatcher {
         let obstacle = self.next_start.check(keys, config).map(|error| Issue {
             subject: RESTART_SUBJECT.to_owned(),
             message: format!("this node could not start or rejoin after a restart: {error}"),
+            is_urgent: true,
         });
         let others =
             keys.listeners.iter().flat_map(|it| issues::of_listener(it, config, standing.peers));
         let mut all: Vec<_> = obstacle.into_iter().chain(others).collect();
-        all.sort_by_key(|it| {
-            it.subject != RESTART_SUBJECT && !it.subject.ends_with(EXPIRED_SUFFIX)
-        });
+        all.sort_by_key(|issue| !issue.is_urgent);
         all.truncate(ISSUES_MAX);
         all.iter_mut().for_each(|issue| issue.message = config.redact(&issue.message));
         all
