@@ -22,11 +22,8 @@ impl Finding {
     /// Whether the finding is a client's mistake or quota, and no problem of the cluster.
     #[must_use]
     pub fn is_about_client(&self) -> bool {
-        // Only nodes forward requests and need ClusterAction.
-        let is_node =
-            |subject: &str| subject.ends_with(" Envelope") || subject.contains(" CLUSTER_ACTION ");
         self.severity == Severity::Warning
-            && !self.subject().is_some_and(is_node)
+            && !self.subject().is_some_and(is_denial_of_node)
             && CLIENT_CAUSES.contains(&self.cause.as_str())
     }
 
@@ -91,6 +88,12 @@ impl Assessment {
             None
         }
     }
+}
+
+/// Whether the subject of an issue shows that a node was denied: only nodes forward requests and need
+/// ClusterAction. The reports of released nodes tell this only by the text of the subject.
+fn is_denial_of_node(subject: &str) -> bool {
+    subject.ends_with(" Envelope") || subject.contains(" CLUSTER_ACTION ")
 }
 
 #[cfg(test)]

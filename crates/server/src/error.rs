@@ -107,10 +107,13 @@ impl StartError {
     }
 }
 
-/// The remedy for an unformatted directory, given the command that formats it.
+/// The remedy for an unformatted directory, given the command that formats it. The released
+/// [`StartError::Unformatted`] has only the command's text, so this function alone looks for its options.
 fn format_advice(command: &str) -> String {
-    if !command.contains(" --standalone") {
-        let id = if command.contains(" --cluster-id ID") {
+    let creates_cluster = command.contains(" --standalone");
+    let needs_cluster_id = command.contains(" --cluster-id ID");
+    if !creates_cluster {
+        let id = if needs_cluster_id {
             ", with the ID that `ottla cluster info` shows for a running cluster"
         } else {
             ""
