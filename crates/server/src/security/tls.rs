@@ -280,7 +280,8 @@ impl ListenerKeys {
             }
             if now == state.fingerprint {
                 // The settings and files match the keys in use, so clear the error of any reverted change.
-                (state.tried, state.problem) = (now, None);
+                state.tried = now;
+                state.problem = None;
             }
             let was_seen = std::mem::replace(&mut state.seen, now) == now;
             if now == state.fingerprint || !(was_seen || immediately) {
@@ -289,8 +290,10 @@ impl ListenerKeys {
         }
         let loaded = self.load_replacement(config, &source, standing);
         let review = self.review(config, standing.peers);
-        let caution = loaded.as_ref().ok().filter(|_| !standing.is_starting);
-        let caution = caution.and_then(|new| review.caution(&self.keys(), new));
+        let caution = match &loaded {
+            Ok(new) if !standing.is_starting => review.caution(&self.keys(), new),
+            _ => None,
+        };
         let mut state = self.state.lock();
         if now == state.fingerprint {
             // A dynamic change and the watcher have loaded the same keys. The second must not erase the caution.
@@ -311,7 +314,9 @@ impl ListenerKeys {
                 }
                 state.keys = Arc::new(new);
                 state.caution = caution.map(|message| (Instant::now(), message));
-                (state.fingerprint, state.provided, state.problem) = (now, source.provided, None);
+                state.fingerprint = now;
+                state.provided = source.provided;
+                state.problem = None;
             }
             // Keep the first message, because each new one is logged.
             Err(_) if is_retry => {}

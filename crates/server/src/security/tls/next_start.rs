@@ -41,8 +41,10 @@ impl NextStart {
             let next = self.load(&review, entry, &mut previous);
             let is_hidden = has_dynamic_store(running, usage.listener);
             if let Some(entry) = entry {
-                let next = next.as_ref().ok().filter(|_| is_hidden && usage.connects);
-                let hidden = next.map(|next| unused(next, &entry.keys())).unwrap_or_default();
+                let hidden = match &next {
+                    Ok(next) if is_hidden && usage.connects => unused(next, &entry.keys()),
+                    _ => Vec::new(),
+                };
                 entry.state.lock().hidden = hidden;
             }
             let checked = next.and_then(|next| {

@@ -78,7 +78,8 @@ impl Review<'_> {
     /// Lists why peers would reject these keys now.
     pub(super) fn problems(&self, keys: &LoadedKeys) -> Vec<Problem> {
         let Self { config, usage, .. } = *self;
-        let (own, now) = (&keys.credential, UnixTime::now());
+        let own = &keys.credential;
+        let now = UnixTime::now();
         // Only a listener that the node serves shows the settings of its peers, which serve it too.
         let has_equal_peers = usage.serves && usage.has_peers(config, Peers::configured(config));
         let mut all = Vec::new();
@@ -86,9 +87,12 @@ impl Review<'_> {
             all.extend(checked.err().map(|error| Problem { defect, error, prevents_start }));
         };
         let trusted = if usage.connects { own.check_trusted_by(own, now) } else { Ok(()) };
-        match own.check_validity(now) {
-            Ok(()) => add(Defect::Issuer, trusted, true),
-            invalid => add(Defect::Validity, invalid, trusted.is_err()),
+        let validity = own.check_validity(now);
+        if validity.is_ok() {
+            add(Defect::Issuer, trusted, true);
+        } else {
+            let prevents_start = trusted.is_err();
+            add(Defect::Validity, validity, prevents_start);
         }
         if usage.serves {
             let is_verified = usage.connects && own.has_trust_store();
@@ -131,7 +135,7 @@ impl Review<'_> {
         }
     }
 
-    /// Why the other nodes would reject this one, which has none so far.
+    /// Why nodes that join later would reject this node, which has no peers so far.
     pub(super) fn warning_for_later_peers(&self, keys: &LoadedKeys) -> Option<TlsError> {
         let Usage { serves, connects, .. } = self.usage;
         let verifies_peers = serves && connects && keys.settings.client_auth != ClientAuth::None;
@@ -148,7 +152,8 @@ impl Review<'_> {
         old: &LoadedKeys,
         new: &LoadedKeys,
     ) -> Result<(), TlsError> {
-        let (problems, known) = (self.check_start(new)?, self.defects(old));
+        let problems = self.check_start(new)?;
+        let known = self.defects(old);
         if known.contains(&Defect::Validity) {
             return Ok(());
         }
@@ -159,8 +164,13 @@ impl Review<'_> {
             return self.check_super_user_kept(old, new);
         }
         new.credential.check_complete(&old.credential, UnixTime::now())?;
-        // The listeners between nodes reject this key store, so it is no deliberate change of the clients' CA.
-        self.lost_trust(old, new).filter(|_| self.shares_stores()).map_or(Ok(()), Err)
+        if let Some(error) = self.lost_trust(old, new)
+            && self.shares_stores()
+        {
+            // The listeners between nodes reject this key store, so it is no deliberate change of the clients' CA.
+            return Err(error);
+        }
+        Ok(())
     }
 
     /// Fails if a controller's principal is a super user with `old`, but not with `new`. Voters must be super users,
@@ -207,14 +217,16 @@ impl Review<'_> {
         let (Some(before), Some(after)) = (old.credential.names(), new.credential.names()) else {
             return Ok(());
         };
-        let (known, left) = (self.defects(old), self.defects(new));
-        let repairs = |defect| known.contains(&defect) && !left.contains(&defect);
-        let (allowed, serves) = (new.settings.changes, self.usage.serves);
+        let old_defects = self.defects(old);
+        let new_defects = self.defects(new);
+        let repairs = |defect| old_defects.contains(&defect) && !new_defects.contains(&defect);
+        let configured = new.settings.changes;
+        let peers_see_subject = self.usage.serves || self.presents(old);
         let allowed = Changes {
-            subject: allowed.subject
-                || repairs(Defect::Principal)
-                || !(serves || self.presents(old)),
-            alternatives: allowed.alternatives || repairs(Defect::HostName) || !serves,
+            subject: configured.subject || repairs(Defect::Principal) || !peers_see_subject,
+            alternatives: configured.alternatives
+                || repairs(Defect::HostName)
+                || !self.usage.serves,
         };
         let setting = "the new certificate".to_owned();
         before.may_become(&after, allowed).map_err(|problem| TlsError { setting, problem })
@@ -252,10 +264,14 @@ impl Review<'_> {
 
     /// Why the trust store rejects a new certificate, if it accepted the previous one.
     fn lost_trust(&self, old: &LoadedKeys, new: &LoadedKeys) -> Option<TlsError> {
-        let (old, new, now) = (&old.credential, &new.credential, UnixTime::now());
+        let (old, new) = (&old.credential, &new.credential);
+        let now = UnixTime::now();
         let was_trusted = old.has_trust_store() && old.check_trusted_by(old, now).is_ok();
         let is_renewal = !self.usage.connects && !new.has_certificate_of(old);
-        new.check_trusted_by(new, now).err().filter(|_| was_trusted && is_renewal)
+        if !was_trusted || !is_renewal {
+            return None;
+        }
+        new.check_trusted_by(new, now).err()
     }
 
     /// Whether a listener between nodes has the same key store and trust store.
@@ -265,12 +281,16 @@ impl Review<'_> {
         others.any(|other| own.has_stores_of(&Source::new(self.config, other.listener)))
     }
 
-    /// Only a node that serves the listener has its peers' mapping rules.
+    /// Fails if no mapping rule matches the certificate's subject.
     fn check_principal(&self, own: &Credential) -> Result<(), TlsError> {
-        let rules = mapping_rules(self.config, self.usage.listener).ok().flatten();
-        let (Some(rules), Some(names)) = (rules.filter(|_| self.usage.serves), own.names()) else {
+        // Only a node that serves the listener has its peers' mapping rules.
+        if !self.usage.serves {
+            return Ok(());
+        }
+        let Ok(Some(rules)) = mapping_rules(self.config, self.usage.listener) else {
             return Ok(());
         };
+        let Some(names) = own.names() else { return Ok(()) };
         rules.user(&names.subject).map(drop).ok_or_else(|| TlsError {
             setting: "ssl.principal.mapping.rules".to_owned(),
             problem: format!(
