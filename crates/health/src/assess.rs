@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::cause::{self, Cause};
 use crate::{
-    Assessment, Broker, ClusterState, Finding, Issue, LogDir, NodeReport, Observed, Partition,
-    PartitionState, Quorum, Reason, Severity, Space, Voter,
+    Assessment, Broker, ClusterState, Finding, Issue, LogDir, Node, NodeReport, Observed,
+    Partition, PartitionState, Quorum, Reason, Severity, Space, Voter,
 };
 
 /// The number of partitions that a finding names.
@@ -23,6 +23,13 @@ const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 /// The default replication factor of the internal topics.
 const INTERNAL_REPLICAS: usize = 3;
 
+/// What a message says about one node, and about several.
+#[derive(Clone, Copy)]
+struct Phrase {
+    singular: &'static str,
+    plural: &'static str,
+}
+
 /// Lists what is wrong with the cluster, or not known about it.
 #[must_use]
 pub fn assess(state: &ClusterState) -> Assessment {
@@ -36,11 +43,11 @@ pub fn assess(state: &ClusterState) -> Assessment {
 
 /// Says why the replicas on some nodes are not in sync, such as "nodes 1, 2 are down".
 pub fn describe_replicas<'a>(replicas: impl IntoIterator<Item = (i32, &'a Reason)>) -> String {
-    const CLAUSES: [(&str, &str); 4] = [
-        ("is down", "are down"),
-        ("is not responding", "are not responding"),
-        ("has a failed log directory", "have failed log directories"),
-        ("has not caught up yet", "have not caught up yet"),
+    const PHRASES: [Phrase; 4] = [
+        Phrase { singular: "is down", plural: "are down" },
+        Phrase { singular: "is not responding", plural: "are not responding" },
+        Phrase { singular: "has a failed log directory", plural: "have failed log directories" },
+        Phrase { singular: "has not caught up yet", plural: "have not caught up yet" },
     ];
     let mut by_clause: [Vec<i32>; 4] = Default::default();
     let [down, silent, failed, behind] = &mut by_clause;
@@ -52,11 +59,12 @@ pub fn describe_replicas<'a>(replicas: impl IntoIterator<Item = (i32, &'a Reason
             Reason::NoReplica | Reason::Throttled(_) | Reason::Lag => behind.push(node),
         }
     }
-    let clauses = by_clause.iter().zip(CLAUSES).filter(|(nodes, _)| !nodes.is_empty());
-    clauses.map(|(nodes, verbs)| clause(nodes, verbs)).collect::<Vec<_>>().join(", and ")
+    let clauses = by_clause.iter().zip(PHRASES).filter(|(nodes, _)| !nodes.is_empty());
+    clauses.map(|(nodes, phrase)| clause(nodes, phrase)).collect::<Vec<_>>().join(", and ")
 }
 
-fn clause(nodes: &[i32], (singular, plural): (&str, &str)) -> String {
+fn clause(nodes: &[i32], phrase: Phrase) -> String {
+    let Phrase { singular, plural } = phrase;
     let ids = nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     if nodes.len() == 1 {
         format!("node {ids} {singular}")
@@ -103,10 +111,13 @@ fn no_active_controller(why: &str, reachable: &BTreeMap<i32, bool>) -> Finding {
     let lost: Vec<i32> = reachable.iter().filter(|(_, is)| !**is).map(|(id, _)| *id).collect();
     let all = reachable.len();
     let count = format!("{} of {all} voters reachable", all - lost.len());
-    let details = match (all, lost.len()) {
-        (0, _) => why.to_owned(),
-        (_, 0) => count,
-        _ => format!("{count} ({})", clause(&lost, ("does not respond", "do not respond"))),
+    let details = if reachable.is_empty() {
+        why.to_owned()
+    } else if lost.is_empty() {
+        count
+    } else {
+        let phrase = Phrase { singular: "does not respond", plural: "do not respond" };
+        format!("{count} ({})", clause(&lost, phrase))
     };
     Finding::new(cause::NO_ACTIVE_CONTROLLER, lost, format!("No active controller: {details}"))
 }
@@ -114,21 +125,26 @@ fn no_active_controller(why: &str, reachable: &BTreeMap<i32, bool>) -> Finding {
 fn nodes(state: &ClusterState) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (&id, node) in &state.nodes {
-        let problem = match (&node.broker, &node.report) {
-            (Some(Broker::Down), _) => Some((cause::BROKER_DOWN, format!("broker {id} is down"))),
-            (Some(Broker::Unresponsive(why)), _) => {
-                Some((cause::NODE_UNRESPONSIVE, format!("broker {id} is not responding: {why}")))
-            }
-            (_, Observed::Unknown(why)) => {
-                Some((cause::STATE_UNKNOWN, format!("the health of node {id} is unknown: {why}")))
-            }
-            _ => None,
-        };
-        findings.extend(problem.map(|(cause, message)| Finding::new(cause, vec![id], message)));
+        findings.extend(availability(id, node));
         let issues = node.report.known().map(issues).unwrap_or_default();
         findings.extend(issues.into_iter().map(|issue| Finding::of_issue(id, issue)));
     }
     findings
+}
+
+/// The finding about a node that is down, does not respond or has an unknown health.
+fn availability(id: i32, node: &Node) -> Option<Finding> {
+    let finding = |cause: Cause, message: String| Some(Finding::new(cause, vec![id], message));
+    if node.broker == Some(Broker::Down) {
+        return finding(cause::BROKER_DOWN, format!("broker {id} is down"));
+    }
+    if let Some(Broker::Unresponsive(why)) = &node.broker {
+        return finding(cause::NODE_UNRESPONSIVE, format!("broker {id} is not responding: {why}"));
+    }
+    if let Observed::Unknown(why) = &node.report {
+        return finding(cause::STATE_UNKNOWN, format!("the health of node {id} is unknown: {why}"));
+    }
+    None
 }
 
 /// The issues that a node raised, and those that its directories show but that it did not raise.
@@ -145,52 +161,51 @@ fn issues(report: &NodeReport) -> Vec<Issue> {
 
 fn directory_issue(directory: &LogDir) -> Option<Issue> {
     let path = &directory.path;
-    let (cause, what) = match directory.space {
-        _ if directory.is_failed => (cause::DIRECTORY_OFFLINE, "has failed".to_owned()),
-        Some(Space { free_bytes: ..FULL_BYTES, total_bytes: 1.. }) => {
-            (cause::DISK_FULL, "is on a full disk".to_owned())
-        }
-        Some(Space { free_bytes, total_bytes })
-            if free_bytes < LOW_BYTES.min(total_bytes / 100 * LOW_PERCENT) =>
-        {
-            (
-                cause::DISK_LOW,
-                format!("has {} MiB free of {} MiB", free_bytes >> 20, total_bytes >> 20),
-            )
-        }
-        _ => return None,
-    };
-    Some(Issue {
+    let issue = |cause: Cause, what: &str| Issue {
         cause: cause.name.to_owned(),
         subject: path.clone(),
         is_critical: cause.severity == Severity::Critical,
         message: format!("log directory {path} {what}. {}", cause.remedy),
         ..Issue::default()
-    })
+    };
+    if directory.is_failed {
+        return Some(issue(cause::DIRECTORY_OFFLINE, "has failed"));
+    }
+    let Space { free_bytes, total_bytes } = directory.space?;
+    let is_full = total_bytes > 0 && free_bytes < FULL_BYTES;
+    if is_full {
+        return Some(issue(cause::DISK_FULL, "is on a full disk"));
+    }
+    let is_low = free_bytes < LOW_BYTES.min(total_bytes / 100 * LOW_PERCENT);
+    if is_low {
+        let what = format!("has {} MiB free of {} MiB", free_bytes >> 20, total_bytes >> 20);
+        return Some(issue(cause::DISK_LOW, &what));
+    }
+    None
 }
 
 /// One finding for each way in which partitions are unhealthy.
 fn partitions(state: &ClusterState) -> Vec<Finding> {
-    let mut groups = [
-        (cause::PARTITION_OFFLINE, "offline", Vec::new()),
-        (cause::UNDER_MIN_ISR, "below min.insync.replicas", Vec::new()),
-        (cause::UNDER_REPLICATED, "under-replicated", Vec::new()),
-        (cause::REASSIGNMENT, "being reassigned", Vec::new()),
-    ];
-    let [offline, under_min_isr, under_replicated, moving] = &mut groups;
+    let mut offline = Vec::new();
+    let mut under_min_isr = Vec::new();
+    let mut under_replicated = Vec::new();
+    let mut moving = Vec::new();
     for part in &state.partitions {
         match part.state() {
             None => {}
-            Some(PartitionState::Offline) => offline.2.push(part),
-            Some(PartitionState::UnderMinIsr) => under_min_isr.2.push(part),
-            Some(_) if part.is_only_moving() => moving.2.push(part),
-            Some(PartitionState::UnderReplicated) => under_replicated.2.push(part),
+            Some(PartitionState::Offline) => offline.push(part),
+            Some(PartitionState::UnderMinIsr) => under_min_isr.push(part),
+            Some(PartitionState::UnderReplicated) if part.is_only_moving() => moving.push(part),
+            Some(PartitionState::UnderReplicated) => under_replicated.push(part),
         }
     }
-    groups
-        .iter()
-        .filter_map(|(cause, what, parts)| partition_finding(*cause, what, parts))
-        .collect()
+    let findings = [
+        partition_finding(cause::PARTITION_OFFLINE, "offline", &offline),
+        partition_finding(cause::UNDER_MIN_ISR, "below min.insync.replicas", &under_min_isr),
+        partition_finding(cause::UNDER_REPLICATED, "under-replicated", &under_replicated),
+        partition_finding(cause::REASSIGNMENT, "being reassigned", &moving),
+    ];
+    findings.into_iter().flatten().collect()
 }
 
 fn partition_finding(cause: Cause, what: &str, parts: &[&Partition]) -> Option<Finding> {
@@ -201,9 +216,9 @@ fn partition_finding(cause: Cause, what: &str, parts: &[&Partition]) -> Option<F
     };
     // Name each node once, with its most serious reason.
     let mut reasons: BTreeMap<i32, &Reason> = BTreeMap::new();
-    for one in parts.iter().flat_map(|part| &part.missing) {
-        let known = reasons.entry(one.node).or_insert(&one.why);
-        *known = (*known).min(&one.why);
+    for replica in parts.iter().flat_map(|part| &part.missing) {
+        let known = reasons.entry(replica.node).or_insert(&replica.why);
+        *known = (*known).min(&replica.why);
     }
     let severity = if reasons.values().any(|why| why.is_failure()) {
         cause.severity.max(Severity::Degraded)
@@ -252,7 +267,7 @@ fn internal_topics(state: &ClusterState) -> impl Iterator<Item = Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{MissingReplica, Node, PartitionName};
+    use crate::{MissingReplica, PartitionName};
 
     /// Brokers 1 to 4, and dedicated controllers 100 to 102.
     fn healthy() -> ClusterState {

@@ -34,7 +34,7 @@ impl Throttle {
         let list = self.replicas.get(&name.topic)?;
         let replica = format!("{}:{node}", name.partition);
         let is_listed = list.split(',').any(|one| one.trim() == "*" || one.trim() == replica);
-        self.rates.get(&node).copied().filter(|_| is_listed)
+        if is_listed { self.rates.get(&node).copied() } else { None }
     }
 }
 
@@ -76,7 +76,10 @@ impl ClusterState {
                 let sent = evidence.leader_throttle.rate(&part.name, part.leader);
                 let rate =
                     sent.into_iter().chain(evidence.follower_throttle.rate(&part.name, node));
-                rate.min().filter(|_| behind != Some(0)).map_or(Reason::Lag, Reason::Throttled)
+                match rate.min() {
+                    Some(rate) if behind != Some(0) => Reason::Throttled(rate),
+                    _ => Reason::Lag,
+                }
             }
         };
         let is_moving = evidence.adding.get(&part.name).is_some_and(|all| all.contains(&node));

@@ -33,7 +33,8 @@ fn is_serving(state: &ClusterState, node: i32) -> bool {
             if voters.get(&node) == Some(&Voter::InSync));
     }
     let mut own = state.partitions.iter().filter(|part| part.replicas.contains(&node)).peekable();
-    !state.is_down(node) && (own.peek().is_none() || own.any(|part| part.isr.contains(&node)))
+    let has_no_replicas = own.peek().is_none();
+    !state.is_down(node) && (has_no_replicas || own.any(|part| part.isr.contains(&node)))
 }
 
 #[cfg(test)]

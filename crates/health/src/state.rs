@@ -97,14 +97,15 @@ impl ClusterState {
     /// Whether the node is running, its replicas are in sync and, if it is a voter, it follows the leader.
     #[must_use]
     pub fn is_caught_up(&self, node: i32) -> bool {
-        let has_vote = match &self.quorum {
+        let follows_quorum = match &self.quorum {
             Quorum::Absent => true,
             Quorum::Unknown(_) | Quorum::Leaderless { .. } => false,
             Quorum::Active { voters, .. } => voters.get(&node).is_none_or(|v| *v == Voter::InSync),
         };
         let lacks = |part: &Partition| part.missing.iter().any(|missing| missing.node == node);
         let is_broker = self.broker(node).is_some();
-        has_vote && (self.is_up(node) || !is_broker) && !self.partitions.iter().any(lacks)
+        let is_running = self.is_up(node) || !is_broker;
+        follows_quorum && is_running && !self.partitions.iter().any(lacks)
     }
 
     /// The partitions whose ISR the broker can join now, but has not. Leaves out those that have no running

@@ -58,13 +58,14 @@ pub fn stop_impact(state: &ClusterState) -> BTreeMap<i32, StopImpact> {
 
 fn add(impact: &mut StopImpact, part: &Partition, node: i32, state: &ClusterState) {
     let left = part.isr.iter().filter(|other| **other != node && state.is_up(**other)).count();
-    let list = match left {
-        0 if part.replicas.len() == 1 => &mut impact.only_replica,
-        0 => &mut impact.leaderless,
-        _ if left < part.min_isr => &mut impact.below_min_isr,
-        _ => return,
-    };
-    list.push(part.name.clone());
+    let is_last_in_sync = left == 0;
+    if is_last_in_sync && part.replicas.len() == 1 {
+        impact.only_replica.push(part.name.clone());
+    } else if is_last_in_sync {
+        impact.leaderless.push(part.name.clone());
+    } else if left < part.min_isr {
+        impact.below_min_isr.push(part.name.clone());
+    }
 }
 
 fn controllers(state: &ClusterState, node: i32) -> Option<QuorumLoss> {
@@ -76,8 +77,9 @@ fn controllers(state: &ClusterState, node: i32) -> Option<QuorumLoss> {
     // Do not count a voter whose broker is unresponsive: the process that runs both may be dead.
     let is_running =
         |id: i32| state.is_up(id) || state.nodes.get(&id).is_some_and(|node| node.broker.is_none());
-    let follow = voters.iter().filter(|(id, voter)| **voter == Voter::InSync && is_running(**id));
-    let (left, all) = (follow.filter(|(id, _)| **id != node).count(), voters.len());
+    let in_sync = voters.iter().filter(|(id, voter)| **voter == Voter::InSync && is_running(**id));
+    let left = in_sync.filter(|(id, _)| **id != node).count();
+    let all = voters.len();
     let loses_majority = voters.contains_key(&node) && left <= all / 2;
     loses_majority.then_some(QuorumLoss::Minority { left, all })
 }
