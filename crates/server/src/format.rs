@@ -77,16 +77,18 @@ pub(crate) fn command(disk: &dyn Disk, config: &BrokerConfig, file: Option<&Path
     let is_partly_formatted = matches!(known_cluster_id(disk, config), Ok(Some(_)));
     let metadata = MetaProperties::read(disk, Path::new(config.metadata_log_dir()));
     let has_metadata = matches!(metadata, Ok(Some(_)));
+    let is_in_larger_cluster = !config.is_controller() || config.quorum_voters().len() > 1;
     if config.is_controller() && config.quorum_voters().is_empty() {
         // A controller that lost its disk must rejoin the others, not create a new cluster.
         let is_one_of_several = !own_address::other_controllers(config).is_empty();
-        command.push_str(match (is_one_of_several, has_metadata) {
-            (_, true) => " --no-initial-controllers",
-            (true, false) => " --no-initial-controllers --cluster-id ID",
-            (false, false) => " --standalone",
+        command.push_str(if has_metadata {
+            " --no-initial-controllers"
+        } else if is_one_of_several {
+            " --no-initial-controllers --cluster-id ID"
+        } else {
+            " --standalone"
         });
-    } else if !is_partly_formatted && (!config.is_controller() || config.quorum_voters().len() > 1)
-    {
+    } else if !is_partly_formatted && is_in_larger_cluster {
         // Without the option the node would get a random cluster id, which the controllers reject.
         command.push_str(" --cluster-id ID");
     }

@@ -134,11 +134,10 @@ impl HealthMonitor {
         if matches!(state.quorum, Quorum::Active { .. }) {
             greeter.greet(&broker);
         }
-        Some(match (poll.is_denied, poll.is_settled()) {
-            (true, _) => DENIED_PAUSE,
-            (false, true) => PAUSE,
-            (false, false) => UNSETTLED_PAUSE,
-        })
+        if poll.is_denied {
+            return Some(DENIED_PAUSE);
+        }
+        Some(if poll.is_settled() { PAUSE } else { UNSETTLED_PAUSE })
     }
 
     fn is_ready(&self) -> bool {
@@ -163,12 +162,17 @@ impl HealthMonitor {
             }
         }
         reports.insert(broker.node_id().0, state::own_report(broker));
-        let min_isr = min_isr.filter(|_| !broker.config().is_broker());
+        // Only a dedicated controller takes `min.insync.replicas` from the brokers' reports.
+        if broker.config().is_broker() {
+            min_isr = None;
+        }
         let mut state = self.layout.get(broker.image(), min_isr.unwrap_or(state::min_isr(broker)));
-        state.quorum = match &poll {
-            _ if broker.quorum.is_alone() => voters::alone(broker),
-            Some(poll) => poll.quorum.clone(),
-            None => Quorum::Unknown("this node has no recent response from the voters".to_owned()),
+        state.quorum = if broker.quorum.is_alone() {
+            voters::alone(broker)
+        } else if let Some(poll) = &poll {
+            poll.quorum.clone()
+        } else {
+            Quorum::Unknown("this node has no recent response from the voters".to_owned())
         };
         state.stale = if self.is_ready() {
             poll.and_then(|poll| poll.stale.clone())
@@ -230,9 +234,9 @@ impl HealthMonitor {
     pub(crate) fn exchange(&self, received: &[u8]) -> Option<Bytes> {
         let broker = self.broker.upgrade()?;
         let image = broker.image();
-        let sent = (received.len() <= REPORT_BYTES_MAX).then(|| WireReport::decode(received));
-        if let Some(sent) =
-            sent.flatten().filter(|sent| image.broker(BrokerId(sent.node)).is_some())
+        if received.len() <= REPORT_BYTES_MAX
+            && let Some(sent) = WireReport::decode(received)
+            && image.broker(BrokerId(sent.node)).is_some()
         {
             let mut all = self.received.lock();
             all.retain(|_, (at, _)| at.elapsed() < AGE_MAX);

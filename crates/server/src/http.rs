@@ -236,12 +236,11 @@ impl ConnectionTable {
             self.close_oldest(|_, entry| is_idle(entry) == closes_idle);
         }
         let changed = Arc::<Notify>::default();
-        let (phase, since) = (Phase::Waiting, Instant::now());
         self.open.insert(
             id,
             Entry {
-                phase,
-                since,
+                phase: Phase::Waiting,
+                since: Instant::now(),
                 unread_bytes: 0,
                 is_kept_alive: false,
                 changed: Arc::clone(&changed),
@@ -252,7 +251,8 @@ impl ConnectionTable {
 
     fn enter(&mut self, id: u64, phase: Phase) {
         let Some(entry) = self.open.get_mut(&id) else { return };
-        (entry.phase, entry.since) = (phase, Instant::now());
+        entry.phase = phase;
+        entry.since = Instant::now();
         entry.changed.notify_one();
         if let Phase::Writing { bytes } = phase {
             entry.unread_bytes = bytes;

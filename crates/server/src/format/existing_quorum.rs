@@ -47,6 +47,13 @@ struct QuorumView {
     registered: Vec<BrokerId>,
 }
 
+impl QuorumView {
+    /// Whether the quorum has begun an election or registered a node.
+    fn has_history(&self) -> bool {
+        self.has_leader || self.epoch > 0 || !self.registered.is_empty()
+    }
+}
+
 /// Returns a running controller of `cluster_id` if formatting this node as one of `voters` is unsafe. It is
 /// safe for an initial controller that has never registered, because that one is merely starting late.
 pub(super) fn find(
@@ -69,10 +76,7 @@ pub(super) fn find(
         let deadline = Instant::now() + ELECTION_TIMEOUT;
         loop {
             let mut views = describe_all(&security, &servers).await;
-            views.retain(|view| {
-                view.cluster_id == cluster_id
-                    && (view.has_leader || view.epoch > 0 || !view.registered.is_empty())
-            });
+            views.retain(|view| view.cluster_id == cluster_id && view.has_history());
             let server = views.first()?.server.clone();
             if voters.is_only(node) || views.iter().any(|view| view.registered.contains(&node)) {
                 return Some(server);

@@ -45,9 +45,8 @@ impl Machine {
         }
         // Also compare the bound address: nodes on one machine can use the same port on different addresses.
         let accepts = |bound: &IpAddr| {
-            bound.is_unspecified()
-                || local.contains(bound)
-                || (bound.is_loopback() != local.iter().any(IpAddr::is_loopback))
+            let only_one_is_loopback = bound.is_loopback() != local.iter().any(IpAddr::is_loopback);
+            bound.is_unspecified() || local.contains(bound) || only_one_is_loopback
         };
         remote.is_empty()
             && (listener.host.is_empty() || (self.resolve)(&listener.host).iter().any(accepts))

@@ -65,7 +65,9 @@ impl Exclusion {
         }
         let is_returning = standing == Standing::Behind || now < episode.seen + SETTLE_TIME;
         let continues = is_out || (is_returning && episode.excludes(now));
-        self.0.take_if(|_| !continues);
+        if !continues {
+            self.0 = None;
+        }
     }
 
     /// Fails with the reason while the node is excluded.

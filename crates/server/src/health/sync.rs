@@ -36,10 +36,8 @@ impl SyncProbe {
     /// Checks a node that is ready. The error says what the node waits for.
     pub(super) fn check(&self, broker: &Broker, state: &ClusterState) -> Result<(), String> {
         let (id, config) = (broker.node_id(), broker.config());
-        if !config.is_broker()
-            && lacks_majority(&state.quorum)
-            && self.started.elapsed() >= ALONE_AFTER
-        {
+        let is_controller_without_majority = !config.is_broker() && lacks_majority(&state.quorum);
+        if is_controller_without_majority && self.started.elapsed() >= ALONE_AFTER {
             return Ok(());
         }
         if config.is_controller() && !broker.quorum.is_alone() {

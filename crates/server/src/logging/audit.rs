@@ -67,7 +67,9 @@ impl Queue {
     /// Whether an event is within the rate and size limits. If not, counts it as dropped.
     fn admits(&mut self, kind: AuditKind, now: Instant) -> bool {
         if self.window_start.is_none_or(|start| now >= start + RATE_WINDOW) {
-            (self.window_start, self.authentications, self.denials) = (Some(now), 0, 0);
+            self.window_start = Some(now);
+            self.authentications = 0;
+            self.denials = 0;
         }
         let count = match kind {
             AuditKind::Authentication => Some(&mut self.authentications),

@@ -73,8 +73,14 @@ impl Reserve {
                 root.display()
             );
         }
-        let (written, is_needed, missing, file) = <_>::default();
-        let reserve = Self { root: root.to_owned(), step_bytes, written, is_needed, missing, file };
+        let reserve = Self {
+            root: root.to_owned(),
+            step_bytes,
+            written: AtomicU64::new(0),
+            is_needed: AtomicBool::new(false),
+            missing: AtomicU64::new(0),
+            file: Mutex::new(None),
+        };
         // Without a usable file, the reserve is allocated when it is needed.
         let _ = reserve.adopt_file();
         Some(reserve)
@@ -96,14 +102,20 @@ impl Reserve {
     pub(super) fn priority(&self, path: &Path) -> Priority {
         let mut names =
             path.strip_prefix(&self.root).into_iter().flatten().filter_map(|name| name.to_str());
-        match (names.next(), names.next()) {
-            (Some(METADATA_LOG) | None, _) | (_, None) => Priority::Metadata,
-            (_, Some(file)) if !file.contains(".log") => Priority::Auxiliary,
-            (Some(log), _) => match log.rsplit_once('-') {
-                Some((REMOTE_LOG_METADATA_TOPIC, _)) => Priority::RemoteLogMetadata,
-                Some((topic, _)) if INTERNAL_TOPICS.contains(&topic) => Priority::InternalRecords,
-                _ => Priority::Records,
-            },
+        let (Some(log), Some(file)) = (names.next(), names.next()) else {
+            // The path is not inside a partition's directory.
+            return Priority::Metadata;
+        };
+        if log == METADATA_LOG {
+            return Priority::Metadata;
+        }
+        if !file.contains(".log") {
+            return Priority::Auxiliary;
+        }
+        match log.rsplit_once('-') {
+            Some((REMOTE_LOG_METADATA_TOPIC, _)) => Priority::RemoteLogMetadata,
+            Some((topic, _)) if INTERNAL_TOPICS.contains(&topic) => Priority::InternalRecords,
+            _ => Priority::Records,
         }
     }
 
