@@ -24,25 +24,30 @@ pub fn check(acl: &Acl, is_verbatim: bool) -> Validated {
 /// Why an ACL may never match.
 #[must_use]
 pub fn warning(acl: &Acl) -> Option<String> {
-    let (warning, name) = (validate::acl_warning(acl)?, &acl.resource_name);
+    let warning = validate::acl_warning(acl)?;
+    let name = &acl.resource_name;
     if !is_topic(acl) || is_misleading(name) {
         return Some(warning);
     }
-    validate::acl_warning(&without_name(acl)).or_else(|| {
-        if name.starts_with(":.") {
-            let topic = subject::topic(name);
-            return Some(format!(
-                "{name:?} has a schema context, but its subject has the ACLs of the topic {topic:?}"
-            ));
-        }
-        (!is_import_path(acl)).then(|| format!("{warning}, so it can match only a schema subject"))
-    })
+    if let Some(other_warning) = validate::acl_warning(&without_name(acl)) {
+        return Some(other_warning);
+    }
+    if name.starts_with(":.") {
+        let topic = subject::topic(name);
+        return Some(format!(
+            "{name:?} has a schema context, but its subject has the ACLs of the topic {topic:?}"
+        ));
+    }
+    if is_import_path(acl) {
+        return None;
+    }
+    Some(format!("{warning}, so it can match only a schema subject"))
 }
 
 /// Whether a topic ACL's name looks like a pattern, a list or another name.
 #[must_use]
 pub fn is_misleading(name: &str) -> bool {
-    // A group id is free text too.
+    // Validate the name as a group id, which is free text like a schema subject.
     let group = Acl {
         id: ottla_protocol::Uuid::ZERO,
         resource_type: ResourceType::Group.code(),

@@ -242,7 +242,8 @@ impl Authenticator {
         found.map_err(|ended| self.report_end(ended)).ok()?
     }
 
-    fn report_end(&self, (identity, reason): EndedSession) {
+    fn report_end(&self, ended: EndedSession) {
+        let (identity, reason) = ended;
         audit::session(&self.broker, &identity, SessionEvent::Ended(reason));
     }
 
@@ -375,8 +376,10 @@ fn is_same_origin(headers: &HeaderMap, host: &str, proxies: &[String]) -> bool {
     let origin = header_text(headers, header::ORIGIN.as_str());
     let is_own =
         |from: &str| from == host || proxies.iter().any(|proxy| proxy.eq_ignore_ascii_case(from));
-    let of = |origin: &str| origin.split_once("://").is_some_and(|(_, from)| is_own(from));
-    site.is_none_or(|site| site == "same-origin" || site == "none") && origin.is_none_or(of)
+    let is_own_origin =
+        |origin: &str| origin.split_once("://").is_some_and(|(_, from)| is_own(from));
+    let is_own_site = site.is_none_or(|site| site == "same-origin" || site == "none");
+    is_own_site && origin.is_none_or(is_own_origin)
 }
 
 fn header_text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {

@@ -41,11 +41,15 @@ impl Request {
 
     /// The parameters that the URL may have. A change takes all its input from the body.
     fn known_parameters(&self) -> &'static [&'static str] {
-        match (self.kind(), &self.path[..]) {
-            (Kind::Scan { .. }, _) => messages::PARAMETERS,
-            _ if !self.is_read() => &[],
-            (_, [list]) if list == "topics" => &["from", "limit", "search", "sort", "internal"],
-            (_, [list, ..]) if list == "clients" => &["from", "limit", "search", "sort", "peers"],
+        if matches!(self.kind(), Kind::Scan { .. }) {
+            return messages::PARAMETERS;
+        }
+        if !self.is_read() {
+            return &[];
+        }
+        match &self.path[..] {
+            [list] if list == "topics" => &["from", "limit", "search", "sort", "internal"],
+            [list, ..] if list == "clients" => &["from", "limit", "search", "sort", "peers"],
             _ => &["from", "limit", "search", "sort"],
         }
     }
@@ -56,24 +60,29 @@ impl Request {
     }
 
     pub(crate) fn body_bytes_max(&self) -> usize {
+        if self.head.method == "GET" {
+            return SMALL_BYTES;
+        }
         match self.kind() {
             // Unauthenticated clients must not hold any of the budget.
             Kind::Session => SMALL_BYTES,
-            _ if self.head.method == "GET" => SMALL_BYTES,
             Kind::Scan { .. } | Kind::Produce { .. } => BODY_BYTES_MAX,
             Kind::Other => CHANGE_BYTES_MAX,
         }
     }
 
     pub(crate) fn queue(&self) -> Queue {
-        match self.kind() {
-            Kind::Session if self.head.method == "POST" => Queue::Login,
-            Kind::Scan { .. } => Queue::Heavy,
-            // Encoding parses a schema, and a copy decompresses the original's batch.
-            Kind::Produce { .. } => Queue::Heavy,
-            _ if self.path.first().is_some_and(|first| first == "schemas") => Queue::Heavy,
-            _ if self.body.len() > SMALL_BYTES => Queue::Heavy,
-            _ => Queue::Light,
+        let kind = self.kind();
+        if matches!(kind, Kind::Session) && self.head.method == "POST" {
+            return Queue::Login;
+        }
+        // Producing is heavy too: encoding parses a schema, and a copy decompresses the original's batch.
+        let handles_records = matches!(kind, Kind::Scan { .. } | Kind::Produce { .. });
+        let handles_schemas = self.path.first().is_some_and(|first| first == "schemas");
+        if handles_records || handles_schemas || self.body.len() > SMALL_BYTES {
+            Queue::Heavy
+        } else {
+            Queue::Light
         }
     }
 }
@@ -96,8 +105,8 @@ pub(crate) fn admit(console: &Console, request: &Request, body_bytes: usize) -> 
         // A small record is left to the broker, which also reports a denial as a health issue.
         Kind::Produce { topic } if body_bytes > SMALL_BYTES => {
             ctx.check(Operation::Write, Resource::Topic(topic)).inspect_err(|error| {
-                let (action, outcome) =
-                    (Action::Produce { topic }, Outcome::Denied(&error.message));
+                let action = Action::Produce { topic };
+                let outcome = Outcome::Denied(&error.message);
                 audit::action(&console.cluster.broker, &caller.identity, action, outcome);
             })
         }

@@ -89,8 +89,8 @@ pub(super) async fn handle(ctx: Context<'_>, name: &str) -> Handled<Registration
 
 /// Write is enough to repeat a registration. The registry decides whether the version is new.
 fn authorize(ctx: Context<'_>, name: &str) -> Handled<()> {
-    let (config, topic) =
-        (ctx.console.cluster.broker.config(), Resource::Topic(subject::topic(name)));
+    let config = ctx.console.cluster.broker.config();
+    let topic = Resource::Topic(subject::topic(name));
     let needs_alter = config.get(keys::OTTLA_SCHEMA_REGISTRY_REGISTER_OPERATION) != "Write"
         && !ctx.may(Operation::Write, topic);
     ctx.check(if needs_alter { Operation::Alter } else { Operation::Write }, topic)

@@ -89,7 +89,8 @@ pub(super) async fn delete(ctx: Context<'_>) -> Handled<Changed> {
         let deleted = ctx.kafka().await?.delete_acls(&filters).await.map_err(rejection)?;
         ctx.await_metadata(|image| !deleted.iter().any(|acl| exists(image, acl))).await;
         let missing = acls.iter().filter(|acl| !deleted.contains(acl)).map(ToString::to_string);
-        let (done, missing) = (counted(deleted.len()), missing.collect::<Vec<_>>().join("; "));
+        let missing = missing.collect::<Vec<_>>().join("; ");
+        let done = counted(deleted.len());
         if !missing.is_empty() {
             let message = format!("deleted {done}; not found: {missing}");
             return Err(ApiError::new(StatusCode::NOT_FOUND, message));

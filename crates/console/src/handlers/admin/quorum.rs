@@ -70,21 +70,26 @@ fn replica(state: &ReplicaState, leader: Option<&ReplicaState>, nodes: &[Node]) 
     };
     let is_recent = |age: Option<i64>| age.is_some_and(|age| age <= SILENCE_MS_MAX);
     let last_fetch_ms = behind(|replica| replica.last_fetch_timestamp);
+    let is_leader = leader.is_some_and(|leader| std::ptr::eq(leader, state));
+    let has_leader_time = leader.is_some_and(|leader| leader.last_fetch_timestamp >= 0);
+    let status = if is_leader {
+        "leader"
+    } else if !has_leader_time {
+        "unknown"
+    } else if !is_recent(last_fetch_ms) {
+        "unreachable"
+    } else if !is_recent(behind(|replica| replica.last_caught_up_timestamp)) {
+        "lagging"
+    } else {
+        "following"
+    };
     let listeners = nodes.iter().filter(|node| node.node_id == state.replica_id);
     let listeners = listeners.flat_map(|node| &node.listeners);
     QuorumReplica {
         id: state.replica_id,
         directory_id: directory(state.replica_directory_id),
         endpoints: listeners.map(|at| format!("{}:{}", at.host, at.port)).collect(),
-        state: match leader {
-            Some(leader) if std::ptr::eq(leader, state) => "leader",
-            _ if leader.and_then(|leader| known(leader.last_fetch_timestamp)).is_none() => {
-                "unknown"
-            }
-            _ if !is_recent(last_fetch_ms) => "unreachable",
-            _ if !is_recent(behind(|replica| replica.last_caught_up_timestamp)) => "lagging",
-            _ => "following",
-        },
+        state: status,
         log_end_offset: known(state.log_end_offset),
         lag: behind(|replica| replica.log_end_offset),
         last_fetch_ms,

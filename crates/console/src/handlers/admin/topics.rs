@@ -92,7 +92,8 @@ pub(super) async fn delete(ctx: Context<'_>, name: &str) -> Handled<Changed> {
         check_confirmed(body.confirm.as_deref(), name)?;
         let mut results = ctx.kafka().await?.delete_topics(&[name.to_owned()]).await?;
         let missing = || Failure::Failed(format!("the controller returned no result for {name}"));
-        results.pop().ok_or_else(missing)?.1.map_err(rejection)?;
+        let (_, result) = results.pop().ok_or_else(missing)?;
+        result.map_err(rejection)?;
         ctx.await_metadata(|image| image.topic(name).is_none()).await;
         Ok(format!("Deleted topic {name}."))
     };
