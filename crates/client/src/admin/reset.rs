@@ -118,11 +118,10 @@ impl FromStr for TopicScope {
 impl OffsetReset {
     /// Explains why the new offset differs from the requested position.
     pub fn note(&self) -> Option<String> {
-        match (self.outside, self.nothing_since) {
-            (Some(requested), _) => Some(format!("offset {requested} is out of range")),
-            (None, true) => Some("no records since that time".to_owned()),
-            (None, false) => None,
+        if let Some(requested) = self.outside {
+            return Some(format!("offset {requested} is out of range"));
         }
+        self.nothing_since.then(|| "no records since that time".to_owned())
     }
 }
 

@@ -22,7 +22,9 @@ impl Target {
     /// The `request.timeout.ms`; `None` if only the connection's own timeout applies.
     pub(super) fn attempt_timeout(&self) -> Option<Duration> {
         // A custom transport has its own timeouts.
-        let default = self.access.dial.is_none().then(|| (self.timeout / 2).max(ATTEMPT_MIN));
+        let has_own_timeouts = self.access.dial.is_some();
+        let default =
+            if has_own_timeouts { None } else { Some((self.timeout / 2).max(ATTEMPT_MIN)) };
         self.access.request_timeout.or(default).filter(|limit| *limit < self.timeout)
     }
 
@@ -39,7 +41,7 @@ impl Target {
 impl Cluster {
     /// The time limit of an attempt that another broker can repeat. The only broker gets the operation's whole time.
     pub(crate) fn attempt_timeout(&self) -> Option<Duration> {
-        self.target.attempt_timeout().filter(|_| self.nodes.len() > 1)
+        if self.nodes.len() > 1 { self.target.attempt_timeout() } else { None }
     }
 
     /// Takes the cached connection, unless the broker has closed it. A cancelled call thus leaves no unread response.
@@ -55,10 +57,11 @@ impl Cluster {
         request: &R,
         max: i16,
     ) -> Outcome<R::Response> {
-        let limit = self.attempt_timeout().filter(|_| fails_over(R::API));
+        let limit = if fails_over(R::API) { self.attempt_timeout() } else { None };
         loop {
             let cached = self.take_connection(address);
-            let (is_reused, started) = (cached.is_some(), Instant::now());
+            let is_reused = cached.is_some();
+            let started = Instant::now();
             let mut connection = match cached {
                 Some(connection) => connection,
                 None => self.target.open(address, self.attempt_timeout()).await?,
@@ -104,6 +107,7 @@ impl Cluster {
         }
     }
 
+    /// The broker whose address follows that of the bootstrap broker; after the last one, the first.
     fn next_broker(&self) -> Option<&Address> {
         self.nodes.values().min_by_key(|address| (**address <= self.bootstrap, *address))
     }
@@ -124,9 +128,11 @@ impl Cluster {
         let may_switch = self.nodes.len() > 1
             && !self.target.are_controllers
             && self.target.access.dial.is_none();
-        let next = self.next_broker();
-        let other =
-            next.filter(|_| may_switch).map(|next| Self { bootstrap: next.clone(), ..self.fork() });
+        let other = if may_switch {
+            self.next_broker().map(|next| Self { bootstrap: next.clone(), ..self.fork() })
+        } else {
+            None
+        };
         let second = Box::pin(async move {
             let Some(mut other) = other else { return pending().await };
             tokio::time::sleep(SECOND_LOOKUP_AFTER).await;
@@ -155,7 +161,8 @@ impl Cluster {
             kept.filter(|it| it.address == *address && !it.is_closed())
                 .or_else(|| self.take_connection(address))
         });
-        let (target, limit) = (self.target.clone(), self.attempt_timeout());
+        let target = self.target.clone();
+        let limit = self.attempt_timeout();
         async move {
             let address = address?;
             match cached {
@@ -184,7 +191,8 @@ impl Cluster {
     {
         let mut calls = Vec::new();
         for (&id, partitions) in leaders {
-            let (connecting, call) = (self.connect_leader(id, partitions, None), &call);
+            let connecting = self.connect_leader(id, partitions, None);
+            let call = &call;
             calls.push(async move {
                 let connection = connecting.await?;
                 let address = connection.address.clone();

@@ -191,8 +191,8 @@ impl Producer {
         stage: Stage,
     ) {
         let timeout = self.settings.delivery_timeout.unwrap_or(cluster.target.timeout);
-        let (may_retry, may_duplicate) =
-            (self.may_retry(&failure), stage == Stage::TimedOut && !self.is_idempotent());
+        let may_retry = self.may_retry(&failure);
+        let may_duplicate = stage == Stage::TimedOut && !self.is_idempotent();
         // Partitions that wait for a leader retry together, so that they share one metadata request.
         let now = Instant::now();
         let shared = if stage == Stage::Unsent { self.next_retry() } else { None };
@@ -203,7 +203,8 @@ impl Producer {
         for partition in partitions {
             let Some(queue) = self.queues.get_mut(partition) else { continue };
             let was_sent = queue.is_in_flight && stage != Stage::Unsent;
-            (queue.leader, queue.is_in_flight) = (None, false);
+            queue.leader = None;
+            queue.is_in_flight = false;
             let is_exhausted = queue.attempts.as_mut().is_some_and(|attempts| {
                 attempts.failures = attempts.failures.saturating_add(was_sent.into());
                 attempts.timeouts += u32::from(was_sent && may_duplicate);

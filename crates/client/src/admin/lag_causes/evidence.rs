@@ -106,8 +106,8 @@ pub(super) async fn collect<'a>(
 ) -> Vec<Lagging<'a>> {
     let mut all: Vec<_> = rows.iter().filter(|row| row.lag() > Some(0)).map(Lagging::new).collect();
     all.sort_by_key(|it| Reverse(it.row.lag()));
-    for one in &mut all {
-        one.deliveries = deliveries.get(&one.row.partition).copied();
+    for lagging in &mut all {
+        lagging.deliveries = deliveries.get(&lagging.row.partition).copied();
     }
     if all.iter().any(|it| it.position().is_some() && it.row.end.is_some()) {
         let _ = tokio::time::timeout(limit, add_offsets(cluster, &mut all)).await;
@@ -126,26 +126,27 @@ async fn add_offsets(cluster: &mut Cluster, all: &mut [Lagging<'_>]) -> Outcome 
             .map(|it| (it.row.partition.clone(), spec))
             .collect()
     };
-    let (latest, recent) =
-        (wanted(OffsetSpec::Latest), wanted(OffsetSpec::Time(now_millis() - RECENT_MS)));
+    let latest = wanted(OffsetSpec::Latest);
+    let recent = wanted(OffsetSpec::Time(now_millis() - RECENT_MS));
     let (stable, _) = cluster.list_offsets_partial(&latest, IsolationLevel::ReadCommitted).await?;
-    for one in &mut *all {
-        one.last_stable_offset = stable.get(&one.row.partition).copied().flatten();
+    for lagging in &mut *all {
+        lagging.last_stable_offset = stable.get(&lagging.row.partition).copied().flatten();
     }
     let (starts, _) = cluster.list_offsets_partial(&recent, IsolationLevel::default()).await?;
-    for one in all {
-        one.recent_start = starts.get(&one.row.partition).and_then(|start| start.or(one.row.end));
+    for lagging in all {
+        lagging.recent_start =
+            starts.get(&lagging.row.partition).and_then(|start| start.or(lagging.row.end));
     }
     Ok(())
 }
 
 async fn add_transactions(cluster: &mut Cluster, all: &mut [Lagging<'_>]) -> Outcome {
-    for one in all.iter_mut().filter(|it| it.is_at_transaction()).take(EXAMINED_MAX) {
-        if may_read(cluster, &one.row.partition).await? {
+    for lagging in all.iter_mut().filter(|it| it.is_at_transaction()).take(EXAMINED_MAX) {
+        if may_read(cluster, &lagging.row.partition).await? {
             let open = cluster
-                .describe_producers(std::slice::from_ref(&one.row.partition), None, true)
+                .describe_producers(std::slice::from_ref(&lagging.row.partition), None, true)
                 .await?;
-            one.transaction =
+            lagging.transaction =
                 open.into_iter().min_by_key(|it| it.producer.current_txn_start_offset);
         }
     }
@@ -154,14 +155,15 @@ async fn add_transactions(cluster: &mut Cluster, all: &mut [Lagging<'_>]) -> Out
 
 async fn add_commits(cluster: &mut Cluster, group: &str, all: &mut [Lagging<'_>]) -> Outcome {
     let history = commit_history(cluster, group).await?;
-    for one in &mut *all {
-        one.commits =
-            one.committed().and_then(|at| history.get(&(one.row.partition.clone(), at))).copied();
+    for lagging in &mut *all {
+        lagging.commits = lagging
+            .committed()
+            .and_then(|at| history.get(&(lagging.row.partition.clone(), at)))
+            .copied();
     }
-    for one in
-        all.iter_mut().filter(|it| it.is_unchanged() && !it.is_at_transaction()).take(EXAMINED_MAX)
-    {
-        one.next = next_record(cluster, one).await?;
+    let unchanged = all.iter_mut().filter(|it| it.is_unchanged() && !it.is_at_transaction());
+    for lagging in unchanged.take(EXAMINED_MAX) {
+        lagging.next = next_record(cluster, lagging).await?;
     }
     Ok(())
 }
@@ -201,14 +203,16 @@ async fn commit_history(
     Ok(ages.collect())
 }
 
-async fn next_record(cluster: &mut Cluster, one: &Lagging<'_>) -> Outcome<NextRecord> {
-    let (Some(committed), Some(stable)) = (one.committed(), one.last_stable_offset) else {
+async fn next_record(cluster: &mut Cluster, lagging: &Lagging<'_>) -> Outcome<NextRecord> {
+    let (Some(committed), Some(stable)) = (lagging.committed(), lagging.last_stable_offset) else {
         return Ok(NextRecord::NotExamined);
     };
-    let (partition, now) = (&one.row.partition, now_millis());
+    let partition = &lagging.row.partition;
+    let now = now_millis();
     // Only a consumer with `read_uncommitted` gets beyond the last stable offset.
-    let (isolation, end) = match one.row.end {
-        Some(end) if committed > stable => (IsolationLevel::ReadUncommitted, end),
+    let reads_uncommitted = committed > stable;
+    let (isolation, end) = match lagging.row.end {
+        Some(end) if reads_uncommitted => (IsolationLevel::ReadUncommitted, end),
         _ => (IsolationLevel::ReadCommitted, stable),
     };
     if may_read(cluster, partition).await? {
@@ -219,7 +223,7 @@ async fn next_record(cluster: &mut Cluster, one: &Lagging<'_>) -> Outcome<NextRe
                 return Ok(NextRecord::NotDue);
             }
             Ok(Some(next)) => return Ok(NextRecord::Overdue(next.offset.0)),
-            Ok(None) if committed > stable => return Ok(NextRecord::NotDue),
+            Ok(None) if reads_uncommitted => return Ok(NextRecord::NotDue),
             Ok(None) => return Ok(NextRecord::Absent),
             Err(_) => {}
         }
@@ -229,9 +233,12 @@ async fn next_record(cluster: &mut Cluster, one: &Lagging<'_>) -> Outcome<NextRe
         .list_offsets(&[(partition.clone(), OffsetSpec::Time(now - STUCK_MS))], isolation)
         .await?;
     let old_end = found.into_values().flatten().fold(end, i64::min);
-    Ok(match old_end - committed {
-        2.. => NextRecord::Overdue(committed),
-        1 if old_end == stable => NextRecord::Absent,
-        _ => NextRecord::NotDue,
-    })
+    let old_offsets = old_end - committed;
+    if old_offsets >= 2 {
+        Ok(NextRecord::Overdue(committed))
+    } else if old_offsets == 1 && old_end == stable {
+        Ok(NextRecord::Absent)
+    } else {
+        Ok(NextRecord::NotDue)
+    }
 }
