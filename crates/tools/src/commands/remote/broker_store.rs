@@ -131,3 +131,40 @@ const fn names_server(backend: &Backend) -> bool {
         Backend::Directory(_) => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_config::BrokerConfig;
+
+    use super::*;
+    use crate::runtime::block_on;
+
+    fn difference_from(url: &str, bucket: &Bucket) -> Option<String> {
+        let setting = ConfigEntry {
+            name: URL.to_owned(),
+            value: Some(url.to_owned()),
+            source: 0,
+            read_only: true,
+            sensitive: false,
+            synonyms: Vec::new(),
+            documentation: None,
+        };
+        BrokerStore::from_settings(1, &[setting], bucket).difference(bucket)
+    }
+
+    #[test]
+    fn only_the_same_directory_and_key_prefix_count_as_the_same_store() {
+        let own = ottla_testkit::scratch("own-store").display().to_string();
+        let other = ottla_testkit::scratch("other-store").display().to_string();
+        let settings = [("remote.log.storage.system.enable", "true"), (URL, own.as_str())];
+        let (config, _) = BrokerConfig::load(None, &settings).unwrap();
+        let mut bucket = block_on(Bucket::open_catalog(&config)).unwrap().unwrap();
+
+        assert_eq!(difference_from(&own, &bucket), None);
+        assert_eq!(difference_from("s3://logs", &bucket).unwrap(), "broker 1 uses s3://logs");
+        assert!(difference_from(&other, &bucket).unwrap().contains("another endpoint, path"));
+        assert!(difference_from("", &bucket).unwrap().contains("does not reveal its store"));
+        bucket.config.key_prefix = "kafka/".to_owned();
+        assert!(difference_from(&own, &bucket).unwrap().contains("another key prefix"));
+    }
+}

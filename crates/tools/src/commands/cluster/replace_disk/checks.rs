@@ -138,3 +138,33 @@ fn is_own(config: &BrokerConfig, server: &Server) -> bool {
         config.advertised_controller_listeners().iter().chain(config.controller_listeners());
     own.any(|own| own.server.port == server.port && (is_loopback || own.server.host == server.host))
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::Uuid;
+
+    use super::*;
+    use crate::commands::cluster::voters::Member;
+
+    #[test]
+    fn a_controller_is_formatted_only_if_it_can_find_the_quorum() {
+        let dynamic = ottla_server::random_uuid();
+        for (directory, voters, servers, want) in [
+            (Uuid::ZERO, "1@localhost:9093", "", "Ok("),
+            (Uuid::ZERO, "", "localhost:9093", "the quorum is static"),
+            (dynamic, "1@localhost:9093", "", "the quorum is dynamic"),
+            (dynamic, "", "localhost:9093", "names no other controller"),
+            (dynamic, "", "localhost:9093,localhost:9094", "Ok("),
+        ] {
+            let settings = [
+                ("controller.quorum.voters", voters),
+                ("controller.quorum.bootstrap.servers", servers),
+            ];
+            let (config, _) = BrokerConfig::load(None, &settings).unwrap();
+            let member = |id| Member { id, directory, is_running: true, is_caught_up: true };
+            let quorum = Quorum { voters: (1..=3).map(member).collect(), observers: Vec::new() };
+            let result = format!("{:?}", check_controller(&config, &quorum));
+            assert!(result.contains(want), "{settings:?}: {result}");
+        }
+    }
+}

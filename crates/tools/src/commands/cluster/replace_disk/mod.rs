@@ -199,3 +199,33 @@ fn listeners(config: &BrokerConfig) -> Vec<Listener> {
     };
     config.advertised_controller_listeners().iter().map(listener).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stale_voter_is_removed_only_once_its_successor_has_caught_up() {
+        let (old, new) = (ottla_server::random_uuid(), ottla_server::random_uuid());
+        let up = |id, directory| Member { id, directory, is_running: true, is_caught_up: true };
+        let lagging = |id, directory| Member { is_caught_up: false, ..up(id, directory) };
+        let down = |id, directory| Member { is_running: false, ..lagging(id, directory) };
+        for (voters, observers, want) in [
+            (vec![down(1, old), up(2, old), up(3, old)], vec![], "Ok(Wait"),
+            (vec![down(1, old), up(2, old), up(3, old)], vec![lagging(1, new)], "Ok(Wait"),
+            (vec![down(1, old), up(2, old), up(3, old)], vec![up(1, new)], "Ok(Remove"),
+            (vec![down(1, old), up(2, old), down(3, old)], vec![up(1, new)], "no majority"),
+            (vec![up(1, old), up(2, old), up(3, old)], vec![up(1, new)], "another process"),
+            (vec![up(2, old)], vec![lagging(1, new)], "Ok(Wait"),
+            (vec![up(2, old)], vec![up(1, new)], "Ok(Add"),
+            (vec![lagging(1, new), up(2, old)], vec![], "Ok(Wait"),
+            (vec![up(1, new), up(2, old)], vec![], "Ok(Done"),
+            (vec![up(1, Uuid::ZERO)], vec![], "Ok(Done"),
+            (vec![up(2, Uuid::ZERO)], vec![], "not in the static quorum"),
+        ] {
+            let quorum = Quorum { voters, observers };
+            let step = format!("{:?}", next_step(&quorum, 1, new));
+            assert!(step.contains(want), "{quorum:?}: {step}");
+        }
+    }
+}
