@@ -332,3 +332,16 @@ fn the_last_leader_and_a_broker_that_opens_its_logs_are_awaited_beyond_the_timeo
         }
     }
 }
+
+#[test]
+fn a_follower_that_cannot_report_is_elected_only_if_all_reported_logs_are_empty() {
+    for (log_end, want) in [(0, 1), (100, 3)] {
+        for mut cluster in crashed() {
+            restart(&mut cluster, &[1, 2, 3]);
+            report(&mut cluster, 2, log_end);
+            assert_eq!(report(&mut cluster, 3, log_end), -1, "{log_end}");
+            cluster.send_heartbeat(1, false, false);
+            assert_eq!(cluster.partition().leader.0, want, "{log_end}");
+        }
+    }
+}
