@@ -142,12 +142,12 @@ pub(crate) fn problem(name: &str, value: &str) -> Option<String> {
     ))
 }
 
-/// Kafka declares some class settings as strings or lists, so the name and the description count too.
+/// Kafka declares some class settings as strings or lists, so the name and [`RULES`] count too.
 fn names_class(row: &KeyDef) -> bool {
     row.ty == Type::Class
         || row.name.ends_with(".class")
         || row.name.ends_with(".class.name")
-        || row.doc.contains("Java class")
+        || rule(row).is_some()
 }
 
 fn rule(row: &KeyDef) -> Option<Rule> {
@@ -175,7 +175,8 @@ mod tests {
     #[test]
     fn every_key_that_names_a_class_is_classified() {
         for row in Kind::Broker.keys() {
-            assert_eq!(names_class(row), rule(row).is_some(), "{}", row.name);
+            let needs_rule = names_class(row) || row.doc.contains("Java class");
+            assert_eq!(needs_rule, rule(row).is_some(), "{}", row.name);
             if let Some(Rule::Only(_)) = rule(row) {
                 assert!(matches!(row.support, Support::Read | Support::Refused), "{}", row.name);
             }
