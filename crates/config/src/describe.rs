@@ -148,12 +148,15 @@ fn broker_entry(name: &str, value: Option<String>, synonyms: Vec<Synonym>) -> En
     let is_secret = synonyms.first().is_some_and(|effective| effective.value.is_none());
     let sensitive = is_secret || is_sensitive(name, row);
     let (ty, doc) = row.map(|row| (row.ty, row.doc)).or_else(|| dynamic_only(name)).unzip();
+    let read_only = match row {
+        Some(row) => row.update == UpdateMode::ReadOnly,
+        None => dynamic_only(name).is_none(),
+    };
     Entry {
         name: name.to_owned(),
-        value: value.filter(|_| !sensitive),
+        value: if sensitive { None } else { value },
         source: synonyms.first().map_or(Source::Default, |synonym| synonym.source),
-        read_only: row
-            .map_or_else(|| dynamic_only(name).is_none(), |row| row.update == UpdateMode::ReadOnly),
+        read_only,
         sensitive,
         ty: ty.map_or(0, Type::wire),
         doc: doc.unwrap_or_default(),
@@ -168,15 +171,15 @@ fn is_sensitive(name: &str, row: Option<&KeyDef>) -> bool {
 
 /// The type and documentation of a broker setting that has no row because it can only be set dynamically.
 fn dynamic_only(name: &str) -> Option<(Type, &'static str)> {
+    if name.starts_with(REASSIGNMENT_STATE_PREFIX) {
+        return Some((Type::String, "The throttles that a reassignment by the CLI must restore."));
+    }
     match name {
         "leader.replication.throttled.rate" | "follower.replication.throttled.rate" => {
             Some((Type::Long, "Replication rate of throttled replicas, in bytes per second."))
         }
         "replica.alter.log.dirs.io.max.bytes.per.second" => {
             Some((Type::Long, "Rate of moves between log directories, in bytes per second."))
-        }
-        _ if name.starts_with(REASSIGNMENT_STATE_PREFIX) => {
-            Some((Type::String, "The throttles that a reassignment by the CLI must restore."))
         }
         _ => None,
     }
@@ -205,9 +208,9 @@ fn resource_entry(
     }
 }
 
-/// Settings of a broker key and its other spellings, layer by layer. Those before the first of the
-/// key's own name are dropped, as Kafka does: `log.retention.ms` that is not set has no synonyms
-/// even if the hours are.
+/// Returns the synonyms of a broker key, layer by layer. As in Kafka, the list starts at the first
+/// setting with the key's own name. An unset `log.retention.ms` therefore has no synonyms, even if
+/// `log.retention.hours` is set.
 fn broker_synonyms(name: &str, broker: &BrokerConfig) -> Vec<Synonym> {
     let row = find_broker(name);
     let spellings: Vec<&str> = match row {
@@ -223,7 +226,7 @@ fn broker_synonyms(name: &str, broker: &BrokerConfig) -> Vec<Synonym> {
                 let is_secret = sensitive
                     || is_url_with_credentials(spelling, value)
                     || (source == Source::StaticBroker && broker.provided().contains(spelling));
-                let value = Some(value.clone()).filter(|_| !is_secret);
+                let value = if is_secret { None } else { Some(value.clone()) };
                 all.push(Synonym { name: (*spelling).to_owned(), value, source });
             }
         }
@@ -234,7 +237,7 @@ fn broker_synonyms(name: &str, broker: &BrokerConfig) -> Vec<Synonym> {
 
 fn own_default(row: &KeyDef) -> Option<Synonym> {
     let text = row.default.text()?;
-    let value = Some(text.to_owned()).filter(|_| !row.sensitive());
+    let value = if row.sensitive() { None } else { Some(text.to_owned()) };
     Some(Synonym { name: row.name.to_owned(), value, source: Source::Default })
 }
 
