@@ -165,7 +165,8 @@ impl<'a> PartitionChange<'a> {
         let is_trusted = !isr.is_empty() && !recovery::is_needed(self.old);
         let done = is_trusted && (suffices || in_sync(&replicas));
         if done {
-            (self.replicas, self.isr) = (replicas, isr);
+            self.replicas = replicas;
+            self.isr = isr;
             self.adding.clear();
             self.removing.clear();
         }
@@ -195,33 +196,50 @@ impl<'a> PartitionChange<'a> {
         alive && self.without != Some(id) && !self.image.has_lost(self.old, id)
     }
 
+    /// Chooses a leader that has every committed record: a member of the ISR, or else of the ELR.
+    fn clean_leader(&self, elr: &[BrokerId]) -> Option<BrokerId> {
+        if recovery::is_needed(self.old) {
+            return None;
+        }
+        let is_isr_unavailable = !self.isr.iter().any(|id| self.acceptable(*id));
+        let is_electable = |id: BrokerId| {
+            self.acceptable(id)
+                && (self.isr.contains(&id) || (is_isr_unavailable && elr.contains(&id)))
+        };
+        if self.election == Election::Preferred
+            && let Some(&preferred) = self.replicas.first()
+            && is_electable(preferred)
+        {
+            return Some(preferred);
+        }
+        let current = self.old.leader;
+        if self.replicas.contains(&current) && is_electable(current) {
+            return Some(current);
+        }
+        self.replicas.iter().copied().find(|id| is_electable(*id))
+    }
+
+    /// Whether an unclean election was requested and may run. A partition that awaits its first
+    /// leader allows one only if the most complete replica is known.
+    fn is_unclean_election_allowed(&self) -> bool {
+        self.election == Election::Unclean
+            && (self.most_complete.is_some() || !awaits_first_leader(self.image, self.old))
+    }
+
     fn elect(&mut self, elr: &mut Vec<BrokerId>, record: &mut m::PartitionChangeRecord) {
-        let is_trusted = !recovery::is_needed(self.old);
-        let from_elr = !self.isr.iter().any(|id| self.acceptable(*id));
-        let valid = |id: BrokerId| {
-            is_trusted
-                && self.acceptable(id)
-                && (self.isr.contains(&id) || (from_elr && elr.contains(&id)))
-        };
-        let preferred =
-            self.replicas.first().copied().filter(|_| self.election == Election::Preferred);
-        let clean = preferred
-            .filter(|id| valid(*id))
-            .or_else(|| Some(self.old.leader).filter(|id| self.replicas.contains(id) && valid(*id)))
-            .or_else(|| self.replicas.iter().copied().find(|id| valid(*id)));
-        let unclean = || {
+        let unclean_leader = || {
             // A partition's only replica is always electable, since no other log can be longer.
-            let is_allowed = (self.election == Election::Unclean
-                && (self.most_complete.is_some() || !awaits_first_leader(self.image, self.old)))
-                || self.replicas.len() == 1;
-            let first = self.most_complete.into_iter().chain(self.old.last_leader());
-            let mut candidates = first.chain(self.replicas.iter().copied());
-            candidates.find(|id| is_allowed && self.replicas.contains(id) && self.acceptable(*id))
+            let is_allowed = self.is_unclean_election_allowed() || self.replicas.len() == 1;
+            if !is_allowed {
+                return None;
+            }
+            let favorites = self.most_complete.into_iter().chain(self.old.last_leader());
+            let mut candidates = favorites.chain(self.replicas.iter().copied());
+            candidates.find(|id| self.replicas.contains(id) && self.acceptable(*id))
         };
-        let (leader, is_clean) = match clean {
-            Some(leader) => (leader, true),
-            None => (unclean().unwrap_or(BrokerId::NONE), false),
-        };
+        let clean_leader = self.clean_leader(elr);
+        let is_clean = clean_leader.is_some();
+        let leader = clean_leader.or_else(unclean_leader).unwrap_or(BrokerId::NONE);
         if leader == self.old.leader {
             return;
         }
@@ -256,10 +274,12 @@ impl<'a> PartitionChange<'a> {
         if elr != self.old.elr {
             record.eligible_leader_replicas = Some(raw_ids(elr));
         }
-        let mut last = match self.old.leader() {
-            _ if !self.isr.is_empty() => Vec::new(),
-            Some(leader) => vec![leader],
-            None => self.old.last_known_elr.clone(),
+        let mut last = if !self.isr.is_empty() {
+            Vec::new()
+        } else if let Some(leader) = self.old.leader() {
+            vec![leader]
+        } else {
+            self.old.last_known_elr.clone()
         };
         last.retain(|id| self.departure != Departure::Lost || self.without != Some(*id));
         if last != self.old.last_known_elr {

@@ -57,20 +57,25 @@ impl ElectionCheck {
         config: &ControllerConfig,
         now: Monotonic,
     ) -> Option<ElectLeadersRequest> {
-        let can_lead = |one: &Indexed<'_>, id| image.may_join((one.id.topic, one.id.index), id);
+        let can_lead =
+            |indexed: &Indexed<'_>, id| image.may_join((indexed.id.topic, indexed.id.index), id);
         let found: Vec<Indexed<'_>> = match self.kind {
             Kind::Preferred => {
-                let electable = image.imbalanced_partitions().filter(|one| {
-                    let preferred = one.partition.preferred_leader();
-                    one.partition.isr.contains(&preferred) && can_lead(one, preferred)
+                let electable = image.imbalanced_partitions().filter(|indexed| {
+                    let preferred = indexed.partition.preferred_leader();
+                    indexed.partition.isr.contains(&preferred) && can_lead(indexed, preferred)
                 });
                 electable.take(ELECTIONS_MAX).collect()
             }
             Kind::Unclean => {
-                let electable = image.leaderless_partitions().filter(|one| {
-                    allows_unclean(image, &one.topic.name, config.node_id, config.unclean_election)
-                        && !awaits_first_leader(image, one.partition)
-                        && one.partition.replicas.iter().any(|id| can_lead(one, *id))
+                let electable = image.leaderless_partitions().filter(|indexed| {
+                    allows_unclean(
+                        image,
+                        &indexed.topic.name,
+                        config.node_id,
+                        config.unclean_election,
+                    ) && !awaits_first_leader(image, indexed.partition)
+                        && indexed.partition.replicas.iter().any(|id| can_lead(indexed, *id))
                 });
                 electable.take(ELECTIONS_MAX).collect()
             }
@@ -80,7 +85,7 @@ impl ElectionCheck {
         let topics = found.chunk_by(|a, b| a.id.topic == b.id.topic).filter_map(|chunk| {
             Some(TopicPartitions {
                 topic: (&*chunk.first()?.topic.name).into(),
-                partitions: chunk.iter().map(|one| one.id.index.0).collect(),
+                partitions: chunk.iter().map(|indexed| indexed.id.index.0).collect(),
                 ..Default::default()
             })
         });

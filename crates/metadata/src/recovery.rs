@@ -113,7 +113,8 @@ impl Recovery {
     /// Stores the log end positions that a heartbeat reports for leaderless partitions. The caller
     /// has validated the broker epoch.
     pub(crate) fn receive(&mut self, image: &Image, request: &BrokerHeartbeatRequest) {
-        let (broker, reports) = (BrokerId(request.broker_id), LogReport::read(request));
+        let broker = BrokerId(request.broker_id);
+        let reports = LogReport::read(request);
         let mut is_new = self.can_report.insert(broker, reports.is_some()).is_none();
         for report in reports.into_iter().flatten() {
             let id = PartitionId { topic: report.topic_id, index: report.partition };
@@ -271,30 +272,34 @@ impl Scan<'_> {
         }
         let ranked = offline.most_complete(partition);
         let best = ranked.first().copied();
-        let best_with_records = best.filter(|best| offline.has_records(*best));
+        let best_has_records = best.is_some_and(|best| offline.has_records(best));
         // Only the last leader can show that the partition is really empty.
         let position = best.and_then(|best| offline.positions.get(&best)).copied();
-        let looks_intact = (best_with_records.is_some() || best == last)
+        let looks_intact = (best_has_records || best == last)
             && position.is_some_and(|log| log.last_epoch != LogReport::EMPTIED);
         let may_return = |id| {
-            self.image.broker(id).is_some_and(|it| it.incarnation != RecoveryHistory::ABSENT_BROKER)
+            self.image
+                .broker(id)
+                .is_some_and(|broker| broker.incarnation != RecoveryHistory::ABSENT_BROKER)
         };
         absent.retain(|broker| Some(*broker) == last || may_return(*broker));
         // Skip absent replicas only where Kafka would elect a leader too: the last one has returned.
         let may_skip =
             looks_intact && partition.last_leader().is_some_and(|id| !absent.contains(&id));
-        if !(absent.is_empty() || (may_skip && self.has_timed_out(offline, &absent))) {
+        let may_elect = absent.is_empty() || (may_skip && self.has_timed_out(offline, &absent));
+        if !may_elect {
             return Err(OfflineReason::Absent(raw_ids(&absent)));
         }
-        match (unsupported.first(), best_with_records) {
-            (Some(_), _) if last.is_none() => {
+        if let Some(&unknown) = unsupported.first() {
+            if last.is_none() {
                 return Err(OfflineReason::Unsupported(raw_ids(&unsupported)));
             }
             // All replicas that reported their log end offsets are empty. Another replica is on a
             // broker that does not support reporting. Elect that replica, because it may still have
             // records.
-            (Some(unknown), None) => return Ok(*unknown),
-            _ => {}
+            if !best_has_records {
+                return Ok(unknown);
+            }
         }
 
         let mut winners = ranked;

@@ -56,7 +56,7 @@ impl Run for AlterPartitionRequest {
         let fences_duplicates = fences_duplicates(self);
         for proposal in &self.topics {
             let topic = env.image.topic_by_id(proposal.topic_id);
-            let one = |partition: &request::PartitionData| {
+            let alter_one_partition = |partition: &request::PartitionData| {
                 let altered = alter(env, BrokerId(self.broker_id), topic, partition);
                 if fences_duplicates && matches!(altered, Err(ErrorCode::IneligibleReplica)) {
                     let bump = PartitionChangeRecord {
@@ -73,7 +73,7 @@ impl Run for AlterPartitionRequest {
                 }
                 partition_response(partition.partition_index, altered, &mut records)
             };
-            let partitions = proposal.partitions.iter().map(one).collect();
+            let partitions = proposal.partitions.iter().map(alter_one_partition).collect();
             topics.push(response::TopicData {
                 topic_id: proposal.topic_id,
                 partitions,
@@ -171,7 +171,8 @@ fn alter(
     let mut change = PartitionChange::new(env.image, topic, index, old, min_isr);
     let eligible = isr.iter().filter(|(id, epoch)| is_eligible(env, old, *id, *epoch));
     change.isr = eligible.map(|(id, _)| *id).collect();
-    if isr.iter().all(|(id, _)| *id != leader) {
+    let is_handover = isr.iter().all(|(id, _)| *id != leader);
+    if is_handover {
         let mut healthy = change.isr.clone();
         healthy.retain(|id| !env.image.has_lost(old, *id) && env.disks.can_lead(old, *id));
         if healthy.is_empty() {
@@ -239,9 +240,11 @@ fn check(
         .ok_or(ErrorCode::InvalidRequest)?;
     let recovers = recovery == LeaderRecovery::Recovering;
     let reenters_recovery = recovers && old.leader_recovery == LeaderRecovery::Recovered;
-    let is_subset = !distinct.is_empty() && distinct.iter().all(|id| old.isr.contains(id));
-    let has_leader = distinct.contains(&leader) || is_subset;
-    if distinct.len() != isr.len() || !replicas_only || !has_leader || reenters_recovery {
+    let is_within_old_isr = !distinct.is_empty() && distinct.iter().all(|id| old.isr.contains(id));
+    // A leader that omits itself hands over, which it may do only to members of the current ISR.
+    let has_leader = distinct.contains(&leader) || is_within_old_isr;
+    let has_duplicates = distinct.len() != isr.len();
+    if has_duplicates || !replicas_only || !has_leader || reenters_recovery {
         return Err(ErrorCode::InvalidRequest);
     }
     if recovers && isr.len() > 1 { Err(ErrorCode::InvalidRequest) } else { Ok(()) }

@@ -32,12 +32,13 @@ impl Run for ElectLeadersRequest {
                 let checked_kind = ELECTIONS.check(changes).and(kind.map_err(CommandError::code));
                 for requested in topics {
                     let topic = env.image.topic(&requested.topic);
-                    let one = |index: &i32| {
+                    let elect_partition = |index: &i32| {
                         let elected =
                             checked_kind.clone().and_then(|kind| elect(env, topic, *index, kind));
                         partition_result(*index, elected, &mut records)
                     };
-                    let partition_result = requested.partitions.iter().map(one).collect();
+                    let partition_result =
+                        requested.partitions.iter().map(elect_partition).collect();
                     let topic = requested.topic.clone();
                     results.push(ReplicaElectionResult {
                         topic,
@@ -67,12 +68,12 @@ fn elect_all(
     results: &mut Vec<ReplicaElectionResult>,
 ) {
     for topic in env.image.topics() {
-        let one = |(index, _): (PartitionIndex, &PartitionImage)| {
+        let elect_if_needed = |(index, _): (PartitionIndex, &PartitionImage)| {
             let elected = elect(env, Some(topic), index.0, kind);
             let needed = !matches!(&elected, Err(error) if error.code == ErrorCode::ElectionNotNeeded.into());
             needed.then(|| partition_result(index.0, elected, records))
         };
-        let partition_result: Vec<_> = topic.partitions().filter_map(one).collect();
+        let partition_result: Vec<_> = topic.partitions().filter_map(elect_if_needed).collect();
         if !partition_result.is_empty() {
             let topic = crate::image::convert::text(&topic.name);
             results.push(ReplicaElectionResult { topic, partition_result, ..Default::default() });
@@ -127,12 +128,12 @@ fn elect(
     change.election = kind;
     change.most_complete =
         env.recovery.best_active(env.image, PartitionId { topic: topic.id, index: at });
-    let none = || {
+    let all_offline = || {
         let message = "all replicas of the partition are offline";
         CommandError::new(ErrorCode::EligibleLeadersNotAvailable, message)
     };
     if active(env.image, &partition.replicas).is_empty() {
-        return Err(none());
+        return Err(all_offline());
     }
-    change.build().ok_or_else(none)
+    change.build().ok_or_else(all_offline)
 }
