@@ -345,7 +345,7 @@ impl Controller {
     /// call is needed.
     #[must_use]
     pub fn next_silence_review(&self) -> Option<Monotonic> {
-        self.detector.next_review().filter(|_| self.active)
+        if self.active { self.detector.next_review() } else { None }
     }
 
     /// Returns a message that explains why [`ControllerCommand::FenceStale`] would fence a broker now; `None`
@@ -470,11 +470,11 @@ impl Controller {
     }
 
     fn next_idle(&self) -> Monotonic {
-        match self.config.idle_interval {
-            Duration::ZERO => Monotonic::NEVER,
-            _ if self.pending.len() >= IDLE_PENDING_MAX => Monotonic::NEVER,
-            interval => self.last_append.plus(interval),
+        let interval = self.config.idle_interval;
+        if interval.is_zero() || self.pending.len() >= IDLE_PENDING_MAX {
+            return Monotonic::NEVER;
         }
+        self.last_append.plus(interval)
     }
 }
 

@@ -71,17 +71,21 @@ impl Guards<'_> {
         if hosted.peek().is_none() {
             return image.has_active_broker_besides(id);
         }
-        hosted.any(|(_, it)| it.isr.iter().chain(&it.elr).any(|other| can_lead(it, *other)))
+        hosted.any(|(_, partition)| {
+            partition.isr.iter().chain(&partition.elr).any(|other| can_lead(partition, *other))
+        })
     }
 
     /// Whether all partitions of the broker would still accept `acks=all` on healthy replicas without it.
     pub(crate) fn is_dispensable(self, id: BrokerId) -> bool {
         self.image.topics().all(|topic| {
             let needed = min_isr(self.image, &topic.name, self.config.min_insync_replicas);
-            topic.partitions().filter(|(_, it)| it.replicas.contains(&id)).all(|(_, it)| {
-                let healthy =
-                    it.isr.iter().filter(|other| **other != id && self.disks.can_lead(it, **other));
-                healthy.count() >= needed.min(it.replicas.len())
+            let mut hosted =
+                topic.partitions().filter(|(_, partition)| partition.replicas.contains(&id));
+            hosted.all(|(_, partition)| {
+                let others = partition.isr.iter().filter(|other| **other != id);
+                let healthy = others.filter(|other| self.disks.can_lead(partition, **other));
+                healthy.count() >= needed.min(partition.replicas.len())
             })
         })
     }

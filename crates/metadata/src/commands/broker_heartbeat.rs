@@ -81,15 +81,22 @@ fn next_state(
     broker: &BrokerRegistration,
     env: &Env<'_, '_>,
 ) -> State {
-    let wants_shutdown = request.want_shut_down;
-    let fences = request.want_fence || is_fenced_for_disks(broker, env);
+    let must_be_fenced = request.want_fence || is_fenced_for_disks(broker, env);
     match current_state(broker) {
-        State::Fenced | State::ShutdownNow if wants_shutdown => State::ShutdownNow,
         State::Fenced | State::ShutdownNow => {
-            let caught_up = request.current_metadata_offset >= broker.epoch;
-            if caught_up && !fences { State::Unfenced } else { State::Fenced }
+            if request.want_shut_down {
+                return State::ShutdownNow;
+            }
+            let is_caught_up = request.current_metadata_offset >= broker.epoch;
+            if is_caught_up && !must_be_fenced { State::Unfenced } else { State::Fenced }
         }
-        State::Unfenced if wants_shutdown && !request.want_fence => {
+        State::Unfenced => {
+            if !request.want_shut_down {
+                return if must_be_fenced { State::Fenced } else { State::Unfenced };
+            }
+            if request.want_fence {
+                return State::ShutdownNow;
+            }
             // If this broker shares its process with the active controller, both exit together. The
             // shutdown must then wait until the other brokers have fetched the records that remove
             // this broker from the ISRs.
@@ -101,9 +108,6 @@ fn next_state(
                 State::ShutdownNow
             }
         }
-        State::Unfenced if wants_shutdown => State::ShutdownNow,
-        State::Unfenced if fences => State::Fenced,
-        State::Unfenced => State::Unfenced,
         State::ControlledShutdown => {
             let done = !env.image.has_leaderships(broker.id)
                 && env.heartbeats.may_shut_down(broker.id, env.image, |id| {
@@ -120,14 +124,15 @@ fn is_fenced_for_disks(broker: &BrokerRegistration, env: &Env<'_, '_>) -> bool {
     // A new controller changes nothing until it knows the state of the other brokers' disks.
     let is_in_contact = |id| broker.fenced || env.heartbeats.has_contacted(id);
     let guards = Guards { image: env.image, config: env.config, disks: env.disks };
-    let (id, now) = (broker.id, env.ctx.now.monotonic);
+    let id = broker.id;
+    let now = env.ctx.now.monotonic;
     // A broker that only has stale metadata still serves its partitions.
     let is_replaceable = || {
         guards.check(id, is_in_contact, 0).is_ok()
             && (!env.disks.may_serve(id) || guards.is_dispensable(id))
     };
-    env.disks.is_blocked(id, broker.fenced, now)
-        && ((broker.fenced && env.disks.lags(id)) || is_replaceable())
+    let is_too_stale_to_return = broker.fenced && env.disks.lags(id);
+    env.disks.is_blocked(id, broker.fenced, now) && (is_too_stale_to_return || is_replaceable())
 }
 
 /// Builds the records that move a broker to the state `next`, in the same order as Kafka. Partition
@@ -162,11 +167,11 @@ fn records(
         _ => {}
     }
     let version = env.image.metadata_version();
-    let log_dirs = online_dirs(request, broker).filter(|_| version.has_directories());
     // If this heartbeat unfences the broker, handle its failed log directories in the next
     // heartbeat. Otherwise, one batch could change the same partition twice.
-    let is_unfencing = (current_state(broker), next) == (State::Fenced, State::Unfenced);
-    let log_dirs = log_dirs.filter(|_| !is_unfencing);
+    let is_unfencing = current_state(broker) == State::Fenced && next == State::Unfenced;
+    let handles_failed_dirs = version.has_directories() && !is_unfencing;
+    let log_dirs = if handles_failed_dirs { online_dirs(request, broker) } else { None };
     if log_dirs.is_some() && records.is_empty() {
         records.append(&mut remove_failed_directories(env, broker.id, &request.offline_log_dirs));
     }

@@ -136,8 +136,12 @@ impl Detector {
         response: &mut BrokerHeartbeatResponse,
         now: Monotonic,
     ) {
-        let Some(controller) = self.node_id.filter(|_| self.is_enabled) else { return };
-        let (id, report) = (BrokerId(request.broker_id), Report::read(request));
+        if !self.is_enabled {
+            return;
+        }
+        let Some(controller) = self.node_id else { return };
+        let id = BrokerId(request.broker_id);
+        let report = Report::read(request);
         let takes_part = report.is_some();
         self.was_active |= report.as_ref().is_some_and(|report| report.token != 0);
         self.verdict.take_if(|verdict| verdict.id == id);
@@ -248,10 +252,12 @@ impl Detector {
     /// that time. It began measuring only after a delay of `OVERDUE_AFTER`, so the delay is added.
     fn backdate(&mut self, own_id: BrokerId) {
         let Some(own) = self.peers.get(&own_id) else { return };
-        let (observations, now) = (own.observations.clone(), own.responded_at);
+        let observations = own.observations.clone();
+        let now = own.responded_at;
         for Observation { suspect, silence, .. } in observations {
             if let Some(peer) = self.peers.get_mut(&suspect.id)
-                && (peer.epoch, peer.takes_part) == (suspect.epoch, None)
+                && peer.epoch == suspect.epoch
+                && peer.takes_part.is_none()
                 && !silence.is_zero()
                 && !std::mem::replace(&mut peer.suspicion.is_backdated, true)
             {
@@ -265,16 +271,19 @@ impl Detector {
     fn review_suspect(&mut self, guards: Guards<'_>, broker: &BrokerRegistration, now: Monotonic) {
         let image = guards.image;
         let observers = self.choose_observers(image, broker, now);
-        let verdict = self.judge(broker, &observers, now).filter(|_| self.verdict.is_none());
-        let checked = verdict.as_ref().map(|_| self.check_guards(guards, broker.id, now));
-        let is_irreplaceable =
-            matches!(checked, Some(Err(Veto::NoSuccessor | Veto::UncleanElection)));
+        let verdict = self.judge(broker, &observers, now);
+        let mut is_irreplaceable = false;
+        // Each review decides to fence at most one broker.
+        if verdict.is_some() && self.verdict.is_none() {
+            match self.check_guards(guards, broker.id, now) {
+                Ok(()) => self.verdict = verdict,
+                Err(Veto::NoSuccessor | Veto::UncleanElection) => is_irreplaceable = true,
+                Err(Veto::TooFewBrokers) => {}
+            }
+        }
         if let Some(peer) = self.peers.get_mut(&broker.id) {
             peer.suspicion.observers = observers;
             peer.suspicion.is_irreplaceable = is_irreplaceable;
-        }
-        if checked == Some(Ok(())) {
-            self.verdict = verdict;
         }
     }
 
@@ -318,9 +327,9 @@ impl Detector {
         };
         let mut agreeing: Vec<_> = observers.iter().filter(agrees).map(|id| id.0).collect();
         agreeing.sort_unstable();
-        let is_confirmed = !is_reachable
-            && 2 * agreeing.len() > observers.len()
-            && agreeing.iter().any(|id| Some(BrokerId(*id)) != self.node_id);
+        let is_majority = 2 * agreeing.len() > observers.len();
+        let has_remote_observer = agreeing.iter().any(|id| Some(BrokerId(*id)) != self.node_id);
+        let is_confirmed = !is_reachable && is_majority && has_remote_observer;
         is_confirmed.then_some(Verdict { id: broker.id, silence, observers: agreeing })
     }
 
