@@ -176,9 +176,9 @@ impl Healer {
             image.broker(id).is_none_or(is_cordoned)
                 || self.down_since.get(&id).is_some_and(has_expired)
         };
-        if step.settle_moves(|destination| !settings.is_enabled || is_closed(destination))
-            && self.changes.is_empty()
-        {
+        let has_move_ended =
+            step.settle_moves(|destination| !settings.is_enabled || is_closed(destination));
+        if has_move_ended && self.changes.is_empty() {
             self.planned = None;
             self.planning.iter_mut().for_each(|planning| planning.has_move_ended = true);
         }
@@ -188,7 +188,10 @@ impl Healer {
         } else if let Some(goal) = self.goal(&mut step, &holders, settings, now, &mut result) {
             self.pursue(goal, &mut step, settings, now, &mut result);
         } else {
-            (self.planned, self.changes, self.reports, self.planning) = Default::default();
+            self.planned = None;
+            self.changes = VecDeque::new();
+            self.reports = Reports::default();
+            self.planning = None;
         }
         let is_busy = step.moves() > 0
             || self.reports.is_collecting()
@@ -230,17 +233,23 @@ impl Healer {
             // Otherwise, a reassignment could keep a replica on such a broker and never complete.
             let is_dead =
                 |since: &Monotonic| now.since(self.last_paused.max(*since)) >= settings.delay;
-            return down.values().all(is_dead).then(|| Goal::Drain(down.into_keys().collect()));
+            if !down.values().all(is_dead) {
+                return None;
+            }
+            return Some(Goal::Drain(down.into_keys().collect()));
         }
         let open = step.image.brokers().filter(|broker| broker.is_active() && !is_cordoned(broker));
         let new = open.map(|broker| broker.id.0).filter(|id| !step.ledger.filled.contains(id));
         let brokers: BTreeSet<i32> = new.collect();
         if brokers.is_empty() {
             self.warning = None;
+            return None;
         }
         // Do not move replicas to new brokers while an operator's reassignments are in progress.
-        let goal = (!brokers.is_empty()).then_some(Goal::Fill { brokers, moves_max: CHANGES_MAX });
-        goal.filter(|_| !step.has_foreign_reassignments())
+        if step.has_foreign_reassignments() {
+            return None;
+        }
+        Some(Goal::Fill { brokers, moves_max: CHANGES_MAX })
     }
 
     /// Begins planning for `goal` if there is no current plan. Then starts as many planned

@@ -73,7 +73,7 @@ impl<'a> Step<'a> {
             .ledger
             .moves
             .iter()
-            .filter_map(|one| self.image.partition(one.topic, one.partition));
+            .filter_map(|own_move| self.image.partition(own_move.topic, own_move.partition));
         let copying = moving.filter(|state| state.leader().is_some()).count();
         (settings.moves_max + self.moves() - copying).min(LEDGER_MOVES_MAX)
     }
@@ -82,7 +82,7 @@ impl<'a> Step<'a> {
     /// automatically by the controller.
     pub(super) fn has_foreign_reassignments(&self) -> bool {
         let own: BTreeSet<_> =
-            self.ledger.moves.iter().map(|one| (one.topic, one.partition)).collect();
+            self.ledger.moves.iter().map(|own_move| (own_move.topic, own_move.partition)).collect();
         self.image.reassigning_partitions().any(|id| !own.contains(&(id.topic, id.index)))
     }
 
@@ -92,19 +92,20 @@ impl<'a> Step<'a> {
     /// reassignments, and returns whether there were any.
     pub(super) fn settle_moves(&mut self, is_abandoned: impl Fn(BrokerId) -> bool) -> bool {
         let before = self.moves();
-        for one in std::mem::take(&mut self.ledger.moves) {
-            let state = self.image.partition(one.topic, one.partition);
-            let state = state.filter(|state| state.adding.contains(&one.destination));
+        for own_move in std::mem::take(&mut self.ledger.moves) {
+            let state = self.image.partition(own_move.topic, own_move.partition);
+            let state = state.filter(|state| state.adding.contains(&own_move.destination));
             let must_cancel = state.is_some_and(|state| {
-                is_abandoned(one.destination) || self.image.has_lost(state, one.destination)
+                is_abandoned(own_move.destination)
+                    || self.image.has_lost(state, own_move.destination)
             });
-            let has_ended = state.is_none() || (must_cancel && self.cancel(one));
+            let has_ended = state.is_none() || (must_cancel && self.cancel(own_move));
             if !has_ended {
                 // Set the throttle again, in case a client has replaced the topic's configuration.
-                let owns_throttle = self.set_throttled(one, true) || one.owns_throttle;
-                self.ledger.moves.push(Move { owns_throttle, ..one });
-            } else if one.owns_throttle {
-                self.set_throttled(one, false);
+                let owns_throttle = self.set_throttled(own_move, true) || own_move.owns_throttle;
+                self.ledger.moves.push(Move { owns_throttle, ..own_move });
+            } else if own_move.owns_throttle {
+                self.set_throttled(own_move, false);
             }
         }
         self.moves() < before
@@ -117,19 +118,23 @@ impl<'a> Step<'a> {
     /// Otherwise, the target assignment would never reach min ISR. The reassignment would then
     /// count against the limit on concurrent reassignments forever.
     pub(super) fn redirect_moves(&mut self, dead: &BTreeSet<i32>) {
-        for one in self.ledger.moves.clone() {
-            let Some(topic) = self.image.topic_by_id(one.topic) else { continue };
-            let Some(state) = topic.partition(one.partition) else { continue };
+        for own_move in self.ledger.moves.clone() {
+            let Some(topic) = self.image.topic_by_id(own_move.topic) else { continue };
+            let Some(state) = topic.partition(own_move.partition) else { continue };
             let has_copied = state.adding.iter().all(|id| state.isr.contains(id));
+            if !has_copied {
+                continue;
+            }
             let mut target = raw_ids(&state.replicas);
             target.retain(|id| !state.removing.contains(&BrokerId(*id)));
-            let lost = target.iter().copied().find(|id| dead.contains(id));
-            let source = state.removing.iter().find(|id| state.isr.contains(id));
-            let Some((lost, source)) = lost.zip(source).filter(|_| has_copied) else { continue };
+            let Some(lost) = target.iter().copied().find(|id| dead.contains(id)) else { continue };
+            let Some(source) = state.removing.iter().find(|id| state.isr.contains(id)) else {
+                continue;
+            };
             target.retain(|id| *id != lost);
             target.push(source.0);
             let redirected =
-                reassign(&self.image, self.config, topic, one.partition, Some(&target), false);
+                reassign(&self.image, self.config, topic, own_move.partition, Some(&target), false);
             if let Ok(record) = redirected {
                 self.ledger.filled.remove(&lost);
                 self.push(record);
@@ -161,9 +166,10 @@ impl<'a> Step<'a> {
         // Write the throttle before the reassignment, so that the new replica never fetches
         // unthrottled.
         for destination in change.adding().map(BrokerId) {
-            let one = Move { topic: topic_id, partition: index, destination, owns_throttle: false };
-            let owns_throttle = self.set_throttled(one, true);
-            self.ledger.moves.push(Move { owns_throttle, ..one });
+            let own_move =
+                Move { topic: topic_id, partition: index, destination, owns_throttle: false };
+            let owns_throttle = self.set_throttled(own_move, true);
+            self.ledger.moves.push(Move { owns_throttle, ..own_move });
         }
         // If a replica is moved off a broker that is down, treat that broker as new, so that it
         // receives replicas again when it returns.
@@ -180,7 +186,7 @@ impl<'a> Step<'a> {
     pub(super) fn finish(mut self, settings: Settings) -> (Vec<VersionedMessage>, Option<Ledger>) {
         let moved = std::mem::take(&mut self.records);
         let destinations: BTreeSet<_> =
-            self.ledger.moves.iter().map(|one| one.destination).collect();
+            self.ledger.moves.iter().map(|own_move| own_move.destination).collect();
         let owned = std::mem::take(&mut self.ledger.rates);
         for id in destinations.iter().chain(owned.keys()).copied().collect::<BTreeSet<_>>() {
             let resource = ConfigResource::broker(id);
@@ -188,24 +194,32 @@ impl<'a> Step<'a> {
             let is_own = current.is_some() && current == owned.get(&id).map(i64::to_string);
             let has_default =
                 self.image.config_value(&ConfigResource::default_broker(), RATE).is_some();
-            if !is_own && (current.is_some() || has_default) {
+            let is_set_by_others = !is_own && (current.is_some() || has_default);
+            if is_set_by_others {
                 // An operator or a tool has set the throttle rate, so leave it unchanged. Still
                 // remember the rate that the controller had set. A tool such as `ottla cluster
                 // drain` restores that rate when it finishes, and the controller must then
                 // recognize the rate as its own.
-                let overridden = owned.get(&id).filter(|_| current.is_some());
-                self.ledger.rates.extend(overridden.map(|rate| (id, *rate)));
+                if current.is_some()
+                    && let Some(&overridden) = owned.get(&id)
+                {
+                    self.ledger.rates.insert(id, overridden);
+                }
                 continue;
             }
-            let wanted = destinations.contains(&id).then_some(settings.rate);
-            self.ledger.rates.extend(wanted.map(|rate| (id, rate)));
-            let wanted = wanted.map(|rate| rate.to_string());
+            let wanted = if destinations.contains(&id) {
+                self.ledger.rates.insert(id, settings.rate);
+                Some(settings.rate.to_string())
+            } else {
+                None
+            };
             if wanted != current {
                 self.records.push(resource.config_record(RATE, wanted.as_deref()));
             }
         }
         self.records.extend(moved);
-        let ledger = (settings.is_enabled || self.moves() > 0).then_some(self.ledger);
+        let keeps_ledger = settings.is_enabled || self.moves() > 0;
+        let ledger = if keeps_ledger { Some(self.ledger) } else { None };
         if ledger != self.stored {
             self.records.push(Ledger::record(ledger.as_ref()));
         }
@@ -214,36 +228,49 @@ impl<'a> Step<'a> {
 
     /// Cancels a reassignment, and returns whether that succeeded. Canceling fails if none of the
     /// original replicas is in the ISR.
-    fn cancel(&mut self, one: Move) -> bool {
-        let Some(topic) = self.image.topic_by_id(one.topic) else { return true };
-        let canceled = reassign(&self.image, self.config, topic, one.partition, None, false);
-        canceled.map(|record| self.push(record)).is_ok()
+    fn cancel(&mut self, own_move: Move) -> bool {
+        let Some(topic) = self.image.topic_by_id(own_move.topic) else { return true };
+        let canceled = reassign(&self.image, self.config, topic, own_move.partition, None, false);
+        let Ok(record) = canceled else { return false };
+        self.push(record);
+        true
     }
 
     /// Adds the new replica to its topic's `follower.replication.throttled.replicas`, or removes it
     /// if `is_throttled` is false. Returns whether the config changed.
-    fn set_throttled(&mut self, one: Move, is_throttled: bool) -> bool {
-        let Some(topic) = self.image.topic_by_id(one.topic) else { return false };
+    fn set_throttled(&mut self, own_move: Move, is_throttled: bool) -> bool {
+        let Some(topic) = self.image.topic_by_id(own_move.topic) else { return false };
         let resource = ConfigResource::topic(&topic.name);
         let list = self.image.config_value(&resource, THROTTLED_REPLICAS).unwrap_or_default();
         let mut entries: Vec<&str> =
             list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).collect();
-        let entry = format!("{}:{}", one.partition.0, one.destination);
-        if entries.contains(&"*") || entries.contains(&entry.as_str()) == is_throttled {
+        let entry = format!("{}:{}", own_move.partition.0, own_move.destination);
+        let throttles_all = entries.contains(&"*");
+        let is_listed = entries.contains(&entry.as_str());
+        if throttles_all || is_listed == is_throttled {
             return false;
         }
         entries.retain(|other| *other != entry);
-        entries.extend(is_throttled.then_some(entry.as_str()));
+        if is_throttled {
+            entries.push(entry.as_str());
+        }
         let value = (!entries.is_empty()).then(|| entries.join(","));
         let record = resource.config_record(THROTTLED_REPLICAS, value.as_deref());
         // An operator's entries can make the throttled-replicas list too long for a ConfigRecord.
         // In that case, the new replica catches up without a throttle.
         let fits = record.is_encodable();
-        self.push(fits.then_some(record));
+        if fits {
+            self.push(Some(record));
+        }
         fits
     }
 
+    /// Applies `record` to the working image and adds it to the step's records. A record that fails
+    /// to apply is dropped.
     fn push(&mut self, record: Option<VersionedMessage>) {
-        self.records.extend(record.filter(|record| self.image.replay(&record.record).is_ok()));
+        let Some(record) = record else { return };
+        if self.image.replay(&record.record).is_ok() {
+            self.records.push(record);
+        }
     }
 }
