@@ -342,9 +342,10 @@ fn records(
         let message = format!("the value of {key} would exceed the limit of {} bytes", i16::MAX);
         return Err(CommandError::new(ErrorCode::InvalidConfig, message));
     }
-    let Some((_, value)) =
-        delta.iter().find(|(key, _)| key == MIN_ISR).filter(|_| env.image.elr_enabled())
-    else {
+    if !env.image.elr_enabled() {
+        return Ok(records);
+    }
+    let Some((_, value)) = delta.iter().find(|(key, _)| key == MIN_ISR) else {
         return Ok(records);
     };
     let is_broker = resource.kind == ConfigResource::BROKER;

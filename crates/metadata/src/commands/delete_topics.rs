@@ -50,7 +50,10 @@ impl Run for DeleteTopicsRequest {
                 Ok(topic) if is_ambiguous(&topic.name, topic.id) => {
                     let error = invalid("the request specifies the topic both by name and by ID");
                     let both = DeleteTopicState { topic_id: topic.id, ..state.clone() };
-                    responses.extend(state.name.is_some().then(|| failure(&both, &error)));
+                    // Both entries of the request get one result, which the entry with the name adds.
+                    if state.name.is_some() {
+                        responses.push(failure(&both, &error));
+                    }
                 }
                 Ok(topic) => {
                     if let Err(error) = env.charge_mutations(topic.partition_count()) {

@@ -75,17 +75,33 @@ pub(super) fn check_condition(
     Err(CommandError::new(WRONG_STATE, message))
 }
 
+/// What a request does to one setting.
+#[derive(Clone, Copy)]
+enum SettingChange<'a> {
+    Unchanged,
+    Removed,
+    Set(&'a str),
+}
+
 /// Allows the mirror settings to change only in the steps of a promotion. `condition` has been checked.
 pub(super) fn check_transition(
     delta: &[(String, Option<String>)],
     condition: Option<MirrorCondition>,
 ) -> Result<(), CommandError> {
-    let change =
-        |key: &str| delta.iter().find(|(name, _)| name == key).map(|(_, new)| new.as_deref());
-    match (condition.map(|it| it.state), change(STATE_KEY), change(SOURCE_KEY)) {
-        (_, None, None) | (Some(Promoting), Some(None), Some(None)) => Ok(()),
-        (Some(Active), Some(Some(new)), None) if new == Promoting.name() => Ok(()),
-        (Some(Promoting), Some(Some(new)), None) if new == Active.name() => Ok(()),
+    use SettingChange::{Removed, Set, Unchanged};
+    let change = |key: &str| match delta.iter().find(|(name, _)| name == key) {
+        None => Unchanged,
+        Some((_, None)) => Removed,
+        Some((_, Some(new))) => Set(new.as_str()),
+    };
+    let current_state = condition.map(|condition| condition.state);
+    match (current_state, change(STATE_KEY), change(SOURCE_KEY)) {
+        // The request leaves the mirror settings alone, or completes a promotion.
+        (_, Unchanged, Unchanged) | (Some(Promoting), Removed, Removed) => Ok(()),
+        // The request begins a promotion.
+        (Some(Active), Set(new), Unchanged) if new == Promoting.name() => Ok(()),
+        // The request cancels a promotion.
+        (Some(Promoting), Set(new), Unchanged) if new == Active.name() => Ok(()),
         _ => Err(invalid_config(format!(
             "only a promotion changes {STATE_KEY} and {SOURCE_KEY}; create a mirror topic with \
              `ottla mirror run`, and make it writable with `ottla mirror promote`"

@@ -68,15 +68,15 @@ impl Run for UpdateFeaturesRequest {
             error_message: None,
             ..Default::default()
         };
+        let results = if rejection.is_none() {
+            self.feature_updates.iter().map(result).collect()
+        } else {
+            Vec::new()
+        };
         let response = UpdateFeaturesResponse {
             error_code: rejection.as_ref().map_or(0, |error| error.code.code()),
             error_message: rejection.as_ref().and_then(CommandError::text),
-            results: self
-                .feature_updates
-                .iter()
-                .filter(|_| rejection.is_none())
-                .map(result)
-                .collect(),
+            results,
             ..Default::default()
         };
         (records, response)
@@ -130,7 +130,9 @@ fn apply(
         ));
     }
     let format_change = FORMAT_CHANGES.into_iter().rfind(|at| level < *at && *at <= current);
-    if let Some(at) = format_change.filter(|_| name == METADATA_VERSION) {
+    if name == METADATA_VERSION
+        && let Some(at) = format_change
+    {
         return invalid(format!(
             "metadata.version {current} cannot be downgraded to {level}: metadata would be lost \
              below level {at}"
