@@ -141,7 +141,8 @@ impl GroupCoordinatorShard {
         while let Some(id) = self.group_after(from.as_ref()) {
             self.sweep_group(&id, now, &mut out.records);
             if out.records.len() >= SWEEP_RECORDS_MAX {
-                (self.sweep_from, pause) = (from, 0);
+                self.sweep_from = from;
+                pause = 0;
                 out.undo = Some(GroupUndo(Undo::Expiration(id)));
                 break;
             }
@@ -191,24 +192,8 @@ impl GroupCoordinatorShard {
 
     /// Whether a committed offset has expired, given that the group does not subscribe to its
     /// topic.
-    ///
-    /// For an empty classic group, the retention period starts when the group became empty.
-    /// Otherwise it starts at the commit. The offsets of a non-empty classic group expire only if
-    /// the group is stable and its subscriptions are known.
     fn is_expired(&self, classic: Option<&ClassicGroup>, committed: &Committed, now: Now) -> bool {
-        let since = match classic.map(|group| (group, &group.protocol_type, group.state)) {
-            None | Some((_, None, _)) => committed.commit_timestamp,
-            Some((group, Some(_), GroupState::Empty)) if group.state_since.0 >= 0 => {
-                group.state_since.0
-            }
-            Some((_, Some(_), GroupState::Empty)) => committed.commit_timestamp,
-            Some((group, Some(_), GroupState::Stable))
-                if group.is_consumer_group() && group.knows_subscription() =>
-            {
-                committed.commit_timestamp
-            }
-            Some(_) => return false,
-        };
+        let Some(since) = retention_start(classic, committed) else { return false };
         if committed.expire_timestamp != -1 {
             now.wall.0 >= committed.expire_timestamp
         } else {
@@ -217,8 +202,30 @@ impl GroupCoordinatorShard {
     }
 }
 
+/// Returns the time at which an offset's retention period starts; `None` if it cannot expire now.
+///
+/// For an empty classic group, the retention period starts when the group became empty. Otherwise
+/// it starts at the commit. The offsets of a non-empty classic group expire only if the group is
+/// stable and its subscriptions are known.
+fn retention_start(classic: Option<&ClassicGroup>, committed: &Committed) -> Option<i64> {
+    let committed_at = committed.commit_timestamp;
+    let Some(group) = classic else { return Some(committed_at) };
+    let only_stores_offsets = group.protocol_type.is_none();
+    if only_stores_offsets {
+        return Some(committed_at);
+    }
+    if group.state == GroupState::Empty {
+        let empty_since = group.state_since.0;
+        return Some(if empty_since >= 0 { empty_since } else { committed_at });
+    }
+    let has_known_subscriptions = group.state == GroupState::Stable
+        && group.is_consumer_group()
+        && group.knows_subscription();
+    if has_known_subscriptions { Some(committed_at) } else { None }
+}
+
 fn described(group: &ClassicGroup) -> DescribedGroup {
-    let protocol = group.protocol.clone().filter(|_| group.is(GroupState::Stable));
+    let protocol = if group.is(GroupState::Stable) { group.protocol.clone() } else { None };
     let members = group.members.iter().map(|(id, member)| {
         let mut described = DescribedGroupMember {
             member_id: id.clone(),

@@ -59,7 +59,7 @@ impl Committer<'_> {
     /// streams protocol cannot commit with those versions.
     pub(crate) fn check_epoch_version(&self) -> Result<(), ErrorCode> {
         let has_epoch = self.transactional || self.api_version >= MEMBER_EPOCH_FROM;
-        has_epoch.then_some(()).ok_or(ErrorCode::UnsupportedVersion)
+        if has_epoch { Ok(()) } else { Err(ErrorCode::UnsupportedVersion) }
     }
 
     /// Whether the commit is transactional and has no member id or generation, as before KIP-447.
@@ -402,8 +402,10 @@ fn check_committer(group: &ClassicGroup, committer: &Committer<'_>) -> Result<()
     if committer.generation < 0 && empty {
         return Ok(());
     }
-    if committer.generation >= 0 || !committer.member_id.is_empty() || committer.instance.is_some()
-    {
+    let claims_membership = committer.generation >= 0
+        || !committer.member_id.is_empty()
+        || committer.instance.is_some();
+    if claims_membership {
         group.check_member(committer.member_id, committer.instance)?;
         if committer.generation != group.generation {
             return Err(ErrorCode::IllegalGeneration);

@@ -58,7 +58,8 @@ impl GroupEpochs {
     /// assignment.
     pub(crate) fn is_assignment_due(self, epoch: i32, now: Now, interval_ms: i32) -> bool {
         let elapsed_ms = now.wall.0.saturating_sub(self.assigned_at);
-        epoch > self.assignment && !(0..i64::from(interval_ms)).contains(&elapsed_ms)
+        let is_within_interval = (0..i64::from(interval_ms)).contains(&elapsed_ms);
+        epoch > self.assignment && !is_within_interval
     }
 }
 
@@ -111,15 +112,25 @@ impl Sender<'_> {
         rack_id: Option<&str>,
         needs_member_id: bool,
     ) -> Result<(), Rejection> {
-        Err(Rejection::invalid(match self.epoch {
-            _ if self.group_id.is_empty() => "GroupId can't be empty.",
-            _ if self.member_id.is_empty() && needs_member_id => "MemberId can't be empty.",
-            _ if self.instance_id.is_some_and(|id| id.is_empty()) => "InstanceId can't be empty.",
-            _ if rack_id == Some("") => "RackId can't be empty.",
-            STATIC_LEAVE_EPOCH if self.instance_id.is_none() => "InstanceId can't be null.",
-            ..STATIC_LEAVE_EPOCH => "MemberEpoch is invalid.",
-            _ => return Ok(()),
-        }))
+        if self.group_id.is_empty() {
+            return Err(Rejection::invalid("GroupId can't be empty."));
+        }
+        if self.member_id.is_empty() && needs_member_id {
+            return Err(Rejection::invalid("MemberId can't be empty."));
+        }
+        if self.instance_id.is_some_and(|id| id.is_empty()) {
+            return Err(Rejection::invalid("InstanceId can't be empty."));
+        }
+        if rack_id == Some("") {
+            return Err(Rejection::invalid("RackId can't be empty."));
+        }
+        if self.epoch == STATIC_LEAVE_EPOCH && self.instance_id.is_none() {
+            return Err(Rejection::invalid("InstanceId can't be null."));
+        }
+        if self.epoch < STATIC_LEAVE_EPOCH {
+            return Err(Rejection::invalid("MemberEpoch is invalid."));
+        }
+        Ok(())
     }
 }
 
@@ -321,7 +332,7 @@ pub(crate) trait Membership {
         };
         let was_assigned = |since: Option<i32>| since.is_some_and(|since| since <= epoch);
         let is_valid = epoch == current || (epoch < current && assignment_epochs.all(was_assigned));
-        is_valid.then_some(()).ok_or(stale)
+        if is_valid { Ok(()) } else { Err(stale) }
     }
 
     /// Validates a member's OffsetFetch, which requires the current member epoch.
@@ -344,10 +355,12 @@ pub(crate) trait Membership {
         now: Now,
     ) {
         let timer = Timer::Revocation { group: group_id.clone(), member: member_id.clone() };
-        let revoking = self.progress(member_id).filter(|m| m.state == MemberState::Unrevoked);
-        match revoking.and_then(|_| self.rebalance_timeout_ms(member_id)) {
-            Some(millis) => timers.set(timer, now.monotonic.plus_millis(millis.into())),
-            None => timers.cancel(timer),
+        let is_revoking =
+            self.progress(member_id).is_some_and(|member| member.state == MemberState::Unrevoked);
+        if is_revoking && let Some(millis) = self.rebalance_timeout_ms(member_id) {
+            timers.set(timer, now.monotonic.plus_millis(millis.into()));
+        } else {
+            timers.cancel(timer);
         }
     }
 

@@ -138,22 +138,24 @@ impl GroupCoordinatorShard {
     ) -> Result<(), ErrorCode> {
         let keeps_any = !update.initialized.is_empty() || !update.deleting.is_empty();
         let deletes_any = !update.deleting.is_empty() || !update.deleted.is_empty();
-        if let Some(group) = self.shares.get_mut(id).filter(|_| deletes_any) {
+        let only_confirms_deletion = deletes_any && !keeps_any;
+        let only_initializes = keeps_any && !deletes_any;
+        if deletes_any && let Some(group) = self.shares.get_mut(id) {
             group.confirmed.clear();
         }
         let fresh = ShareGroup::default();
         let group = match self.shares.get(id) {
             // If a member has joined since the state was deleted, its heartbeat initializes it again.
-            Some(group) if !group.is_empty() && (!deletes_any || keeps_any) => {
+            Some(group) if !group.is_empty() && !only_confirms_deletion => {
                 return Err(ErrorCode::NonEmptyGroup);
             }
             Some(group) => group,
             None if self.has_non_share_group(id) => return Err(ErrorCode::GroupIdNotFound),
-            None if !keeps_any || deletes_any => return Ok(()),
+            None if !only_initializes => return Ok(()),
             None => &fresh,
         };
-        let (mut initializing, mut initialized) =
-            (group.initializing.clone(), group.initialized.clone());
+        let mut initializing = group.initializing.clone();
+        let mut initialized = group.initialized.clone();
         for key in update.initialized.iter().chain(&update.deleting).chain(&update.deleted) {
             for partitions in [&mut initializing, &mut initialized] {
                 if let Some(of_topic) = partitions.get_mut(&key.topic_id) {
