@@ -336,10 +336,10 @@ impl TransactionCoordinatorShard {
         }
         let wanted = entry.txn.partitions.iter().flat_map(flatten);
         let progress = PendingMarkers::new(markers_id, wanted);
-        let (done, at) = (progress.is_done(), self.now);
+        let is_done = progress.is_done();
         entry.markers = Some(progress);
         self.prepared += 1;
-        if let Some(now) = at.filter(|_| done) {
+        if is_done && let Some(now) = self.now {
             self.timers.set(Timer::Markers(detach(id)), now.monotonic);
         }
     }

@@ -113,6 +113,14 @@ pub(crate) struct Add<'a> {
     pub(crate) now: Timestamp,
 }
 
+/// The result of a transaction that has been committed or aborted.
+#[derive(Debug, Clone, Copy)]
+struct Decision {
+    is_commit: bool,
+    /// Whether all markers are written.
+    is_complete: bool,
+}
+
 impl Transaction {
     /// Returns the state of a new transactional id: Empty, at epoch 0.
     pub(crate) fn new(producer_id: ProducerId, timeout_ms: i32, now: Timestamp) -> Self {
@@ -232,7 +240,7 @@ impl Transaction {
         if ongoing && add.partitions.iter().all(|partition| self.contains(partition)) {
             return Ok(None);
         }
-        let mut partitions = self.partitions.clone().filter(|_| ongoing).unwrap_or_default();
+        let mut partitions = self.ongoing_partitions();
         for TopicPartition { topic, partition } in add.partitions {
             insert(&mut partitions, topic, *partition);
         }
@@ -273,12 +281,13 @@ impl Transaction {
         if self.state == TransactionState::Ongoing {
             return Ok(EndOutcome::Prepared(self.prepare(end.commit, end.now)));
         }
-        match self.result() {
-            Some((commit, complete)) if commit == end.commit || !complete => {
-                retry_outcome(complete)
-            }
-            _ => Err(ErrorCode::InvalidTxnState.into()),
+        let Some(decision) = self.decision() else {
+            return Err(ErrorCode::InvalidTxnState.into());
+        };
+        if decision.is_complete && decision.is_commit != end.commit {
+            return Err(ErrorCode::InvalidTxnState.into());
         }
+        retry_outcome(decision.is_complete)
     }
 
     /// Applies an EndTxn request that bumps the producer epoch (KIP-890).
@@ -303,19 +312,17 @@ impl Transaction {
         }
         let is_retry =
             rotated || (bumped && end.epoch <= LAST_EPOCH && next(end.epoch) == self.epoch);
-        if let Some((commit, complete)) = self.result().filter(|_| is_retry) {
-            let same = commit == end.commit;
-            if same && self.epoch > LAST_EPOCH {
+        if is_retry && let Some(decision) = self.decision() {
+            if decision.is_commit != end.commit {
+                return Err(ErrorCode::InvalidTxnState.into());
+            }
+            if self.epoch > LAST_EPOCH {
                 // The abort of a timed-out transaction bumped the epoch to `i16::MAX`. Clients
                 // cannot use that epoch, so switch to a new producer id.
-                let next = self.prepare_bumped(commit, end.spare, end.now)?;
+                let next = self.prepare_bumped(decision.is_commit, end.spare, end.now)?;
                 return Ok(EndOutcome::Prepared(Self { last_epoch: end.epoch, ..next }));
             }
-            return if same {
-                retry_outcome(complete)
-            } else {
-                Err(ErrorCode::InvalidTxnState.into())
-            };
+            return retry_outcome(decision.is_complete);
         }
         if end.epoch != self.epoch || end.epoch > LAST_EPOCH {
             return Err(ErrorCode::ProducerFenced.into());
@@ -360,14 +367,31 @@ impl Transaction {
         }
     }
 
-    /// Returns `(is_commit, is_complete)` for the latest transaction; `None` if it is undecided.
-    fn result(&self) -> Option<(bool, bool)> {
+    /// Returns the result of the latest transaction; `None` if it is undecided.
+    fn decision(&self) -> Option<Decision> {
         match self.state {
-            TransactionState::PrepareCommit => Some((true, false)),
-            TransactionState::PrepareAbort => Some((false, false)),
-            TransactionState::CompleteCommit => Some((true, true)),
-            TransactionState::CompleteAbort => Some((false, true)),
+            TransactionState::PrepareCommit => {
+                Some(Decision { is_commit: true, is_complete: false })
+            }
+            TransactionState::PrepareAbort => {
+                Some(Decision { is_commit: false, is_complete: false })
+            }
+            TransactionState::CompleteCommit => {
+                Some(Decision { is_commit: true, is_complete: true })
+            }
+            TransactionState::CompleteAbort => {
+                Some(Decision { is_commit: false, is_complete: true })
+            }
             _ => None,
+        }
+    }
+
+    /// Returns the partitions of the ongoing transaction; none if no transaction is ongoing.
+    fn ongoing_partitions(&self) -> Partitions {
+        if self.state == TransactionState::Ongoing {
+            self.partitions.clone().unwrap_or_default()
+        } else {
+            Partitions::new()
         }
     }
 
@@ -409,11 +433,7 @@ impl Transaction {
             next_producer_id,
             epoch: next(self.epoch),
             last_epoch: self.epoch,
-            partitions: self
-                .partitions
-                .clone()
-                .filter(|_| !empty)
-                .or_else(|| Some(Partitions::new())),
+            partitions: Some(self.ongoing_partitions()),
             started: if empty { now } else { self.started },
             client_version: KIP_890,
             ..self.prepare(commit, now)
