@@ -120,7 +120,8 @@ impl GroupCoordinatorShard {
     }
 
     fn after_streams_heartbeat(&mut self, request: &Request, outcome: &Outcome, now: Now) {
-        let (group, member) = (detach(&request.group_id), detach(&request.member_id));
+        let group = detach(&request.group_id);
+        let member = detach(&request.member_id);
         if let Some(millis) = outcome.session_ms {
             self.timers.renew_session(&group, &member, millis.into(), now);
         }
@@ -128,17 +129,7 @@ impl GroupCoordinatorShard {
             let at = now.monotonic.plus_millis(millis.into());
             self.timers.set_if_absent(Timer::InitialRebalanceDelay(group.clone()), at);
         }
-        let reported = (request.task_offsets.as_deref(), request.task_end_offsets.as_deref());
-        self.joining_offsets = (request.member_epoch >= JOIN_EPOCH && reported != (None, None))
-            .then(|| {
-                let known =
-                    self.streams.get(&group).and_then(|known| known.transient.offsets.get(&member));
-                let known = known.cloned().unwrap_or_default();
-                TaskOffsets {
-                    positions: reported.0.map_or(known.positions, detach_offsets),
-                    ends: reported.1.map_or(known.ends, detach_offsets),
-                }
-            });
+        self.joining_offsets = self.reported_offsets(request);
         if let Some(known) = self.streams.get_mut(&group) {
             if let Some(configured) = &outcome.configured {
                 known.transient.refreshed = Some((self.topics.version(), Arc::clone(configured)));
@@ -153,6 +144,24 @@ impl GroupCoordinatorShard {
                 known.transient.offsets.insert(member, offsets);
             }
         }
+    }
+
+    /// Returns the sender's task offsets with the heartbeat applied; `None` if the sender leaves or
+    /// reports no offsets.
+    fn reported_offsets(&self, request: &Request) -> Option<TaskOffsets> {
+        let is_leaving = request.member_epoch < JOIN_EPOCH;
+        let positions = request.task_offsets.as_deref();
+        let ends = request.task_end_offsets.as_deref();
+        if is_leaving || (positions.is_none() && ends.is_none()) {
+            return None;
+        }
+        let group = self.streams.get(&request.group_id);
+        let known = group.and_then(|group| group.transient.offsets.get(&request.member_id));
+        let known = known.cloned().unwrap_or_default();
+        Some(TaskOffsets {
+            positions: positions.map_or(known.positions, detach_offsets),
+            ends: ends.map_or(known.ends, detach_offsets),
+        })
     }
 
     fn try_streams_heartbeat(
@@ -318,7 +327,8 @@ impl GroupCoordinatorShard {
         for (id, group) in &self.streams {
             let settings = self.config.streams.of(&image, id);
             group.schedule_timeouts(id, settings.times.session_ms, &mut self.timers, now);
-            if group.state() == "Assigning" {
+            let is_topology_ready = group.validated >= 0;
+            if is_topology_ready && !group.is_empty() && group.epochs.is_assigning() {
                 self.timers.set(Timer::InitialRebalanceDelay(id.clone()), now.monotonic);
             }
         }
@@ -340,9 +350,11 @@ fn updated_member(request: &Request, before: Option<&Member>, ctx: &CommandConte
     if let Some(topology) = &request.topology {
         // Only a joining member sends a topology. In a join, an omitted endpoint means "no
         // endpoint" rather than "unchanged", so clear the stored endpoint.
-        (member.topology_epoch, member.user_endpoint) = (topology.epoch, None);
+        member.topology_epoch = topology.epoch;
+        member.user_endpoint = None;
     }
-    (member.client_id, member.client_host) = (ctx.client_id.clone(), ctx.client_host.clone());
+    member.client_id = ctx.client_id.clone();
+    member.client_host = ctx.client_host.clone();
     member.instance_id = request.instance_id.clone().or(member.instance_id);
     member.rack_id = request.rack_id.clone().or(member.rack_id);
     if request.rebalance_timeout_ms != -1 {
@@ -391,12 +403,7 @@ impl StreamsGroup {
     ) {
         to.extend(records::member_tombstones(group_id, member_id));
         let epoch = self.epochs.bumped();
-        to.push(records::group(
-            group_id,
-            epoch,
-            (self.metadata_hash, self.validated),
-            self.standbys,
-        ));
+        to.push(records::group(group_id, epoch, self.metadata_hash, self.validated, self.standbys));
         if self.members.len() == 1 {
             to.push(records::targets(group_id, epoch, 0));
         }
@@ -472,25 +479,13 @@ impl Heartbeat<'_> {
         let before = self.stored_id.and_then(|id| group.members.get(id));
         let hash = self.metadata_hash();
         let validated = if configured.is_ready() { self.topology.epoch } else { -1 };
-        // A static member that restarts with another client id or endpoint causes no rebalance.
-        let is_changed = before.is_none_or(|before| match request.instance_id {
-            None => before != *member,
-            Some(_) => {
-                (&before.rack_id, &before.process_id, &before.client_tags, before.topology_epoch)
-                    != (
-                        &member.rack_id,
-                        &member.process_id,
-                        &member.client_tags,
-                        member.topology_epoch,
-                    )
-            }
-        });
+        let is_changed = before.is_none_or(|before| self.changes_member(before));
         let standbys_changed = group.standbys != Some(settings.standbys);
         let mut epoch = group.epochs.group;
-        let is_outdated = (hash, validated) != (group.metadata_hash, group.validated);
+        let is_outdated = hash != group.metadata_hash || validated != group.validated;
         if is_changed || standbys_changed || is_outdated {
             epoch = group.epochs.bumped();
-            to.push(records::group(group_id, epoch, (hash, validated), Some(settings.standbys)));
+            to.push(records::group(group_id, epoch, hash, validated, Some(settings.standbys)));
         }
         let is_first = group.members.is_empty() && settings.initial_delay_ms > 0;
         let is_due = group.epochs.is_assignment_due(epoch, self.now, settings.times.assignment_ms);
@@ -522,9 +517,10 @@ impl Heartbeat<'_> {
         let sends_assignment = request.member_epoch == JOIN_EPOCH
             || has_other_tasks
             || may_have_missed(request, &from);
-        let endpoints_changed = before.and_then(|before| before.user_endpoint.as_ref())
-            != member.user_endpoint.as_ref()
-            || (member.user_endpoint.is_some() && has_other_tasks);
+        let endpoint_before = before.and_then(|before| before.user_endpoint.as_ref());
+        let endpoint = member.user_endpoint.as_ref();
+        let endpoints_changed =
+            endpoint_before != endpoint || (endpoint.is_some() && has_other_tasks);
         let mut response =
             self.response(&configured, &current, sends_assignment, epoch > assignment_epoch);
         self.add_endpoints(&mut response, &configured, &current.assigned, endpoints_changed);
@@ -536,6 +532,19 @@ impl Heartbeat<'_> {
             configured: Some(configured),
             endpoints_changed,
         }
+    }
+
+    /// Whether the heartbeat changes the member in a way that requires a rebalance. A static member
+    /// that restarts with another client id or endpoint causes none.
+    fn changes_member(&self, before: &Member) -> bool {
+        let member = self.member;
+        if self.request.instance_id.is_none() {
+            return before != member;
+        }
+        before.rack_id != member.rack_id
+            || before.process_id != member.process_id
+            || before.client_tags != member.client_tags
+            || before.topology_epoch != member.topology_epoch
     }
 
     /// Returns the assignment from which the sender reconciles, given its stored one.
@@ -699,12 +708,12 @@ impl Heartbeat<'_> {
     fn is_free(&self, id: &ByteString, partition: i32, target: &Assignment) -> bool {
         let runs = |tasks: &Assignment| tasks.runs(id, partition);
         let is_active = runs(target);
-        self.group.holders(id, partition).filter(|(other, _)| Some(*other) != self.stored_id).all(
-            |(other, has)| {
-                let is_run = is_active && (runs(&has.assigned) || runs(&has.revoking));
-                !(is_run || self.shares_process(other))
-            },
-        )
+        let mut others =
+            self.group.holders(id, partition).filter(|(other, _)| Some(*other) != self.stored_id);
+        others.all(|(other, held)| {
+            let would_run_twice = is_active && (runs(&held.assigned) || runs(&held.revoking));
+            !would_run_twice && !self.shares_process(other)
+        })
     }
 
     fn has_endpoints(&self) -> bool {

@@ -92,7 +92,8 @@ pub(crate) fn change(
 pub(crate) fn group(
     id: &ByteString,
     epoch: i32,
-    (metadata_hash, validated_topology_epoch): (i64, i32),
+    metadata_hash: i64,
+    validated_topology_epoch: i32,
     standbys: Option<usize>,
 ) -> LogRecord {
     let config = |count: usize| LastAssignmentConfig {
