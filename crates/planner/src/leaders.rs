@@ -53,10 +53,15 @@ fn successors<'d>(
 fn hand_over(draft: &mut Draft<'_>, item: Item<'_>, receivers: &BTreeSet<i32>) -> bool {
     let Some(leader) = preferred(draft, item) else { return false };
     let load = |id: i32| (draft.topic_leaders(id, item), draft.leaders(id));
-    let (topic, all) = load(leader);
     let best = successors(draft, item, leader, receivers).min_by_key(|id| load(*id));
-    let best = best.filter(|id| (load(*id).0 + 1, load(*id).1 + 1) < (topic, all));
-    best.inspect(|id| draft.prefer(item, *id)).is_some()
+    let Some(best) = best else { return false };
+    let (in_topic, in_total) = load(best);
+    // The counts of the topic decide, and the totals break a tie.
+    let is_improvement = (in_topic + 1, in_total + 1) < load(leader);
+    if is_improvement {
+        draft.prefer(item, best);
+    }
+    is_improvement
 }
 
 /// Relieves brokers through others with which they share partitions. Returns whether anything changed.
