@@ -6,7 +6,7 @@ use ottla_tiered::restore::{Chain, TopicRecord, TopicStatus};
 
 use super::Restore;
 use super::plan::Plan;
-use super::report::TopicReport;
+use super::report::{Problem, TopicReport};
 use crate::failure::Outcome;
 use crate::shared::messages::list;
 use crate::shared::store::unknown::Unknown;
@@ -25,7 +25,8 @@ pub(super) async fn check(
     for (unknown, finding, remedy) in findings {
         let Some(finding) = finding else { continue };
         let finding = format_args!("topic {}: {finding}", plan.source.name);
-        report.problems.extend(restore.args.accepted.problem(unknown, finding, remedy));
+        let problem = restore.args.accepted.problem(unknown, finding, remedy);
+        report.problems.extend(problem.map(Problem::MissingEvidence));
     }
     Ok(())
 }
@@ -52,13 +53,14 @@ fn catalog_gap(restore: &Restore<'_>, plan: &Plan<'_>) -> Option<String> {
         .then(|| format!("the catalog is missing or outdated for partition(s) {unknown}, {EFFECT}"))
 }
 
-/// Every cluster that describes the topic is fenced, and not by an earlier run of this command.
+/// Reports a topic if every cluster that describes it is fenced, and not by an earlier run of this command.
 fn hidden_owner(restore: &Restore<'_>, plan: &Plan<'_>) -> Option<String> {
     let source = &plan.source;
     let own = restore.metadata.topic_id.to_string();
     // Releases before 0.2.2 do not record their takeovers.
     let is_own_takeover = source.takeover().map_or(plan.is_resumed(), |it| it.successor == own);
-    (source.describer().is_some() && source.owner().is_none() && !is_own_takeover).then(|| {
+    let are_all_fenced = source.describer().is_some() && source.owner().is_none();
+    (are_all_fenced && !is_own_takeover).then(|| {
         "a cluster has taken it over and written no catalog here, so that cluster may have later \
          records, and may not be fenced"
             .to_owned()

@@ -20,12 +20,16 @@ pub(super) async fn run(
     plan: &Plan<'_>,
     report: &mut TopicReport,
 ) -> Outcome {
-    let (args, bucket, name) = (restore.args, restore.bucket, &plan.definition.name);
+    let args = restore.args;
+    let bucket = restore.bucket;
+    let name = &plan.definition.name;
     if args.take_ownership {
         ownership::try_conditions(restore, &plan.source).await?;
     }
     topics::provide_metadata(restore, cluster, plan.definition.replicas).await?;
-    if let Some(drill) = plan.existing.as_ref().filter(|_| !plan.is_resumed()) {
+    if let Some(drill) = &plan.existing
+        && !plan.is_resumed()
+    {
         topics::delete(cluster, name, drill.id).await?;
     }
     if args.take_ownership {
@@ -58,7 +62,7 @@ pub(super) async fn run(
         report.state = State::ReadOnly;
     } else if report.problems.is_empty() || args.allow_incomplete {
         if let Some(objection) = ownership::confirm(restore, cluster, plan.source.id).await? {
-            report.problems.push(format!("topic {name}: {objection}"));
+            report.problems.push(objection.of_topic(name));
             return Ok(());
         }
         ownership::allow_undo(restore)?;

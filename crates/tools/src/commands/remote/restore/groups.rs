@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::plan::Plan;
-use super::report::TopicReport;
+use super::report::{Problem, TopicReport};
 use crate::client::{Cluster, TopicPartition, is_retriable};
 use crate::failure::Outcome;
 use crate::shared::requests::until_known;
@@ -52,10 +52,10 @@ pub(super) async fn check(cluster: &mut Cluster, report: &mut TopicReport) -> Ou
         if report.groups.iter().any(|planned| planned.group == *listed.group_id)
             && !cluster.describe_any_group(&listed.group_id).await?.members.is_empty()
         {
-            report.problems.push(format!(
+            report.problems.push(Problem::Other(format!(
                 "topic {}: group {} has active members; stop them",
                 report.topic, listed.group_id
-            ));
+            )));
         }
     }
     Ok(())
@@ -67,14 +67,14 @@ pub(super) async fn commit(cluster: &mut Cluster, report: &mut TopicReport) {
     for offsets in report.groups.chunk_by_mut(|a, b| a.group == b.group) {
         let Some(group) = offsets.first().map(|first| first.group.clone()) else { continue };
         let Err(failure) = commit_group(cluster, &group, topic, offsets).await else { continue };
-        report.problems.push(format!(
+        report.problems.push(Problem::Other(format!(
             "topic {topic}: failed to restore the offsets of group {group}: {failure}"
-        ));
+        )));
         // Each further group of an unavailable coordinator would take the whole timeout.
         if is_retriable(&failure) {
-            return report
-                .problems
-                .push(format!("topic {topic}: skipped the groups that sort after {group}"));
+            let message = format!("topic {topic}: skipped the groups that sort after {group}");
+            report.problems.push(Problem::Other(message));
+            return;
         }
     }
 }
@@ -92,7 +92,8 @@ async fn commit_group(
             let partition = TopicPartition::new(topic, planned.partition);
             // A consumer that started too early may have committed the log end, which would skip records.
             if let Some(own) = own.get(&partition).filter(|own| own.offset <= planned.offset) {
-                (planned.is_kept, planned.offset) = (own.offset != planned.offset, own.offset);
+                planned.is_kept = own.offset != planned.offset;
+                planned.offset = own.offset;
             } else {
                 missing.insert(partition, planned.offset);
             }

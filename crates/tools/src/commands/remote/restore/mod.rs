@@ -34,7 +34,7 @@ use ottla_protocol::Uuid;
 use ottla_tiered::restore::TopicRecord;
 
 use self::plan::Plan;
-use self::report::{Report, State, TopicReport};
+use self::report::{Problem, Report, State, TopicReport};
 use super::metadata::MetadataTopic;
 use super::target::{Brokers, LiveTopic};
 use crate::client::Cluster;
@@ -143,8 +143,8 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             advice,
         )?;
     }
-    let mut report =
-        Report { problems: bucket.damage.clone(), is_dry_run: args.dry_run, ..Report::default() };
+    let damage = bucket.damage.iter().cloned().map(Problem::Other).collect();
+    let mut report = Report { problems: damage, is_dry_run: args.dry_run, ..Report::default() };
     let brokers = Brokers::describe(cluster, bucket).await?;
     if args.take_ownership {
         brokers.check_takeover(bucket)?;
@@ -183,15 +183,13 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     })
     .await;
     let printed = report.print(out);
-    let problems = report.all_problems();
+    let problems: Vec<_> = report.all_problems().map(ToString::to_string).collect();
     if done.is_err() {
         problems.iter().for_each(|problem| print_error(format_args!("ottla: {problem}")));
         print_error("ottla: the restore stopped; fix any error below, and run the command again");
         return done;
     }
-    let has_own_remedies = report.topics.iter().any(|topic| topic.is_rejected)
-        || problems.iter().all(|problem| problem.contains("--accept-unknown"));
-    let advice = if args.allow_incomplete || has_own_remedies {
+    let advice = if args.allow_incomplete || report.has_own_remedies() {
         "see docs/REMOTE-RESTORE.md for the remedies"
     } else {
         "fix the cause and run the command again, or add --allow-incomplete to accept a loss"
@@ -213,12 +211,15 @@ impl<'a> Restore<'a> {
         report: &mut TopicReport,
     ) -> Outcome {
         let existing = LiveTopic::by_name(cluster, &report.topic).await?;
-        let conflict = match existing.as_ref().map(|topic| (topic, topic.restore)) {
+        let existing_and_state = existing.as_ref().map(|topic| (topic, topic.restore));
+        let conflict = match existing_and_state {
+            // The name is free, or belongs to the read-only topic of an earlier restore.
             None | Some((_, Some(RestoreState::ReadOnly))) => None,
             Some((topic, _)) if topic.id != source.id => Some(format!(
                 "another topic of this name exists, with id {}; delete it, or restore with --as",
                 topic.id
             )),
+            // In the remaining cases, the cluster has the source topic itself.
             Some((topic, None)) if topic.is_tiered => {
                 return rebuild::run(self, cluster, &source, topic, report).await;
             }

@@ -14,6 +14,7 @@ use ottla_tiered::restore::{StoredSegment, StoredTopic, TopicRecord};
 use super::super::target::Brokers;
 use super::super::wait_for;
 use super::plan::Plan;
+use super::report::Problem;
 use super::{Args, Restore};
 use crate::client::Cluster;
 use crate::failure::Outcome;
@@ -48,7 +49,8 @@ impl Watch {
             let [now, then] = [topic.stored, earlier.inventory.topics.get(&topic.id)].map(|it| {
                 it.into_iter().flat_map(StoredTopic::segments).flat_map(StoredSegment::keys)
             });
-            now.ne(then)
+            let have_objects_changed = now.ne(then);
+            have_objects_changed
                 || topic
                     .owner()
                     .is_some_and(|id| later.catalog.has_changed_since(&earlier.catalog, id))
@@ -67,7 +69,9 @@ pub(super) async fn running_owner(
     restore: &mut Restore<'_>,
     plan: &Plan<'_>,
 ) -> Outcome<Option<String>> {
-    let (args, own, source) = (restore.args, restore.brokers.store_id, &plan.source);
+    let args = restore.args;
+    let own = restore.brokers.store_id;
+    let source = &plan.source;
     let is_exempt = |bucket: &Bucket, owner: Option<Uuid>| {
         let named = args.fence_running_cluster.as_deref();
         match owner {
@@ -92,7 +96,8 @@ pub(super) async fn running_owner(
     let watch = Watch::once(restore, source).await?;
     let watch = restore.watch.insert(watch);
     let owner = watch.topic(source.id).unwrap_or(*source).owner();
-    Ok((watch.running.contains(&owner) && !is_exempt(&watch.later, owner)).then(|| {
+    let is_obstacle = watch.running.contains(&owner) && !is_exempt(&watch.later, owner);
+    Ok(is_obstacle.then(|| {
         let name = owner.map_or_else(|| UNKNOWN_CLUSTER.to_owned(), |id| watch.later.catalog.name_of(id));
         format!(
             "its owner, cluster {name}, is running and has just changed its objects. For a drill, omit \
@@ -129,9 +134,12 @@ pub(super) fn claim(restore: &Restore<'_>, source: &TopicRecord<'_>) -> Outcome<
     let mut is_first = false;
     restore.bucket.update_identity(former, |identity| {
         let is_fenced = !identity.owns(source.id);
-        let found = identity.takeovers.get(&topic).filter(|_| is_fenced);
-        is_first = found.is_some_and(|it| it.successor == own.successor);
-        if is_first || is_fenced != source.owner().is_none() || found != source.takeover() {
+        let takeover = if is_fenced { identity.takeovers.get(&topic) } else { None };
+        // After a write, `update_identity` calls this closure again, which then finds the takeover.
+        is_first = takeover.is_some_and(|it| it.successor == own.successor);
+        let was_fenced = source.owner().is_none();
+        let has_changed_meanwhile = is_fenced != was_fenced || takeover != source.takeover();
+        if is_first || has_changed_meanwhile {
             return false;
         }
         identity.transferred_topics.insert(topic.clone());
@@ -157,7 +165,7 @@ pub(super) async fn confirm(
     restore: &mut Restore<'_>,
     cluster: &mut Cluster,
     topic_id: Uuid,
-) -> Outcome<Option<String>> {
+) -> Outcome<Option<Problem>> {
     let (bucket, brokers) = (restore.bucket, &restore.brokers);
     if brokers.store_id.is_none() && brokers.without_delay.is_none() {
         let established = wait_for(cluster, brokers.patience, async |cluster| {
@@ -168,8 +176,8 @@ pub(super) async fn confirm(
             let finding = format_args!("another takeover may not fence this cluster: {failure}");
             restore.args.accepted.problem(Unknown::Identity, finding, "then repeat the command")
         });
-        if problem.is_some() {
-            return Ok(problem);
+        if let Some(message) = problem {
+            return Ok(Some(Problem::MissingEvidence(message)));
         }
     }
     let mut is_owner = true;
@@ -179,7 +187,7 @@ pub(super) async fn confirm(
             false
         })?;
     }
-    Ok((!is_owner).then(|| LOST_RACE.to_owned()))
+    Ok((!is_owner).then(|| Problem::Other(LOST_RACE.to_owned())))
 }
 
 /// Returns this cluster's store id, which its brokers may have established since the command began.
@@ -188,15 +196,17 @@ async fn fence_others(
     cluster: &mut Cluster,
     topic_id: Uuid,
 ) -> Outcome<Option<Uuid>> {
-    let (bucket, mut others) = (restore.bucket, restore.bucket.store_ids()?);
+    let bucket = restore.bucket;
+    let mut others = bucket.store_ids()?;
     if restore.brokers.store_id.is_none() {
         restore.brokers.store_id = Brokers::describe(cluster, bucket).await?.store_id;
     }
     let own = restore.brokers.store_id;
-    // Until then, an identity without a catalog may be their proposal, also from an interrupted run.
+    // While this cluster has no store id, an identity without a catalog may be the proposal of its brokers, also
+    // from an interrupted run.
     let catalogs = bucket.inventory.cluster_objects.iter().filter(|it| !it.key.ends_with(IDENTITY));
-    let is_old = |id: &Uuid| catalogs.clone().any(|it| it.store_id == *id);
-    others.retain(|id| own.map_or_else(|| is_old(id), |own| own != *id));
+    let has_catalog = |id: &Uuid| catalogs.clone().any(|it| it.store_id == *id);
+    others.retain(|id| own.map_or_else(|| has_catalog(id), |own| own != *id));
     for id in others {
         bucket.update_identity(id, |it| it.transferred_topics.insert(topic_id.to_string()))?;
     }

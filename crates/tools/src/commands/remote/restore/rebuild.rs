@@ -4,7 +4,7 @@ use ottla_tiered::restore::{LivePartition, TargetTopic, TopicRecord};
 
 use super::super::served;
 use super::super::target::LiveTopic;
-use super::report::{PartitionReport, State, TopicReport};
+use super::report::{PartitionReport, Problem, State, TopicReport};
 use super::{Args, Restore, history, ownership, topics, undo};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
@@ -66,14 +66,16 @@ pub(super) async fn run(
             restore.metadata.append(cluster, events).await?;
         }
     }
-    let stored =
+    let last_stored =
         bucket.inventory.topics.get(&topic.id).and_then(|it| it.partitions.keys().next_back());
-    report.problems.extend(stored.filter(|index| **index >= topic.partitions).map(|index| {
-        format!(
+    if let Some(&index) = last_stored
+        && index >= topic.partitions
+    {
+        report.problems.push(Problem::Other(format!(
             "topic {} lacks partition {index}, which has segments; read them with --as",
             topic.name
-        )
-    }));
+        )));
+    }
     let has_segments = report.partitions.iter().any(|partition| partition.segments > 0);
     report.state = if !has_segments && report.is_rejected {
         State::Skipped
@@ -89,7 +91,10 @@ pub(super) async fn run(
 
 fn report_ignored_options(args: &Args, topic: &LiveTopic, report: &mut TopicReport) {
     if let Some(wanted) = args.partitions.filter(|count| *count != topic.partitions) {
-        report.problems.push(format!("topic {} already has {} partition(s), not {wanted}; add partitions with `ottla topic alter`", topic.name, topic.partitions));
+        report.problems.push(Problem::Other(format!(
+            "topic {} already has {} partition(s), not {wanted}; add partitions with `ottla topic alter`",
+            topic.name, topic.partitions
+        )));
     }
     if args.replication_factor.is_some() || !args.topic_configs.is_empty() {
         report.notes.push(format!("topic {} exists, so --replication-factor and --topic-config do not apply; use `ottla topic alter`", topic.name));

@@ -1,6 +1,6 @@
 //! The result of a restore, as text and as JSON.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::ops::Range;
 
 use ottla_protocol::Uuid;
@@ -23,7 +23,7 @@ pub(super) struct Report {
     /// The deleted, compacted and untiered topics.
     pub(super) skipped: Vec<String>,
     /// The problems that belong to none of `topics`.
-    pub(super) problems: Vec<String>,
+    pub(super) problems: Vec<Problem>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -40,7 +40,18 @@ pub(super) struct TopicReport {
     #[serde(skip)]
     pub(super) is_rejected: bool,
     pub(super) notes: Vec<String>,
-    pub(super) problems: Vec<String>,
+    pub(super) problems: Vec<Problem>,
+}
+
+/// A reason for which the command fails. The JSON output has only its message.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub(super) enum Problem {
+    /// Evidence is missing, and the message names the value of `--accept-unknown` that does without it.
+    MissingEvidence(String),
+    /// A topic is skipped; see [`TopicReport::reject`].
+    Rejection(String),
+    Other(String),
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
@@ -75,13 +86,35 @@ pub(super) struct AbortedTransaction {
     first_offset: i64,
 }
 
+impl Problem {
+    /// Starts the message with the topic's name.
+    pub(super) fn of_topic(mut self, name: &str) -> Self {
+        let (Self::MissingEvidence(message) | Self::Rejection(message) | Self::Other(message)) =
+            &mut self;
+        *message = format!("topic {name}: {message}");
+        self
+    }
+}
+
+impl Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::MissingEvidence(message) | Self::Rejection(message) | Self::Other(message)) =
+            self;
+        f.write_str(message)
+    }
+}
+
 impl Report {
-    pub(super) fn all_problems(&self) -> Vec<String> {
-        self.problems
-            .iter()
-            .chain(self.topics.iter().flat_map(|topic| &topic.problems))
-            .cloned()
-            .collect()
+    pub(super) fn all_problems(&self) -> impl Iterator<Item = &Problem> {
+        self.problems.iter().chain(self.topics.iter().flat_map(|topic| &topic.problems))
+    }
+
+    /// Whether the problems need other remedies than `--allow-incomplete`.
+    pub(super) fn has_own_remedies(&self) -> bool {
+        let has_rejected_topic = self.topics.iter().any(|topic| topic.is_rejected);
+        let lacks_only_evidence =
+            self.all_problems().all(|problem| matches!(problem, Problem::MissingEvidence(_)));
+        has_rejected_topic || lacks_only_evidence
     }
 
     pub(super) fn print(&self, out: &mut Out) -> Outcome {
@@ -144,13 +177,14 @@ impl TopicReport {
 
     /// Records why the topic is skipped.
     pub(super) fn reject(&mut self, cause: impl Display) {
-        self.problems.push(format!("topic {}: {cause}", self.topic));
-        (self.state, self.is_rejected) = (State::Skipped, true);
+        self.problems.push(Problem::Rejection(cause.to_string()).of_topic(&self.topic));
+        self.state = State::Skipped;
+        self.is_rejected = true;
     }
 
     pub(super) fn add_findings(&mut self, index: i32, findings: Findings) {
         let named = |message| format!("{}-{index}: {message}", self.topic);
-        self.problems.extend(findings.damage.into_iter().map(named));
+        self.problems.extend(findings.damage.into_iter().map(named).map(Problem::Other));
         self.notes.extend(findings.notes.into_iter().map(named));
     }
 
@@ -172,7 +206,8 @@ impl TopicReport {
     }
 
     fn lines(&self) -> Vec<String> {
-        let (topic, mut lines) = (&self.topic, self.notes.clone());
+        let topic = &self.topic;
+        let mut lines = self.notes.clone();
         if matches!(self.state, State::Skipped | State::Unfinished) {
             return lines;
         }
@@ -200,5 +235,26 @@ impl TopicReport {
                 .map(|command| format!("topic {topic}: to confirm its retention, run `{command}`")),
         );
         lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_type_of_a_problem_selects_the_advice_and_is_not_printed() {
+        let problem = Problem::MissingEvidence("no catalog".to_owned()).of_topic("orders");
+        assert_eq!(json!(problem), json!("topic orders: no catalog"));
+        let mut report = Report { problems: vec![problem], ..Report::default() };
+        assert!(report.has_own_remedies());
+
+        report.problems.push(Problem::Other("group --accept-unknown is active".to_owned()));
+        assert!(!report.has_own_remedies());
+
+        let mut topic = TopicReport::new("orders", Uuid::ZERO);
+        topic.reject("it exists");
+        report.topics.push(topic);
+        assert!(report.has_own_remedies());
     }
 }

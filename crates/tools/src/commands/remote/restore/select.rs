@@ -9,7 +9,7 @@ use ottla_tiered::restore::{Catalog, StoredTopic, TopicRecord, TopicStatus};
 use super::super::target::{Brokers, LiveTopic};
 use super::Args;
 use super::history::Choice;
-use super::report::Report;
+use super::report::{Problem, Report};
 use crate::client::Cluster;
 use crate::failure::{Failure, Outcome, failed};
 use crate::shared::messages::list;
@@ -33,18 +33,34 @@ impl Existing {
         let all: BTreeSet<_> = cluster.all_topics().await?.iter().map(|it| it.topic_id).collect();
         let mut required = BTreeSet::new();
         for topic in named_topics(args, bucket).iter().filter(|it| all.contains(&it.id)) {
-            // A former owner may have deleted a topic whose restore is pending here, and a new one may have
-            // disabled its tiering. The cluster's own catalog may be outdated.
-            if topic.status != TopicStatus::Untiered
-                || brokers.store_id.is_some_and(|id| bucket.catalog.has_transferred(id, topic.id))
-                || (topic.stored.is_some()
-                    && LiveTopic::by_id(cluster, topic.id).await?.is_some_and(|it| it.is_tiered))
-            {
+            if is_required(topic, cluster, bucket, brokers).await? {
                 required.insert(topic.id);
             }
         }
         Ok(Self { all, required })
     }
+}
+
+/// Whether the command works on a topic that the cluster has, whatever a catalog says about it.
+async fn is_required(
+    topic: &TopicRecord<'_>,
+    cluster: &mut Cluster,
+    bucket: &Bucket,
+    brokers: &Brokers,
+) -> Outcome<bool> {
+    // A former owner may have deleted a topic whose restore is pending here.
+    if topic.status != TopicStatus::Untiered {
+        return Ok(true);
+    }
+    // A new owner may have disabled the topic's tiering.
+    if brokers.store_id.is_some_and(|id| bucket.catalog.has_transferred(id, topic.id)) {
+        return Ok(true);
+    }
+    if topic.stored.is_none() {
+        return Ok(false);
+    }
+    // The cluster's own catalog may be outdated.
+    Ok(LiveTopic::by_id(cluster, topic.id).await?.is_some_and(|live| live.is_tiered))
 }
 
 fn named_topics<'a>(args: &Args, bucket: &'a Bucket) -> Vec<TopicRecord<'a>> {
@@ -88,38 +104,39 @@ pub(super) fn topics<'a>(
         if chosen.is_empty() {
             let own = namesakes.iter().find(|it| existing.required.contains(&it.id));
             chosen = own.map_or_else(|| TopicRecord::current(namesakes), |own| vec![*own]);
-            // Only this cluster's own tombstone proves that nobody wants the segments.
-            let left = namesakes.iter().filter(|it| {
-                it.stored.is_some()
-                    && !brokers.tombstones.contains_key(&it.id)
-                    && chosen.iter().all(|other| other.id != it.id)
-                    && (args.all || !chosen.is_empty())
+            // If a requested name has no chosen topic, the `match` below already reports all its ids.
+            let reports_namesakes = args.all || !chosen.is_empty();
+            let left_behind = namesakes.iter().filter(|topic| {
+                // Only this cluster's own tombstone proves that nobody wants the segments.
+                let may_be_wanted =
+                    topic.stored.is_some() && !brokers.tombstones.contains_key(&topic.id);
+                let is_chosen = chosen.iter().any(|other| other.id == topic.id);
+                may_be_wanted && !is_chosen && reports_namesakes
             });
-            for topic in left {
+            for topic in left_behind {
                 let remedy = format!("restore them with --topic-id {}", topic.id);
                 let finding = format_args!(
                     "topic {} {}, but the store has segments of it",
                     topic.name,
                     cause(topic)
                 );
-                report.problems.extend(args.accepted.problem(
-                    Unknown::SkippedTopics,
-                    finding,
-                    &remedy,
-                ));
+                let problem = args.accepted.problem(Unknown::SkippedTopics, finding, &remedy);
+                report.problems.extend(problem.map(Problem::MissingEvidence));
             }
         }
         match chosen.as_slice() {
             [topic] => selected.push(*topic),
-            [] if args.all => report.skipped.extend(namesakes.iter().map(excuse)),
-            [] => report.problems.extend(namesakes.iter().map(excuse)),
+            [] if args.all => report.skipped.extend(namesakes.iter().map(describe_skipped)),
+            [] => {
+                report.problems.extend(namesakes.iter().map(describe_skipped).map(Problem::Other))
+            }
             [first, ..] => {
                 let ids: Vec<_> = chosen.iter().map(|topic| topic.id.to_string()).collect();
-                report.problems.push(format!(
+                report.problems.push(Problem::Other(format!(
                     "topic {} has the ids {}; compare them with `ottla remote list`, and choose one with --topic-id",
                     first.name,
                     ids.join(", ")
-                ));
+                )));
             }
         }
     }
@@ -136,25 +153,25 @@ fn retain_one_cluster(
 ) -> Outcome {
     // A topic that this cluster has also counts for its other owners, so that a takeover can be repeated or undone.
     let sources = |topic: &TopicRecord<'_>| -> BTreeSet<_> {
-        catalog
-            .clusters_with_topic(topic.id)
-            .filter(|_| existing.contains(&topic.id))
-            .chain(topic.describer())
-            .collect()
+        let mut sources = BTreeSet::from_iter(topic.describer());
+        if existing.contains(&topic.id) {
+            sources.extend(catalog.clusters_with_topic(topic.id));
+        }
+        sources
     };
     let tiered: Vec<_> =
         topics.iter().filter(|topic| topic.status == TopicStatus::Tiered).collect();
-    let mut clusters = BTreeMap::<_, Vec<_>>::new();
+    let mut clusters = BTreeMap::<Uuid, Vec<String>>::new();
     for topic in &tiered {
-        sources(topic)
-            .into_iter()
-            .for_each(|id| clusters.entry(id).or_default().push(topic.name.to_owned()));
+        for id in sources(topic) {
+            clusters.entry(id).or_default().push(topic.name.to_owned());
+        }
     }
     let all: BTreeSet<_> = topics.iter().flat_map(sources).collect();
+    let has_single_source =
+        tiered.is_empty() || clusters.values().any(|names| names.len() == tiered.len());
     let finding = match &args.source_cluster {
-        None if tiered.is_empty() || clusters.values().any(|names| names.len() == tiered.len()) => {
-            return Ok(());
-        }
+        None if has_single_source => return Ok(()),
         None => "several clusters share the key prefix".to_owned(),
         Some(name) => match *Vec::from_iter(all.iter().filter(|id| catalog.is_named(**id, name))) {
             [] => format!("cluster {name} has none of the topics"),
@@ -163,11 +180,8 @@ fn retain_one_cluster(
                     let finding = format!("topic {} is in no catalog", topic.name);
                     let remedy = "to restore it, name it without --source-cluster";
                     report.skipped.push(format!("{finding}; {remedy}"));
-                    report.problems.extend(args.accepted.problem(
-                        Unknown::SkippedTopics,
-                        finding,
-                        remedy,
-                    ));
+                    let problem = args.accepted.problem(Unknown::SkippedTopics, finding, remedy);
+                    report.problems.extend(problem.map(Problem::MissingEvidence));
                 }
                 topics.retain(|topic| sources(topic).contains(chosen));
                 return Ok(());
@@ -190,12 +204,16 @@ fn check_found(args: &Args, bucket: &Bucket, topics: &[TopicRecord<'_>]) -> Outc
     let stored = || topics.iter().filter_map(|topic| topic.stored).flat_map(StoredTopic::segments);
     let segment =
         Choice::segments(&args.histories).into_iter().find(|id| !stored().any(|it| it.id == *id));
-    let missing = match (name, id, segment) {
-        (Some(name), ..) => format!("topic {name}"),
-        (_, Some(id), _) => format!("selected topic with id {id}"),
-        (.., Some(id)) => format!("selected topic with segment {id}"),
-        _ if topics.is_empty() => "topics".to_owned(),
-        _ => return Ok(()),
+    let missing = if let Some(name) = name {
+        format!("topic {name}")
+    } else if let Some(id) = id {
+        format!("selected topic with id {id}")
+    } else if let Some(id) = segment {
+        format!("selected topic with segment {id}")
+    } else if topics.is_empty() {
+        "topics".to_owned()
+    } else {
+        return Ok(());
     };
     Err(Failure::NotFound(format!(
         "{} has no {missing}; check the key prefix with `ottla remote list`",
@@ -205,15 +223,16 @@ fn check_found(args: &Args, bucket: &Bucket, topics: &[TopicRecord<'_>]) -> Outc
 
 /// Says why a topic is not restored, worded to follow its name.
 fn cause(topic: &TopicRecord<'_>) -> &'static str {
-    match (topic.status, topic.setting("cleanup.policy")) {
-        (TopicStatus::Deleted, _) => "was deleted",
-        (TopicStatus::Untiered, Some(policy)) if policy.contains("compact") => "was compacted",
-        (TopicStatus::Untiered, _) => "was not tiered",
-        (TopicStatus::Tiered | TopicStatus::Unknown, _) => "is skipped under another of its ids",
+    let is_compacted = topic.setting("cleanup.policy").is_some_and(|it| it.contains("compact"));
+    match topic.status {
+        TopicStatus::Deleted => "was deleted",
+        TopicStatus::Untiered if is_compacted => "was compacted",
+        TopicStatus::Untiered => "was not tiered",
+        TopicStatus::Tiered | TopicStatus::Unknown => "is skipped under another of its ids",
     }
 }
 
-fn excuse(topic: &TopicRecord<'_>) -> String {
+fn describe_skipped(topic: &TopicRecord<'_>) -> String {
     let cause = cause(topic);
     match topic.stored {
         Some(_) => format!(
