@@ -55,24 +55,38 @@ impl BrokerStore {
         let hides = |end: &str| settings.iter().any(|it| it.sensitive && it.name.ends_with(end));
         let url = settings.iter().find(|it| it.name == URL).and_then(|it| it.value.clone());
         let url = url.unwrap_or_default();
-        let location = format!("{}/", url.trim_end_matches('/'));
-        let (has_same_address, prefix) = match (&config.backend, directory_of(&url)) {
-            _ if url.is_empty() => (None, Some("")),
-            (Backend::Directory(root), Some(path)) => (Some(is_same_file(path, root)), Some("")),
-            (backend, _) => {
-                let is_visible = !names_server(backend) && !SERVER_SETTINGS.into_iter().any(hides);
-                let prefix = location.strip_prefix(&format!("{backend}/"));
-                (prefix.map_or(Some(false), |_| is_visible.then_some(true)), prefix)
-            }
-        };
-        let visible_prefix = prefix.filter(|_| !hides(URL) && !hides("key.prefix"));
-        Self {
+        let is_prefix_visible = !hides(URL) && !hides("key.prefix");
+        let with_prefix = |prefix: &str, has_same_address: Option<bool>| Self {
             broker,
+            url: url.clone(),
             has_same_address,
-            has_same_prefix: visible_prefix.map(|it| it == config.key_prefix),
-            is_other_bucket: prefix.is_none(),
-            url,
+            has_same_prefix: is_prefix_visible.then_some(prefix == config.key_prefix),
+            is_other_bucket: false,
+        };
+        if url.is_empty() {
+            return with_prefix("", None);
         }
+        if let Backend::Directory(root) = &config.backend
+            && let Some(path) = directory_of(&url)
+        {
+            return with_prefix("", Some(is_same_file(path, root)));
+        }
+        let location = format!("{}/", url.trim_end_matches('/'));
+        let own_bucket = format!("{}/", config.backend);
+        let Some(prefix) = location.strip_prefix(&own_bucket) else {
+            return Self {
+                broker,
+                url,
+                has_same_address: Some(false),
+                has_same_prefix: None,
+                is_other_bucket: true,
+            };
+        };
+        // The bucket has the same name, but a hidden setting may select another server.
+        let may_use_other_server =
+            names_server(&config.backend) || SERVER_SETTINGS.into_iter().any(hides);
+        let has_same_address = if may_use_other_server { None } else { Some(true) };
+        with_prefix(prefix, has_same_address)
     }
 
     /// Returns the broker's directory, unless that path leads to the command's directory on this host.
@@ -94,20 +108,23 @@ impl BrokerStore {
     pub(super) fn difference(&self, bucket: &Bucket) -> Option<String> {
         let Self { broker, url, .. } = self;
         let own = bucket.location();
-        Some(match (self.has_same_address, self.has_same_prefix) {
-            (Some(true), Some(true)) => return None,
-            _ if self.is_other_bucket => format!("broker {broker} uses {url}"),
-            (Some(false), _) if url.is_empty() => {
-                format!("broker {broker} uses another store than {own}")
-            }
-            (Some(false), _) => {
-                format!("broker {broker} uses {url} at another endpoint, path or mount than {own}")
-            }
-            (_, Some(false)) => format!("broker {broker} uses another key prefix than {own}"),
-            _ => format!(
+        if self.has_same_address == Some(true) && self.has_same_prefix == Some(true) {
+            return None;
+        }
+        let has_other_address = self.has_same_address == Some(false);
+        Some(if self.is_other_bucket {
+            format!("broker {broker} uses {url}")
+        } else if has_other_address && url.is_empty() {
+            format!("broker {broker} uses another store than {own}")
+        } else if has_other_address {
+            format!("broker {broker} uses {url} at another endpoint, path or mount than {own}")
+        } else if self.has_same_prefix == Some(false) {
+            format!("broker {broker} uses another key prefix than {own}")
+        } else {
+            format!(
                 "broker {broker} does not reveal its store: it runs Kafka or an earlier release, or has \
                  not found its directory"
-            ),
+            )
         })
     }
 }

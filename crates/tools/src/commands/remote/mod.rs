@@ -72,12 +72,14 @@ async fn wait_for(
     patience: Duration,
     mut remaining: impl AsyncFnMut(&mut Cluster) -> Outcome<Option<String>>,
 ) -> Outcome {
-    let (mut deadline, mut last) = (cluster.deadline() + patience, String::new());
+    let mut deadline = cluster.deadline() + patience;
+    let mut last = String::new();
     loop {
         match remaining(cluster).await {
             Ok(None) => return Ok(()),
             Ok(Some(what)) if what != last => {
-                (deadline, last) = (cluster.deadline() + patience, what)
+                deadline = cluster.deadline() + patience;
+                last = what;
             }
             Ok(Some(_)) if Instant::now() < deadline => {}
             Ok(Some(what)) => {

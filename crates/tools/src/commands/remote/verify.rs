@@ -95,8 +95,8 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         partitions = check_unserved(bucket, args, &brokers, &metadata, &topics).await?;
     }
     for topic in &topics {
-        let (scan, leaders) =
-            (Scan::new(bucket, topic.id, args.download), topic.leader_logs(cluster).await?);
+        let scan = Scan::new(bucket, topic.id, args.download);
+        let leaders = topic.leader_logs(cluster).await?;
         metadata.catch_up(cluster).await?;
         for leader in leaders {
             partitions
@@ -106,8 +106,8 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     own_problems.extend(check_prefixes(args, bucket, &metadata));
     let named = partitions.iter().flat_map(|it| it.named(&it.problems));
     let problems: Vec<_> = own_problems.iter().cloned().chain(named).collect();
-    let (store, segments) =
-        (bucket.location(), partitions.iter().map(|it| it.segments).sum::<usize>());
+    let store = bucket.location();
+    let segments: usize = partitions.iter().map(|it| it.segments).sum();
     let kept_bytes = kept_bytes(args, &brokers, &metadata);
     let summary = json!({
         "store": store, "segments": segments, "partitions": partitions, "problems": own_problems,
@@ -158,7 +158,9 @@ async fn check_store(
     brokers: &Brokers,
 ) -> Outcome<Vec<String>> {
     let mut problems = bucket.damage.clone();
-    if let Some(id) = brokers.store_id.filter(|_| !brokers.have_identity_in(bucket)) {
+    if let Some(id) = brokers.store_id
+        && !brokers.have_identity_in(bucket)
+    {
         problems.push(format!("the cluster's ottla-clusters/{id}/identity.json is missing"));
     }
     let topics = cluster.all_topics().await?.into_iter();
@@ -171,7 +173,8 @@ async fn check_store(
     for store in &brokers.stores {
         let Some(finding) = store.difference(bucket) else { continue };
         let remedy = "restart it with this store (--copy only verifies a backup)";
-        problems.extend(if store.is_other_bucket || store.has_same_prefix == Some(false) {
+        let is_certainly_other = store.is_other_bucket || store.has_same_prefix == Some(false);
+        problems.extend(if is_certainly_other {
             Some(format!("{finding}; {remedy}"))
         } else {
             args.accepted.problem(store.unknown(), finding, remedy)

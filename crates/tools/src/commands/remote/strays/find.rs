@@ -63,11 +63,14 @@ impl Stray<'_> {
     fn unfinished_at_ms(&self) -> Option<i64> {
         let uploaded = self.stored.map(|stored| stored.modified_ms);
         match &self.known {
-            Some(known) => uploaded
-                .max(Some(known.event_time.0))
-                .filter(|_| known.state == SegmentState::CopyStarted),
+            Some(known) => {
+                let is_copying = known.state == SegmentState::CopyStarted;
+                if is_copying { uploaded.max(Some(known.event_time.0)) } else { None }
+            }
             None => {
-                uploaded.filter(|_| self.stored.is_some_and(|it| it.size(Part::Manifest).is_none()))
+                let lacks_manifest =
+                    self.stored.is_some_and(|it| it.size(Part::Manifest).is_none());
+                if lacks_manifest { uploaded } else { None }
             }
         }
     }
@@ -166,7 +169,8 @@ impl<'a, 'b> Finder<'a, 'b> {
 
     /// Returns why the topic's objects may belong to another cluster.
     fn claim(&self, topic_id: Uuid, exists: bool) -> Option<&'static str> {
-        let (catalog, own) = (&self.bucket.catalog, self.brokers.store_id);
+        let catalog = &self.bucket.catalog;
+        let own = self.brokers.store_id;
         if own.is_some_and(|own| catalog.has_transferred(own, topic_id)) {
             return Some("another cluster has taken the topic over");
         }
@@ -183,9 +187,9 @@ impl<'a, 'b> Finder<'a, 'b> {
         // A former owner's claim ends only if this cluster is the successor.
         let is_successor = exists || self.brokers.tombstones.contains_key(&topic_id);
         let mut others = catalog.clusters_with_topic(topic_id).filter(|id| Some(*id) != own);
-        others
-            .any(|other| !(is_successor && catalog.has_transferred(other, topic_id)))
-            .then_some("another cluster's catalog has the topic")
+        let has_claim_ended = |other| is_successor && catalog.has_transferred(other, topic_id);
+        let is_claimed = !others.all(has_claim_ended);
+        is_claimed.then_some("another cluster's catalog has the topic")
     }
 
     fn protection(&self, id: Uuid, stray: &Stray<'_>) -> Option<&'static str> {
