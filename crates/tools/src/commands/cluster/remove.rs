@@ -56,10 +56,11 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             "Removed node {node} from the controller quorum; {left} voter(s) remain."
         ))?;
     }
-    match (voter, unregister(node, cluster).await?) {
-        (None, false) => Err(Failure::NotFound(format!("node {node} does not exist"))),
-        _ => out.line(&format!("Removed node {node}.")),
+    let was_registered = unregister(node, cluster).await?;
+    if voter.is_none() && !was_registered {
+        return Err(Failure::NotFound(format!("node {node} does not exist")));
     }
+    out.line(&format!("Removed node {node}."))
 }
 
 /// Rejects the removal of a voter if it is impossible or puts the quorum at risk.

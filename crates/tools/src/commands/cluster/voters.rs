@@ -38,13 +38,15 @@ impl Quorum {
     /// Observes the quorum until every voter, and every observer with the id `node`, has fetched again. The
     /// age of the last fetch alone would show a controller that has just died as running.
     pub(super) async fn observe(cluster: &mut Cluster, node: i32) -> Outcome<Self> {
-        let (mut first, mut started) = (describe(cluster).await?, Instant::now());
+        let mut first = describe(cluster).await?;
+        let mut started = Instant::now();
         loop {
             tokio::time::sleep(PAUSE).await;
             let now = describe(cluster).await?;
             if now.leader_id != first.leader_id && started.elapsed() < OBSERVATION {
                 // The timestamps now come from another clock.
-                (first, started) = (now, Instant::now());
+                first = now;
+                started = Instant::now();
                 continue;
             }
             let quorum = Self::between(&first, &now);

@@ -55,11 +55,14 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
     let impacts = stop_impact(cluster);
     let brokers = cluster.broker_count();
     // The released list has a line for each partition instead of the findings that sum them up.
-    let problems = assessment.findings.iter();
-    let problems =
-        problems.filter(|one| one.severity > Severity::Warning && one.partition_count == 0);
-    let partitions = faults(cluster).filter(|(part, _)| !part.is_only_moving());
-    let problems: Vec<_> = problems.map(Finding::summary).chain(partitions.map(line)).collect();
+    let is_listed =
+        |finding: &&Finding| finding.severity > Severity::Warning && finding.partition_count == 0;
+    let summaries = assessment.findings.iter().filter(is_listed).map(Finding::summary);
+    let partition_lines = faults(cluster)
+        .filter(|(part, _)| !part.is_only_moving())
+        .map(|(part, state)| line(part, state));
+    let problems: Vec<_> = summaries.chain(partition_lines).collect();
+    let fault_values = faults(cluster).map(|(part, state)| fault_value(part, state));
     let nodes = impacts.iter().map(|(node, impact)| node_value(*node, impact, snapshot));
     let value = json!({
         "healthy": assessment.is_healthy(),
@@ -70,12 +73,13 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
         "partitions": cluster.partitions.len(),
         "findings": findings::values(&assessment),
         "problems": problems,
-        "faults": faults(cluster).map(fault_value).collect::<Vec<_>>(),
+        "faults": fault_values.collect::<Vec<_>>(),
         "nodes": nodes.collect::<Vec<_>>(),
         "versions": versions::value(&snapshot.versions),
     });
     out.report(&value, || {
-        let (topics, partitions) = (cluster.topics, cluster.partitions.len());
+        let topics = cluster.topics;
+        let partitions = cluster.partitions.len();
         let mut text =
             format!("{brokers} broker(s), {topics} topic(s), {partitions} partition(s)\n");
         if let count @ 1.. = snapshot.mirror_topics {
@@ -107,8 +111,11 @@ fn state_name(part: &Partition, state: State) -> &'static str {
     if part.is_only_moving() { "reassigning" } else { state.name() }
 }
 
-fn line((part, state): (&Partition, State)) -> String {
-    let (name, isr, all, min) = (&part.name, part.isr.len(), part.replicas.len(), part.min_isr);
+fn line(part: &Partition, state: State) -> String {
+    let name = &part.name;
+    let isr = part.isr.len();
+    let all = part.replicas.len();
+    let min = part.min_isr;
     let what = match state {
         State::Offline => format!("{name} has no leader"),
         State::UnderMinIsr => {
@@ -116,18 +123,20 @@ fn line((part, state): (&Partition, State)) -> String {
         }
         State::UnderReplicated => format!("{name} has {isr} of {all} replicas in sync"),
     };
-    let why = |one: &MissingReplica| format!("node {}: {}", one.node, reason(one, one.behind));
+    let why = |replica: &MissingReplica| {
+        format!("node {}: {}", replica.node, reason(replica, replica.behind))
+    };
     let why: Vec<_> = part.missing.iter().map(why).collect();
     if why.is_empty() { what } else { format!("{what} ({})", why.join("; ")) }
 }
 
 /// Describes why a replica is out of sync. `behind` is the largest lag in its table row, in records.
-fn reason(one: &MissingReplica, behind: Option<i64>) -> String {
-    let why = match &one.why {
+fn reason(replica: &MissingReplica, behind: Option<i64>) -> String {
+    let why = match &replica.why {
         Reason::NodeDown => "down".to_owned(),
         Reason::NoResponse => "no response".to_owned(),
         Reason::Directory(failed) => format!("{} has failed", failed.join(" or ")),
-        Reason::NoReplica if one.is_moving => "replica not created yet".to_owned(),
+        Reason::NoReplica if replica.is_moving => "replica not created yet".to_owned(),
         Reason::NoReplica => "replica missing".to_owned(),
         Reason::Throttled(rate) => {
             format!("throttled to {}/s", show_bytes(u64::try_from(*rate).unwrap_or(0)))
@@ -135,8 +144,10 @@ fn reason(one: &MissingReplica, behind: Option<i64>) -> String {
         Reason::Lag if behind.is_some() => String::new(),
         Reason::Lag => "behind".to_owned(),
     };
-    let moving = if one.is_moving { "being reassigned" } else { "" };
-    let behind = match behind.filter(|_| matches!(one.why, Reason::Throttled(_) | Reason::Lag)) {
+    let moving = if replica.is_moving { "being reassigned" } else { "" };
+    let is_fetching = matches!(replica.why, Reason::Throttled(_) | Reason::Lag);
+    let lag = if is_fetching { behind } else { None };
+    let behind = match lag {
         Some(0) => "just caught up".to_owned(),
         Some(records) => format!("lagging by {records} record(s)"),
         None => String::new(),
@@ -145,22 +156,22 @@ fn reason(one: &MissingReplica, behind: Option<i64>) -> String {
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ")
 }
 
-fn fault_value((part, state): (&Partition, State)) -> Value {
-    let missing = part.missing.iter().map(|one| {
-        let (word, directories, rate) = match &one.why {
+fn fault_value(part: &Partition, state: State) -> Value {
+    let missing = part.missing.iter().map(|replica| {
+        let (word, directories, rate) = match &replica.why {
             Reason::NodeDown => ("node-down", None, None),
             Reason::NoResponse => ("no-answer", None, None),
             Reason::Directory(failed) => ("directory", Some(failed), None),
             Reason::Throttled(rate) => ("throttled", None, Some(rate)),
-            Reason::NoReplica | Reason::Lag if one.is_moving => ("reassigned", None, None),
+            Reason::NoReplica | Reason::Lag if replica.is_moving => ("reassigned", None, None),
             Reason::NoReplica => ("no-replica", None, None),
             Reason::Lag => ("lag", None, None),
         };
         json!({
-            "node": one.node,
+            "node": replica.node,
             "reason": word,
-            "reassigned": one.is_moving,
-            "records_behind": one.behind,
+            "reassigned": replica.is_moving,
+            "records_behind": replica.behind,
             "bytes_per_second": rate,
             "directories": directories,
         })
@@ -177,6 +188,14 @@ fn fault_value((part, state): (&Partition, State)) -> Value {
     })
 }
 
+/// The state in a table row. The order of the fields sorts the rows: reassignments last, and otherwise the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct RowState {
+    is_only_moving: bool,
+    state: State,
+    name: &'static str,
+}
+
 /// One table row: the partitions of a topic whose replicas on one broker are out of sync for the same reason.
 #[derive(Debug, Default)]
 struct Group<'a> {
@@ -187,32 +206,40 @@ struct Group<'a> {
 
 /// Formats the partition count per state, then a table of partitions by topic and reason.
 fn faults_text(cluster: &ClusterState) -> String {
-    let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<RowState, usize> = BTreeMap::new();
     let mut groups: BTreeMap<_, Group<'_>> = BTreeMap::new();
     for (part, state) in faults(cluster) {
-        let state = (part.is_only_moving(), state, state_name(part, state));
+        let state = RowState {
+            is_only_moving: part.is_only_moving(),
+            state,
+            name: state_name(part, state),
+        };
         *counts.entry(state).or_default() += 1;
-        let missing = part.missing.iter().map(Some);
-        for one in missing.chain(part.missing.is_empty().then_some(None)) {
-            let key = one.map(|one| (one.node, &one.why, one.is_moving));
+        let mut missing: Vec<_> = part.missing.iter().map(Some).collect();
+        // A partition without a missing replica gets a row too.
+        if missing.is_empty() {
+            missing.push(None);
+        }
+        for replica in missing {
+            let key = replica.map(|replica| (replica.node, &replica.why, replica.is_moving));
             let group = groups.entry((state, &part.name.topic, key)).or_default();
             group.partitions.push(part.name.partition);
-            group.behind = group.behind.max(one.and_then(|one| one.behind));
-            group.missing = one;
+            group.behind = group.behind.max(replica.and_then(|replica| replica.behind));
+            group.missing = replica;
         }
     }
-    let counts = counts.iter().map(|((.., state), count)| format!("{count} {state}"));
+    let counts = counts.iter().map(|(state, count)| format!("{count} {}", state.name));
     let counts = counts.collect::<Vec<_>>().join(", ");
     let hidden = groups.len().saturating_sub(LINES_MAX);
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by_key(|((state, ..), group)| (*state, std::cmp::Reverse(group.partitions.len())));
-    let rows = groups.iter().take(LINES_MAX).map(|(((.., state), topic, _), group)| {
+    let rows = groups.iter().take(LINES_MAX).map(|((state, topic, _), group)| {
         json!({
             "topic": topic,
             "partitions": ranges(&group.partitions),
-            "state": state,
-            "node": group.missing.map(|one| one.node),
-            "why": group.missing.map_or("no leader elected".to_owned(), |one| reason(one, group.behind)),
+            "state": state.name,
+            "node": group.missing.map(|replica| replica.node),
+            "why": group.missing.map_or("no leader elected".to_owned(), |replica| reason(replica, group.behind)),
         })
     });
     let table = table(&["topic", "partitions", "state", "node", "why"], &rows.collect::<Vec<_>>());
@@ -226,10 +253,10 @@ fn faults_text(cluster: &ClusterState) -> String {
 /// Formats sorted partition numbers as ranges, such as `0-5,7`. Lists at most [`NAMED_MAX`] ranges.
 fn ranges(partitions: &[i32]) -> String {
     let mut ranges: Vec<(i32, i32)> = Vec::new();
-    for &one in partitions {
+    for &partition in partitions {
         match ranges.last_mut() {
-            Some((_, last)) if *last + 1 == one => *last = one,
-            _ => ranges.push((one, one)),
+            Some((_, last)) if *last + 1 == partition => *last = partition,
+            _ => ranges.push((partition, partition)),
         }
     }
     let shown = ranges.iter().take(NAMED_MAX);

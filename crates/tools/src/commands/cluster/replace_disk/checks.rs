@@ -115,20 +115,29 @@ fn check_controller(config: &BrokerConfig, quorum: &Quorum) -> Result<(), String
             "{why}; start the other voters, or see \"Quorum loss\" in the disaster recovery guide"
         )
     })?;
-    match (quorum.is_static(), config.quorum_voters().is_empty()) {
-        (true, true) => Err("the quorum is static, but this node's configuration lacks \
-                             controller.quorum.voters; copy it from another controller"
-            .to_owned()),
-        (false, false) => Err("the quorum is dynamic; in this node's configuration, replace \
-                               controller.quorum.voters with controller.quorum.bootstrap.servers"
-            .to_owned()),
-        (false, true) if config.bootstrap_servers().iter().all(|one| is_own(config, one)) => Err(
-            "controller.quorum.bootstrap.servers names no other controller, so this node could \
-                 not find the quorum; list all controllers there"
-                .to_owned(),
-        ),
-        _ => Ok(()),
+    let lists_voters = !config.quorum_voters().is_empty();
+    if quorum.is_static() {
+        if lists_voters {
+            return Ok(());
+        }
+        return Err("the quorum is static, but this node's configuration lacks \
+                    controller.quorum.voters; copy it from another controller"
+            .to_owned());
     }
+    if lists_voters {
+        return Err("the quorum is dynamic; in this node's configuration, replace \
+                    controller.quorum.voters with controller.quorum.bootstrap.servers"
+            .to_owned());
+    }
+    let lists_only_itself = config.bootstrap_servers().iter().all(|server| is_own(config, server));
+    if lists_only_itself {
+        return Err(
+            "controller.quorum.bootstrap.servers names no other controller, so this node could \
+             not find the quorum; list all controllers there"
+                .to_owned(),
+        );
+    }
+    Ok(())
 }
 
 /// Whether an address is one of this node's controller listeners.

@@ -82,13 +82,13 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     if config.is_controller() && quorum.is_static() {
         say(out, "The quorum is static, so its voters stay as they are.");
     }
-    let starter = match (&args.start, quorum.is_running(node)) {
-        (_, true) => None,
-        (Some(command), false) => Some(start(command, out)?),
-        (None, false) => {
-            say(out, &format!("Start node {node} now; waiting for it."));
-            None
-        }
+    let starter = if quorum.is_running(node) {
+        None
+    } else if let Some(command) = &args.start {
+        Some(start(command, out)?)
+    } else {
+        say(out, &format!("Start node {node} now; waiting for it."));
+        None
     };
     join(args, &config, starter, cluster, out).await?;
     if config.is_broker() {
@@ -117,7 +117,8 @@ async fn join(
     cluster: &mut Cluster,
     out: &mut Out,
 ) -> Outcome {
-    let (node, started) = (config.node_id(), Instant::now());
+    let node = config.node_id();
+    let started = Instant::now();
     let directory = config.is_controller().then(|| directories::metadata_directory_id(config));
     let directory = directory.transpose()?;
     let mut obstacle = "it is not running, or has not caught up; check its log".to_owned();
@@ -166,24 +167,31 @@ async fn join(
 
 fn next_step(quorum: &Quorum, node: i32, directory: Uuid) -> Result<Step, String> {
     let is_new = |member: &Member| member.id == node && member.directory == directory;
-    match quorum.voter(node) {
-        Some(voter) if is_new(&voter) || quorum.is_static() => {
-            Ok(if voter.is_caught_up { Step::Done } else { Step::Wait })
-        }
-        None if quorum.is_static() => {
-            Err(format!("node {node} is not in the static quorum's controller.quorum.voters"))
-        }
-        _ if !quorum.observers.iter().any(|one| is_new(one) && one.is_caught_up) => Ok(Step::Wait),
-        Some(other) if other.is_running => Err(format!(
+    let voter = quorum.voter(node);
+    if let Some(voter) = voter
+        && (is_new(&voter) || quorum.is_static())
+    {
+        return Ok(if voter.is_caught_up { Step::Done } else { Step::Wait });
+    }
+    if quorum.is_static() {
+        return Err(format!("node {node} is not in the static quorum's controller.quorum.voters"));
+    }
+    let has_caught_up =
+        quorum.observers.iter().any(|observer| is_new(observer) && observer.is_caught_up);
+    if !has_caught_up {
+        return Ok(Step::Wait);
+    }
+    let Some(stale) = voter else { return Ok(Step::Add) };
+    if stale.is_running {
+        return Err(format!(
             "another process votes as node {node}, with directory {}; stop it, or give this node \
              another node.id",
-            other.directory
-        )),
-        Some(stale) => match quorum.check_majority_without(node, quorum.voters.len()) {
-            Ok(()) => Ok(Step::Remove(stale)),
-            Err(why) => Err(format!("{why}; start the other voters, and repeat this command")),
-        },
-        None => Ok(Step::Add),
+            stale.directory
+        ));
+    }
+    match quorum.check_majority_without(node, quorum.voters.len()) {
+        Ok(()) => Ok(Step::Remove(stale)),
+        Err(why) => Err(format!("{why}; start the other voters, and repeat this command")),
     }
 }
 
