@@ -44,16 +44,36 @@ pub(super) fn add(findings: &mut Vec<Finding>, assessed: Outcome<Assessment>) {
             |one: &&mut Finding| one.check == "advertised" && one.verdict == Verdict::Failed;
         findings.iter_mut().filter(unreachable).for_each(|one| one.advice = Some(PROBABLY_DOWN));
     }
-    for one in &assessment.findings {
-        let is_same = |known: &Finding| {
-            known.check == "node"
-                && known.node == one.local_node()
-                && known.found.contains(&one.message)
-        };
+    for issue in &assessment.findings {
+        let is_same =
+            |known: &Finding| is_node_report_of(known, issue.local_node(), &issue.message);
         if !findings.iter().any(is_same) {
-            let verdict = verdict(&one.cause, one.severity.name());
-            let finding = Finding::of_cause("cluster", &one.cause, verdict, &one.summary());
-            findings.push(Finding { advice: Some(one.remedy), ..finding });
+            let verdict = verdict(&issue.cause, issue.severity.name());
+            let finding = Finding::of_cause("cluster", &issue.cause, verdict, &issue.summary());
+            findings.push(Finding { advice: Some(issue.remedy), ..finding });
         }
+    }
+}
+
+/// Whether `known` is the admin listener's report of the health issue that has this `node` and `message`.
+///
+/// One cause can have several issues, so only the message tells them apart. Both reports have the same message,
+/// whatever its wording, but `known` adds the cause and a count to it.
+fn is_node_report_of(known: &Finding, node: Option<i32>, message: &str) -> bool {
+    known.check == "node" && known.node == node && known.found.contains(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_issue_is_a_repetition_only_with_the_same_node_and_message() {
+        let reported = Finding::of_cause("node", "disk", Verdict::Failed, "/a is full (3 times)");
+        let known = Finding { node: Some(1), ..reported };
+        assert!(is_node_report_of(&known, Some(1), "/a is full"));
+        assert!(!is_node_report_of(&known, Some(1), "/b is full"));
+        assert!(!is_node_report_of(&known, Some(2), "/a is full"));
+        assert!(!is_node_report_of(&Finding { check: "cluster", ..known }, Some(1), "/a is full"));
     }
 }

@@ -71,7 +71,7 @@ fn findings(address: &str, response: &Value) -> Vec<Finding> {
         let cause = text(&issue["cause"]);
         let verdict = cluster::verdict(&cause, issue["severity"].as_str().unwrap_or(fallback));
         let id = response["node"].as_i64().and_then(|id| i32::try_from(id).ok());
-        let node = id.filter(|_| issue["scope"] != "cluster");
+        let node = if issue["scope"] == "cluster" { None } else { id };
         findings.push(Finding { node, ..Finding::of_cause("node", &cause, verdict, &found) });
     }
     if findings.is_empty() {
