@@ -120,19 +120,7 @@ pub(crate) fn run(args: &AclArgs) -> Outcome {
             list(user.as_deref(), about.as_deref(), cluster, out).await
         }
         Command::Add(rule) => add(rule, cluster, out).await,
-        Command::Remove { rule, execute } => match (&rule.operations, rule.subject.known()) {
-            (Some(operations), Some(subject)) => {
-                let (host, permission) = (&rule.how.host, rule.how.permission());
-                let operations = syntax::parse_any_operations(operations, subject.kind)?;
-                let acls = syntax::acls(&rule.user, operations, &subject, host, permission)?;
-                remove(&acls, cluster, out).await
-            }
-            _ if rule.how.deny || rule.how.host != "*" => Err(Failure::Usage(
-                "--deny and --host select one ACL; also give its operations and resource"
-                    .to_owned(),
-            )),
-            _ => remove_all(&rule.user, *execute, cluster, out).await,
-        },
+        Command::Remove { rule, execute } => remove_selected(rule, *execute, cluster, out).await,
         Command::Why(args) => explain::run(args, cluster, out).await,
     })
 }
@@ -180,6 +168,29 @@ async fn add(rule: &AddArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     }
     let descriptions: Vec<_> = acls.iter().map(syntax::describe_acl).collect();
     out.report(&json!(descriptions), || descriptions.join("\n"))
+}
+
+/// Removes the ACLs that `rule` names or, if it names only a user, all ACLs of that user.
+async fn remove_selected(
+    rule: &RemoveArgs,
+    execute: bool,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
+    if let Some(operations) = &rule.operations
+        && let Some(subject) = rule.subject.known()
+    {
+        let operations = syntax::parse_any_operations(operations, subject.kind)?;
+        let permission = rule.how.permission();
+        let acls = syntax::acls(&rule.user, operations, &subject, &rule.how.host, permission)?;
+        return remove(&acls, cluster, out).await;
+    }
+    if rule.how.deny || rule.how.host != "*" {
+        return Err(Failure::Usage(
+            "--deny and --host select one ACL; also give its operations and resource".to_owned(),
+        ));
+    }
+    remove_all(&rule.user, execute, cluster, out).await
 }
 
 async fn remove(acls: &[Acl], cluster: &mut Cluster, out: &mut Out) -> Outcome {

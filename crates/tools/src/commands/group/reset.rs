@@ -57,7 +57,9 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let to = args.position.target()?;
     let file = file_of(&to)?;
     let mut offsets = offsets_of(file.as_ref(), &args.group)?.cloned();
-    if let Some(offsets) = offsets.as_mut().filter(|_| !args.topics.is_empty()) {
+    if let Some(offsets) = offsets.as_mut()
+        && !args.topics.is_empty()
+    {
         let selected = cluster.resolve_scopes(&args.group, &args.topics).await?;
         *offsets =
             selected.iter().filter_map(|partition| offsets.remove_entry(partition)).collect();
@@ -80,10 +82,10 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     if args.execute {
         check_inactive(&args.group, cluster).await?;
         // A coordinator commits the offsets of the permitted topics, even if it denies the others.
-        if moves
+        let has_several_topics = moves
             .windows(2)
-            .any(|pair| matches!(pair, [a, b] if a.partition.topic != b.partition.topic))
-        {
+            .any(|pair| matches!(pair, [a, b] if a.partition.topic != b.partition.topic));
+        if has_several_topics {
             check_permissions(&args.group, &moves, cluster).await?;
         }
         cluster.apply_offset_reset(&args.group, &moves).await?;

@@ -77,7 +77,8 @@ pub(super) fn recover(args: &RecoverArgs, out: &mut Out) -> Outcome {
         check_absent(&plan, &args.without)?;
     }
     let mut lines = describe(&plan);
-    for node in nodes.iter().filter(|_| args.execute) {
+    let nodes_to_recover = if args.execute { nodes.as_slice() } else { &[] };
+    for node in nodes_to_recover {
         let id = node.report().node_id();
         let previous = node.apply(&plan).map_err(|error| {
             Failure::Failed(format!(
@@ -172,8 +173,8 @@ fn describe(plan: &Plan) -> Vec<String> {
             at.epoch, at.end
         ));
     }
-    let (voters, new): (Vec<_>, _) =
-        (plan.controllers().map(|id| id.to_string()).collect(), plan.counters);
+    let voters: Vec<_> = plan.controllers().map(|id| id.to_string()).collect();
+    let new = plan.counters;
     lines.push(format!("  Voters: {}", voters.join(", ")));
     lines.push(format!(
         "  Continues at Raft epoch {}, offset {}, leader epoch {}, partition epoch {}, producer ID {}",

@@ -130,7 +130,8 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     let ignored = args.ignore_running_cluster.as_deref();
     tiered::check_retired(&manifest, &listing, &config, ignored, &args.accepted)?;
     let disk = prepare(&targets, &dirs)?;
-    let expected = Some(&manifest).filter(|_| defects.is_empty());
+    // The files of a corrupt backup are copied as they are, so they cannot match the manifest.
+    let expected = if defects.is_empty() { Some(&manifest) } else { None };
     write(&disk, &listing, &targets, expected)?;
     let Recovered { next_step, kept_until_ms, notes } =
         recover(&disk, &config, &manifest, args.deletion_delay, !skipped.is_empty())?;

@@ -121,8 +121,10 @@ pub(super) fn check_retired(
 
 /// Describes what the store of `config` holds beyond the logs of `plan`.
 pub(super) fn describe_store(config: &BrokerConfig, plan: &Plan) -> Vec<String> {
-    let source = plan.reports.iter().find(|it| it.node_id() == plan.source);
-    let Some(source) = source.filter(|_| config.has_tiered_storage() && config.is_broker()) else {
+    if !config.has_tiered_storage() || !config.is_broker() {
+        return Vec::new();
+    }
+    let Some(source) = plan.reports.iter().find(|it| it.node_id() == plan.source) else {
         return Vec::new();
     };
     block_on(newer::describe(config, plan, source.image())).flatten().unwrap_or_else(|failure| {

@@ -64,7 +64,9 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     for (partition, code) in errors {
         // A new leader hides its end until its followers catch up (KIP-207). On full disks, they need this space first.
         let is_hidden = code == ErrorCode::OffsetNotAvailable.code();
-        if !(is_hidden && args.execute && matches!(args.offset, FirstKept::End)) {
+        let deletes_all = args.execute && matches!(args.offset, FirstKept::End);
+        let can_trim_anyway = is_hidden && deletes_all;
+        if !can_trim_anyway {
             check(format_args!("failed to list the offsets of {partition}"), code, None)?;
         }
         failures.push(failed(format_args!(

@@ -103,7 +103,8 @@ impl Transfer<'_> {
                     }
                     return committed;
                 }
-                if let Some(last) = chunk.last().filter(|_| self.report.written > written) {
+                let has_written = self.report.written > written;
+                if has_written && let Some(last) = chunk.last() {
                     self.commit(partition, last.offset.0 + 1).await?;
                 }
             }

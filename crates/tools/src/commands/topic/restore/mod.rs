@@ -199,7 +199,6 @@ impl<'a> Restore<'a> {
                  to restore"
             )));
         }
-        let (problems, failed_groups) = (Vec::new(), BTreeMap::new());
         Ok(Self {
             args,
             backup,
@@ -207,8 +206,8 @@ impl<'a> Restore<'a> {
             groups,
             finished: 0,
             has_begun: false,
-            problems,
-            failed_groups,
+            problems: Vec::new(),
+            failed_groups: BTreeMap::new(),
         })
     }
 
@@ -218,20 +217,22 @@ impl<'a> Restore<'a> {
         let mut expiring = Vec::new();
         for topic in &mut self.topics {
             let name = topic.name;
-            match (self.args.only_groups.is_empty(), existing.contains(name)) {
-                (true, true) => {
+            let restores_records = self.args.only_groups.is_empty();
+            if restores_records {
+                if existing.contains(name) {
                     return Err(Failure::Failed(format!(
                         "topic {name} already exists; delete it, or restore under another name \
                          with --as"
                     )));
                 }
-                (true, false) => {
-                    let effective = topic.validate(cluster, self.args, &mut self.problems).await?;
-                    expiring.extend(topic.expiry(self.backup, &effective));
+                let effective = topic.validate(cluster, self.args, &mut self.problems).await?;
+                expiring.extend(topic.expiry(self.backup, &effective));
+            } else {
+                if !existing.contains(name) {
+                    return Err(crate::client::topic_not_found(name));
                 }
                 // Records that were produced since the restore do not affect the offsets.
-                (false, true) => drop(topic.check_counts(cluster, self.backup).await?),
-                (false, false) => return Err(crate::client::topic_not_found(name)),
+                drop(topic.check_counts(cluster, self.backup).await?);
             }
         }
         for group in &self.groups {
@@ -268,7 +269,8 @@ impl<'a> Restore<'a> {
                     self.failed_groups.insert(group.id, failure);
                 }
             }
-            (self.finished, self.has_begun) = (self.finished + 1, false);
+            self.finished += 1;
+            self.has_begun = false;
         }
         progress.finish();
         Ok(())
@@ -308,7 +310,9 @@ impl<'a> Restore<'a> {
             [] => "the restore stopped before it finished a topic".to_owned(),
             _ => format!("the restore stopped after it finished these topics: {}", names(finished)),
         }];
-        if let Some(Target { name, .. }) = left.first().filter(|_| self.has_begun) {
+        if self.has_begun
+            && let Some(Target { name, .. }) = left.first()
+        {
             lines.push(format!(
                 "topic {name} is incomplete and may have temporary settings; delete it with \
                  `ottla topic delete --if-exists {name}`"
