@@ -64,15 +64,20 @@ impl Context<'_> {
         let Some(authorizer) = self.security.authorizer() else {
             return TopicFilter::default();
         };
-        let (principal, host) = (self.connection.principal.clone(), self.connection.peer.ip());
-        let (authorizer, image) = (Arc::clone(authorizer), Arc::clone(&self.image));
-        let has_acls = self.security.is_current(self.quorum, &self.image);
+        let principal = self.connection.principal.clone();
+        let host = self.connection.peer.ip().to_canonical();
+        let authorizer = Arc::clone(authorizer);
+        let image = Arc::clone(&self.image);
+        let has_current_acls = self.security.is_current(self.quorum, &self.image);
         TopicFilter::new(move |topic| {
-            let (principal, host) = (&*principal, host.to_canonical());
-            let (operation, resource) = (Operation::Describe, Resource::Topic(topic));
-            let query = Ask { principal, host, operation, resource };
-            authorizer.is_super(principal)
-                || (has_acls && authorizer.decide(image.rules(), &query).allowed)
+            let query = Ask {
+                principal: &principal,
+                host,
+                operation: Operation::Describe,
+                resource: Resource::Topic(topic),
+            };
+            authorizer.is_super(query.principal)
+                || (has_current_acls && authorizer.decide(image.rules(), &query).allowed)
         })
         .with_acls(self.image.acl_revision().clone())
     }
@@ -80,7 +85,7 @@ impl Context<'_> {
     /// Whether the node itself sent the request, in process. No ACL and no quota restricts it.
     pub(super) fn is_from_this_node(&self) -> bool {
         let connection = self.connection;
-        // The creator of a delegation token chooses its owner.
+        // A delegation token does not identify the node, because the token's creator chooses its owner.
         connection.id == INSIDE && connection.principal == NODE_PRINCIPAL && !connection.is_by_token
     }
 
@@ -101,7 +106,7 @@ impl Context<'_> {
         decided.is_ok()
     }
 
-    /// The error message of a denial if another node sent the request, which names that node's principal.
+    /// Returns the error message for a denial if another node sent the request. The message names that node's principal.
     pub(super) fn denial_for_node(&self) -> Option<ByteString> {
         let has_node_id = self.request.client_id.parse::<i32>().is_ok();
         let is_node =
@@ -123,8 +128,8 @@ impl Context<'_> {
     }
 
     fn acl_query<'a>(&'a self, operation: Operation, resource: Resource<'a>) -> Ask<'a> {
-        let (principal, host) = (&*self.connection.principal, self.connection.peer.ip());
-        Ask { principal, host: host.to_canonical(), operation, resource }
+        let host = self.connection.peer.ip().to_canonical();
+        Ask { principal: &self.connection.principal, host, operation, resource }
     }
 
     /// Whether the client may perform the operation on at least one resource of this type.
@@ -140,7 +145,8 @@ impl Context<'_> {
 
     fn report_denied(&self, query: &Ask<'_>, reason: Reason<'_>) {
         let Ask { principal, host, operation, resource } = query;
-        let (kind, name) = (resource.kind(), quoted(resource.name()));
+        let kind = resource.kind();
+        let name = quoted(resource.name());
         let subject = format!("{principal} {operation} {kind} {name}");
         // The trail escapes the name itself.
         let denial = format!("not authorized to {operation} the {kind} {:.300}", resource.name());

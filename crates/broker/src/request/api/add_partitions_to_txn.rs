@@ -118,9 +118,12 @@ fn validate_partitions(
 ) -> Option<Vec<(TopicPartition, ErrorCode)>> {
     let error = |partition: &TopicPartition| {
         let topic = ctx.image.topic(&partition.topic);
-        let is_authorized = || ctx.authorize(Operation::Write, Resource::Topic(&partition.topic));
-        if ctx.version() < BATCHED_FROM && (is_internal_topic(&partition.topic) || !is_authorized())
-        {
+        let is_from_client = ctx.version() < BATCHED_FROM;
+        let is_denied = || {
+            is_internal_topic(&partition.topic)
+                || !ctx.authorize(Operation::Write, Resource::Topic(&partition.topic))
+        };
+        if is_from_client && is_denied() {
             ErrorCode::TopicAuthorizationFailed
         } else if topic.and_then(|t| t.partition(PartitionIndex(partition.partition))).is_none() {
             ErrorCode::UnknownTopicOrPartition

@@ -56,15 +56,16 @@ fn failed(
     requester: &str,
     error: ErrorCode,
 ) -> CreateDelegationTokenResponse {
-    let owner = principal::split(owner).unwrap_or_default();
+    let (owner_type, owner_name) = principal::split(owner).unwrap_or_default();
     // Responses include the requester from version 3 (KIP-373).
-    let requester = principal::split(requester).filter(|_| version >= 3).unwrap_or_default();
+    let (requester_type, requester_name) =
+        if version >= 3 { principal::split(requester).unwrap_or_default() } else { ("", "") };
     CreateDelegationTokenResponse {
         error_code: error.code(),
-        principal_type: owner.0.into(),
-        principal_name: owner.1.into(),
-        token_requester_principal_type: requester.0.into(),
-        token_requester_principal_name: requester.1.into(),
+        principal_type: owner_type.into(),
+        principal_name: owner_name.into(),
+        token_requester_principal_type: requester_type.into(),
+        token_requester_principal_name: requester_name.into(),
         issue_timestamp_ms: -1,
         expiry_timestamp_ms: -1,
         max_timestamp_ms: -1,

@@ -8,6 +8,7 @@ use ottla_metadata::{Image, RestoredTopic};
 use ottla_protocol::codec::Message;
 use ottla_protocol::frame::{ReceivedRequest, decode_response};
 use ottla_protocol::ids::Monotonic;
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use ottla_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use ottla_protocol::{ApiKeys, ErrorCode};
@@ -40,13 +41,12 @@ impl ApiHandler for CreateTopics {
                 checked.is_ok()
             });
         }
-        // A restore chooses the topic id, which grants access to remote segments, and advances the producer ids.
         request.topics.retain(|topic| {
-            let error = RestoredTopic::read(topic)
-                .and_then(|_| ctx.check(Operation::Alter, Resource::Cluster).err())
-                .or_else(|| ctx.check_mirror_entry(&topic.unknown_tagged_fields).err());
-            denied.extend(error.map(|error| failed(topic.name.clone(), error)));
-            error.is_none()
+            let checked = check_restore_and_mirror(ctx, topic);
+            if let Err(error) = checked {
+                denied.push(failed(topic.name.clone(), error));
+            }
+            checked.is_ok()
         });
         let response = |mut topics: Vec<_>, denied| {
             topics.extend(denied);
@@ -75,6 +75,15 @@ impl ApiHandler for CreateTopics {
             }
         })
     }
+}
+
+/// Checks Alter on the cluster if the request restores the topic or has a mirror condition for it.
+fn check_restore_and_mirror(ctx: &Context<'_>, topic: &CreatableTopic) -> Result<(), ErrorCode> {
+    // A restore chooses the topic id, which grants access to remote segments, and advances the producer ids.
+    if RestoredTopic::read(topic).is_some() {
+        ctx.check(Operation::Alter, Resource::Cluster)?;
+    }
+    ctx.check_mirror_entry(&topic.unknown_tagged_fields)
 }
 
 /// The topics that a forwarded request has created. The broker that forwarded it holds the response until its own

@@ -42,7 +42,8 @@ impl ApiHandler for DeleteGroups {
             group::submit(ctx, id, GroupOperation::UninitializeShareGroupState(id.clone()))
         };
         gather_then(ctx, allowed.iter().map(uninitialize).collect(), move |ctx, responses| {
-            let (mut keys, mut failures) = (Vec::new(), Failures::new());
+            let mut keys = Vec::new();
+            let mut failures = Failures::new();
             for (id, response) in allowed.into_iter().zip(responses) {
                 match response {
                     GroupResponse::SharePartitions(Ok(group)) if group.is_empty => {

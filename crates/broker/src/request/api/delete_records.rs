@@ -36,7 +36,7 @@ impl ApiHandler for DeleteRecords {
             slow_disks::replicas_of(
                 ctx,
                 &topic.name,
-                topic.partitions.iter().map(|it| it.partition_index),
+                topic.partitions.iter().map(|partition| partition.partition_index),
             )
         });
         replicas.collect()
@@ -73,7 +73,8 @@ impl Deletion {
     /// Returns the low watermark, with REQUEST_TIMED_OUT while it is below the requested offset.
     fn progress(&self, ctx: &Context<'_>) -> (Offset, ErrorCode) {
         self.partition.on_commit(ctx.waiter);
-        let (image, name) = (ctx.cache.image(), &self.partition.name);
+        let image = ctx.cache.image();
+        let name = &self.partition.name;
         let state = image.partition(name.topic_id, name.index);
         let is_live =
             |id| image.is_alive(id) && state.is_some_and(|state| !image.has_lost(state, id));
@@ -132,16 +133,17 @@ fn delete(ctx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Del
     }
     let to = if offset == TO_HIGH_WATERMARK { offsets.high_watermark } else { Offset(offset) };
     // A restore continues a partition without segments at its former log start offset.
-    let restarts = to > offsets.log_end
+    let is_restore_restart = to > offsets.log_end
         && to.0 < i64::MAX / 2
         && offsets.log_end == Offset::ZERO
         && partition.restore_state().is_some();
-    if to < Offset::ZERO || (to > offsets.high_watermark && !restarts) {
+    let is_too_high = to > offsets.high_watermark && !is_restore_restart;
+    if to < Offset::ZERO || is_too_high {
         return Err(ErrorCode::OffsetOutOfRange);
     }
     let start = partition
         .update_log(|log, _| {
-            if restarts && log.is_tiered_and_blank() {
+            if is_restore_restart && log.is_tiered_and_blank() {
                 log.truncate_fully_and_start_at(to, ctx.now.wall)?;
             }
             log.delete_records_below(to)?;

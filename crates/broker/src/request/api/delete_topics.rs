@@ -28,17 +28,18 @@ impl ApiHandler for DeleteTopics {
             return Reply::Now(error_response(requested(&request), error));
         }
         let mut denied = Vec::new();
-        let mut check = |name: Option<&ByteString>, id: Uuid| {
+        let mut is_allowed = |name: Option<&ByteString>, id: Uuid| {
             let checked = check(ctx, name, id);
             denied.extend(checked.as_ref().err().cloned());
             checked.is_ok()
         };
-        request.topics.retain(|topic| check(topic.name.as_ref(), topic.topic_id));
-        request.topic_names.retain(|name| check(Some(name), Uuid::ZERO));
+        request.topics.retain(|topic| is_allowed(topic.name.as_ref(), topic.topic_id));
+        request.topic_names.retain(|name| is_allowed(Some(name), Uuid::ZERO));
         if request.topics.is_empty() && request.topic_names.is_empty() {
             return Reply::Now(DeleteTopicsResponse { responses: denied, ..Default::default() });
         }
-        let (timeout_ms, allowed) = (request.timeout_ms, requested(&request));
+        let timeout_ms = request.timeout_ms;
+        let allowed = requested(&request);
         controller::submit_then(ctx, request, timeout_ms, move |result| {
             let mut response = result.unwrap_or_else(|error| error_response(allowed, error));
             response.responses.extend(denied);
@@ -93,12 +94,14 @@ fn check(
     };
     let resource = Resource::Topic(&topic_name);
     let operation = if found.is_some() { Operation::Delete } else { Operation::Describe };
-    ctx.check(operation, resource).map_err(|error| {
-        let is_visible = name.is_some() || ctx.authorize_quietly(Operation::Describe, resource);
-        let message = Some(NOT_AUTHORIZED.into());
-        let visible_name = is_visible.then(|| topic_name.clone());
-        DeletableTopicResult { error_message: message, ..failed(visible_name, id, error) }
-    })?;
+    if let Err(error) = ctx.check(operation, resource) {
+        let may_see_name = name.is_some() || ctx.authorize_quietly(Operation::Describe, resource);
+        let visible_name = if may_see_name { Some(topic_name.clone()) } else { None };
+        return Err(DeletableTopicResult {
+            error_message: Some(NOT_AUTHORIZED.into()),
+            ..failed(visible_name, id, error)
+        });
+    }
     if found.is_none() && !ctx.authorize_quietly(Operation::Delete, resource) {
         return Err(failed(name.cloned(), id, ErrorCode::UnknownTopicOrPartition));
     }

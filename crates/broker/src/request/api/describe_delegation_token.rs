@@ -65,9 +65,13 @@ fn is_visible(ctx: &Context<'_>, id: &str, token: &DelegationToken) -> bool {
 }
 
 fn described(id: &str, token: &DelegationToken, version: i16) -> DescribedDelegationToken {
-    let owner = principal::split(&token.owner).unwrap_or_default();
+    let (owner_type, owner_name) = principal::split(&token.owner).unwrap_or_default();
     // Responses include the requester from version 3 (KIP-373).
-    let requester = principal::split(&token.requester).filter(|_| version >= 3).unwrap_or_default();
+    let (requester_type, requester_name) = if version >= 3 {
+        principal::split(&token.requester).unwrap_or_default()
+    } else {
+        ("", "")
+    };
     let renewer = |renewer: &String| {
         let (kind, name) = principal::split(renewer).unwrap_or_default();
         DescribedDelegationTokenRenewer {
@@ -77,10 +81,10 @@ fn described(id: &str, token: &DelegationToken, version: i16) -> DescribedDelega
         }
     };
     DescribedDelegationToken {
-        principal_type: owner.0.into(),
-        principal_name: owner.1.into(),
-        token_requester_principal_type: requester.0.into(),
-        token_requester_principal_name: requester.1.into(),
+        principal_type: owner_type.into(),
+        principal_name: owner_name.into(),
+        token_requester_principal_type: requester_type.into(),
+        token_requester_principal_name: requester_name.into(),
         issue_timestamp: token.issued,
         expiry_timestamp: token.expires,
         max_timestamp: token.max,

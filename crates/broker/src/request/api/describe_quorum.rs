@@ -30,10 +30,10 @@ impl ApiHandler for DescribeQuorum {
 
     fn handle(ctx: &Context<'_>, request: DescribeQuorumRequest) -> Reply<DescribeQuorumResponse> {
         let report = request.unknown_tagged_fields.as_slice().iter().find(|f| f.tag == REPORT_TAG);
-        let report =
-            report.filter(|_| ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster));
+        let has_authorized_report =
+            report.is_some() && ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster);
         // As in Kafka, ClusterAction does not allow a request without a report.
-        if report.is_none()
+        if !has_authorized_report
             && let Err(error) = ctx.check(Operation::Describe, Resource::Cluster)
         {
             return Reply::Now(error_with_message(error, Some(NOT_AUTHORIZED)));
@@ -42,7 +42,10 @@ impl ApiHandler for DescribeQuorum {
             return Reply::Now(unknown_partitions(request));
         }
         let mut response = response(&ctx.quorum.describe(ctx.now), ctx.version());
-        if let Some(data) = report.and_then(|field| ctx.env.exchange_health_reports(&field.data)) {
+        if has_authorized_report
+            && let Some(field) = report
+            && let Some(data) = ctx.env.exchange_health_reports(&field.data)
+        {
             response.unknown_tagged_fields.push(UnknownTaggedField { tag: REPORT_TAG, data });
         }
         Reply::Now(response)

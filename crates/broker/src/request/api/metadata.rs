@@ -42,9 +42,10 @@ impl ApiHandler for Metadata {
     const RULE: Rule = Rule::FilterEach(Operation::Describe);
 
     fn cost(ctx: &Context<'_>, request: &MetadataRequest) -> usize {
-        let Some(requested) = request.topics.as_ref().filter(|_| !wants_all(ctx, request)) else {
+        if wants_all(ctx, request) {
             return ctx.image.topics().map(TopicImage::partition_count).sum();
-        };
+        }
+        let requested = request.topics.as_deref().unwrap_or_default();
         let find = |topic: &MetadataRequestTopic| match &topic.name {
             Some(name) if topic.topic_id.is_zero() => ctx.image.topic(name),
             _ => ctx.image.topic_by_id(topic.topic_id),
@@ -83,12 +84,18 @@ impl Wait<MetadataResponse> for LeaderChangeWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<MetadataResponse> {
         ctx.cache.on_image(ctx.waiter);
         let change_until = ctx.liveness.awaits_leader_change_until(&ctx.image, ctx.now.monotonic);
-        if let Some(until) = change_until.filter(|_| !self.is_suspected) {
-            (self.until, self.is_suspected) = (until, true);
+        if !self.is_suspected
+            && let Some(until) = change_until
+        {
+            self.until = until;
+            self.is_suspected = true;
             return None;
         }
-        let waits = change_until.is_some() || !self.is_suspected;
-        (expired || !waits).then(|| build_response(ctx, std::mem::take(&mut self.request)))
+        let is_suspicion_over = self.is_suspected && change_until.is_none();
+        if expired || is_suspicion_over {
+            return Some(build_response(ctx, std::mem::take(&mut self.request)));
+        }
+        None
     }
 
     fn deadline(&self) -> Monotonic {
@@ -114,7 +121,9 @@ fn build_response(ctx: &Context<'_>, request: MetadataRequest) -> MetadataRespon
             return response;
         }
         super::dedup_by_key(&mut requested, |topic| {
-            (topic.topic_id, topic.name.clone().filter(|_| topic.topic_id.is_zero()))
+            // The name counts only for a topic that is not requested by id.
+            let name = if topic.topic_id.is_zero() { topic.name.clone() } else { None };
+            (topic.topic_id, name)
         });
         let create = request.allow_auto_topic_creation
             && ctx.cache.config().get(keys::AUTO_CREATE_TOPICS_ENABLE);
@@ -176,44 +185,11 @@ fn describe_requested(
     let mut seen = std::collections::BTreeSet::new();
     let mut topics = Vec::with_capacity(requested.len());
     for topic in requested {
-        let entry = if !topic.topic_id.is_zero() {
-            match ctx.image.topic_by_id(topic.topic_id) {
-                Some(found) => match ctx.check(Operation::Describe, Resource::Topic(&found.name)) {
-                    Ok(()) => describe(ctx, found, operations),
-                    Err(error) => failed(None, topic.topic_id, error),
-                },
-                None => failed(None, topic.topic_id, ErrorCode::UnknownTopicId),
-            }
-        } else {
+        let entry = if topic.topic_id.is_zero() {
             let name = topic.name.clone().unwrap_or_default();
-            let checked = ctx.check(Operation::Describe, Resource::Topic(&name));
-            let reject = |error: ErrorCode| {
-                let mut entry = failed(Some(name.clone()), Uuid::ZERO, error);
-                if operations && error != ErrorCode::TopicAuthorizationFailed {
-                    entry.topic_authorized_operations = operations::of(ctx, Resource::Topic(&name));
-                }
-                entry
-            };
-            match ctx.image.topic(&name) {
-                _ if checked.is_err() => reject(ErrorCode::TopicAuthorizationFailed),
-                Some(found) => describe(ctx, found, operations),
-                None if validate_topic_name(&name).is_err() => {
-                    reject(ErrorCode::InvalidTopicException)
-                }
-                // Brokers create this topic: the default retention would delete metadata that is still needed.
-                None if &*name == REMOTE_LOG_METADATA_TOPIC => {
-                    reject(ErrorCode::UnknownTopicOrPartition)
-                }
-                None if create && !may_create(ctx, &name) => {
-                    reject(ErrorCode::TopicAuthorizationFailed)
-                }
-                None => {
-                    if create {
-                        missing.push(name.clone());
-                    }
-                    reject(ErrorCode::UnknownTopicOrPartition)
-                }
-            }
+            describe_by_name(ctx, &name, create, operations, &mut missing)
+        } else {
+            describe_by_id(ctx, topic.topic_id, operations)
         };
         if seen.insert((entry.name.clone(), entry.topic_id)) {
             topics.push(entry);
@@ -221,6 +197,53 @@ fn describe_requested(
     }
     ctx.create_automatically(missing);
     topics
+}
+
+fn describe_by_id(ctx: &Context<'_>, id: Uuid, operations: bool) -> MetadataResponseTopic {
+    let Some(topic) = ctx.image.topic_by_id(id) else {
+        return failed(None, id, ErrorCode::UnknownTopicId);
+    };
+    match ctx.check(Operation::Describe, Resource::Topic(&topic.name)) {
+        Ok(()) => describe(ctx, topic, operations),
+        Err(error) => failed(None, id, error),
+    }
+}
+
+/// Describes a topic. Adds its name to `missing` if the topic must be created automatically.
+fn describe_by_name(
+    ctx: &Context<'_>,
+    name: &ByteString,
+    create: bool,
+    operations: bool,
+    missing: &mut Vec<ByteString>,
+) -> MetadataResponseTopic {
+    let reject = |error: ErrorCode| {
+        let mut entry = failed(Some(name.clone()), Uuid::ZERO, error);
+        if operations && error != ErrorCode::TopicAuthorizationFailed {
+            entry.topic_authorized_operations = operations::of(ctx, Resource::Topic(name));
+        }
+        entry
+    };
+    if !ctx.authorize(Operation::Describe, Resource::Topic(name)) {
+        return reject(ErrorCode::TopicAuthorizationFailed);
+    }
+    if let Some(topic) = ctx.image.topic(name) {
+        return describe(ctx, topic, operations);
+    }
+    if validate_topic_name(name).is_err() {
+        return reject(ErrorCode::InvalidTopicException);
+    }
+    // Brokers create this topic: the default retention would delete metadata that is still needed.
+    if &**name == REMOTE_LOG_METADATA_TOPIC {
+        return reject(ErrorCode::UnknownTopicOrPartition);
+    }
+    if create {
+        if !may_create(ctx, name) {
+            return reject(ErrorCode::TopicAuthorizationFailed);
+        }
+        missing.push(name.clone());
+    }
+    reject(ErrorCode::UnknownTopicOrPartition)
 }
 
 /// Whether the client is authorized to auto-create the topic.

@@ -21,9 +21,13 @@ pub(super) fn of(ctx: &Context<'_>, resource: Resource<'_>) -> i32 {
     let all = match resource {
         Resource::Topic(_) => TOPIC,
         Resource::Group(_) => GROUP,
-        // As in Kafka, a client without Describe on the cluster gets the empty set.
-        _ if !ctx.authorize_quietly(Describe, resource) => &[],
-        _ => CLUSTER,
+        _ => {
+            // As in Kafka, a client without Describe on the cluster gets the empty set.
+            if !ctx.authorize_quietly(Describe, resource) {
+                return 0;
+            }
+            CLUSTER
+        }
     };
     bits(all, |operation| ctx.authorize_quietly(operation, resource))
 }
