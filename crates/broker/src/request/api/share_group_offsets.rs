@@ -9,7 +9,6 @@ use ottla_coordinator::{
     GroupOperation, GroupResponse, ShareGroupState, ShareKey, SharePartitionsUpdate, ShareState,
     ShareStateOperation, ShareStateRequest,
 };
-use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::Message;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::describe_share_group_offsets_request::{
@@ -21,6 +20,7 @@ use ottla_protocol::messages::{
     DescribeShareGroupOffsetsResponse, alter_share_group_offsets_response,
     delete_share_group_offsets_response, describe_share_group_offsets_response,
 };
+use ottla_protocol::{ErrorCode, Uuid};
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
@@ -100,6 +100,7 @@ pub(super) struct DescribeShareGroupOffsets;
 
 /// A partition to describe. The share coordinator is asked for its state unless `rejected` holds an error.
 struct Row {
+    /// The position of the group in the request and in the response.
     group: usize,
     topic: ByteString,
     partition: i32,
@@ -232,7 +233,7 @@ fn add_rows(
     let mut positions = BTreeMap::new();
     for (row, state) in rows {
         // The id would reveal that a denied topic exists.
-        let topic = ctx.image.topic(&row.topic).filter(|_| row.rejected.is_none());
+        let topic = if row.rejected.is_none() { ctx.image.topic(&row.topic) } else { None };
         let error = row.rejected.unwrap_or(state.error);
         let is_ok = error == ErrorCode::None;
         let data = r::DescribeShareGroupOffsetsResponsePartition {
@@ -311,13 +312,22 @@ const fn is_coordinator_unready(error: ErrorCode) -> bool {
     )
 }
 
+/// A partition of an AlterShareGroupOffsets request.
+struct RequestedPartition {
+    topic_name: ByteString,
+    /// The topic's id; zero if the topic is unknown or the client may not describe it.
+    topic_id: Uuid,
+    partition: i32,
+}
+
 fn alter(
     ctx: &Context<'_>,
     request: AlterShareGroupOffsetsRequest,
     epoch: i32,
 ) -> Reply<AlterShareGroupOffsetsResponse> {
     use alter_share_group_offsets_response as r;
-    let (group, state_epoch) = (request.group_id, epoch.saturating_add(1));
+    let group = request.group_id;
+    let state_epoch = epoch.saturating_add(1);
     let mut promises = Vec::new();
     let mut partitions = Vec::new();
     for topic in request.topics {
@@ -325,24 +335,23 @@ fn alter(
         // The id would reveal that a denied topic exists.
         let may_see = rejected.is_none()
             || ctx.authorize_quietly(Operation::Describe, Resource::Topic(&topic.topic_name));
-        let known = ctx.image.topic(&topic.topic_name).filter(|_| may_see);
-        for partition in topic.partitions {
-            let index = PartitionIndex(partition.partition_index);
-            let exists = known.filter(|topic| topic.partition(index).is_some());
-            promises.push(match (rejected, exists) {
-                (Some(error), _) => Promise::completed(ShareState::none(error)),
-                (None, None) => {
-                    Promise::completed(ShareState::none(ErrorCode::UnknownTopicOrPartition))
-                }
-                (None, Some(topic)) => {
-                    let (group, topic_id) = (group.clone(), topic.id);
-                    let key = ShareKey { group, topic_id, partition: index.0 };
-                    let start_offset = partition.start_offset;
-                    submit(ctx, key, ShareStateOperation::Initialize { state_epoch, start_offset })
-                }
+        let known = if may_see { ctx.image.topic(&topic.topic_name) } else { None };
+        let topic_id = known.map(|topic| topic.id).unwrap_or_default();
+        for requested in topic.partitions {
+            let partition = requested.partition_index;
+            let exists =
+                known.is_some_and(|topic| topic.partition(PartitionIndex(partition)).is_some());
+            promises.push(if let Some(error) = rejected {
+                Promise::completed(ShareState::none(error))
+            } else if exists {
+                let key = ShareKey { group: group.clone(), topic_id, partition };
+                let start_offset = requested.start_offset;
+                submit(ctx, key, ShareStateOperation::Initialize { state_epoch, start_offset })
+            } else {
+                Promise::completed(ShareState::none(ErrorCode::UnknownTopicOrPartition))
             });
-            let topic_id = known.map(|topic| topic.id).unwrap_or_default();
-            partitions.push((topic.topic_name.clone(), topic_id, index.0));
+            let topic_name = topic.topic_name.clone();
+            partitions.push(RequestedPartition { topic_name, topic_id, partition });
         }
     }
     gather_then(ctx, promises, move |ctx, states| {
@@ -351,8 +360,10 @@ fn alter(
             return Reply::Now(error_response(unready.error));
         }
         let mut response = AlterShareGroupOffsetsResponse::default();
-        let (mut initialized, mut positions) = (Vec::new(), BTreeMap::new());
-        for ((name, topic_id, partition), state) in partitions.into_iter().zip(states) {
+        let mut initialized = Vec::new();
+        let mut positions = BTreeMap::new();
+        for (requested, state) in partitions.into_iter().zip(states) {
+            let RequestedPartition { topic_name, topic_id, partition } = requested;
             if state.error == ErrorCode::None {
                 initialized.push(ShareKey { group: group.clone(), topic_id, partition });
             }
@@ -362,11 +373,11 @@ fn alter(
                 error_message: error_message(state.error),
                 ..Default::default()
             };
-            let position = *positions.entry(name.clone()).or_insert(response.responses.len());
+            let position = *positions.entry(topic_name.clone()).or_insert(response.responses.len());
             match response.responses.get_mut(position) {
                 Some(topic) => topic.partitions.push(data),
                 None => response.responses.push(r::AlterShareGroupOffsetsResponseTopic {
-                    topic_name: name,
+                    topic_name,
                     topic_id,
                     partitions: vec![data],
                     ..Default::default()
@@ -436,6 +447,31 @@ fn uninitialize_and_delete(
     })
 }
 
+/// A topic of a DeleteShareGroupOffsets request.
+struct RequestedTopic {
+    topic_name: ByteString,
+    /// The topic's id; zero if the topic is rejected.
+    topic_id: Uuid,
+    rejected: Option<ErrorCode>,
+}
+
+/// Returns the group's share partitions of a topic, if the client may delete them.
+fn deletable_partitions(
+    ctx: &Context<'_>,
+    known: &ShareGroupState,
+    topic_name: &str,
+    topic_id: Uuid,
+) -> Result<Vec<ShareKey>, ErrorCode> {
+    ctx.check(Operation::Read, Resource::Topic(topic_name))?;
+    let keys: Vec<ShareKey> =
+        known.partitions.iter().filter(|key| key.topic_id == topic_id).cloned().collect();
+    if keys.is_empty() {
+        return Err(ErrorCode::UnknownTopicOrPartition);
+    }
+    Ok(keys)
+}
+
+/// Deletes the state of the requested topics' partitions, and then removes those partitions from the group.
 fn delete(
     ctx: &Context<'_>,
     mut request: DeleteShareGroupOffsetsRequest,
@@ -448,29 +484,31 @@ fn delete(
     let mut promises = Vec::new();
     let mut keys = Vec::new();
     for topic in request.topics {
-        let id = ctx.image.topic(&topic.topic_name).map(|topic| topic.id).unwrap_or_default();
-        let rejected = ctx.check(Operation::Read, Resource::Topic(&topic.topic_name)).err();
-        let of_topic = known.partitions.iter().filter(|key| key.topic_id == id);
-        let of_topic: Vec<ShareKey> = of_topic.filter(|_| rejected.is_none()).cloned().collect();
-        let missing = of_topic.is_empty().then_some(ErrorCode::UnknownTopicOrPartition);
-        let error = rejected.or(missing);
-        topics.push((
-            topic.topic_name,
-            if error.is_none() { id } else { Default::default() },
-            error,
-        ));
-        for key in of_topic {
-            promises.push(delete_state(ctx, key.clone()));
-            keys.push(key);
+        let topic_name = topic.topic_name;
+        let topic_id = ctx.image.topic(&topic_name).map(|topic| topic.id).unwrap_or_default();
+        match deletable_partitions(ctx, known, &topic_name, topic_id) {
+            Ok(partitions) => {
+                topics.push(RequestedTopic { topic_name, topic_id, rejected: None });
+                for key in partitions {
+                    promises.push(delete_state(ctx, key.clone()));
+                    keys.push(key);
+                }
+            }
+            Err(error) => {
+                let topic_id = Uuid::default();
+                topics.push(RequestedTopic { topic_name, topic_id, rejected: Some(error) });
+            }
         }
     }
     gather_then(ctx, promises, move |ctx, states| {
-        let mut failed: BTreeMap<ottla_protocol::Uuid, ErrorCode> = BTreeMap::new();
+        let mut failed: BTreeMap<Uuid, ErrorCode> = BTreeMap::new();
         let mut deleted = Vec::new();
         for (key, state) in keys.into_iter().zip(states) {
             match deletion_error(state.error) {
                 ErrorCode::None => deleted.push(key),
-                error => drop(failed.insert(key.topic_id, error)),
+                error => {
+                    failed.insert(key.topic_id, error);
+                }
             }
         }
         audit(ctx, &group, deleted.len(), "deleted");
@@ -480,18 +518,26 @@ fn delete(
         let command = GroupOperation::UpdateSharePartitions { group: group.clone(), update };
         let changed = vec![group::submit(ctx, &group, command)];
         gather(ctx, changed, move |responses| {
-            let error = match responses.into_iter().next() {
+            let update_error = match responses.into_iter().next() {
                 Some(GroupResponse::UpdateSharePartitions(error)) => error,
                 _ => ErrorCode::UnknownServerError,
             };
             if failed.values().any(|error| is_coordinator_unready(*error)) {
                 return error_response(ErrorCode::CoordinatorNotAvailable);
             }
-            let topics = topics.into_iter().map(|(topic_name, topic_id, rejected)| {
-                let error = rejected.or(failed.get(&topic_id).copied()).unwrap_or(error);
-                let (error_code, error_message) = (error.code(), error_message(error));
-                Deleted { topic_name, topic_id, error_code, error_message, ..Default::default() }
-            });
+            let topics =
+                topics.into_iter().map(|RequestedTopic { topic_name, topic_id, rejected }| {
+                    let error = rejected.or(failed.get(&topic_id).copied()).unwrap_or(update_error);
+                    let error_code = error.code();
+                    let error_message = error_message(error);
+                    Deleted {
+                        topic_name,
+                        topic_id,
+                        error_code,
+                        error_message,
+                        ..Default::default()
+                    }
+                });
             DeleteShareGroupOffsetsResponse { responses: topics.collect(), ..Default::default() }
         })
     })

@@ -64,11 +64,9 @@ fn check(
 ) -> Result<(), ErrorCode> {
     let topic = ctx.image.topic_by_id(key.topic_id);
     let exists = topic.is_some_and(|t| t.partition(PartitionIndex(key.partition)).is_some());
-    match operation {
-        ShareStateOperation::Read { .. } | ShareStateOperation::Write { .. } => Ok(()),
-        _ if exists => Ok(()),
-        _ => Err(ErrorCode::UnknownTopicOrPartition),
-    }
+    let skips_check =
+        matches!(operation, ShareStateOperation::Read { .. } | ShareStateOperation::Write { .. });
+    if skips_check || exists { Ok(()) } else { Err(ErrorCode::UnknownTopicOrPartition) }
 }
 
 /// Extracts the response to a denied request. It is always `Reply::Now`: every partition fails at once.

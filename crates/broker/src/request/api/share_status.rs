@@ -40,7 +40,10 @@ pub(super) fn describe(
     for requested in topics {
         let topic_name = requested.topic_name;
         let is_visible = ctx.authorize_quietly(Operation::Describe, Resource::Topic(&topic_name));
-        let Some(topic) = ctx.image.topic(&topic_name).filter(|_| is_visible) else { continue };
+        if !is_visible {
+            continue;
+        }
+        let Some(topic) = ctx.image.topic(&topic_name) else { continue };
         let mut indexes = requested.partitions;
         indexes.sort_unstable();
         indexes.dedup();
