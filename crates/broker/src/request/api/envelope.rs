@@ -73,20 +73,10 @@ impl ApiHandler for Envelope {
             ));
         }
         // A query names no user and changes nothing, so ClusterAction is enough, as for a follower's Fetch.
-        let query = request.request_data.strip_prefix(&QUESTION);
-        if let Some(query) = query.filter(|_| is_from_console(ctx)) {
-            let (promise, deadline) = (Promise::new(), ctx.deadline(QUERY_TIMEOUT_MS));
-            let query = Bytes::copy_from_slice(query);
-            ctx.env.submit_job(NodeJob::Report(query, Arc::clone(&promise)).into());
-            return Reply::wait(wait_until(deadline, move |ctx, expired| {
-                match promise.take(ctx.waiter) {
-                    Some(Some(report)) => {
-                        Some(EnvelopeResponse { response_data: Some(report), ..Default::default() })
-                    }
-                    Some(None) => Some(error_response(ErrorCode::UnsupportedVersion)),
-                    None => expired.then(|| error_response(ErrorCode::RequestTimedOut)),
-                }
-            }));
+        if is_from_console(ctx)
+            && let Some(query) = request.request_data.strip_prefix(&QUESTION)
+        {
+            return run_console_query(ctx, query);
         }
         if is_from_console(ctx) && !may_act_for_users(ctx) {
             report_untrusted_sender(ctx);
@@ -111,6 +101,21 @@ impl ApiHandler for Envelope {
     }
 }
 
+/// Submits a console query as a job, and waits for its report.
+fn run_console_query(ctx: &Context<'_>, query: &[u8]) -> Reply<EnvelopeResponse> {
+    let promise = Promise::new();
+    let deadline = ctx.deadline(QUERY_TIMEOUT_MS);
+    let query = Bytes::copy_from_slice(query);
+    ctx.env.submit_job(NodeJob::Report(query, Arc::clone(&promise)).into());
+    Reply::wait(wait_until(deadline, move |ctx, expired| match promise.take(ctx.waiter) {
+        Some(Some(report)) => {
+            Some(EnvelopeResponse { response_data: Some(report), ..Default::default() })
+        }
+        Some(None) => Some(error_response(ErrorCode::UnsupportedVersion)),
+        None => expired.then(|| error_response(ErrorCode::RequestTimedOut)),
+    }))
+}
+
 /// Whether this node is the active controller, and can authorize the forwarded request. A restarted node can win an
 /// election before it has loaded the ACLs. It would then deny the request, which the client does not retry.
 fn is_ready_controller(ctx: &Context<'_>, inner: &Inner) -> bool {
@@ -128,13 +133,15 @@ fn is_on_client_listener(ctx: &Context<'_>) -> bool {
 /// with which this node connects to other brokers.
 fn may_act_for_users(ctx: &Context<'_>) -> bool {
     let ConnectionInfo { principal, listener, is_by_token, .. } = ctx.connection;
-    let node = listener.sasl.as_ref().and_then(|sasl| sasl.node_principal.as_deref());
-    ctx.security.is_unrestricted(principal) || (node == Some(&**principal) && !is_by_token)
+    let node_principal = listener.sasl.as_ref().and_then(|sasl| sasl.node_principal.as_deref());
+    let is_node = node_principal == Some(&**principal) && !is_by_token;
+    ctx.security.is_unrestricted(principal) || is_node
 }
 
 fn report_untrusted_sender(ctx: &Context<'_>) {
     ctx.audit_denial(Operation::All, ottla_security::Resource::Cluster);
-    let (sender, host) = (quoted(&ctx.connection.principal), ctx.actor().address);
+    let sender = quoted(&ctx.connection.principal);
+    let host = ctx.actor().address;
     ctx.health.record(NodeCause::Denied, &format!("{sender} Envelope"), ctx.now, || {
         format!(
             "{sender} at {host} is not authorized to act for other users (Envelope). If this is \
@@ -181,7 +188,10 @@ fn unwrap_request(
     } else {
         request.row.forwarded
     };
-    let body = body.filter(|_| is_allowed).ok_or(ErrorCode::InvalidRequest)?;
+    if !is_allowed {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let body = body.ok_or(ErrorCode::InvalidRequest)?;
     let mut connection =
         ConnectionInfo { peer, principal: principal.into(), is_by_token, ..ctx.connection.clone() };
     if carries_records(&request) {
@@ -200,9 +210,10 @@ fn carries_records(request: &RequestInfo) -> bool {
 
 /// Moves the traffic of a completed request from the node that forwarded it to the console user.
 fn count_for_user(inner: &Context<'_>, response: &Response) {
-    let Some(sender) = inner.forwarded_by.filter(|_| carries_records(inner.request)) else {
+    let Some(sender) = inner.forwarded_by else { return };
+    if !carries_records(inner.request) {
         return;
-    };
+    }
     let stats = &inner.connection.trail;
     stats.record_response(response.len());
     sender.trail.exclude(stats);
