@@ -39,25 +39,26 @@ pub(super) fn handle(
     let broker_epoch = request.replica_state.replica_epoch;
     let is_authorized = ctx.authorize(Operation::ClusterAction, Resource::Cluster);
     let rules = Follower { id, broker_epoch, is_authorized };
-    let mut fetch =
-        match DelayedFetch::begin(ctx, request, rules, is_authorized.then_some((id, broker_epoch)))
-        {
-            Ok(fetch) => fetch,
-            Err(error) => return Reply::Now(error_response(error)),
-        };
+    let authorized_follower = is_authorized.then_some((id, broker_epoch));
+    let mut fetch = match DelayedFetch::begin(ctx, request, rules, authorized_follower) {
+        Ok(fetch) => fetch,
+        Err(error) => return Reply::Now(error_response(error)),
+    };
     if is_authorized {
         ctx.exempt();
     } else {
         fetch.discard_new_session(ctx);
     }
-    let (followers, now) = (ctx.replicas.followers(), ctx.now.monotonic);
+    let followers = ctx.replicas.followers();
+    let now = ctx.now.monotonic;
     fetch.deadline = ctx.deadline(followers.wait_ms(now, request.max_wait_ms));
     let pause = match &fetch.session {
         Some(session) => session.state.lock().pace.pause(),
         None => followers.pause(id),
     };
     // A single append must not wake a request that lingers.
-    let pass = fetch.read(ctx, pause.is_zero().then_some(ctx.waiter));
+    let waiter = if pause.is_zero() { Some(ctx.waiter) } else { None };
+    let pass = fetch.read(ctx, waiter);
     if !pause.is_zero() {
         if fetch.deadline > now && fetch.may_linger(&pass) {
             fetch.linger_until = Some(now.plus(pause).min(fetch.deadline));
@@ -80,7 +81,7 @@ impl FetchRules for Follower {
     }
 
     fn authorize(&self, _: &Context<'_>, _: &str, _: Option<&TopicImage>) -> Result<(), ErrorCode> {
-        self.is_authorized.then_some(()).ok_or(ErrorCode::TopicAuthorizationFailed)
+        if self.is_authorized { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) }
     }
 
     fn partition_bytes_max(requested: i32) -> u32 {
@@ -103,7 +104,8 @@ impl FetchRules for Follower {
         pass: &mut ReadPass,
     ) -> Result<Fetched, ErrorCode> {
         let partition = target.found.as_ref().map_err(|&error| error)?;
-        let (id, want) = ((partition.name.topic_id, partition.name.index), &target.want);
+        let id = (partition.name.topic_id, partition.name.index);
+        let want = &target.want;
         let is_stalled = want.bytes_max == STALLED_FETCH_BYTES;
         let is_first_read = target.is_outside_isr.is_none();
         let fetched = partition.locked(|locked| {
@@ -139,7 +141,8 @@ impl FetchRules for Follower {
                     && pass.is_quota_exceeded
                     && ctx.replicas.is_throttled(Side::Leader, partition)
                 {
-                    (read.bytes_max, read.at_least_one_batch) = (0, false);
+                    read.bytes_max = 0;
+                    read.at_least_one_batch = false;
                 }
             }
             Fetched::local(locked.read(&read))
@@ -151,15 +154,19 @@ impl FetchRules for Follower {
             }
             // With the current epoch, the broker may know of a reassignment that this leader has yet to see.
             None if !self.is_replica(ctx, id) && partition.offsets(read.leader_epoch).is_ok() => {
-                return Err(read
-                    .leader_epoch
-                    .map_or(ErrorCode::NotLeaderOrFollower, |_| ErrorCode::UnknownLeaderEpoch));
+                return Err(if read.leader_epoch.is_some() {
+                    ErrorCode::UnknownLeaderEpoch
+                } else {
+                    ErrorCode::NotLeaderOrFollower
+                });
             }
             _ => {}
         }
         if let Ok(Fetched::Data(outcome)) = &fetched {
             // Send a new log start offset at once: DeleteRecords waits for the followers.
-            pass.is_urgent |= (0..outcome.offsets.log_start.0).contains(&target.reported.log_start);
+            let has_new_log_start =
+                (0..outcome.offsets.log_start.0).contains(&target.reported.log_start);
+            pass.is_urgent |= has_new_log_start;
         }
         fetched
     }
@@ -185,14 +192,16 @@ impl FetchRules for Follower {
     }
 
     fn respond(fetch: &mut DelayedFetch<Self>, ctx: &Context<'_>, pass: ReadPass) -> FetchResponse {
-        let (now, bytes) = (ctx.now.monotonic, pass.available_bytes());
+        let now = ctx.now.monotonic;
+        let bytes = pass.available_bytes();
         let id = fetch.rules.id;
-        match &fetch.session {
-            _ if !fetch.rules.is_authorized => {}
-            Some(session) => session.state.lock().pace.answered(bytes, now),
-            // The client chooses the replica id, so only registered brokers get an entry.
-            None if ctx.image.broker(id).is_none() => {}
-            None => ctx.replicas.followers().record_response(id, bytes, now),
+        if fetch.rules.is_authorized {
+            if let Some(session) = &fetch.session {
+                session.state.lock().pace.answered(bytes, now);
+            } else if ctx.image.broker(id).is_some() {
+                // The client chooses the replica id, so only registered brokers get an entry.
+                ctx.replicas.followers().record_response(id, bytes, now);
+            }
         }
         let results = fetch.targets.iter().zip(&pass.results);
         let sent = results.filter_map(|(target, result)| match (&target.found, result) {
@@ -215,8 +224,9 @@ impl Follower {
         id: PartitionId,
         want: &FetchWant,
     ) -> Result<bool, ErrorCode> {
-        let registered = ctx.image.broker(self.id).map_or(-1, |broker| broker.epoch);
-        if (0..registered).contains(&self.broker_epoch) {
+        let registered_epoch = ctx.image.broker(self.id).map_or(-1, |broker| broker.epoch);
+        let has_stale_epoch = (0..registered_epoch).contains(&self.broker_epoch);
+        if has_stale_epoch {
             // Reject a fetch from before the follower's restart: its log may have lost records since (KIP-903).
             return Err(ErrorCode::NotLeaderOrFollower);
         }
@@ -226,8 +236,8 @@ impl Follower {
             broker_epoch: self.broker_epoch,
             may_join: ctx.image.may_join(id, self.id),
         };
-        let (leader_epoch, is_stalled) =
-            (epoch(want.leader_epoch), want.bytes_max == STALLED_FETCH_BYTES);
+        let leader_epoch = epoch(want.leader_epoch);
+        let is_stalled = want.bytes_max == STALLED_FETCH_BYTES;
         Ok(partition.record_follower_fetch(self.id, fetch, leader_epoch, is_stalled, ctx.now)?)
     }
 
@@ -239,8 +249,8 @@ impl Follower {
         (topic, index): PartitionId,
         want: &FetchWant,
     ) -> bool {
-        let (last_epoch, log_start) =
-            (LeaderEpoch(want.last_fetched_epoch), Offset(want.log_start));
+        let last_epoch = LeaderEpoch(want.last_fetched_epoch);
+        let log_start = Offset(want.log_start);
         if !partition.may_have_diverged_below_start(self.id, last_epoch, log_start) {
             return false;
         }

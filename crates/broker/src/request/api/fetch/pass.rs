@@ -100,10 +100,12 @@ impl<R: FetchRules> DelayedFetch<R> {
                 pass.results.push(Ok(result));
                 continue;
             }
-            let own = target.waiter.take();
+            let partition_waiter = target.waiter.take();
             let lacks_session_waiter = self.session.is_none() || target.was_skipped;
-            let mut waiter = own.as_ref().or(waiter.filter(|_| lacks_session_waiter));
-            if let Some(available) = target.available.take().filter(|_| may_estimate)
+            let request_waiter = if lacks_session_waiter { waiter } else { None };
+            let mut waiter = partition_waiter.as_ref().or(request_waiter);
+            if let Some(available) = target.available.take()
+                && may_estimate
                 && pass.try_estimate(ctx, &self.rules, target, read, waiter.take(), available)
             {
                 continue;
@@ -111,13 +113,12 @@ impl<R: FetchRules> DelayedFetch<R> {
             let result = self.rules.read(ctx, target, read, waiter, &mut pass);
             match (&result, &target.found) {
                 (Ok(Fetched::Data(outcome)), Ok(partition)) => {
-                    if let Some(cold) =
-                        outcome.cold.as_ref().filter(|_| partition.begin_cold_read())
+                    if let Some(cold) = &outcome.cold
+                        && partition.begin_cold_read()
                     {
                         self.cold_loads += 1;
-                        ctx.env.submit_job(
-                            LogJob::ColdRead(Arc::clone(partition), cold.clone()).into(),
-                        );
+                        let job = LogJob::ColdRead(Arc::clone(partition), cold.clone());
+                        ctx.env.submit_job(job.into());
                     }
                     target.available = pass.add_local(partition, &read, outcome);
                 }
@@ -234,7 +235,8 @@ impl ReadPass {
             self.bytes_left = self.bytes_left.saturating_sub(bytes + withheld_bytes);
             self.files_left = self.files_left.saturating_sub(1);
             if self.files_left == 0 {
-                (self.bytes_left, self.is_urgent) = (0, true);
+                self.bytes_left = 0;
+                self.is_urgent = true;
             }
         }
     }
