@@ -20,7 +20,8 @@ impl Admission {
         self: &Arc<Self>,
         handle: impl FnOnce(&Context<'_>) -> ErasedReply + Send + 'static,
     ) -> ErasedReply {
-        let (admission, stage) = (Arc::clone(self), Stage::Deferred(Box::new(handle)));
+        let admission = Arc::clone(self);
+        let stage = Stage::Deferred(Box::new(handle));
         ErasedReply::Wait(Box::new(ExpensiveRequest { admission, ticket: None, stage }))
     }
 
@@ -31,7 +32,9 @@ impl Admission {
             Part::Bytes(bytes) => Some(bytes),
             Part::Slice(_) => None,
         });
-        if let Some(last) = last.filter(|_| len >= CHARGED_BYTES_MIN) {
+        if len >= CHARGED_BYTES_MIN
+            && let Some(last) = last
+        {
             *last = self.charge_bytes(std::mem::take(last), len);
         }
     }
@@ -53,7 +56,7 @@ impl AdmissionTicket {
         self.run_or_wake(ctx.env, ctx.waiter, work)
     }
 
-    /// The same for work that has no request context.
+    /// Like [`Self::run`], for work that has no request context.
     pub(super) fn run_or_wake<T>(
         &mut self,
         env: &dyn Env,

@@ -180,9 +180,11 @@ impl Authenticator {
             let has_software = !ctx.connection.software.get().0.is_empty();
             let is_second = body.is_some() && (*has_old_api_versions || has_software);
             *has_old_api_versions |= body.is_some() && ctx.version() < 3;
-            let closed =
-                || Verdict::Close("second ApiVersions request before authentication".to_owned());
-            return (if is_second { closed() } else { Verdict::Pass }, None);
+            if is_second {
+                let reason = "second ApiVersions request before authentication";
+                return (Verdict::Close(reason.to_owned()), None);
+            }
+            return (Verdict::Pass, None);
         }
         let verdict = match (&self.state, key) {
             (State::Initial { .. } | State::Authenticated, ApiKeys::SaslHandshake) => {
@@ -213,7 +215,7 @@ impl Authenticator {
             }
             // A new token would let a removed user open further connections.
             (State::Authenticated, ApiKeys::CreateDelegationToken)
-                if self.session.as_ref().is_some_and(|it| it.has_revoked_password(&ctx.image)) =>
+                if self.has_revoked_password(&ctx.image) =>
             {
                 let reason = "the client requested a delegation token after its password was \
                               changed or deleted";
@@ -222,6 +224,10 @@ impl Authenticator {
             (State::Authenticated, _) => Verdict::Pass,
         };
         (verdict, None)
+    }
+
+    fn has_revoked_password(&self, image: &Image) -> bool {
+        self.session.as_ref().is_some_and(|session| session.has_revoked_password(image))
     }
 
     fn is_expired(&self, now: Monotonic) -> bool {
@@ -240,7 +246,9 @@ impl Authenticator {
         let now = ctx.now.monotonic;
         if let Some(session) = &self.session {
             let is_early = |at: Monotonic| at.plus_millis(REAUTH_INTERVAL_MS) > now;
-            if session.expires_at == Monotonic::NEVER || session.renewed_at.is_some_and(is_early) {
+            let never_expires = session.expires_at == Monotonic::NEVER;
+            let was_just_renewed = session.renewed_at.is_some_and(is_early);
+            if never_expires || was_just_renewed {
                 return respond(ctx, &response(ErrorCode::IllegalSaslState, &[]));
             }
             if session.mechanism.name() != &*request.mechanism {
@@ -334,7 +342,7 @@ impl Authenticator {
             audit(ctx, mechanism, Ok(login));
         }
         let failure = result.as_ref().err().map(|failure| &*failure.reason);
-        if let Some(reason) = failure.or(self.pending_rejection()).filter(|_| !is_reported) {
+        if !is_reported && let Some(reason) = failure.or(self.pending_rejection()) {
             audit(ctx, mechanism, Err(reason));
             ctx.health.on_authentication_failure(ctx, reason);
         }

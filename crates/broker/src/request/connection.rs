@@ -119,6 +119,14 @@ struct QueuedMessage {
     waiter: WaiterGuard,
 }
 
+/// The response to a failed authentication, which is delayed to slow password guessing.
+struct DelayedRejection {
+    response: InFlight,
+    send_at: Monotonic,
+    /// The reason for closing the connection after the response.
+    reason: String,
+}
+
 struct InFlight {
     request: RequestInfo,
     state: State,
@@ -136,6 +144,7 @@ pub struct Connection {
     spare_waiter: Option<WaiterGuard>,
     resolved: Mutex<Resolved>,
     in_flight: VecDeque<InFlight>,
+    /// The request that waits to start.
     held: Option<Routed>,
     /// The Produce batches collected between [`Connection::begin_burst`] and the next poll.
     burst: Option<Arc<Mutex<Burst>>>,
@@ -149,8 +158,7 @@ pub struct Connection {
     /// The SASL state; `None` on a listener without SASL.
     authenticator: Option<Authenticator>,
     queued_message: Option<Box<QueuedMessage>>,
-    /// The response to a failed authentication, when to send it, and the reason for closing afterwards.
-    delayed_rejection: Option<(InFlight, Monotonic, String)>,
+    delayed_rejection: Option<DelayedRejection>,
     /// The client id, as long as the client has sent only ApiVersions requests.
     api_versions_client: Option<ByteString>,
     has_other_requests: bool,
@@ -262,13 +270,14 @@ impl Connection {
         };
         let queues = self.broker.components().authentication;
         let queue = queues.select(&self.info.listener.name, sasl.has_session());
-        let (ticket, waiter) = (AdmissionTicket::new(queue), WaiterGuard::new(&self.wake));
+        let ticket = AdmissionTicket::new(queue);
+        let waiter = WaiterGuard::new(&self.wake);
         self.run_or_queue(Box::new(QueuedMessage { frame, ticket, waiter }), now);
     }
 
     fn run_or_queue(&mut self, mut message: Box<QueuedMessage>, now: Now) {
-        let (broker, QueuedMessage { frame, ticket, waiter }) =
-            (Arc::clone(&self.broker), &mut *message);
+        let broker = Arc::clone(&self.broker);
+        let QueuedMessage { frame, ticket, waiter } = &mut *message;
         let step = || self.handle_frame(frame.clone(), now);
         if ticket.run_or_wake(broker.components().env, &waiter.0, step).is_none() {
             self.queued_message = Some(message);
@@ -287,15 +296,18 @@ impl Connection {
         let routed = router::route(&self.info.listener, frame);
         let is_intercepted = routed.as_ref().is_ok_and(|routed| self.is_intercepted(routed, now));
         let is_pipelined = routed.as_ref().is_ok_and(|routed| routed.request.row.pipelined);
-        if (is_intercepted || !is_pipelined) && !self.end_burst(now) {
+        let ends_burst = is_intercepted || !is_pipelined;
+        if ends_burst && !self.end_burst(now) {
             return;
         }
         match routed {
             Ok(routed) if is_intercepted => {
-                let (request, body) = (routed.request.clone(), routed.body.clone());
-                if self.authenticate(request, now, |authenticator, ctx| {
+                let request = routed.request.clone();
+                let body = routed.body.clone();
+                let goes_to_handler = self.authenticate(request, now, |authenticator, ctx| {
                     authenticator.handle(ctx, body)
-                }) {
+                });
+                if goes_to_handler {
                     self.start(routed, now);
                 }
             }
@@ -354,8 +366,9 @@ impl Connection {
             Verdict::Pass => return true,
             Verdict::Respond(response) => self.in_flight.push_back(ready(response)),
             Verdict::Reject(response, reason) => {
-                let at = now.monotonic.plus_millis(delay_ms);
-                self.delayed_rejection = Some((ready(response), at, reason));
+                let send_at = now.monotonic.plus_millis(delay_ms);
+                self.delayed_rejection =
+                    Some(DelayedRejection { response: ready(response), send_at, reason });
             }
             Verdict::Close(reason) => self.close(reason),
         }
@@ -364,10 +377,9 @@ impl Connection {
 
     /// Sends a delayed rejection that is due, and closes the connection if authentication has timed out.
     fn poll_authentication(&mut self, now: Monotonic) {
-        if let Some((response, _, reason)) = self.delayed_rejection.take_if(|(_, at, _)| *at <= now)
-        {
-            self.in_flight.push_back(response);
-            self.close(reason);
+        if let Some(rejection) = self.delayed_rejection.take_if(|delayed| delayed.send_at <= now) {
+            self.in_flight.push_back(rejection.response);
+            self.close(rejection.reason);
         }
         if self.authenticator.as_ref().is_some_and(|authenticator| authenticator.deadline() <= now)
         {
@@ -448,12 +460,14 @@ impl Connection {
 
     /// Polls the parked requests that were woken or have reached their deadline.
     pub fn poll(&mut self, now: Now) {
-        (self.deferred_read, self.burst) = (None, None);
+        self.deferred_read = None;
+        self.burst = None;
         if self.paused_until.is_some_and(|until| until <= now.monotonic) {
             self.paused_until = None;
         }
         self.poll_authentication(now.monotonic);
-        if let Some(mut message) = self.queued_message.take_if(|it| it.waiter.0.has_fired()) {
+        if let Some(mut message) = self.queued_message.take_if(|queued| queued.waiter.0.has_fired())
+        {
             message.waiter.0.renew();
             self.run_or_queue(message, now);
         }
@@ -532,15 +546,18 @@ impl Connection {
                 at_the_latest(Some(parked.deadline));
             }
         }
-        at_the_latest(self.delayed_rejection.as_ref().map(|(_, at, _)| *at));
+        at_the_latest(self.delayed_rejection.as_ref().map(|delayed| delayed.send_at));
         at_the_latest(self.authenticator.as_ref().map(Authenticator::deadline));
         at_the_latest(self.deferred_read.as_ref().map(|(_, until)| *until));
         at_the_latest(self.stuck_at());
         deadline
     }
 
+    /// When to disconnect a client that may be stuck in a transaction. Only an idle connection counts as stuck.
     fn stuck_at(&self) -> Option<Monotonic> {
-        self.transaction.stuck_at().filter(|_| self.in_flight.is_empty() && self.ready_for_frame())
+        let stuck_at = self.transaction.stuck_at()?;
+        let is_idle = self.in_flight.is_empty() && self.ready_for_frame();
+        is_idle.then_some(stuck_at)
     }
 
     /// Returns why the connection must close, if it must. The caller first sends the responses that
@@ -559,12 +576,14 @@ impl Connection {
     }
 
     fn may_start(&self, routed: &Routed) -> bool {
-        self.paused_until.is_none()
-            && if routed.request.row.pipelined {
-                self.allows_pipelining()
-            } else {
-                !self.in_flight.iter().any(InFlight::is_parked)
-            }
+        if self.paused_until.is_some() {
+            return false;
+        }
+        if routed.request.row.pipelined {
+            self.allows_pipelining()
+        } else {
+            !self.in_flight.iter().any(InFlight::is_parked)
+        }
     }
 
     /// Whether a pipelined request may start. Checking the last in-flight request is enough, because it could
@@ -617,15 +636,19 @@ impl Connection {
         waiter.0.renew();
         let batches_before = self.batches_in_burst();
         let mut context = Context::new(&self.broker, &self.info, &request, now, &waiter.0);
-        (context.burst, context.resolved) = (self.burst.as_ref(), Some(&self.resolved));
+        context.burst = self.burst.as_ref();
+        context.resolved = Some(&self.resolved);
         self.transaction.on_request(&context, body.as_ref());
         context.count_request();
         let stays_local = |body: &Decoder| (request.row.stays_local)(&context, body.clone());
-        let forwarded = forwarded.filter(|_| !body.as_ref().is_some_and(stays_local));
-        let reply = match (forwarded, body) {
-            (Some(frame), _) => Ok(forward(&context, frame)),
-            (None, Some(body)) => (request.row.run)(&context, body),
-            (None, None) => Ok(api::unsupported_version(&context)),
+        let reply = if let Some(frame) = forwarded
+            && !body.as_ref().is_some_and(stays_local)
+        {
+            Ok(forward(&context, frame))
+        } else if let Some(body) = body {
+            (request.row.run)(&context, body)
+        } else {
+            Ok(api::unsupported_version(&context))
         };
         let usage = context.current_usage();
         drop(context);
@@ -636,8 +659,8 @@ impl Connection {
         }
         match reply {
             Ok(ErasedReply::Ready(response)) => {
-                let (state, arrived) = (State::Ready(response), now.monotonic);
-                let ready = InFlight { request, state, waiter, usage, arrived };
+                let state = State::Ready(response);
+                let ready = InFlight { request, state, waiter, usage, arrived: now.monotonic };
                 ready.record_latency(self.broker.components().metrics);
                 self.in_flight.push_back(ready);
             }
@@ -715,14 +738,9 @@ impl InFlight {
         resolved: &Mutex<Resolved>,
         now: Now,
     ) -> Result<(), String> {
-        match &self.state {
-            State::Parked(parked)
-                if self.waiter.0.has_fired() || parked.deadline <= now.monotonic =>
-            {
-                self.poll_now(broker, info, resolved, now)
-            }
-            _ => Ok(()),
-        }
+        let State::Parked(parked) = &self.state else { return Ok(()) };
+        let is_due = self.waiter.0.has_fired() || parked.deadline <= now.monotonic;
+        if is_due { self.poll_now(broker, info, resolved, now) } else { Ok(()) }
     }
 
     fn poll_now(
