@@ -183,13 +183,21 @@ impl Rules {
         if index.literal.get(EVERY_NAME).is_some_and(denies) {
             return false;
         }
-        let is_denied = |prefix: &str| index.prefixes(prefix).any(|(_, found)| denies(found));
-        let by_prefix =
-            index.prefixed.iter().any(|(name, found)| allows(found) && !is_denied(name));
-        by_prefix
-            || index.literal.iter().any(|(name, found)| {
-                allows(found) && (&**name == EVERY_NAME || !denies(found) && !is_denied(name))
-            })
+        let is_denied_by_prefix = |name: &str| index.prefixes(name).any(|(_, acls)| denies(acls));
+        let has_allowed_prefix =
+            index.prefixed.iter().any(|(name, acls)| allows(acls) && !is_denied_by_prefix(name));
+        if has_allowed_prefix {
+            return true;
+        }
+        index.literal.iter().any(|(name, acls)| {
+            if !allows(acls) {
+                return false;
+            }
+            if &**name == EVERY_NAME {
+                return true;
+            }
+            !denies(acls) && !is_denied_by_prefix(name)
+        })
     }
 }
 
@@ -199,7 +207,8 @@ impl PatternIndex {
         &'a self,
         name: &'n str,
     ) -> impl Iterator<Item = &'a ByPrincipal> + use<'a, 'n> {
-        let wildcard = self.literal.get(EVERY_NAME).filter(|_| name != EVERY_NAME);
+        // If the name is the wildcard itself, the literal lookup already finds its ACLs.
+        let wildcard = if name == EVERY_NAME { None } else { self.literal.get(EVERY_NAME) };
         let literal = self.literal.get(name).into_iter().chain(wildcard);
         literal.chain(self.prefixes(name).map(|(_, found)| found))
     }
@@ -242,12 +251,12 @@ impl Rule {
     }
 }
 
-/// Whether permission for the operation `one` implies permission for `other`.
-fn implies(one: Operation, other: Operation) -> bool {
+/// Whether permission for the operation `granted` implies permission for `requested`.
+fn implies(granted: Operation, requested: Operation) -> bool {
     use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
-    match other {
-        Describe => matches!(one, Read | Write | Delete | Alter),
-        DescribeConfigs => one == AlterConfigs,
+    match requested {
+        Describe => matches!(granted, Read | Write | Delete | Alter),
+        DescribeConfigs => granted == AlterConfigs,
         _ => false,
     }
 }

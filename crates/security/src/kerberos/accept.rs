@@ -119,7 +119,8 @@ impl Service {
             ));
         };
         // Without mutual authentication, the service starts at the client's sequence number.
-        let (mut number, mut proof) = (authenticator.seq_number.unwrap_or(0), None);
+        let mut number = authenticator.seq_number.unwrap_or(0);
+        let mut proof = None;
         if flags & MUTUAL != 0 {
             let rng = SeededRandom::new(seed);
             number = rng.number("sequence");

@@ -215,17 +215,18 @@ impl Server {
             let unknown = || {
                 Refusal::credentials(format!("delegation token {user} is unknown or has expired"))
             };
-            let token = Some(directory.token(self.hash, &user).ok_or_else(unknown)?);
-            let login = |owner: &str, expires_ms| Login {
-                principal: owner.to_owned(),
-                expires_ms: Some(expires_ms),
+            let token = directory.token(self.hash, &user).ok_or_else(unknown)?;
+            let login = Login {
+                principal: token.owner,
+                expires_ms: Some(token.expires_ms),
                 by_token: true,
             };
-            token.map(|token| (login(&token.owner, token.expires_ms), token.keys)).unzip()
+            (Some(login), token.keys)
+        } else if let Some(keys) = directory.scram(self.hash, &user) {
+            (Some(Login::of(&user)), keys)
         } else {
-            directory.scram(self.hash, &user).map(|keys| (Login::of(&user), keys)).unzip()
+            (None, decoy(self.hash, directory.decoy(), &user))
         };
-        let keys = keys.unwrap_or_else(|| decoy(self.hash, directory.decoy(), &user));
         let nonce = format!("{nonce}{}", directory.nonce());
         let salt = STANDARD.encode(&keys.salt);
         let server_first = format!("r={nonce},s={salt},i={}", keys.iterations);
@@ -242,7 +243,8 @@ impl Server {
         challenge: Challenge,
         directory: &dyn Directory,
     ) -> Result<Step, Refusal> {
-        let (hash, mechanism) = (self.hash, Mechanism::Scram(self.hash));
+        let hash = self.hash;
+        let mechanism = Mechanism::Scram(hash);
         let malformed = |what: &str| Refusal::malformed(mechanism, what);
         let (without_proof, proof) =
             text.rsplit_once(",p=").ok_or_else(|| malformed("the proof is missing"))?;
@@ -266,16 +268,13 @@ impl Server {
         let is_valid = challenge.keys.stored_key.is(&hash.digest(&client_key))
             && proof.len() == signature.len()
             && challenge.is_current(hash, directory);
-        match challenge.login.filter(|_| is_valid) {
-            Some(login) => {
-                let signature = hash.mac(challenge.keys.server_key.reveal(), &messages);
-                Ok(Step::Done(format!("v={}", STANDARD.encode(signature)).into_bytes(), login))
-            }
-            None => {
-                let reason = format!("wrong password or unknown user {}", challenge.user);
-                Err(Refusal::credentials(reason))
-            }
+        if is_valid && let Some(login) = challenge.login {
+            let signature = hash.mac(challenge.keys.server_key.reveal(), &messages);
+            let server_final = format!("v={}", STANDARD.encode(signature));
+            return Ok(Step::Done(server_final.into_bytes(), login));
         }
+        let reason = format!("wrong password or unknown user {}", challenge.user);
+        Err(Refusal::credentials(reason))
     }
 }
 
@@ -353,7 +352,9 @@ impl Client {
         }
         let mut parts = text.split(',');
         let mut part = |name: &str| parts.next().and_then(|part| part.strip_prefix(name));
-        let (nonce, salt, iterations) = (part("r="), part("s="), part("i="));
+        let nonce = part("r=");
+        let salt = part("s=");
+        let iterations = part("i=");
         let nonce =
             nonce.filter(|nonce| nonce.len() > self.nonce.len() && nonce.starts_with(&*self.nonce));
         let nonce = nonce.ok_or("the server's nonce does not begin with the client's")?;

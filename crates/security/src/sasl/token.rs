@@ -116,8 +116,8 @@ impl Keys {
         let claims = self.0.iter().filter(is_named).find_map(|key| match &key.verifier {
             Verifier::Es512(key) => is_es512.then(|| es512::verify(key, token))?,
             Verifier::Library(key, algorithms) => {
-                let mut validation =
-                    Validation::new(algorithm.filter(|one| algorithms.contains(one))?);
+                let allowed_algorithm = algorithm.filter(|named| algorithms.contains(named))?;
+                let mut validation = Validation::new(allowed_algorithm);
                 // `Validator::check` verifies the issuer, the audience and the times, with its
                 // caller's clock.
                 validation.required_spec_claims.clear();
@@ -134,7 +134,10 @@ impl Keys {
 }
 
 fn header(token: &str) -> Option<Map<String, Value>> {
-    let (header, _) = token.split_once('.').filter(|_| token.len() <= TOKEN_BYTES_MAX)?;
+    if token.len() > TOKEN_BYTES_MAX {
+        return None;
+    }
+    let (header, _) = token.split_once('.')?;
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()
 }
 

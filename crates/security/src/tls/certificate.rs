@@ -85,13 +85,12 @@ fn canonical(attribute: &AttributeTypeAndValue<'_>) -> (Vec<u8>, Value) {
     let dotted = dotted(id);
     let is_text = matches!(value.tag(), Tag::PrintableString | Tag::Utf8String)
         && KEYWORDS.iter().any(|(known, _)| *known == dotted);
-    let value = match string(value).filter(|_| is_text) {
-        Some(text) => {
-            let words = text.trim_matches(|c| c <= ' ').split(' ').filter(|word| !word.is_empty());
-            let text = words.collect::<Vec<_>>().join(" ");
-            Value::Text(text.to_uppercase().to_lowercase().nfkd().collect())
-        }
-        None => Value::Encoded(value.tag().0, value.data.to_vec()),
+    let value = if is_text && let Some(text) = string(value) {
+        let words = text.trim_matches(|c| c <= ' ').split(' ').filter(|word| !word.is_empty());
+        let text = words.collect::<Vec<_>>().join(" ");
+        Value::Text(text.to_uppercase().to_lowercase().nfkd().collect())
+    } else {
+        Value::Encoded(value.tag().0, value.data.to_vec())
     };
     (id.as_bytes().to_vec(), value)
 }
@@ -121,13 +120,15 @@ impl Names {
             ));
         }
         let removed = self.alternatives.iter().find(|name| !new.alternatives.contains(name));
-        match removed.filter(|_| !allowed.alternatives) {
-            Some(removed) => Err(format!(
+        if !allowed.alternatives
+            && let Some(removed) = removed
+        {
+            return Err(format!(
                 "it lacks the subject alternative name {removed} of the previous certificate; set \
                  ssl.allow.san.changes=true to allow this"
-            )),
-            None => Ok(()),
+            ));
         }
+        Ok(())
     }
 }
 
@@ -155,10 +156,14 @@ fn count_attributes(name: &[u8]) -> Option<usize> {
             let attribute;
             (attribute, part) = der::read(der::SEQUENCE, part)?;
             let (id, value) = der::read(der::OBJECT_ID, attribute)?;
-            let (_, rest) = der::read(*value.first().filter(|tag| *tag & CLASS_BITS == 0)?, value)?;
+            let universal_tag = *value.first().filter(|tag| *tag & CLASS_BITS == 0)?;
+            let (_, rest) = der::read(universal_tag, value)?;
             let mut arcs = id.split_inclusive(|byte| *byte < 0x80);
             let is_minimal = *id.last()? < 0x80 && arcs.all(|arc| !arc.starts_with(&[0x80]));
-            count += (is_minimal && rest.is_empty()).then_some(1)?;
+            if !is_minimal || !rest.is_empty() {
+                return None;
+            }
+            count += 1;
         }
     }
     Some(count)
@@ -193,10 +198,12 @@ pub(super) fn text(name: &GeneralName<'_>) -> String {
     match name {
         GeneralName::DNSName(name) => format!("DNS:{name}"),
         GeneralName::IPAddress(bytes) => {
-            match (<[u8; 4]>::try_from(*bytes), <[u8; 16]>::try_from(*bytes)) {
-                (Ok(v4), _) => format!("IP:{}", std::net::Ipv4Addr::from(v4)),
-                (_, Ok(v6)) => format!("IP:{}", std::net::Ipv6Addr::from(v6)),
-                _ => format!("IP:{bytes:?}"),
+            if let Ok(v4) = <[u8; 4]>::try_from(*bytes) {
+                format!("IP:{}", std::net::Ipv4Addr::from(v4))
+            } else if let Ok(v6) = <[u8; 16]>::try_from(*bytes) {
+                format!("IP:{}", std::net::Ipv6Addr::from(v6))
+            } else {
+                format!("IP:{bytes:?}")
             }
         }
         other => other.to_string(),
@@ -226,17 +233,18 @@ pub(super) fn subject(name: &X509Name<'_>) -> String {
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let id = dotted(attribute.attr_type());
     let value = attribute.attr_value();
-    match (KEYWORDS.iter().find(|(known, _)| *known == id), string(value)) {
-        (Some((_, keyword)), Some(text)) => format!("{keyword}={}", escaped(&text)),
-        (keyword, _) => {
-            let mut out = format!("{}=#", keyword.map_or(id.as_str(), |(_, keyword)| keyword));
-            for byte in der::value(value.tag().0 as u8, value.data) {
-                // Writing into a string does not fail.
-                let _ = write!(out, "{byte:02x}");
-            }
-            out
-        }
+    let keyword = KEYWORDS.iter().find(|(known, _)| *known == id).map(|(_, keyword)| *keyword);
+    if let Some(keyword) = keyword
+        && let Some(text) = string(value)
+    {
+        return format!("{keyword}={}", escaped(&text));
     }
+    let mut out = format!("{}=#", keyword.unwrap_or(id.as_str()));
+    for byte in der::value(value.tag().0 as u8, value.data) {
+        // Writing into a string does not fail.
+        let _ = write!(out, "{byte:02x}");
+    }
+    out
 }
 
 /// The subject's last common name, which is the host name of a certificate without DNS alternative

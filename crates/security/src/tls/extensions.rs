@@ -54,7 +54,7 @@ pub(super) fn check_form(certificate: &X509Certificate<'_>) -> Result<(), String
             return Err(format!("has the unsupported critical extension {id}"));
         }
         // Unreadable policies count as no policies, which grants nothing.
-        let restricts = is_evaluated && id != CERTIFICATE_POLICIES || id == NETSCAPE_CERT_TYPE;
+        let restricts = (is_evaluated && id != CERTIFICATE_POLICIES) || id == NETSCAPE_CERT_TYPE;
         if (restricts || extension.critical) && extension.parsed_extension().error().is_some() {
             return Err(format!("has a malformed extension {id}"));
         }
@@ -110,19 +110,19 @@ pub(super) fn check_issuer(certificate: &X509Certificate<'_>) -> Result<(), Stri
 pub(super) fn check_usage(certificate: &X509Certificate<'_>, role: Role) -> Result<(), String> {
     let is_client = role == Role::Client;
     let side = if is_client { "client" } else { "server" };
+    let for_role = |client: bool, server: bool| if is_client { client } else { server };
     for extension in parsed(certificate) {
         match extension {
             ParsedExtension::KeyUsage(usage) if !usage.digital_signature() => {
                 return Err("has a keyUsage without digitalSignature".to_owned());
             }
             ParsedExtension::ExtendedKeyUsage(usage)
-                if !(usage.any
-                    || if is_client { usage.client_auth } else { usage.server_auth }) =>
+                if !(usage.any || for_role(usage.client_auth, usage.server_auth)) =>
             {
                 return Err(format!("has an extendedKeyUsage without {side}Auth"));
             }
             ParsedExtension::NSCertType(usage)
-                if !if is_client { usage.ssl_client() } else { usage.ssl_server() } =>
+                if !for_role(usage.ssl_client(), usage.ssl_server()) =>
             {
                 return Err(format!("has an nsCertType without {side}"));
             }

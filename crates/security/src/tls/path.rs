@@ -196,7 +196,8 @@ impl Search<'_> {
 
     /// Whether a trust anchor issued the last certificate of `path`, and the path is valid under it.
     fn ends_at_anchor(&mut self, path: &[&Link<'_>]) -> bool {
-        let (Some(top), trust) = (path.last(), self.trust) else { return false };
+        let Some(top) = path.last() else { return false };
+        let trust = self.trust;
         for anchor in trust.named(&top.issuer) {
             if !self.fits(&anchor, &top.certificate) || !self.spend(path.len()) {
                 continue;
@@ -210,6 +211,8 @@ impl Search<'_> {
         false
     }
 
+    /// Whether `anchor` is a candidate for the issuer of `top`. While a path is built, an anchor before X.509 version 3
+    /// must also be valid for the whole lifetime of `top`.
     fn fits(&self, anchor: &X509Certificate<'_>, top: &X509Certificate<'_>) -> bool {
         let (outer, inner) = (anchor.validity(), top.validity());
         let covers = outer.not_before <= inner.not_before && inner.not_after <= outer.not_after;
@@ -217,6 +220,7 @@ impl Search<'_> {
             && (covers || !self.is_building || anchor.version() == X509Version::V3)
     }
 
+    /// Takes `steps` from the budget of the search. Returns whether enough steps were left.
     fn spend(&mut self, steps: usize) -> bool {
         let left = self.steps_left.checked_sub(steps);
         self.steps_left = left.unwrap_or(0);
@@ -231,10 +235,12 @@ impl Search<'_> {
             check_signature(&link.certificate, issuer)?;
             // Root certificates before X.509 version 3 have no extensions to mark them as CAs.
             let is_old = [X509Version::V1, X509Version::V2].contains(&issuer.version());
-            if !(index == 0 && is_old) {
+            let is_old_root = index == 0 && is_old;
+            if !is_old_root {
                 extensions::check_issuer(issuer).map_err(|why| rejection::of(issuer, &why))?;
             }
-            if self.scope != Scope::Issuers || index + 1 < path.len() {
+            let is_leaf = index + 1 == path.len();
+            if self.scope != Scope::Issuers || !is_leaf {
                 check_dates(&link.certificate, self.now)?;
             }
             issuer = &link.certificate;

@@ -48,7 +48,8 @@ impl<'a> Policies<'a> {
         }
         let has_policy = !self.expected.is_empty();
         self.count(certificate, is_rollover);
-        if !has_policy && (is_required_here || is_last && self.until_required == 0) {
+        let is_required_at_end = is_last && self.until_required == 0;
+        if !has_policy && (is_required_here || is_required_at_end) {
             return Err("lacks a certificate policy that its CA requires".to_owned());
         }
         Ok(())
