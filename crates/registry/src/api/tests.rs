@@ -9,7 +9,7 @@ use ottla_testkit::Rng;
 use serde_json::{Value, json};
 
 use super::{Call, Options, Request};
-use crate::record::Record;
+use crate::record::{Key, Record};
 use crate::state::{Logged, State};
 
 const DEFAULTS: Options<'_> = Options {
@@ -304,6 +304,32 @@ fn rules_are_inherited_or_rejected() {
         registry.compacted(0).call("GET /subjects/a/versions/2")["ruleSet"],
         rules("WRITEREAD")
     );
+}
+
+#[test]
+fn a_permanent_deletion_needs_a_soft_one_first() {
+    let mut registry = Registry::default();
+    registry.register("a", &schema(1));
+    assert_eq!(registry.call("DELETE /subjects/a?permanent=true"), 40405);
+    assert_eq!(registry.call("DELETE /subjects/a/versions/1?permanent=true"), 40407);
+    assert_eq!(registry.call("DELETE /subjects/a"), json!([1]));
+    assert_eq!(registry.call("DELETE /subjects/a"), 40404);
+    assert_eq!(registry.call("DELETE /subjects/a/versions/1"), 40406);
+}
+
+#[test]
+fn a_config_is_deleted_only_with_the_last_version_of_its_subject() {
+    let mut registry = Registry::default();
+    registry.send("PUT /config/a", &json!({"compatibility": "NONE"}));
+    registry.register("a", &schema(1));
+    registry.register("a", &schema(2));
+    for (number, keeps_config) in [(1, true), (2, false)] {
+        let request = format!("DELETE /subjects/a/versions/{number}");
+        assert_eq!(registry.call(&request), number);
+        assert_eq!(registry.call(&format!("{request}?permanent=true")), number);
+        let has_config = registry.state.setting(&Key::Config("a".to_owned())).is_some();
+        assert_eq!(has_config, keeps_config, "version {number}");
+    }
 }
 
 #[test]
