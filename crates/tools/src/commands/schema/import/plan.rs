@@ -300,3 +300,29 @@ fn dependency_order(source: &Inventory) -> Vec<(&Slot, &Version)> {
     }
     ordered
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn inventory(is_deleted: bool) -> Inventory {
+        let slot = Slot { subject: "a".to_owned(), number: 1 };
+        let version = Version { id: 1, is_deleted, content: serde_json::json!({"schema": "{}"}) };
+        Inventory { versions: [(slot, version)].into(), ..Inventory::default() }
+    }
+
+    #[test]
+    fn an_import_soft_deletes_only_what_the_source_has_deleted() {
+        for (deleted_at_source, deleted_at_destination, deletions, conflicts) in
+            [(false, false, 0, 0), (true, false, 1, 0), (false, true, 0, 1), (true, true, 0, 0)]
+        {
+            let source = inventory(deleted_at_source);
+            let destination = inventory(deleted_at_destination);
+            let plan = Plan::new(&source, &OfflineRegistry::default(), &destination, false);
+            let row = format!("source {deleted_at_source}, destination {deleted_at_destination}");
+            assert!(plan.steps.iter().all(|step| matches!(step, Step::SoftDelete(_))), "{row}");
+            assert_eq!(plan.steps.len(), deletions, "{row}");
+            assert_eq!(plan.conflicts.len(), conflicts, "{row}");
+        }
+    }
+}

@@ -164,3 +164,24 @@ impl Report {
         table(&["result", "check", "found"], &rows) + &notes.concat()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::output::Format;
+
+    #[test]
+    fn a_takeover_passes_only_without_differences_and_incomplete_checks() {
+        let passes = |result: Outcome<Check>| {
+            let mut report = Report::default();
+            report.add("first", Ok(Check::new("equal")));
+            report.add("second", result);
+            report.finish(&mut Out::new(Format::Table)).is_ok()
+        };
+        let mut different = Check::new("equal");
+        different.differs("found".to_owned(), "advice");
+        assert!(passes(Ok(Check::new("equal"))));
+        assert!(!passes(Ok(different)));
+        assert!(!passes(Err(failed("no response"))));
+    }
+}
