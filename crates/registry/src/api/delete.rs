@@ -11,25 +11,31 @@ use crate::record::{Key, Record};
 
 pub(super) fn subject(call: &Call<'_>, name: &str) -> Result<Reply> {
     let subject = call.subject(name, Operation::Delete)?;
-    let (all, is_permanent) = (call.existing(&subject, true)?, call.request.flag("permanent"));
+    let all = call.existing(&subject, true)?;
+    let is_permanent = call.request.flag("permanent");
     let live: Vec<_> = call.state.live_versions(&subject).collect();
     check_writable(call.state, &subject)?;
-    let (deleted, records) = match (is_permanent, live.is_empty()) {
-        (true, false) => fail!(
+    let is_soft_deleted = live.is_empty();
+    if is_permanent && !is_soft_deleted {
+        fail!(
             SubjectNotSoftDeleted,
             "Subject '{subject}' was not deleted first before being permanently deleted"
-        ),
-        (false, true) => fail!(
+        );
+    }
+    if !is_permanent && is_soft_deleted {
+        fail!(
             SubjectSoftDeleted,
             "Subject '{subject}' was soft deleted; set permanent=true to delete it permanently"
-        ),
-        (true, true) => (&all, [purge(call, &all)?, settings_tombstones(call, &subject)].concat()),
-        (false, false) => {
-            check_unreferenced(call, &live, false)?;
-            // Compaction keeps only the last such record, so it also covers the versions that earlier ones deleted.
-            (&live, all.last().map(|last| Record::delete_subject(&last.slot)).into_iter().collect())
-        }
+        );
+    }
+    let records = if is_permanent {
+        [purge(call, &all)?, settings_tombstones(call, &subject)].concat()
+    } else {
+        check_unreferenced(call, &live, false)?;
+        // Compaction keeps only the last such record, so it also covers the versions that earlier ones deleted.
+        all.last().map(|last| Record::delete_subject(&last.slot)).into_iter().collect()
     };
+    let deleted = if is_permanent { &all } else { &live };
     let reply =
         Reply::json(&deleted.iter().map(|version| version.slot.version).collect::<Vec<_>>());
     let detail = format!("{} version(s), permanent={is_permanent}", deleted.len());
@@ -38,25 +44,32 @@ pub(super) fn subject(call: &Call<'_>, name: &str) -> Result<Reply> {
 
 pub(super) fn version(call: &Call<'_>, name: &str, number: &str) -> Result<Reply> {
     let subject = call.subject(name, Operation::Delete)?;
-    let (version, is_permanent) =
-        (call.select(&subject, Selector::parse(number)?, true)?, call.request.flag("permanent"));
+    let version = call.select(&subject, Selector::parse(number)?, true)?;
+    let is_permanent = call.request.flag("permanent");
     check_writable(call.state, &subject)?;
     let slot = &version.slot;
-    let records = match (is_permanent, version.is_deleted) {
-        (true, false) => fail!(
+    if is_permanent && !version.is_deleted {
+        fail!(
             VersionNotSoftDeleted,
             "{slot} was not deleted first before being permanently deleted"
-        ),
-        (false, true) => fail!(
+        );
+    }
+    if !is_permanent && version.is_deleted {
+        fail!(
             VersionSoftDeleted,
             "{slot} was soft deleted; set permanent=true to delete it permanently"
-        ),
-        (true, true) if call.state.versions(&subject).nth(1).is_some() => purge(call, &[version])?,
-        (true, true) => [purge(call, &[version])?, settings_tombstones(call, &subject)].concat(),
-        (false, false) => {
-            check_unreferenced(call, &[version], false)?;
-            vec![Record::schema(&Version { is_deleted: true, ..version.clone() })]
+        );
+    }
+    let records = if is_permanent {
+        let is_only_version = call.state.versions(&subject).nth(1).is_none();
+        let mut records = purge(call, &[version])?;
+        if is_only_version {
+            records.extend(settings_tombstones(call, &subject));
         }
+        records
+    } else {
+        check_unreferenced(call, &[version], false)?;
+        vec![Record::schema(&Version { is_deleted: true, ..version.clone() })]
     };
     let detail = format!("version {}, id {}, permanent={is_permanent}", slot.version, version.id);
     Ok(Reply::json(&slot.version).after(Change {
@@ -113,10 +126,12 @@ fn settings_tombstones(call: &Call<'_>, subject: &str) -> Vec<Record> {
         .collect()
 }
 
+/// Fails if another version references one of the sorted `versions`. A soft-deleted referrer counts only `with_deleted`.
 fn check_unreferenced(call: &Call<'_>, versions: &[&Version], with_deleted: bool) -> Result<()> {
     let blocks = |referrer: &&Version| {
-        (with_deleted || !referrer.is_deleted)
-            && versions.binary_search_by_key(&&referrer.slot, |version| &version.slot).is_err()
+        let is_deleted_too =
+            || versions.binary_search_by_key(&&referrer.slot, |version| &version.slot).is_ok();
+        (with_deleted || !referrer.is_deleted) && !is_deleted_too()
     };
     for Version { slot, .. } in versions {
         if let Some(referrer) = call.state.referrers(slot).find(blocks) {

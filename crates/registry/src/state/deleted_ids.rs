@@ -78,12 +78,18 @@ impl State {
     /// False if the id is unused, and may have named another schema.
     pub(crate) fn may_restore(&self, context: &str, id: i32, content: &Content) -> bool {
         let Some(known) = self.contexts.get(context) else { return true };
-        let maps = [&known.deleted_ids.unsaved, &known.deleted_ids.saved];
-        match maps.iter().find_map(|ids| ids.get(&id)) {
-            _ if self.with_id(context, id).next().is_some() => true,
-            Some(deleted) => deleted.matches(self.hashes(context, content, content.guid())),
-            None => maps.iter().all(|ids| ids.len() < IDS_MAX || ids.get_prev(&id).is_some()),
+        let is_in_use = self.with_id(context, id).next().is_some();
+        if is_in_use {
+            return true;
         }
+        let maps = [&known.deleted_ids.unsaved, &known.deleted_ids.saved];
+        if let Some(deleted) = maps.iter().find_map(|ids| ids.get(&id)) {
+            return deleted.matches(self.hashes(context, content, content.guid()));
+        }
+        // A full map evicts its lowest ids.
+        let may_be_evicted =
+            maps.iter().any(|ids| ids.len() >= IDS_MAX && ids.get_prev(&id).is_none());
+        !may_be_evicted
     }
 
     /// The records that precede the tombstones of some sorted versions.
@@ -118,7 +124,9 @@ impl State {
         edit: impl FnOnce(&mut DeletedIds) -> T,
     ) -> T {
         let ids = &mut self.context(context).deleted_ids;
-        let (before, result, after) = (ids.bytes(), edit(ids), ids.bytes());
+        let before = ids.bytes();
+        let result = edit(ids);
+        let after = ids.bytes();
         self.bytes = self.bytes + after - before;
         result
     }
@@ -136,7 +144,10 @@ impl State {
 /// Returns the evicted id.
 fn insert(ids: &mut OrdMap<i32, Hashes>, id: i32, hashes: Hashes) -> Option<i32> {
     ids.insert(id, hashes);
-    let lowest = ids.get_min().filter(|_| ids.len() > IDS_MAX)?.0;
+    if ids.len() <= IDS_MAX {
+        return None;
+    }
+    let lowest = ids.get_min()?.0;
     ids.remove(&lowest).map(|_| lowest)
 }
 

@@ -39,8 +39,11 @@ impl State {
 
         let invalid = |error| format!("invalid value: {error}");
         let document = || serde_json::from_slice::<Document>(record.value).map_err(invalid);
-        // The record lost a race in Redpanda. The offset alone would not tell in a copied topic.
-        if sequence.is_some_and(|expected| expected != record.offset) && sequence <= self.sequence {
+        // Redpanda's writers put the expected offset into the key. A copied topic has other offsets, so a record has
+        // lost a race only if its sequence also fails to advance.
+        let is_at_other_offset = sequence.is_some_and(|expected| expected != record.offset);
+        let has_lost_race = is_at_other_offset && sequence <= self.sequence;
+        if has_lost_race {
             if let Key::Schema(slot) = &key {
                 self.raise_highest_id(slot.context(), document()?.id);
             }
@@ -121,7 +124,9 @@ impl State {
         if let Some(mut spellings) = self.spellings.remove(key) {
             self.bytes -= spellings.extract_if(.., |known| known == spelling).count()
                 * (RECORD_BYTES + spelling.len());
-            self.spellings.extend((!spellings.is_empty()).then(|| (key.clone(), spellings)));
+            if !spellings.is_empty() {
+                self.spellings.insert(key.clone(), spellings);
+            }
         }
         if !self.spellings.contains_key(key) {
             self.overruled.remove(key);
@@ -129,26 +134,27 @@ impl State {
     }
 
     fn put(&mut self, slot: &Slot, document: Document, record: Logged<'_>) -> Result<(), String> {
-        let (id, is_deleted) = (document.id, document.deleted == Some(true));
+        let id = document.id;
+        let is_deleted = document.deleted == Some(true);
         let Logged { timestamp_ms, is_foreign, value, .. } = record;
         let version = Version::new(slot.clone(), id, document.into_content());
         let mut version =
             Version { is_deleted, is_foreign, timestamp_ms, bytes: estimate(value), ..version };
         self.raise_highest_id(slot.context(), id);
-        let first = self.with_id(slot.context(), id).next().cloned();
-        match first {
-            _ if version.content.text.is_empty() => return Err(format!("{slot} has no schema")),
-            Some(first) if first.content == version.content => {
-                version.content = Arc::clone(&first.content)
-            }
-            Some(first) if !is_same_text(&first.content.text, &version.content.text) => {
+        if version.content.text.is_empty() {
+            return Err(format!("{slot} has no schema"));
+        }
+        let first_with_id = self.with_id(slot.context(), id).next().cloned();
+        if let Some(first) = first_with_id {
+            if first.content == version.content {
+                version.content = Arc::clone(&first.content);
+            } else if !is_same_text(&first.content.text, &version.content.text) {
                 self.overrule(Key::Schema(slot.clone()), record);
                 return Err(format!(
                     "{slot} has id {id}, which names another schema in {}",
                     first.slot
                 ));
             }
-            _ => {}
         }
         if !self.spellings.contains_key(&Key::Schema(slot.clone())) {
             self.overruled.remove(&Key::Schema(slot.clone()));
