@@ -51,7 +51,9 @@ impl<'c, 'a> Search<'c, 'a> {
     ) -> Result<Vec<&'a Version>> {
         let mut allowed = Vec::new();
         for version in versions {
-            allowed.extend(self.allows(version)?.then_some(version));
+            if self.allows(version)? {
+                allowed.push(version);
+            }
         }
         Ok(allowed)
     }

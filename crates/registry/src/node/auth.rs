@@ -115,7 +115,8 @@ impl Login {
         address: IpAddr,
         header: &str,
     ) -> Option<Self> {
-        let (image, (scheme, value)) = (broker.image(), header.split_once(' ')?);
+        let image = broker.image();
+        let (scheme, value) = header.split_once(' ')?;
         let (credentials, password) = match &*scheme.to_ascii_lowercase() {
             "bearer" => (Credentials::Bearer(value.trim().into()), None),
             "basic" => {

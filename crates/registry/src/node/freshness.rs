@@ -68,5 +68,6 @@ pub(super) async fn confirm_absence(Topic { broker, name }: &Topic) -> Result<()
     {
         return Err("this node's metadata does not have it yet".to_owned());
     }
+    // One response is enough, and a node without other brokers needs none.
     responses.into_iter().reduce(Result::or).transpose().map(drop)
 }

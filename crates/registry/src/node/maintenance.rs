@@ -18,13 +18,15 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const MARK_BACKOFF: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(topic: &Topic, reader: &Reader, writer: &Writer) -> ! {
-    let (planner, mut mark_at) = (|replica| ready(Ok(plan(replica))).boxed(), Instant::now());
+    let planner = |replica| ready(Ok(plan(replica))).boxed();
+    let mut mark_at = Instant::now();
     loop {
         sleep(INTERVAL).await;
-        let Some(replica) = reader.cached().filter(|_| matches!(topic.leader(), Ok(Some(_))))
-        else {
+        let Some(replica) = reader.cached() else { continue };
+        let has_leader = matches!(topic.leader(), Ok(Some(_)));
+        if !has_leader {
             continue;
-        };
+        }
         if Instant::now() >= mark_at
             && let Err(reason) = topic.mark_in_use().await
         {
@@ -47,10 +49,8 @@ pub(super) async fn run(topic: &Topic, reader: &Reader, writer: &Writer) -> ! {
 
 fn plan(replica: Arc<Replica>) -> Plan {
     // Until its first change, Ottla only reads the topic.
-    let records = replica
-        .has_own_records
-        .then(|| replica.state.repairs())
-        .filter(|records| !records.is_empty());
-    let change = records.map(|records| Change { records, ..Change::default() });
+    let records = if replica.has_own_records { replica.state.repairs() } else { Vec::new() };
+    let change =
+        if records.is_empty() { None } else { Some(Change { records, ..Change::default() }) };
     Plan { replica, reply: Reply { change, ..Reply::default() } }
 }

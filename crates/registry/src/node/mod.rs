@@ -203,7 +203,7 @@ impl Registry {
             return Ok(plan.reply);
         }
         // The change ahead will outdate this plan, which would only hold memory in the queue.
-        let plan = Some(plan).filter(|_| !self.writer.is_busy());
+        let plan = if self.writer.is_busy() { None } else { Some(plan) };
         let Ok(_turn) = timeout_at(deadline, self.changes.acquire(job.principal(), 1)).await else {
             let name = &self.topic.name;
             fail!(Timeout, "earlier changes are still being written to topic {name}; try again")

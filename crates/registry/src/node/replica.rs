@@ -148,18 +148,17 @@ impl Replica {
                     }
                 }
             }
-            (self.end, self.last_epoch) =
-                (header.last_offset().plus(1), header.partition_leader_epoch);
+            self.end = header.last_offset().plus(1);
+            self.last_epoch = header.partition_leader_epoch;
         }
         Ok(Continuity::Intact)
     }
 
     fn apply(&mut self, record: &Record<'_>, own: BrokerId, now: Monotonic) {
-        let (stamp, timestamp_ms) = (Stamp::of(record), record.timestamp.0);
-        let (key, value) = (
-            record.key.as_deref().unwrap_or_default(),
-            record.value.as_deref().unwrap_or_default(),
-        );
+        let stamp = Stamp::of(record);
+        let timestamp_ms = record.timestamp.0;
+        let key = record.key.as_deref().unwrap_or_default();
+        let value = record.value.as_deref().unwrap_or_default();
         let applied = self.state.apply(Logged {
             key,
             value,
@@ -178,7 +177,8 @@ impl Replica {
         let is_copy = header(record, TOPIC_HEADER)
             .zip(self.leader)
             .is_some_and(|(id, leader)| id != leader.topic_id.to_string().as_bytes());
-        let Some(Stamp { node, token }) = stamp.filter(|_| !is_copy) else {
+        let local_stamp = if is_copy { None } else { stamp };
+        let Some(Stamp { node, token }) = local_stamp else {
             if self.is_loaded && self.missing_at.is_none_or(|missing| record.timestamp > missing) {
                 self.foreign_write = Some(now);
             }
@@ -187,7 +187,9 @@ impl Replica {
         self.has_own_records = true;
         self.turns.retain(|(waiting, until)| *waiting != node && now < *until);
         if applied == Ok(Key::Turn) {
-            self.turns.extend(self.is_loaded.then(|| (node, now.plus_millis(TURN_MS))));
+            if self.is_loaded {
+                self.turns.push_back((node, now.plus_millis(TURN_MS)));
+            }
         } else if node == own {
             self.last_token = Some(token);
         }

@@ -61,10 +61,10 @@ impl Registry {
         let mut issues = vec![("reads", self.reader.failure(FAILURE_GRACE))];
         if let Some(replica) = self.reader.cached() {
             // A standby expects another writer.
-            let rival = rivals
-                .check_listed(&self.topic, &replica)
-                .err()
-                .filter(|_| !self.topic.is_read_only());
+            let rival = match rivals.check_listed(&self.topic, &replica) {
+                Err(reason) if !self.topic.is_read_only() => Some(reason),
+                _ => None,
+            };
             let obstacle = self.topic.check_policy().err().or(rival);
             let is_full = replica.state.bytes() > self.state_bytes_max / 10 * 9;
             let skipped = replica.first_skipped.as_ref();

@@ -55,6 +55,13 @@ struct Commit<'a> {
     obstacle: String,
 }
 
+impl Plan {
+    /// Whether the plan was computed from the same log as `replica`.
+    fn is_based_on(&self, replica: &Replica) -> bool {
+        self.replica.leader == replica.leader && self.replica.end == replica.end
+    }
+}
+
 impl Writer {
     pub(super) fn new(topic: Topic) -> Self {
         Self { topic, rivals: Mutex::default() }
@@ -97,14 +104,10 @@ impl Writer {
             let mut last = plan;
             loop {
                 let replica = reader.current(deadline + RETRY_BACKOFF).await?;
+                let is_committed = replica.last_token == Some(stamp.token);
                 let plan = match last {
-                    Some(plan) if replica.last_token == Some(stamp.token) => return Ok(plan.reply),
-                    Some(plan)
-                        if (plan.replica.leader, plan.replica.end)
-                            == (replica.leader, replica.end) =>
-                    {
-                        plan
-                    }
+                    Some(plan) if is_committed => return Ok(plan.reply),
+                    Some(plan) if plan.is_based_on(&replica) => plan,
                     _ => planner(replica).await?,
                 };
                 let Some(change) = &plan.reply.change else { return Ok(plan.reply) };
@@ -131,28 +134,26 @@ impl Writer {
 impl Commit<'_> {
     /// Tries to append once. Only the log shows whether that succeeded; an error means that retrying is futile.
     async fn attempt(&mut self, replica: &Replica, records: &[Record]) -> Result<()> {
-        let (topic, now) = (self.topic, self.topic.broker.env().now());
+        let topic = self.topic;
+        let now = topic.broker.env().now();
         let Some(leader) = replica.leader else {
             let created = topic.create().await;
             return self.back_off(created).await;
         };
-        let turn = replica.turn(now.monotonic);
-        let code = if turn.is_none_or(|node| node == self.stamp.node) {
+        let may_append = replica.turn(now.monotonic).is_none_or(|node| node == self.stamp.node);
+        let code = if may_append {
             topic.append(leader, Some(replica.end), self.batch(leader, records, now.wall)?).await
         } else {
             Ok(CONDITION_FAILED.code())
         };
         if code != Ok(CONDITION_FAILED.code()) {
-            return match (
-                code.clone().map_or(true, is_retriable),
-                code.and_then(|code| check(leader.node, code)),
-            ) {
-                (_, Ok(())) => Ok(()),
-                (true, failed) => self.back_off(failed).await,
-                (false, Err(reason)) => {
-                    fail!(Store, "failed to write to topic {}: {reason}", topic.name)
-                }
-            };
+            // An append without a response is retriable too.
+            let may_retry = code.clone().map_or(true, is_retriable);
+            let Err(reason) = code.and_then(|code| check(leader.node, code)) else { return Ok(()) };
+            if !may_retry {
+                fail!(Store, "failed to write to topic {}: {reason}", topic.name);
+            }
+            return self.back_off(Err(reason)).await;
         }
         "other records are ahead of it, and may be waiting for replication"
             .clone_into(&mut self.obstacle);
