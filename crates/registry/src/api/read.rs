@@ -44,6 +44,25 @@ struct Resolved<'a> {
     is_certain: bool,
 }
 
+/// The `subject` parameter of a request for an id or a GUID.
+struct Hint {
+    /// The qualified name.
+    subject: String,
+    /// Whether the name may stand for a subject of that name in any context.
+    is_open: bool,
+}
+
+/// How a version's subject differs from a [`Hint`]. The closest match sorts first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Mismatch {
+    has_other_name: bool,
+    has_other_context: bool,
+}
+
+impl Mismatch {
+    const NONE: Self = Self { has_other_name: false, has_other_context: false };
+}
+
 impl Resolved<'_> {
     /// Keeps an outdated copy from choosing between contexts.
     fn guard(&self, call: &Call<'_>, reply: Reply) -> Reply {
@@ -65,10 +84,8 @@ pub(super) fn render(
     entry: Entry<'_>,
     view: View,
 ) -> Result<Reply> {
-    let form = match (
-        &*version.content.format,
-        call.request.param("format").map(str::to_ascii_lowercase).as_deref(),
-    ) {
+    let requested = call.request.param("format").map(str::to_ascii_lowercase);
+    let form = match (&*version.content.format, requested.as_deref()) {
         ("AVRO", Some("resolved")) => Some(Form::Resolved),
         ("PROTOBUF", Some("serialized")) => Some(Form::Serialized),
         _ => None,
@@ -91,10 +108,10 @@ pub(super) fn render(
         },
         ..reference.clone()
     };
-    let qualified =
-        entry.references.filter(|_| call.request.param("referenceFormat") == Some("qualified"));
-    let Some(references) = qualified.map(|all| all.iter().map(qualify).collect()) else {
-        return Ok(Reply::json(&in_response_format(call, Entry { schema, ..entry })));
+    let wants_qualified = call.request.param("referenceFormat") == Some("qualified");
+    let references = match entry.references {
+        Some(references) if wants_qualified => references.iter().map(qualify).collect(),
+        _ => return Ok(Reply::json(&in_response_format(call, Entry { schema, ..entry }))),
     };
     // As in Confluent's registry, the GUID is that of the schema with these references.
     let content = Content { references, ..Content::clone(&version.content) };
@@ -112,12 +129,11 @@ pub(super) fn by_id(call: &Call<'_>, id: &str, view: View) -> Result<Reply> {
     Ok(found.guard(call, reply).lasting(found.is_certain && max_id.is_none()))
 }
 
-/// The qualified `subject` parameter, and whether it may stand for a subject of that name in any context.
-fn hint(call: &Call<'_>) -> (String, bool) {
+fn hint(call: &Call<'_>) -> Hint {
     let given = call.request.param("subject").unwrap_or_default();
     let given = given.strip_prefix(":*:").unwrap_or(given);
     let is_open = !given.is_empty() && !given.starts_with(":.") && call.request.context.is_none();
-    (call.request.qualify(given), is_open)
+    Hint { subject: call.request.qualify(given), is_open }
 }
 
 /// The `subject` parameter is only a hint, but it selects the context.
@@ -125,16 +141,19 @@ fn find_id<'a>(call: &Call<'a>, id: &str) -> Result<Resolved<'a>> {
     let Ok(id) = id.parse() else {
         fail!(UnknownPath, "the schema id '{id:.100}' is not a number")
     };
-    let (state, (hint, is_open)) = (call.state, hint(call));
+    let state = call.state;
+    let Hint { subject: hint, is_open } = hint(call);
     let (context, name) = subject::split(&hint);
     // A producer that registers under an alias gets an id of the target's context.
-    let target = call.alias_target(&hint).filter(|_| !name.is_empty());
+    let target = if name.is_empty() { None } else { call.alias_target(&hint) };
     let first = state.with_id_in(target.as_ref().unwrap_or(&hint), id);
     let is_certain = first.is_some() || (!is_open && target.is_none());
-    let hinted = first.or_else(|| state.with_id_in(&hint, id)).or_else(|| {
-        let mut contexts = state.contexts().take_while(|_| is_open);
-        contexts.find_map(|context| state.with_id_in(&subject::qualify(context, name), id))
-    });
+    let mut hinted = first.or_else(|| state.with_id_in(&hint, id));
+    if hinted.is_none() && is_open {
+        hinted = state
+            .contexts()
+            .find_map(|context| state.with_id_in(&subject::qualify(context, name), id));
+    }
     let context = hinted.map_or(context, |version| version.slot.context());
     let version = match hinted {
         Some(version) if Search::new(call, Purpose::Read).allows(version)? => version,
@@ -153,7 +172,8 @@ fn best<'a>(
     if versions.peek().is_none() {
         fail!(SchemaNotFound, "Schema {name:.100} not found");
     }
-    let (mut search, mut deleted) = (Search::new(call, Purpose::Read), None);
+    let mut search = Search::new(call, Purpose::Read);
+    let mut deleted = None;
     for version in versions {
         if search.allows(version)? {
             if !version.is_deleted {
@@ -197,16 +217,20 @@ fn find_guid<'a>(call: &Call<'a>, text: &str) -> Result<Resolved<'a>> {
     if any.content.references.is_empty() {
         return Ok(Resolved { version: any, is_certain: true });
     }
-    let (hint, is_open) = hint(call);
+    let Hint { subject: hint, is_open } = hint(call);
     let hint = call.alias_target(&hint).unwrap_or(hint);
     let (context, name) = subject::split(&hint);
-    let misses = |version: &Version| {
-        let own = subject::split(&version.slot.subject);
-        (is_open && own.1 != name, own.0 != context)
+    let mismatch = |version: &Version| {
+        let (own_context, own_name) = subject::split(&version.slot.subject);
+        Mismatch {
+            has_other_name: is_open && own_name != name,
+            has_other_context: own_context != context,
+        }
     };
     let readable = Search::new(call, Purpose::Read).filter(all())?.into_iter();
-    let version = readable.min_by_key(|it| (misses(it), it.is_deleted)).unwrap_or(any);
-    Ok(Resolved { version, is_certain: hint.is_empty() || misses(version) == (false, false) })
+    let version =
+        readable.min_by_key(|version| (mismatch(version), version.is_deleted)).unwrap_or(any);
+    Ok(Resolved { version, is_certain: hint.is_empty() || mismatch(version) == Mismatch::NONE })
 }
 
 pub(super) fn by_guid(call: &Call<'_>, guid: &str) -> Result<Reply> {
@@ -219,7 +243,8 @@ pub(super) fn by_guid(call: &Call<'_>, guid: &str) -> Result<Reply> {
 pub(super) fn ids_of_guid(call: &Call<'_>, guid: &str) -> Result<Reply> {
     let all = call.state.with_guid(find_guid(call, guid)?.version.guid);
     let versions = Search::new(call, Purpose::Read).filter(all)?;
-    let ids: BTreeSet<_> = versions.iter().map(|it| (it.slot.context(), it.id)).collect();
+    let ids: BTreeSet<_> =
+        versions.iter().map(|version| (version.slot.context(), version.id)).collect();
     list(call, ids.into_iter().map(|(context, id)| json!({"context": context, "id": id})))
 }
 
@@ -267,8 +292,8 @@ fn aliases(call: &Call<'_>) -> BTreeMap<String, Vec<String>> {
 }
 
 pub(super) fn subjects(call: &Call<'_>) -> Result<Reply> {
-    let (only_deleted, with_deleted) =
-        (call.request.flag("deletedOnly"), call.request.flag("deleted"));
+    let only_deleted = call.request.flag("deletedOnly");
+    let with_deleted = call.request.flag("deleted");
     let is_wanted = |versions: &&[&Version]| {
         if versions.iter().all(|version| version.is_deleted) {
             only_deleted || with_deleted
@@ -299,7 +324,8 @@ pub(super) fn versions(call: &Call<'_>, name: &str) -> Result<Reply> {
 }
 
 pub(super) fn version(call: &Call<'_>, name: &str, number: &str, view: View) -> Result<Reply> {
-    let (subject, selector) = (call.follow_alias(name, Purpose::Read)?, Selector::parse(number)?);
+    let subject = call.follow_alias(name, Purpose::Read)?;
+    let selector = Selector::parse(number)?;
     // Clients repeat the request for a soft-deleted reference with `deleted`, but only after a 404.
     Search::new(call, Purpose::Read)
         .authorize(&subject, call.select(&subject, selector, true).ok())?;
@@ -344,8 +370,13 @@ pub(super) fn contexts(call: &Call<'_>) -> Result<Reply> {
 
 fn with_prefix<'a>(call: &Call<'a>, default: &str) -> Vec<&'a Version> {
     let prefix = call.request.params("subjectPrefix").next().unwrap_or(default);
-    let inner = prefix.strip_prefix(":*:").filter(|_| call.request.context.is_some());
-    call.state.with_prefix(&call.request.qualify(inner.unwrap_or(prefix)))
+    // A context in the path overrides the wildcard for all contexts.
+    let prefix = if call.request.context.is_some() {
+        prefix.strip_prefix(":*:").unwrap_or(prefix)
+    } else {
+        prefix
+    };
+    call.state.with_prefix(&call.request.qualify(prefix))
 }
 
 fn by_subject<'a, 'v>(versions: &'a [&'v Version]) -> impl Iterator<Item = &'a [&'v Version]> {
@@ -358,12 +389,9 @@ fn is_listed(call: &Call<'_>, version: &Version) -> bool {
 
 fn list<T: Serialize>(call: &Call<'_>, items: impl IntoIterator<Item = T>) -> Result<Reply> {
     let mut body = json_size::Limited { inner: Vec::new(), bytes_left: LIST_BYTES_MAX };
-    if serde::Serializer::collect_seq(
-        &mut serde_json::Serializer::new(&mut body),
-        call.request.page(items.into_iter())?,
-    )
-    .is_err()
-    {
+    let page = call.request.page(items.into_iter())?;
+    let written = serde::Serializer::collect_seq(&mut serde_json::Serializer::new(&mut body), page);
+    if written.is_err() {
         fail!(
             TooLarge,
             "the list exceeds {} MiB; request it in pages with offset and limit",
