@@ -24,6 +24,15 @@ struct Writer<'a> {
     budget: &'a Budget<'a>,
 }
 
+/// One way to write a value as a branch of a union.
+struct Candidate<'a> {
+    index: i64,
+    branch: &'a Type,
+    value: &'a Json,
+    /// Whether `value` comes from an object whose only member names the branch.
+    is_named: bool,
+}
+
 pub(crate) fn encode(
     schema: &Schema,
     json: &str,
@@ -31,9 +40,8 @@ pub(crate) fn encode(
     budget: &Budget<'_>,
 ) -> Result<()> {
     let value = Json::parse(json, Dialect::Record, budget)?;
-    match violation(
-        Writer { schema, out, is_in_default: false, budget }.value(&schema.root, &value),
-    )? {
+    let mut writer = Writer { schema, out, is_in_default: false, budget };
+    match violation(writer.value(&schema.root, &value))? {
         Some(found) => reject!("#{} {}", found.path, found.description),
         None => Ok(()),
     }
@@ -65,16 +73,28 @@ impl Writer<'_> {
                 }
                 members.len()
             }
-            _ if self.scalar(kind, value).is_some() => return Ok(()),
-            _ => violate!(RULE, "is not a valid {}{}", self.schema.label(kind), self.symbols(kind)),
+            _ => {
+                if self.scalar(kind, value).is_none() {
+                    violate!(
+                        RULE,
+                        "is not a valid {}{}",
+                        self.schema.label(kind),
+                        self.symbols(kind)
+                    );
+                }
+                return Ok(());
+            }
         };
-        self.out.extend((count > 0).then_some(0));
+        // An empty block ends an array or a map. Without items, the count above is that block.
+        if count > 0 {
+            self.out.push(0);
+        }
         Ok(())
     }
 
     fn record(&mut self, fields: &IndexMap<String, Field>, members: &Members) -> Verdict {
-        if let Some(name) =
-            members.keys().find(|name| !self.is_in_default && !fields.contains_key(*name))
+        if !self.is_in_default
+            && let Some(name) = members.keys().find(|name| !fields.contains_key(*name))
         {
             return Err(Stop::new(RULE, "is not a field of the schema".to_owned()).within(name));
         }
@@ -93,45 +113,67 @@ impl Writer<'_> {
     }
 
     fn union(&mut self, branches: &[Type], value: &Json) -> Verdict {
-        let (schema, start, mut closest) = (self.schema, self.out.len(), None);
+        let schema = self.schema;
+        let start = self.out.len();
         let wrapper = value.members().filter(|members| members.len() == 1);
         let named = (0..).zip(branches).filter_map(|(index, branch)| {
-            Some((index, branch, wrapper?.get(schema.label(branch))?))
+            let value = wrapper?.get(schema.label(branch))?;
+            Some(Candidate { index, branch, value, is_named: true })
         });
-        let all = named.chain((0..).zip(branches).map(|(index, branch)| (index, branch, value)));
+        let unnamed = (0..).zip(branches).map(|(index, branch)| Candidate {
+            index,
+            branch,
+            value,
+            is_named: false,
+        });
+        let all = named.chain(unnamed);
         let is_optional =
             branches.iter().filter(|branch| schema.label(branch) != "null").count() < 2;
         let is_in_default = self.is_in_default;
-        // The decoder prints an optional value without a wrapper, and a float may round a number.
-        let rank = |branch: &Type, inner: &Json| {
-            let rounding =
-                ["double", "float"].iter().position(|name| *name == schema.label(branch));
-            3 * usize::from(std::ptr::eq(inner, value) != is_optional)
-                + rounding.filter(|_| !is_in_default).map_or(0, |at| 1 + at)
+        // The candidates are tried in the order of their ranks, from 0 to 5.
+        let rank = |candidate: &Candidate<'_>| {
+            // The decoder prints an optional value without a wrapper, and any other with one.
+            let has_printed_form = candidate.is_named != is_optional;
+            let form_rank = if has_printed_form { 0 } else { 3 };
+            if is_in_default {
+                return form_rank;
+            }
+            // A floating-point type may round a number.
+            match schema.label(candidate.branch) {
+                "double" => form_rank + 1,
+                "float" => form_rank + 2,
+                _ => form_rank,
+            }
         };
         // A sorted list would take memory for each branch at each level of the record.
-        let candidates = (0..6).flat_map(|wanted| {
-            all.clone().filter(move |(_, branch, inner)| rank(branch, inner) == wanted)
+        let candidates = (0..6).flat_map(|wanted: usize| {
+            all.clone().filter(move |candidate| rank(candidate) == wanted)
         });
-        for (index, branch, inner) in candidates {
-            long(index, self.out);
-            let Some(found) = violation(self.value(branch, inner))? else {
+        // The first violation inside a branch explains the failure best.
+        let mut closest = None;
+        for candidate in candidates {
+            long(candidate.index, self.out);
+            let Some(found) = violation(self.value(candidate.branch, candidate.value))? else {
                 let is_guess =
-                    std::ptr::eq(inner, value) && value.members().is_some() && !self.is_in_default;
-                return branches
-                    .iter()
-                    .skip(index as usize + 1)
-                    .filter(|_| is_guess)
-                    .try_for_each(|other| self.exclude(other, value));
+                    !candidate.is_named && value.members().is_some() && !self.is_in_default;
+                if is_guess {
+                    for other in branches.iter().skip(candidate.index as usize + 1) {
+                        self.exclude(other, value)?;
+                    }
+                }
+                return Ok(());
             };
             self.out.truncate(start);
-            closest = closest.or(Some(found).filter(|found| !found.path.is_empty()));
+            if closest.is_none() && !found.path.is_empty() {
+                closest = Some(found);
+            }
         }
-        let symbols = || branches.iter().map(|it| self.symbols(it)).find(|it| !it.is_empty());
-        closest.map_or_else(
-            || violate!(RULE, "fits no branch of its union{}", symbols().unwrap_or_default()),
-            |found| Err(Stop::Incompatible(found)),
-        )
+        if let Some(found) = closest {
+            return Err(Stop::Incompatible(found));
+        }
+        let symbols =
+            branches.iter().map(|branch| self.symbols(branch)).find(|text| !text.is_empty());
+        Err(Stop::new(RULE, format!("fits no branch of its union{}", symbols.unwrap_or_default())))
     }
 
     /// The end of an error message that names the symbols of an enum; empty for other types.
@@ -144,7 +186,8 @@ impl Writer<'_> {
 
     /// Fails if an object that fits one branch of a union also fits another.
     fn exclude(&mut self, other: &Type, value: &Json) -> Verdict {
-        let (end, label) = (self.out.len(), self.schema.label(other));
+        let end = self.out.len();
+        let label = self.schema.label(other);
         if violation(self.value(other, value))?.is_none() {
             reject!(
                 "an object fits several branches of its union; name one, as in {{\"{label}\": ...}}"
@@ -154,6 +197,7 @@ impl Writer<'_> {
         Ok(())
     }
 
+    /// Writes a primitive, an enum or a fixed. Returns `None` if the value does not fit the type.
     fn scalar(&mut self, kind: &Type, value: &Json) -> Option<()> {
         let Type::Primitive(name, properties) = kind else {
             let definition = self.schema.named(kind)?.definition;
@@ -220,8 +264,8 @@ impl Writer<'_> {
                 Some(logical::decimal(properties, text, fixed_size.unwrap_or(0))?.0)
             }
             (Some(Logical::BigDecimal), Json::String(text) | Json::Number(text)) => {
-                let ((unscaled, scale), mut bytes) =
-                    (logical::decimal(properties, text, 0)?, Vec::new());
+                let (unscaled, scale) = logical::decimal(properties, text, 0)?;
+                let mut bytes = Vec::new();
                 sized(&unscaled, &mut bytes);
                 long(scale, &mut bytes);
                 Some(bytes)
