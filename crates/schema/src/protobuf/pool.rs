@@ -106,7 +106,9 @@ fn check_transcoded(own: &DescriptorPool, built_in: &DescriptorPool) -> Result<(
 
 /// Compares the fields of two messages, and of their map entries. Other message types are compared by name.
 fn has_layout(found: &MessageDescriptor, standard: &MessageDescriptor) -> bool {
-    let form = |it: &FieldDescriptor| (it.number(), it.is_list(), it.is_map(), it.is_group());
+    let form = |field: &FieldDescriptor| {
+        (field.number(), field.is_list(), field.is_map(), field.is_group())
+    };
     let is_equal = |(found, standard): (FieldDescriptor, FieldDescriptor)| {
         form(&found) == form(&standard)
             && match (found.kind(), standard.kind()) {
@@ -136,11 +138,15 @@ impl<'a> Builder<'a> {
                 * (DESCRIPTOR_BYTES + 2 * scope.len()),
         )?;
         for (index, nested) in message.nested().into_iter().enumerate() {
-            let (name, path) = (format!("{scope}.{}", nested.name), [path, &[index]].concat());
+            let name = format!("{scope}.{}", nested.name);
+            let path = [path, &[index]].concat();
             if !self.definitions.contains_key(&name) {
                 self.definitions.insert(name.clone(), (file, Definition::Message(nested)));
                 self.declare(file, &name, &path, nested)?;
-                self.messages.extend((file == 0).then_some((path, name)));
+                let is_own_file = file == 0;
+                if is_own_file {
+                    self.messages.insert(path, name);
+                }
             }
         }
         for enumeration in &message.enums {
@@ -190,6 +196,20 @@ impl<'a> Builder<'a> {
         Some(self.definitions.get(&format!("{scope}.{name}"))?.1)
     }
 
+    /// Whether `candidate` is the node of the syntax tree that defines the name, and not a later duplicate.
+    fn is_first_definition(&self, scope: &str, name: &str, candidate: Definition<'_>) -> bool {
+        match (self.definition(scope, name), candidate) {
+            (Some(Definition::Message(first)), Definition::Message(other)) => {
+                std::ptr::eq(first, other)
+            }
+            (Some(Definition::Enum(first)), Definition::Enum(other)) => std::ptr::eq(first, other),
+            (Some(Definition::Extension(first)), Definition::Extension(other)) => {
+                std::ptr::eq(first, other)
+            }
+            _ => false,
+        }
+    }
+
     fn file(&mut self, index: usize, file: &File) -> Result<FileDescriptorProto> {
         self.is_proto3 = file.is_proto3();
         let body = self.message(&file.scope(), &file.body)?;
@@ -215,13 +235,13 @@ impl<'a> Builder<'a> {
     /// The built-in files that `own` needs, without the types that it defines itself.
     fn built_in_files(&self, own: &[FileDescriptorProto]) -> Vec<FileDescriptorProto> {
         let mut pending: Vec<_> = own.iter().flat_map(|file| file.dependency.clone()).collect();
-        let (mut files, mut replacements) = (BTreeMap::new(), BTreeSet::new());
+        let mut files = BTreeMap::new();
+        let mut replacements = BTreeSet::new();
         while let Some(path) = pending.pop() {
-            let Some(found) =
-                self.built_in.get_file_by_name(&path).filter(|_| !files.contains_key(&path))
-            else {
+            let Some(found) = self.built_in.get_file_by_name(&path) else { continue };
+            if files.contains_key(&path) {
                 continue;
-            };
+            }
             let mut file = found.file_descriptor_proto().clone();
             let mut is_needed = |name: &str| {
                 let own = self.definitions.get(&format!(".{}.{name}", found.package_name()));
@@ -243,14 +263,12 @@ impl<'a> Builder<'a> {
         self.budget.check_time()?;
         let mut built = DescriptorProto { name: Some(message.name.clone()), ..Default::default() };
         for nested in message.nested() {
-            if matches!(self.definition(scope, &nested.name), Some(Definition::Message(first)) if std::ptr::eq(first, nested))
-            {
+            if self.is_first_definition(scope, &nested.name, Definition::Message(nested)) {
                 built.nested_type.push(self.message(&format!("{scope}.{}", nested.name), nested)?);
             }
         }
         for nested in &message.enums {
-            if matches!(self.definition(scope, &nested.name), Some(Definition::Enum(first)) if std::ptr::eq(first, nested))
-            {
+            if self.is_first_definition(scope, &nested.name, Definition::Enum(nested)) {
                 self.add_enum(scope, nested, &mut built);
             }
         }
@@ -283,11 +301,13 @@ impl<'a> Builder<'a> {
             options: None,
         };
         let mut names = BTreeSet::new();
-        let distinct = enumeration.constants.iter().filter(|it| names.insert(&it.name));
-        let mut value: Vec<_> =
-            distinct.map(|it| constant(it.name.clone(), it.number as i32)).collect();
+        let distinct = enumeration.constants.iter().filter(|declared| names.insert(&declared.name));
+        let mut value: Vec<_> = distinct
+            .map(|declared| constant(declared.name.clone(), declared.number as i32))
+            .collect();
         if self.is_proto3 || value.is_empty() {
-            let zero = value.iter().position(|it| it.number() == 0).map(|at| value.remove(at));
+            let zero =
+                value.iter().position(|entry| entry.number() == 0).map(|at| value.remove(at));
             value.insert(0, zero.unwrap_or_else(|| constant(format!("{MARK}0"), 0)));
         }
         let options = Some(EnumOptions { allow_alias: Some(true), ..Default::default() });
@@ -312,18 +332,21 @@ impl<'a> Builder<'a> {
         field: &Field,
     ) -> Option<FieldDescriptorProto> {
         let name = field_name(field);
-        let is_first = matches!(self.definition(scope, &name)?, Definition::Extension(first) if std::ptr::eq(first, field));
-        if !is_first
-            || *self.extensions.get(target)?.get(&field.number)? != format!("{scope}.{name}")
-        {
+        if !self.is_first_definition(scope, &name, Definition::Extension(field)) {
             return None;
         }
-        Some(FieldDescriptorProto { extendee: Some(self.import(target)?.1), ..self.field(field)? })
+        let owner_of_number = self.extensions.get(target)?.get(&field.number)?;
+        if *owner_of_number != format!("{scope}.{name}") {
+            return None;
+        }
+        let (_, extendee) = self.import(target)?;
+        Some(FieldDescriptorProto { extendee: Some(extendee), ..self.field(field)? })
     }
 
     fn add_fields(&mut self, scope: &str, message: &Message, built: &mut DescriptorProto) {
-        let (mut numbers, mut names) = (BTreeSet::new(), BTreeSet::new());
-        let repeated: BTreeSet<_> = message
+        let mut numbers = BTreeSet::new();
+        let mut names = BTreeSet::new();
+        let duplicate_numbers: BTreeSet<_> = message
             .members()
             .map(|(_, field)| field.number)
             .filter(|number| !numbers.insert(*number))
@@ -334,7 +357,7 @@ impl<'a> Builder<'a> {
         for (oneof_index, field) in
             message.fields.iter().map(|field| (None, field)).chain(in_oneofs)
         {
-            if repeated.contains(&field.number) || !names.insert(field_name(field)) {
+            if duplicate_numbers.contains(&field.number) || !names.insert(field_name(field)) {
                 continue;
             }
             let Some(mut found) = self.field(field) else { continue };
@@ -378,9 +401,11 @@ impl<'a> Builder<'a> {
     }
 
     fn map_entry(&mut self, scope: &str, key: &str, map: &Field) -> DescriptorProto {
-        let declared = (!SCALARS.contains(&key))
-            .then(|| self.schema.symbols.resolve(scope, key, false))
-            .flatten();
+        let declared = if SCALARS.contains(&key) {
+            None
+        } else {
+            self.schema.symbols.resolve(scope, key, false)
+        };
         let parts =
             [("key", 1, declared.as_deref().unwrap_or(key)), ("value", 2, map.kind.resolved())];
         let field: Vec<_> = parts

@@ -26,8 +26,9 @@ enum Place<'a> {
 }
 
 pub(super) fn serialize(name: &str, file: &File, symbols: &Symbols) -> Vec<u8> {
-    let (this, scope, body) =
-        (Serializer { symbols, is_proto3: file.is_proto3() }, file.scope(), &file.body);
+    let this = Serializer { symbols, is_proto3: file.is_proto3() };
+    let scope = file.scope();
+    let body = &file.body;
     let imports = |modifier| {
         (0..)
             .zip(&file.imports)
@@ -58,24 +59,16 @@ impl Serializer<'_> {
                 Wire::named(&oneof.name).bytes(2, options::encode("Oneof", &oneof.options))
             })
             .collect();
-        let names_in_use =
-            message.members().flat_map(|(oneof, field)| oneof.into_iter().chain([&*field.name]));
-        // Like protoc, prepends an X where a synthetic oneof's name might be taken.
-        let padding = names_in_use
-            .filter_map(|name| {
-                name.find(|letter| letter != 'X')
-                    .filter(|at| name.as_bytes().get(*at) == Some(&b'_'))
-            })
-            .max();
-        let prefix = "X".repeat(padding.map_or(0, |length| length.min(8) + 1));
+        let prefix = synthetic_oneof_prefix(message);
         let mut fields = Vec::new();
         for field in &message.fields {
             let is_optional = self.is_proto3 && field.label == Some("optional");
-            fields.push((
-                field,
-                if is_optional { Place::Optional(oneofs.len() as i64) } else { Place::Message },
-            ));
-            oneofs.extend(is_optional.then(|| Wire::named(&format!("{prefix}_{}", field.name))));
+            if is_optional {
+                fields.push((field, Place::Optional(oneofs.len() as i64)));
+                oneofs.push(Wire::named(&format!("{prefix}_{}", field.name)));
+            } else {
+                fields.push((field, Place::Message));
+            }
         }
         for (index, oneof) in (0..).zip(&message.oneofs) {
             fields.extend(oneof.fields.iter().map(|field| (field, Place::Oneof(index))));
@@ -116,22 +109,28 @@ impl Serializer<'_> {
         })
     }
 
-    fn field(&self, scope: &str, field: &Field, place: Place<'_>) -> Wire {
+    /// A field's type, unless it is unknown, and the name of a type that is not a scalar.
+    fn field_type(&self, scope: &str, field: &Field) -> (Option<Type>, Option<String>) {
+        let is_map = field.key.is_some();
+        if is_map {
+            return (Some(Type::Message), Some(format!("{scope}.{}", entry_name(field))));
+        }
         let name = field.kind.resolved();
-        let (kind, type_name) = match self.symbols.get(name) {
-            _ if field.key.is_some() => {
-                (Some(Type::Message), Some(format!("{scope}.{}", entry_name(field))))
-            }
-            _ if SCALARS.contains(&name) => {
-                (Type::from_str_name(&format!("TYPE_{}", name.to_uppercase())), None)
-            }
-            _ if field.group.is_some() => (Some(Type::Group), Some(name.to_owned())),
-            symbol => (
-                symbol
-                    .map(|symbol| if symbol == Symbol::Enum { Type::Enum } else { Type::Message }),
-                Some(name.to_owned()),
-            ),
-        };
+        if SCALARS.contains(&name) {
+            return (Type::from_str_name(&format!("TYPE_{}", name.to_uppercase())), None);
+        }
+        if field.group.is_some() {
+            return (Some(Type::Group), Some(name.to_owned()));
+        }
+        let kind = self
+            .symbols
+            .get(name)
+            .map(|symbol| if symbol == Symbol::Enum { Type::Enum } else { Type::Message });
+        (kind, Some(name.to_owned()))
+    }
+
+    fn field(&self, scope: &str, field: &Field, place: Place<'_>) -> Wire {
+        let (kind, type_name) = self.field_type(scope, field);
         let label = match (field.label, &field.key) {
             (Some("repeated"), _) | (_, Some(_)) => Label::Repeated,
             (Some("required"), _) => Label::Required,
@@ -142,22 +141,31 @@ impl Serializer<'_> {
             Place::Oneof(index) | Place::Optional(index) => (None, Some(index)),
             Place::Extension(target) => (Some(target.resolved()), None),
         };
-        Wire::named(&if field.group.is_some() {
-            field.name.to_lowercase()
-        } else {
-            field.name.clone()
-        })
-        .bytes(2, extended)
-        .numbers(3, [field.number])
-        .numbers(4, [label as i64])
-        .numbers(5, kind.map(|kind| kind as i64))
-        .bytes(6, type_name)
-        .bytes(7, options::attribute(field, "default"))
-        .bytes(8, options::encode("Field", &field.options))
-        .numbers(9, oneof)
-        .bytes(10, options::attribute(field, "json_name"))
-        .numbers(17, matches!(place, Place::Optional(_)).then_some(1))
+        let name =
+            if field.group.is_some() { field.name.to_lowercase() } else { field.name.clone() };
+        Wire::named(&name)
+            .bytes(2, extended)
+            .numbers(3, [field.number])
+            .numbers(4, [label as i64])
+            .numbers(5, kind.map(|kind| kind as i64))
+            .bytes(6, type_name)
+            .bytes(7, options::attribute(field, "default"))
+            .bytes(8, options::encode("Field", &field.options))
+            .numbers(9, oneof)
+            .bytes(10, options::attribute(field, "json_name"))
+            .numbers(17, matches!(place, Place::Optional(_)).then_some(1))
     }
+}
+
+/// Like protoc, prepends an X to the names of synthetic oneofs as often as a name of the message might collide with them.
+fn synthetic_oneof_prefix(message: &Message) -> String {
+    let names_in_use =
+        message.members().flat_map(|(oneof, field)| oneof.into_iter().chain([&*field.name]));
+    let prefix_lengths = names_in_use.filter_map(|name| {
+        let rest = name.trim_start_matches('X');
+        rest.starts_with('_').then_some(name.len() - rest.len())
+    });
+    "X".repeat(prefix_lengths.max().map_or(0, |length| length.min(8) + 1))
 }
 
 pub(super) fn entry_name(map: &Field) -> String {
