@@ -32,10 +32,27 @@ pub(crate) struct Review {
     pub(crate) changes: Vec<Change>,
     /// The targets of the ongoing reassignments that the goal depends on.
     pub(crate) awaited: Assignment,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Warning>,
     blocked: BTreeMap<Reason, Vec<TopicPartition>>,
     /// The topics that the goal may concern, but that this client may not describe.
     denied: Vec<String>,
+}
+
+/// A drawback of a plan that does not block it.
+#[derive(Debug)]
+pub(super) struct Warning {
+    pub(super) kind: WarningKind,
+    pub(super) text: String,
+}
+
+/// What a warning is about, apart from its partitions. A run prints each kind once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum WarningKind {
+    FewerRacks,
+    SharedRack,
+    ExtraReplicas,
+    TooFewRunning,
+    DeadBroker { id: i32, replicas: usize },
 }
 
 /// Why partitions are blocked.
@@ -69,28 +86,37 @@ impl Job {
             }
         }
         let min_isr = min_isr_by_topic(layout);
-        let (mut narrowed, mut crowded) = (Vec::new(), Vec::new());
+        let mut narrowed = Vec::new();
+        let mut crowded = Vec::new();
         for change in plan.changes {
             let min_isr = min_isr.get(&*change.topic).copied().unwrap_or(1);
             let is_up = |id| layout.state(id) != BrokerState::Down;
-            let unused = self.unused_rack(layout, &change);
-            let rack = unused.filter(|_| change.loses_rack && !self.options.allow_rack_loss);
-            match (waits_for(&change.from, &change.to, min_isr, is_up), rack) {
-                (Some(broker), _) => review.block(Reason::WaitsFor(broker), name(&change)),
-                (None, Some(broker)) => review.block(Reason::RackOf(broker), name(&change)),
-                (None, None) => {
-                    narrowed.extend(change.loses_rack.then(|| name(&change)));
-                    let grows = change.to.len() > change.from.len();
-                    crowded.extend(unused.filter(|_| grows).map(|_| name(&change)));
-                    review.changes.push(change);
-                }
+            if let Some(broker) = waits_for(&change.from, &change.to, min_isr, is_up) {
+                review.block(Reason::WaitsFor(broker), name(&change));
+                continue;
             }
+            let broker_in_unused_rack = self.unused_rack(layout, &change);
+            let is_rack_loss_forbidden = change.loses_rack && !self.options.allow_rack_loss;
+            if is_rack_loss_forbidden && let Some(broker) = broker_in_unused_rack {
+                review.block(Reason::RackOf(broker), name(&change));
+                continue;
+            }
+            if change.loses_rack {
+                narrowed.push(name(&change));
+            }
+            let grows = change.to.len() > change.from.len();
+            if grows && broker_in_unused_rack.is_some() {
+                crowded.push(name(&change));
+            }
+            review.changes.push(change);
         }
         review.warn_of(
+            WarningKind::FewerRacks,
             &narrowed,
             "will span fewer racks, because the lost rack has no eligible broker",
         );
         review.warn_of(
+            WarningKind::SharedRack,
             &crowded,
             "will have several replicas in one rack, because another rack has no eligible broker; \
              run `ottla cluster balance` when it has one",
@@ -103,21 +129,27 @@ impl Job {
                 review.awaited.insert(partition.clone(), target(ongoing));
             }
         }
+        review.denied = self.denied_topics(view);
+        review
+    }
+
+    /// The topics that the goal may concern, but that this client may not describe.
+    fn denied_topics(&self, view: &View) -> Vec<String> {
         let denied = view.denied.iter().filter(|(_, hosts)| match &self.goal {
             // A broker that is down cannot report which topics it stores.
-            Goal::Drain(ids) => {
-                ids.iter().any(|id| hosts.contains(id) || layout.state(*id) == BrokerState::Down)
-            }
+            Goal::Drain(ids) => ids
+                .iter()
+                .any(|id| hosts.contains(id) || view.layout.state(*id) == BrokerState::Down),
             _ => true,
         });
-        review.denied = denied.map(|(topic, _)| topic.clone()).collect();
-        review
+        denied.map(|(topic, _)| topic.clone()).collect()
     }
 
     /// Returns a layout in which the planner leaves alone the partitions with more than `count` replicas, and
     /// warns of them.
     fn without_larger(&self, layout: &Layout, count: usize, review: &mut Review) -> Layout {
-        let (mut movable, mut larger) = (layout.clone(), Vec::new());
+        let mut movable = layout.clone();
+        let mut larger = Vec::new();
         for partition in &mut movable.partitions {
             let name = TopicPartition::new(&*partition.topic, partition.index);
             if partition.replicas.len() > count && self.concerns(&name, &partition.replicas) {
@@ -126,6 +158,7 @@ impl Job {
             }
         }
         review.warn_of(
+            WarningKind::ExtraReplicas,
             &larger,
             &format!("keep more than {count} replica(s) unless you add --decrease"),
         );
@@ -167,7 +200,8 @@ impl Job {
     fn unused_rack(&self, layout: &Layout, change: &Change) -> Option<i32> {
         let racks: BTreeSet<_> = change.to.iter().map(|id| layout.rack(*id)).collect();
         let is_unused = |id: &i32| !self.drains(*id) && !racks.contains(&layout.rack(*id));
-        (racks.len() < change.to.len()).then(|| layout.brokers.keys().copied().find(is_unused))?
+        let shares_a_rack = racks.len() < change.to.len();
+        if shares_a_rack { layout.brokers.keys().copied().find(is_unused) } else { None }
     }
 }
 
@@ -178,7 +212,7 @@ impl Review {
 
     /// Prints the warnings and the blocked partitions of a plan that is only shown.
     pub(crate) fn report(&self, view: &View) -> Outcome {
-        self.warnings.iter().for_each(|warning| warn(warning));
+        self.warnings.iter().for_each(|warning| warn(&warning.text));
         if self.is_blocked() { Err(self.reject(view, "nothing was changed")) } else { Ok(()) }
     }
 
@@ -211,17 +245,19 @@ impl Review {
         self.blocked.entry(reason).or_default().push(partition);
     }
 
-    fn warn_of(&mut self, partitions: &[TopicPartition], what: &str) {
+    fn warn_of(&mut self, kind: WarningKind, partitions: &[TopicPartition], what: &str) {
         if !partitions.is_empty() {
             let count = partitions.len();
-            self.warnings.push(format!("{count} partition(s) {what}: {}", list(partitions)));
+            let text = format!("{count} partition(s) {what}: {}", list(partitions));
+            self.warnings.push(Warning { kind, text });
         }
     }
 
     /// Returns a layout in which the planner leaves alone the partitions whose moves would wait for a dead
     /// broker, and warns of them.
     fn without_stuck(&mut self, layout: &Layout) -> Layout {
-        let (mut movable, mut stuck) = (layout.clone(), Vec::new());
+        let mut movable = layout.clone();
+        let mut stuck = Vec::new();
         for partition in &mut movable.partitions {
             let up = partition.replicas.iter().filter(|id| layout.state(**id) != BrokerState::Down);
             if up.count() < partition.min_isr.min(partition.replicas.len()) {
@@ -229,7 +265,11 @@ impl Review {
                 stuck.push(TopicPartition::new(&*partition.topic, partition.index));
             }
         }
-        self.warn_of(&stuck, "stay in place, because too few of their replicas are running");
+        self.warn_of(
+            WarningKind::TooFewRunning,
+            &stuck,
+            "stay in place, because too few of their replicas are running",
+        );
         movable
     }
 
@@ -239,12 +279,14 @@ impl Review {
         for id in assigned.filter(|id| layout.state(**id) == BrokerState::Down) {
             *replicas.entry(*id).or_default() += 1;
         }
-        self.warnings.extend(replicas.iter().map(|(id, count)| {
-            format!(
+        for (id, count) in replicas {
+            let text = format!(
                 "broker {id} is down, and its {count} replica(s) stay on it; if it will not return, \
                  run `ottla cluster drain {id} --execute`"
-            )
-        }));
+            );
+            self.warnings
+                .push(Warning { kind: WarningKind::DeadBroker { id, replicas: count }, text });
+        }
     }
 }
 
@@ -324,7 +366,12 @@ pub(super) fn name(change: &Change) -> TopicPartition {
 
 pub(super) fn min_isr_by_topic(layout: &Layout) -> BTreeMap<String, usize> {
     let first = |partition: &&Partition| partition.index == 0;
-    layout.partitions.iter().filter(first).map(|one| (one.topic.to_string(), one.min_isr)).collect()
+    layout
+        .partitions
+        .iter()
+        .filter(first)
+        .map(|partition| (partition.topic.to_string(), partition.min_isr))
+        .collect()
 }
 
 /// The dead broker, if any, without which the controller does not complete a reassignment (KIP-455). The added
@@ -336,10 +383,13 @@ pub(super) fn waits_for(
     is_up: impl Fn(i32) -> bool,
 ) -> Option<i32> {
     let (up, down): (Vec<i32>, Vec<i32>) = to.iter().partition(|id| is_up(**id));
+    if let Some(added) = down.iter().find(|id| !from.contains(id)) {
+        return Some(*added);
+    }
     let is_reorder = BTreeSet::from_iter(from) == BTreeSet::from_iter(to);
-    let needs_all = !is_reorder && (to.len() < from.len() || up.len() < min_isr);
-    let added = down.iter().find(|id| !from.contains(id));
-    added.or(down.first().filter(|_| needs_all)).copied()
+    let shrinks = to.len() < from.len();
+    let needs_all = !is_reorder && (shrinks || up.len() < min_isr);
+    if needs_all { down.first().copied() } else { None }
 }
 
 #[cfg(test)]
@@ -371,6 +421,10 @@ mod tests {
         }
     }
 
+    fn warnings(review: &Review) -> String {
+        review.warnings.iter().map(|warning| warning.text.as_str()).collect()
+    }
+
     fn problem(job: &Job, view: &View) -> String {
         job.review(view).problems(&view.layout).concat()
     }
@@ -392,7 +446,10 @@ mod tests {
             assert_eq!(job.review(&view).changes[0].to, [1, 2, 4]);
         }
         let review = drain(3).review(&view("abca", &[1, 2, 3], &[]));
-        assert!(!review.is_blocked() && review.warnings[0].contains("fewer racks"), "{review:?}");
+        assert!(
+            !review.is_blocked() && review.warnings[0].text.contains("fewer racks"),
+            "{review:?}"
+        );
     }
 
     #[test]
@@ -401,7 +458,7 @@ mod tests {
         let goal = Goal::ReplicationFactor { topics, count: 3, allow_below_min_isr: false };
         let job = Job { goal, ..drain(0) };
         let review = job.review(&view("abca", &[1, 2], &[(3, BrokerState::Down)]));
-        assert!(review.warnings.concat().contains("several replicas in one rack"), "{review:?}");
+        assert!(warnings(&review).contains("several replicas in one rack"), "{review:?}");
         assert!(job.review(&view("abca", &[1, 2], &[])).warnings.is_empty());
     }
 
@@ -412,7 +469,7 @@ mod tests {
         let (mut job, view) = (Job { goal, ..drain(0) }, view("abc", &[1, 2, 3], &[]));
         let review = job.review(&view);
         assert!(review.changes.is_empty() && !review.is_blocked(), "{review:?}");
-        assert!(review.warnings.concat().contains("--decrease"), "{review:?}");
+        assert!(warnings(&review).contains("--decrease"), "{review:?}");
         job.may_decrease = true;
         assert_eq!(job.review(&view).changes[0].to.len(), 2);
     }

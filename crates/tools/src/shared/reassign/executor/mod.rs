@@ -10,7 +10,7 @@ use ottla_planner::{BrokerState, Change, Goal};
 use ottla_protocol::messages::AlterPartitionReassignmentsRequest;
 
 use super::adaptive::AdaptiveThrottle;
-use super::job::{Job, Review, min_isr_by_topic, name};
+use super::job::{Job, Review, WarningKind, min_isr_by_topic, name};
 use super::journal::Mode;
 use super::survey::{Status, View, target, topics_of};
 use super::throttles::Throttles;
@@ -43,6 +43,7 @@ pub(crate) async fn execute(job: &Job, cluster: &mut Cluster, out: &mut Out) -> 
         completed: 0,
         disturbance: None,
         warned: BTreeSet::new(),
+        unthrottled_topics: BTreeSet::new(),
         started: Instant::now(),
         keeps_moves: false,
     };
@@ -76,7 +77,10 @@ struct Run<'a> {
     completed: usize,
     /// Why the current plan is out of date.
     disturbance: Option<String>,
-    warned: BTreeSet<String>,
+    /// The kinds of the printed warnings.
+    warned: BTreeSet<WarningKind>,
+    /// The topics that the run has reported as unthrottled.
+    unthrottled_topics: BTreeSet<String>,
     started: Instant,
     /// Whether the moves in progress continue after the command, because `--wait` has passed.
     keeps_moves: bool,
@@ -143,10 +147,9 @@ impl Run<'_> {
             return Err(review.reject(view, &format!("{state}{hint}")));
         }
         for warning in &review.warnings {
-            // A later plan repeats a warning with other partitions after the colon.
-            let kind = warning.split(':').next().unwrap_or_default();
-            if self.warned.insert(kind.trim_start_matches(char::is_numeric).to_owned()) {
-                warn(warning);
+            // A later plan repeats a warning with other partitions.
+            if self.warned.insert(warning.kind) {
+                warn(&warning.text);
             }
         }
         if is_first && let Goal::Drain(brokers) = &self.job.goal {
@@ -159,9 +162,11 @@ impl Run<'_> {
     }
 
     async fn finish(&mut self, review: &Review, view: &View) -> Outcome {
-        let (is_balance, changed) = (self.job.goal == Goal::Balance, &self.changed);
-        leaders::elect(self.cluster, &view.layout, |one| is_balance || changed.contains_key(one))
-            .await?;
+        let is_balance = self.job.goal == Goal::Balance;
+        let changed = &self.changed;
+        let is_selected =
+            |partition: &TopicPartition| is_balance || changed.contains_key(partition);
+        leaders::elect(self.cluster, &view.layout, is_selected).await?;
         if review.is_blocked() {
             Err(review.reject(view, "all others are in place"))
         } else {
@@ -220,8 +225,9 @@ impl Run<'_> {
 
     /// Throttles a batch, submits it if it is new, and waits for it.
     async fn run_batch(&mut self, batch: &[Change], view: &View, is_new: bool) -> Outcome {
-        let mut targets: Assignment = batch.iter().map(|one| (name(one), one.to.clone())).collect();
-        self.changed.extend(batch.iter().map(|one| (name(one), one.from.clone())));
+        let mut targets: Assignment =
+            batch.iter().map(|change| (name(change), change.to.clone())).collect();
+        self.changed.extend(batch.iter().map(|change| (name(change), change.from.clone())));
         self.brokers.clear();
         if !batch.iter().all(batch::is_reorder) {
             self.throttles.journal.undo.moves.clone_from(&targets);
@@ -266,11 +272,10 @@ impl Run<'_> {
             )));
         }
         for topic in denied {
-            let text = format!(
-                "this user lacks AlterConfigs on topic {topic}, so its moves run unthrottled"
-            );
-            if self.warned.insert(text.clone()) {
-                warn(&text);
+            if self.unthrottled_topics.insert(topic.clone()) {
+                warn(&format!(
+                    "this user lacks AlterConfigs on topic {topic}, so its moves run unthrottled"
+                ));
             }
         }
         Ok(())
@@ -312,7 +317,7 @@ impl Run<'_> {
     fn own_moves(&self, status: &Status) -> Vec<Change> {
         let moves = self.throttles.journal.undo.moves.iter();
         let own = moves.filter_map(|(name, to)| {
-            let ongoing = status.ongoing.get(name).filter(|one| target(one) == *to)?;
+            let ongoing = status.ongoing.get(name).filter(|ongoing| target(ongoing) == *to)?;
             let (topic, index) = (name.topic.as_str().into(), name.partition);
             let (from, to) = (ongoing.sources(), to.clone());
             Some(Change { topic, index, from, to, bytes: 0, loses_rack: false })
