@@ -27,9 +27,10 @@ pub(crate) async fn take_snapshot(target: &mut Target) -> Outcome<Snapshot> {
 /// Polls until the condition holds or `timeout` expires, and returns the last snapshot. Each poll reconnects,
 /// because the broker that served the previous poll may be restarting.
 pub(crate) async fn wait(until: Until, mut target: Target, timeout: Duration) -> Outcome<Snapshot> {
-    let (started, one) = (Instant::now(), target.timeout);
+    let started = Instant::now();
+    let request_timeout = target.timeout;
     loop {
-        target.timeout = one.min(timeout.saturating_sub(started.elapsed()).max(PAUSE));
+        target.timeout = request_timeout.min(timeout.saturating_sub(started.elapsed()).max(PAUSE));
         let found = take_snapshot(&mut target).await;
         let is_over = started.elapsed() + PAUSE > timeout;
         match found {
@@ -94,5 +95,6 @@ pub(crate) async fn problems(cluster: &mut Cluster) -> Outcome<usize> {
 
 /// Whether the cluster can do without the node, and would not lose a working node for good.
 pub(crate) fn is_safe_to_stop(node: i32, impact: &StopImpact, cluster: &ClusterState) -> bool {
-    impact.is_none() && !restart::obstacle(cluster, node).is_some_and(|it| it.is_serving)
+    impact.is_none()
+        && !restart::obstacle(cluster, node).is_some_and(|obstacle| obstacle.is_serving)
 }

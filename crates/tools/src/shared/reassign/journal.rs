@@ -140,7 +140,8 @@ impl Journal {
         cluster: &mut Cluster,
         out: &mut Out,
     ) -> Outcome<BTreeMap<String, Value>> {
-        let (mut started, mut has_said) = (Instant::now(), false);
+        let mut started = Instant::now();
+        let mut has_said = false;
         loop {
             let Some(owner) = others.values().find_map(live_owner) else { return Ok(others) };
             if started.elapsed() >= LEASE {
@@ -158,7 +159,9 @@ impl Journal {
             for (key, record) in now.iter().filter(|(key, now)| others.get(*key) != Some(now)) {
                 // If two commands try to take the lock at once, the one with the lower key wins.
                 let is_ahead = record.get("active") == Some(&json!(true)) || *key < self.key;
-                if let Some(owner) = live_owner(record).filter(|_| is_ahead) {
+                if let Some(owner) = live_owner(record)
+                    && is_ahead
+                {
                     return Err(Failure::Failed(format!(
                         "another reassignment command is running ({owner}); wait for it, or \
                          interrupt it"
@@ -196,7 +199,7 @@ impl Journal {
     async fn write(&mut self, cluster: &mut Cluster, is_owned: bool) -> Outcome {
         self.writes += 1;
         let mut record = self.undo.to_json();
-        if let Some(fields) = record.as_object_mut().filter(|_| is_owned) {
+        if is_owned && let Some(fields) = record.as_object_mut() {
             let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
             fields.insert("host".into(), host.into());
             fields.insert("pid".into(), std::process::id().into());

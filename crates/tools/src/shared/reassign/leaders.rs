@@ -21,7 +21,8 @@ pub(super) async fn elect(
     layout: &Layout,
     is_selected: impl Fn(&TopicPartition) -> bool,
 ) -> Outcome {
-    let (mut started, mut rejection) = (None, None);
+    let mut started = None;
+    let mut rejection = None;
     loop {
         let status = Status::take(cluster, None).await?;
         let waiting = status.partitions.iter().filter(|(name, part)| {

@@ -21,8 +21,9 @@ pub(super) struct Sample {
 /// The progress of one batch.
 #[derive(Debug)]
 pub(super) struct Progress {
-    /// The fewest remaining bytes so far, and their time.
+    /// The fewest remaining bytes so far.
     lowest: Option<u64>,
+    /// When `lowest` last fell.
     improved: Instant,
 }
 
@@ -54,17 +55,20 @@ impl Sample {
             }
             let mut lagging = target(ongoing);
             lagging.retain(|id| !part.isr_nodes.contains(id));
-            let absent = ongoing.adding.iter().find(|id| size(**id).is_none());
+            let without_log = ongoing.adding.iter().find(|id| size(**id).is_none());
             let dead = lagging.iter().find(|id| !status.running.contains(id));
             let has_copied = !ongoing.adding.iter().any(|id| lagging.contains(id));
-            let fault = match (absent, dead) {
-                _ if part.leader_id < 0 => format!("{name} has no leader"),
-                (_, Some(id)) if has_copied || absent == dead => {
-                    format!("{name} waits for broker {id}, which is down")
-                }
-                (Some(id), _) => format!("broker {id} reports {name} in no online log directory"),
-                _ if has_copied => format!("{name} waits for {} to join the ISR", list(&lagging)),
-                _ => continue,
+            let waits_for_dead = has_copied || without_log == dead;
+            let fault = if part.leader_id < 0 {
+                format!("{name} has no leader")
+            } else if waits_for_dead && let Some(id) = dead {
+                format!("{name} waits for broker {id}, which is down")
+            } else if let Some(id) = without_log {
+                format!("broker {id} reports {name} in no online log directory")
+            } else if has_copied {
+                format!("{name} waits for {} to join the ISR", list(&lagging))
+            } else {
+                continue;
             };
             sample.fault.get_or_insert(fault);
         }
@@ -82,7 +86,8 @@ impl Progress {
         // A leader that did not respond counts as empty, which must not set a low that no later sample beats.
         let remaining = sample.remaining_bytes;
         if remaining > 0 && self.lowest.is_none_or(|lowest| remaining < lowest) {
-            (self.lowest, self.improved) = (Some(remaining), now);
+            self.lowest = Some(remaining);
+            self.improved = now;
         }
         now.saturating_duration_since(self.improved)
     }

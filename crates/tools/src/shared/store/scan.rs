@@ -109,7 +109,10 @@ impl<'a> Scan<'a> {
 
     async fn examine_one(&self, stored: &'a StoredSegment) -> Outcome<Option<Examined<'a>>> {
         let Some((mut examined, contents)) = self.manifest(stored).await? else { return Ok(None) };
-        let Some(contents) = contents.filter(|_| self.verifies) else { return Ok(Some(examined)) };
+        if !self.verifies {
+            return Ok(Some(examined));
+        }
+        let Some(contents) = contents else { return Ok(Some(examined)) };
         let indexes = self.bucket.get(stored.key(Part::Indexes), 0..contents.index_bytes()).await?;
         match indexes.map(|indexes| contents.check_indexes(&indexes)) {
             Some(Ok(())) => {}

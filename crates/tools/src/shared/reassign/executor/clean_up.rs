@@ -60,10 +60,10 @@ impl Run<'_> {
         if own.is_empty() || self.keeps_moves {
             return Ok((0, own));
         }
-        let rejected = self.alter(&own.iter().map(|one| (name(one), None)).collect()).await?;
+        let rejected = self.alter(&own.iter().map(|change| (name(change), None)).collect()).await?;
         // A cancellation keeps the order of the target, which may prefer another leader.
         let mut cancelled = BTreeSet::from_iter(own.iter().map(name));
-        cancelled.retain(|one| rejected.iter().all(|(name, _)| name != one));
+        cancelled.retain(|partition| rejected.iter().all(|(name, _)| name != partition));
         let before = self.changed.iter().filter(|(name, _)| cancelled.contains(name));
         let before = before.map(|(name, from)| (name.clone(), Some(from.clone()))).collect();
         self.alter(&before).await?;

@@ -28,9 +28,11 @@ const OUTPACED_AFTER: Duration = Duration::from_secs(6);
 impl Run<'_> {
     /// Waits until the partitions have reached their targets, or are no longer being reassigned to them.
     pub(super) async fn watch(&mut self, mut pending: Assignment, is_own: bool) -> Outcome {
-        let (mut progress, mut pause) = (Progress::new(), PAUSE_MIN);
-        let (mut sampled, mut reported, mut agreed) =
-            (Instant::now(), Instant::now(), Instant::now());
+        let mut progress = Progress::new();
+        let mut pause = PAUSE_MIN;
+        let mut sampled = Instant::now();
+        let mut reported = Instant::now();
+        let mut agreed = Instant::now();
         let mut cancelled = BTreeSet::new();
         while !pending.is_empty() {
             tokio::time::sleep(pause).await;
@@ -71,14 +73,18 @@ impl Run<'_> {
         let mut do_agree = true;
         pending.retain(|name, to| {
             match (status.ongoing.get(name), status.partitions.get(name)) {
+                // The reassignment continues.
                 (Some(ongoing), _) if target(ongoing) == *to => return true,
+                // The partition has reached its target.
                 (None, Some(part)) if part.replica_nodes == *to => {
                     self.completed += usize::from(!cancelled.contains(name));
                 }
+                // The reassignment has ended, but the broker's metadata may not show its result yet.
                 (None, Some(_)) if !is_overdue => {
                     do_agree = false;
                     return true;
                 }
+                // Another client has reassigned or deleted the partition.
                 _ => drop(self.disturbance.get_or_insert(format!("{name} changed"))),
             }
             false
@@ -127,7 +133,8 @@ impl Run<'_> {
         let sample = Sample::take(self.cluster, status, names).await?;
         let stalled = progress.observe(&sample, Instant::now());
         if stalled > self.job.options.stall_timeout {
-            let why = progress.explain(&sample, self.rate().filter(|_| is_own));
+            let own_rate = if is_own { self.rate() } else { None };
+            let why = progress.explain(&sample, own_rate);
             let hint = if is_own {
                 ""
             } else {
