@@ -101,30 +101,7 @@ impl ClientArgs {
 
     fn select_with(&self, address: Option<&Given>) -> Outcome<Selection> {
         let file = self.client_config.as_ref().filter(|file| !file.value.is_empty());
-        let is_flag = |given: Option<&Given>| given.is_some_and(|given| given.is_flag);
-        let is_direct = address.is_some() || file.is_some();
-        // An empty flag stays an error: it is usually a script's unset variable.
-        let name = match self
-            .profile
-            .as_ref()
-            .filter(|name| name.is_flag || names_connection(&name.text()))
-        {
-            Some(name) if name.is_flag && is_flag(file) => {
-                return Err(Failure::Usage(
-                    "--profile cannot be combined with --client-config".to_owned(),
-                ));
-            }
-            Some(name) if name.is_flag || !is_direct => Some(name.text()),
-            Some(_) if !is_flag(address) && !is_flag(file) => {
-                return Err(Failure::Usage(
-                    "OTTLA_PROFILE is set together with OTTLA_BROKERS or OTTLA_CLIENT_CONFIG; \
-                     unset one, or pass --profile"
-                        .to_owned(),
-                ));
-            }
-            None if !is_direct => Profiles::of_user().map_or(Ok(None), |all| all.default())?,
-            _ => None,
-        };
+        let name = self.profile_name(address, file)?;
         Ok(Selection {
             address: address.filter(|given| given.is_flag || name.is_none()).map(Given::text),
             file: match &name {
@@ -136,6 +113,45 @@ impl ClientArgs {
             file_option: None,
         })
     }
+
+    /// The profile that applies beside the given address and client configuration.
+    fn profile_name(
+        &self,
+        address: Option<&Given>,
+        file: Option<&Given>,
+    ) -> Outcome<Option<String>> {
+        let is_direct = address.is_some() || file.is_some();
+        // An empty flag stays an error: it is usually a script's unset variable.
+        let profile =
+            self.profile.as_ref().filter(|name| name.is_flag || names_connection(&name.text()));
+        let Some(profile) = profile else {
+            if is_direct {
+                return Ok(None);
+            }
+            return Profiles::of_user().map_or(Ok(None), |all| all.default());
+        };
+        if profile.is_flag && is_flag(file) {
+            return Err(Failure::Usage(
+                "--profile cannot be combined with --client-config".to_owned(),
+            ));
+        }
+        if profile.is_flag || !is_direct {
+            return Ok(Some(profile.text()));
+        }
+        // The profile comes from the environment, so a flag overrides it.
+        if is_flag(address) || is_flag(file) {
+            return Ok(None);
+        }
+        Err(Failure::Usage(
+            "OTTLA_PROFILE is set together with OTTLA_BROKERS or OTTLA_CLIENT_CONFIG; \
+             unset one, or pass --profile"
+                .to_owned(),
+        ))
+    }
+}
+
+fn is_flag(option: Option<&Given>) -> bool {
+    option.is_some_and(|given| given.is_flag)
 }
 
 /// Returns a connection setting that exists only with a prefix, as in a file of MirrorMaker 2.
@@ -214,7 +230,8 @@ impl Selection {
         let own = settings.first(&[ADMIN_LISTENER]);
         let address = self.or_local(named.or(own), ADMIN_LISTENER, local)?;
         let is_trusted = own == Some(address) || self.is_profile_flag;
-        Ok((address.to_owned(), self.file.as_deref().filter(|_| is_trusted)))
+        let file = if is_trusted { self.file.as_deref() } else { None };
+        Ok((address.to_owned(), file))
     }
 
     /// Falls back to the `local` address, except for a profile, which may stand for another cluster.

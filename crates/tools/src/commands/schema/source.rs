@@ -54,7 +54,9 @@ impl SourceArgs {
             }
         }
         let token = setting(TOKEN).map(|token| format!("Bearer {token}"));
-        let login = setting(USER_INFO).or(token.as_deref()).filter(|_| !self.from.contains('@'));
+        let has_credentials_in_url = self.from.contains('@');
+        let login =
+            if has_credentials_in_url { None } else { setting(USER_INFO).or(token.as_deref()) };
         let tls = tls_settings(&settings, PREFIX).or_else(|| tls_settings(&settings, ""));
         let url = http::without_credentials(self.from.trim_end_matches('/'));
         let agent = http::agent_for(&url, tls.as_ref(), timeout).map_err(Failure::Failed)?;

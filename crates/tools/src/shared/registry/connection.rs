@@ -54,7 +54,7 @@ impl RegistryArgs {
         let local = target
             .brokers
             .iter()
-            .find(|it| is_same_host(&it.host, "localhost") && it.port == 9092)?;
+            .find(|broker| is_same_host(&broker.host, "localhost") && broker.port == 9092)?;
         let url = format!("http://{}", Address { port: DEFAULT_PORT, ..local.clone() });
         Some(Client::with_agent(&url, None, http::agent(OPTIONAL_TIMEOUT)))
     }
@@ -62,52 +62,73 @@ impl RegistryArgs {
     /// Without `SASL_INHERIT`, the Kafka credentials go only to the bootstrap servers' hosts, and never with less protection.
     pub(crate) async fn connect(&self, settings: &Properties, target: &Target) -> Outcome<Client> {
         let configured = settings.first(&["schema.registry.url"]);
-        let scheme = if target.access.has_tls() { "https" } else { "http" };
-        let beside = |broker: &Address| {
-            format!("{scheme}://{}", Address { port: DEFAULT_PORT, ..broker.clone() })
-        };
-        let urls = match self.registry.as_deref().or(configured) {
-            Some(urls) if urls.contains("://") => urls.to_owned(),
-            Some(hosts) => hosts
-                .split(',')
-                .map(|host| format!("{scheme}://{}", host.trim()))
-                .collect::<Vec<_>>()
-                .join(","),
-            None => target.brokers.iter().map(beside).collect::<Vec<_>>().join(","),
-        };
-        let is_broker = |url: Uri| {
-            let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-            let needs_tls = target.access.has_tls()
-                || (target.access.uses_scram() && !is_same_host(host, "localhost"));
-            (!needs_tls || url.scheme_str() == Some("https"))
-                && target.brokers.iter().any(|broker| is_same_host(&broker.host, host))
-        };
-        let is_configured = self
+        let urls = registry_urls(self.registry.as_deref().or(configured), target);
+        // The file's credentials belong to the file's registry, not to another one that --registry names.
+        let names_other_registry = self
             .registry
             .as_deref()
             .zip(configured)
-            .is_none_or(|(named, configured)| named == configured);
-        let setting =
-            |name| settings.first(&[&format!("{PREFIX}{name}"), name]).filter(|_| is_configured);
-        let inherits = setting(SOURCE) == Some("SASL_INHERIT")
-            || urls.split(',').all(|url| url.trim().parse().is_ok_and(is_broker));
-        let login = match (setting(USER_INFO), setting(TOKEN)) {
-            _ if urls.contains('@') => None,
-            (Some(user_info), _) => Some(user_info.to_owned()),
-            (_, Some(token)) => Some(format!("Bearer {token}")),
-            _ if inherits => target.access.http_login().await?,
-            _ => None,
+            .is_some_and(|(named, configured)| named != configured);
+        let setting = |name: &str| {
+            if names_other_registry {
+                None
+            } else {
+                settings.first(&[&format!("{PREFIX}{name}"), name])
+            }
         };
-        let mut tls = None::<Properties>;
+        let inherits = setting(SOURCE) == Some("SASL_INHERIT")
+            || urls.split(',').all(|url| {
+                url.trim().parse::<Uri>().is_ok_and(|url| may_get_kafka_credentials(&url, target))
+            });
+        let has_credentials_in_url = urls.contains('@');
+        let login = if has_credentials_in_url {
+            None
+        } else if let Some(user_info) = setting(USER_INFO) {
+            Some(user_info.to_owned())
+        } else if let Some(token) = setting(TOKEN) {
+            Some(format!("Bearer {token}"))
+        } else if inherits {
+            target.access.http_login().await?
+        } else {
+            None
+        };
+        let mut own_tls = None::<Properties>;
         for (name, value) in settings.clone() {
             if let Some(name) = name.strip_prefix(PREFIX).filter(|name| name.starts_with("ssl.")) {
-                tls.get_or_insert_default().extend([(name.to_owned(), value)]);
+                own_tls.get_or_insert_default().extend([(name.to_owned(), value)]);
             }
         }
-        let tls = tls.as_ref().or(Some(settings).filter(|_| inherits && target.access.has_tls()));
+        let inherited_tls = if inherits && target.access.has_tls() { Some(settings) } else { None };
+        let tls = own_tls.as_ref().or(inherited_tls);
         let agent = http::agent_for(&urls, tls, target.timeout).map_err(Failure::Failed)?;
         Ok(Client::with_agent(&urls, login.as_deref(), agent))
     }
+}
+
+/// The comma-separated URLs of the `given` URLs or hosts, or else of the default port on each bootstrap server.
+fn registry_urls(given: Option<&str>, target: &Target) -> String {
+    let scheme = if target.access.has_tls() { "https" } else { "http" };
+    let beside = |broker: &Address| {
+        format!("{scheme}://{}", Address { port: DEFAULT_PORT, ..broker.clone() })
+    };
+    match given {
+        Some(urls) if urls.contains("://") => urls.to_owned(),
+        Some(hosts) => hosts
+            .split(',')
+            .map(|host| format!("{scheme}://{}", host.trim()))
+            .collect::<Vec<_>>()
+            .join(","),
+        None => target.brokers.iter().map(beside).collect::<Vec<_>>().join(","),
+    }
+}
+
+/// Whether a URL names the host of a bootstrap server, and protects credentials as well as the Kafka connection does.
+fn may_get_kafka_credentials(url: &Uri, target: &Target) -> bool {
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let needs_tls =
+        target.access.has_tls() || (target.access.uses_scram() && !is_same_host(host, "localhost"));
+    let is_protected = !needs_tls || url.scheme_str() == Some("https");
+    is_protected && target.brokers.iter().any(|broker| is_same_host(&broker.host, host))
 }
 
 fn is_same_host(a: &str, b: &str) -> bool {
