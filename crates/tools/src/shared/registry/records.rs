@@ -164,10 +164,8 @@ impl Encoders {
             .zip(PARTS.iter().zip(ID_HEADERS))
         {
             let (Some(encoder), Some(data)) = (encoder, data) else { continue };
-            let (json, begun) = (
-                str::from_utf8(data).map_err(|_| format!("the {part} is not in UTF-8"))?,
-                Instant::now(),
-            );
+            let json = str::from_utf8(data).map_err(|_| format!("the {part} is not in UTF-8"))?;
+            let begun = Instant::now();
             let is_late = || begun.elapsed() > RECORD_TIMEOUT;
             let encoded = encoder.encode_unlimited(json, &CompiledPatterns::default(), &is_late);
             let encoded =
@@ -213,9 +211,12 @@ impl DecodeArgs {
             None
         };
         let unframed = self.unframed.load(client.as_ref())?;
-        let registry = client.filter(|_| self.decode).map(|client| {
-            Registry::new(Box::new(client)).with_lookup_time_max_ms(LOOKUP_TIME_MAX_MS)
-        });
+        let registry = match client {
+            Some(client) if self.decode => {
+                Some(Registry::new(Box::new(client)).with_lookup_time_max_ms(LOOKUP_TIME_MAX_MS))
+            }
+            _ => None,
+        };
         Ok(Schemas { registry, unframed })
     }
 }
@@ -224,6 +225,9 @@ impl Schemas {
     /// Returns `None` if the options decode nothing.
     pub(crate) fn decoder(&self) -> Option<Decoder<'_>> {
         let [key, value] = self.unframed.each_ref().map(Option::as_ref);
+        if self.registry.is_none() && key.is_none() && value.is_none() {
+            return None;
+        }
         let reader = |is_guessing| {
             let reader = Reader::new(
                 self.registry.as_ref()?,
@@ -237,10 +241,10 @@ impl Schemas {
             PartDecoder { framed: reader(true), unframed: key, has_reported_fallback: false },
             PartDecoder { framed: reader(false), unframed: value, has_reported_fallback: false },
         ];
-        (self.registry.is_some() || key.or(value).is_some()).then_some(Decoder {
+        Some(Decoder {
             parts,
             failures: 0,
-            subjects: self.registry.as_ref().filter(|_| value.is_none()),
+            subjects: if value.is_none() { self.registry.as_ref() } else { None },
             has_subject: BTreeMap::new(),
             plain_values: 0,
         })
@@ -252,9 +256,10 @@ impl PartDecoder<'_> {
     fn decode(&mut self, data: &[u8], header: Option<&[u8]>) -> Option<Result<String, String>> {
         let framed = self.framed.as_mut().and_then(|reader| reader.describe(data, header));
         let framed = framed.map(|described| described.value.map(|(_, json)| json));
-        let Some(decoder) = self.unframed.filter(|_| !matches!(framed, Some(Ok(_)))) else {
+        if matches!(framed, Some(Ok(_))) {
             return framed;
-        };
+        }
+        let Some(decoder) = self.unframed else { return framed };
         let begun = Instant::now();
         let decoded = decoder.decode(data, &|| begun.elapsed() > RECORD_TIMEOUT);
         Some(match (framed, decoded) {
@@ -321,7 +326,7 @@ impl Decoder<'_> {
         record: Record<'r>,
     ) -> Record<'r> {
         let is_plain = has_plain_value(&record)
-            && record.value.as_deref().is_some_and(|it| !matches!(it, [0 | 1, ..]));
+            && record.value.as_deref().is_some_and(|value| !matches!(value, [0 | 1, ..]));
         if is_plain {
             self.report_plain_value(partition, record.offset);
         }
@@ -337,15 +342,16 @@ impl Decoder<'_> {
 
     /// Plain JSON is printed exactly like a decoded value, so the user cannot tell them apart.
     fn report_plain_value(&mut self, partition: &TopicPartition, offset: Offset) {
-        let Some(registry) = self.subjects.filter(|_| self.plain_values < WARNINGS_MAX) else {
+        let Some(registry) = self.subjects else { return };
+        if self.plain_values >= WARNINGS_MAX {
             return;
-        };
+        }
         let topic = &partition.topic;
-        if *self
+        let has_subject = *self
             .has_subject
             .entry(topic.clone())
-            .or_insert_with(|| has_value_subject(registry.source(), topic))
-        {
+            .or_insert_with(|| has_value_subject(registry.source(), topic));
+        if has_subject {
             self.plain_values += 1;
             let rest = if self.plain_values == WARNINGS_MAX {
                 "; further ones are not reported"
@@ -375,12 +381,14 @@ pub(crate) fn encoded_parts(record: &Record<'_>) -> impl Iterator<Item = Part> {
     parts.into_iter().zip(ID_HEADERS).filter_map(|((part, data), name)| {
         let data = data?;
         let may_be_long = part == Part::Key && data.len() == 8;
-        ((has_prefix(data) && !may_be_long)
-            || record.headers.iter().any(|header| *header.key == *name))
-        .then_some(part)
+        let has_id_in_prefix = has_prefix(data) && !may_be_long;
+        let names_schema =
+            has_id_in_prefix || record.headers.iter().any(|header| *header.key == *name);
+        names_schema.then_some(part)
     })
 }
 
+/// Whether the data begins with a zero byte and a schema id from 1 to 2^24 - 1, and has a payload.
 fn has_prefix(data: &[u8]) -> bool {
     matches!(data, [0, 0, high, middle, low, _, ..] if (high | middle | low) != 0)
 }
