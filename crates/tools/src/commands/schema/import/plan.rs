@@ -48,13 +48,8 @@ impl<'a> Plan<'a> {
         let contested = plan.compare_versions(source, printer, destination);
         plan.add_versions(source, destination, &contested);
         plan.add_reservations(source, destination);
-        for slot in destination.versions.keys().filter(|_| !overwrites_settings) {
-            let subject = &slot.subject;
-            if !source.has_versions(subject) || contested.contains(&**subject) {
-                plan.protected.extend([subject.clone(), context_of(subject), GLOBAL.to_owned()]);
-            } else if !source.versions.contains_key(slot) {
-                plan.protected.insert(subject.clone());
-            }
+        if !overwrites_settings {
+            plan.protect_own_schemas(source, destination, &contested);
         }
         // An alias or a read-only mode would obstruct the steps before it.
         plan.add_configs(source, destination);
@@ -73,6 +68,24 @@ impl<'a> Plan<'a> {
         plan
     }
 
+    /// Protects the settings that apply to schemas which only the destination has.
+    fn protect_own_schemas(
+        &mut self,
+        source: &Inventory,
+        destination: &Inventory,
+        contested: &BTreeSet<&str>,
+    ) {
+        for slot in destination.versions.keys() {
+            let subject = &slot.subject;
+            let is_own_subject = !source.has_versions(subject) || contested.contains(&**subject);
+            if is_own_subject {
+                self.protected.extend([subject.clone(), context_of(subject), GLOBAL.to_owned()]);
+            } else if !source.versions.contains_key(slot) {
+                self.protected.insert(subject.clone());
+            }
+        }
+    }
+
     /// Returns the subjects in which the two registries give one version number to different schemas or ids.
     fn compare_versions(
         &mut self,
@@ -80,15 +93,16 @@ impl<'a> Plan<'a> {
         printer: &OfflineRegistry,
         destination: &Inventory,
     ) -> BTreeSet<&'a str> {
-        let (mut contested, mut reprinted) = (BTreeSet::new(), Vec::new());
+        let mut contested = BTreeSet::new();
+        let mut reprinted = Vec::new();
         for (slot, version) in &source.versions {
             let Some(other) = destination.versions.get(slot) else { continue };
             let fields = version.differences(other);
-            if fields == ["schema"]
+            let differs_only_in_layout = fields == ["schema"]
                 && printer
                     .reprint(&slot.subject, slot.number, &parse_deadline())
-                    .is_ok_and(|text| text == other.text())
-            {
+                    .is_ok_and(|text| text == other.text());
+            if differs_only_in_layout {
                 reprinted.push(slot);
             } else if !fields.is_empty() {
                 contested.insert(&*slot.subject);
@@ -110,7 +124,8 @@ impl<'a> Plan<'a> {
         destination: &Inventory,
         contested: &BTreeSet<&str>,
     ) {
-        let (mut blocked, mut registrations) = (BTreeSet::new(), Vec::new());
+        let mut blocked = BTreeSet::new();
+        let mut registrations = Vec::new();
         for (slot, version) in dependency_order(source) {
             // A further version would become the latest of another history, without a compatibility check.
             if contested.contains(&*slot.subject) {
@@ -124,31 +139,39 @@ impl<'a> Plan<'a> {
                 .into_iter()
                 .find(|target| blocked.contains(target) || !source.versions.contains_key(target));
             let is_current = existing.is_some_and(|other| other.is_deleted == version.is_deleted);
-            let conflict = match (existing, unusable) {
-                (Some(other), _) if other.is_deleted && !is_current => {
-                    "is soft-deleted only at the destination".to_owned()
-                }
-                (None, Some(target)) => {
-                    format!("references {target}, which is missing or has a conflict")
-                }
-                _ if !is_current && destination.is_alias(&slot.subject) => {
-                    "cannot be written while the subject is an alias at the destination".to_owned()
-                }
-                (None, None) => {
-                    registrations.push(Step::Register(slot, version));
-                    continue;
-                }
-                (Some(_), unusable) => {
-                    blocked.extend(unusable.map(|_| slot));
-                    self.present += 1;
-                    self.steps.extend((!is_current).then_some(Step::SoftDelete(slot)));
-                    continue;
-                }
+            let is_deleted_only_at_destination =
+                existing.is_some_and(|other| other.is_deleted) && !version.is_deleted;
+            let conflict = if is_deleted_only_at_destination {
+                Some("is soft-deleted only at the destination".to_owned())
+            } else if existing.is_none()
+                && let Some(target) = &unusable
+            {
+                Some(format!("references {target}, which is missing or has a conflict"))
+            } else if !is_current && destination.is_alias(&slot.subject) {
+                Some(
+                    "cannot be written while the subject is an alias at the destination".to_owned(),
+                )
+            } else {
+                None
             };
-            self.conflicts.push(format!("{slot} (id {}) {conflict}", version.id));
-            blocked.insert(slot);
+            if let Some(conflict) = conflict {
+                self.conflicts.push(format!("{slot} (id {}) {conflict}", version.id));
+                blocked.insert(slot);
+                continue;
+            }
+            if existing.is_none() {
+                registrations.push(Step::Register(slot, version));
+                continue;
+            }
+            self.present += 1;
+            if unusable.is_some() {
+                blocked.insert(slot);
+            }
+            if !is_current {
+                self.steps.push(Step::SoftDelete(slot));
+            }
         }
-        // A live referrer blocks a deletion.
+        // A live referrer blocks a deletion, so referrers are deleted first.
         self.steps.reverse();
         self.steps.extend(registrations);
     }
@@ -156,15 +179,16 @@ impl<'a> Plan<'a> {
     /// Records may still have the ids that the source has permanently deleted.
     fn add_reservations(&mut self, source: &'a Inventory, destination: &Inventory) {
         for (context, ids) in source.ids() {
-            match source.max_ids.get_key_value(&context) {
-                Some((context, id)) if Some(id) > ids.last().max(destination.max_ids.get(context)) => {
-                    self.steps.push(Step::Reserve(context, *id));
-                }
-                Some(_) => {}
-                None => self.warnings.push(format!(
+            let Some((context, max_id)) = source.max_ids.get_key_value(&context) else {
+                self.warnings.push(format!(
                     "the source does not report the highest id of {}, so the destination may assign permanently deleted ids again",
                     describe_scope(&context)
-                )),
+                ));
+                continue;
+            };
+            let highest_after_import = ids.last().max(destination.max_ids.get(context));
+            if highest_after_import.is_none_or(|highest| max_id > highest) {
+                self.steps.push(Step::Reserve(context, *max_id));
             }
         }
     }
@@ -197,9 +221,13 @@ impl<'a> Plan<'a> {
             let parent_changes = (is_level_outdated(&context)
                 && !self.protected.contains(&context))
                 || (is_outdated(GLOBAL) && !self.protected.contains(GLOBAL));
-            match config.map(|config| Step::Config(scope, config)) {
-                Some(step) if is_outdated(scope) => self.change_setting(step),
-                step => self.steps.extend(step.filter(|_| parent_changes)),
+            if let Some(config) = config {
+                let step = Step::Config(scope, config);
+                if is_outdated(scope) {
+                    self.change_setting(step);
+                } else if parent_changes {
+                    self.steps.push(step);
+                }
             }
             for name in destination.configs.get(scope).into_iter().flat_map(Object::keys) {
                 if config.is_none_or(|config| !config.contains_key(name)) {
@@ -286,7 +314,8 @@ pub(super) fn is_read_only(mode: Option<&str>) -> bool {
 
 /// Every version after those that it references. The destination rejects the versions of a cycle.
 fn dependency_order(source: &Inventory) -> Vec<(&Slot, &Version)> {
-    let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut ordered = Vec::new();
+    let mut seen = BTreeSet::new();
     let mut stack: Vec<_> = source.versions.iter().rev().map(|entry| (entry, false)).collect();
     while let Some((entry @ (slot, version), is_ready)) = stack.pop() {
         if is_ready {
