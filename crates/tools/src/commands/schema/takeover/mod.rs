@@ -62,14 +62,19 @@ struct Pair<'a> {
     stored: &'a Inventory,
 }
 
-/// The rows have the fields of `ottla doctor`.
 #[derive(Default)]
-struct Report(Vec<Value>);
+struct Report {
+    /// The rows have the fields of `ottla doctor`.
+    rows: Vec<Value>,
+    differences: usize,
+    incomplete_checks: usize,
+}
 
 pub(super) fn run(args: &Args, common: &Common) -> Outcome {
     let mut source = args.source.connect(common.timeout())?;
     with_cluster(common, async |cluster, out| {
-        let (mut report, mut server) = (Report::default(), ServerSettings::new(&args.overrides));
+        let mut report = Report::default();
+        let mut server = ServerSettings::new(&args.overrides);
         report.add("brokers", server.read(cluster).await);
         report.add("topic", topic::check(cluster, server.get(server::TOPIC)).await);
         let mut new = OfflineRegistry::default();
@@ -117,34 +122,44 @@ impl Check {
 impl Report {
     fn add(&mut self, name: &str, result: Outcome<Check>) {
         let mut row = |result: &str, found: String, advice: Option<String>| {
-            self.0.push(json!({"result": result, "check": name, "found": found, "advice": advice}));
+            self.rows
+                .push(json!({"result": result, "check": name, "found": found, "advice": advice}));
         };
         match result {
             Ok(check) if check.differences.is_empty() => row("ok", check.summary, None),
-            Ok(check) => check
-                .differences
-                .into_iter()
-                .for_each(|one| row("FAILED", one.found, Some(one.advice))),
-            Err(failure) => row("UNKNOWN", failure.to_string(), None),
+            Ok(check) => {
+                self.differences += check.differences.len();
+                for difference in check.differences {
+                    row("FAILED", difference.found, Some(difference.advice));
+                }
+            }
+            Err(failure) => {
+                self.incomplete_checks += 1;
+                row("UNKNOWN", failure.to_string(), None);
+            }
         }
     }
 
     fn finish(&self, out: &mut Out) -> Outcome {
-        let printed = out.report(&self.0.as_slice().into(), || self.text());
-        let count =
-            |result: &str| self.0.iter().filter(|row| cell(row.get("result")) == result).count();
-        match (count("FAILED"), count("UNKNOWN")) {
-            (0, 0) => printed.and_then(|()| out.note("\nAll checks passed.")),
-            (differences, 0) => Err(failed(format!("found {differences} difference(s)"))),
-            (differences, unknown) => Err(failed(format!(
-                "found {differences} difference(s), and failed to complete {unknown} check(s)"
-            ))),
+        let printed = out.report(&self.rows.as_slice().into(), || self.text());
+        let Self { differences, incomplete_checks, .. } = *self;
+        if incomplete_checks > 0 {
+            return Err(failed(format!(
+                "found {differences} difference(s), and failed to complete {incomplete_checks} check(s)"
+            )));
         }
+        if differences > 0 {
+            return Err(failed(format!("found {differences} difference(s)")));
+        }
+        printed?;
+        out.note("\nAll checks passed.")
     }
 
     fn text(&self) -> String {
-        let (mut counts, mut rows, mut notes) = (BTreeMap::new(), Vec::new(), Vec::new());
-        for row in &self.0 {
+        let mut counts = BTreeMap::new();
+        let mut rows = Vec::new();
+        let mut notes = Vec::new();
+        for row in &self.rows {
             let check = cell(row.get("check"));
             let count = counts.entry(check.clone()).or_insert(0);
             *count += 1;
