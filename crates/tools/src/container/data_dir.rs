@@ -58,12 +58,17 @@ pub(super) fn complete(
     let chosen = dirs.join(",");
     let mut notes = Vec::new();
     if let Some(requested) = requested.filter(|dir| first(dir) != first(&chosen)) {
-        let reason = match state(first(&chosen)) {
-            _ if is_configured => "another setting names the data directory",
-            _ if is_bitnami => "Bitnami's image uses it for text logs",
-            DirState { has_data: true, .. } => "this node already has data",
-            _ if !state(first(requested)).is_writable => "it is not writable",
-            _ => "a data volume is mounted elsewhere",
+        let chosen_has_data = state(first(&chosen)).has_data;
+        let reason = if is_configured {
+            "another setting names the data directory"
+        } else if is_bitnami {
+            "Bitnami's image uses it for text logs"
+        } else if chosen_has_data {
+            "this node already has data"
+        } else if state(first(requested)).is_writable {
+            "a data volume is mounted elsewhere"
+        } else {
+            "it is not writable"
         };
         notes.push(format!(
             "{LOG_DIR}={requested}: ignored, because {reason}; the data is in {chosen}. To change \

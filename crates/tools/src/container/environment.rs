@@ -133,20 +133,11 @@ impl Environment {
                 "KAFKA_OPTS" if PROPERTIES.iter().any(|name| value.contains(name)) => {
                     read.notes.extend(unread_java_options(value));
                 }
-                _ if is_any(&super::quorum::VARIABLES, name) => {
-                    read.quorum.0.insert(name.clone(), value.clone());
-                }
-                _ if is_variable(name) => {
-                    read.security.0.insert(name.clone(), value.clone());
-                }
-                _ if is_any(&OF_IMAGES, name) || is_any(&CLUSTER_IDS, name) => {}
-                _ => match ignore_reason(name, value) {
-                    Some(why) => {
+                _ => {
+                    if let Some(why) = read.classify(name, value) {
                         ignored.entry(why).or_default().insert(name);
                     }
-                    None if key_of(name).is_empty() => {}
-                    None => read.set(&key_of(name), value, name),
-                },
+                }
             }
         }
         let find = |wanted: &&str| {
@@ -170,17 +161,37 @@ impl Environment {
             format!("{}: ignored; these variables {why}", names.join(", "))
         };
         read.notes.extend(ignored.into_iter().map(note));
-        let has_jaas_file = find(&"KAFKA_OPTS").is_some_and(|it| it.contains("auth.login.config="));
-        if has_jaas_file
-            && let Some(name) = read
-                .security
-                .0
-                .keys()
-                .find(|name| name.contains("_PASSWORD") && !name.contains("CERTIFICATE"))
-        {
+        let has_jaas_file =
+            find(&"KAFKA_OPTS").is_some_and(|options| options.contains("auth.login.config="));
+        let is_user_password =
+            |name: &&String| name.contains("_PASSWORD") && !name.contains("CERTIFICATE");
+        if has_jaas_file && let Some(name) = read.security.0.keys().find(is_user_password) {
             read.notes.push(format!("{name}: the users in variables replace the PLAIN users of the JAAS file; list those in KAFKA_CLIENT_USERS too"));
         }
         read
+    }
+
+    /// Stores a variable where it belongs. Returns the reason if it has no effect and startup should report that.
+    fn classify(&mut self, name: &str, value: &str) -> Option<&'static str> {
+        if is_any(&super::quorum::VARIABLES, name) {
+            self.quorum.0.insert(name.to_owned(), value.to_owned());
+            return None;
+        }
+        if is_variable(name) {
+            self.security.0.insert(name.to_owned(), value.to_owned());
+            return None;
+        }
+        if is_any(&OF_IMAGES, name) || is_any(&CLUSTER_IDS, name) {
+            return None;
+        }
+        if let Some(why) = ignore_reason(name, value) {
+            return Some(why);
+        }
+        let key = key_of(name);
+        if !key.is_empty() {
+            self.set(&key, value, name);
+        }
+        None
     }
 
     /// Reads `NAME=VALUE` words.
@@ -228,7 +239,8 @@ impl Environment {
             let Some(value) = find(name) else { continue };
             // The third role, `combined`, is the default.
             let is_role = has_voters && ["broker", "controller"].contains(&value.as_str());
-            if !self.settings.contains_key(key) && (name != "NODE_ROLE" || is_role) {
+            let applies = name != "NODE_ROLE" || is_role;
+            if applies && !self.settings.contains_key(key) {
                 self.set(key, &value, name);
             }
         }
@@ -246,13 +258,14 @@ impl Environment {
 
 /// Removes line continuations. Kafka's images copy a value into a properties file, whose reader does that.
 fn join_lines(key: &str, value: &str) -> String {
-    let (mut joined, mut continues) = (String::new(), false);
+    let mut joined = String::new();
+    let mut continues = false;
     for line in value.split_inclusive('\n') {
         let line = if continues { line.trim_start_matches([' ', '\t']) } else { line };
         let text = line.trim_end_matches(['\r', '\n']);
         let backslashes = text.len() - text.trim_end_matches('\\').len();
         continues = line.ends_with('\n') && backslashes % 2 == 1;
-        joined.push_str(text.strip_suffix('\\').filter(|_| continues).unwrap_or(line));
+        joined.push_str(if continues { text.strip_suffix('\\').unwrap_or(text) } else { line });
     }
     if !key.ends_with("sasl.jaas.config") {
         return joined;
@@ -337,8 +350,10 @@ fn ignore_reason(name: &str, value: &str) -> Option<&'static str> {
         Some(why)
     } else if key.starts_with("zookeeper.") {
         Some("configure ZooKeeper, which Ottla does not use")
+    } else if is_key(&key) || key.is_empty() {
+        None
     } else {
-        (!is_key(&key) && !key.is_empty()).then_some("do not match any Kafka 4.4 broker setting")
+        Some("do not match any Kafka 4.4 broker setting")
     }
 }
 
