@@ -89,17 +89,16 @@ fn describe(options: &Options) -> Outcome {
 fn print_status(id: &str, part: &PartitionData, nodes: &[Node], out: &mut Out) -> Outcome {
     let leader = part.current_voters.iter().find(|voter| voter.replica_id == part.leader_id);
     let slowest = part.current_voters.iter().min_by_key(|voter| voter.log_end_offset);
-    let (lag, late) = match (leader, slowest) {
-        (Some(leader), Some(slowest)) => (
-            leader.log_end_offset - slowest.log_end_offset,
-            match (leader.last_caught_up_timestamp, slowest.last_caught_up_timestamp) {
-                _ if leader.replica_id == slowest.replica_id => 0,
-                (newest, reached) if newest >= 0 && reached >= 0 => newest - reached,
-                _ => -1,
-            },
-        ),
-        _ => (-1, -1),
-    };
+    let mut lag = -1;
+    let mut lag_ms = -1;
+    if let (Some(leader), Some(slowest)) = (leader, slowest) {
+        lag = leader.log_end_offset - slowest.log_end_offset;
+        if leader.replica_id == slowest.replica_id {
+            lag_ms = 0;
+        } else if leader.last_caught_up_timestamp >= 0 && slowest.last_caught_up_timestamp >= 0 {
+            lag_ms = leader.last_caught_up_timestamp - slowest.last_caught_up_timestamp;
+        }
+    }
     let list = |replicas: &[ReplicaState]| {
         format!("[{}]", join_with(replicas.iter().map(|replica| member(replica, nodes)), ", "))
     };
@@ -109,7 +108,7 @@ fn print_status(id: &str, part: &PartitionData, nodes: &[Node], out: &mut Out) -
         ("LeaderEpoch", part.leader_epoch.to_string()),
         ("HighWatermark", part.high_watermark.to_string()),
         ("MaxFollowerLag", lag.to_string()),
-        ("MaxFollowerLagTimeMs", late.to_string()),
+        ("MaxFollowerLagTimeMs", lag_ms.to_string()),
         ("CurrentVoters", list(&part.current_voters)),
         ("CurrentObservers", list(&part.observers)),
     ] {

@@ -304,10 +304,8 @@ async fn verify(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
     let status = |(replica, want): (_, &String)| log_dir_status(replica, want, found.get(replica));
     out.line(&join_with(plan.directories.iter().map(status), "\n"))?;
     let is_moving = |replica| found.get(replica).is_some_and(|dirs| dirs.future.is_some());
-    if moving.is_empty()
-        && !plan.directories.keys().any(is_moving)
-        && !options.has("preserve-throttles")
-    {
+    let is_idle = moving.is_empty() && !plan.directories.keys().any(is_moving);
+    if is_idle && !options.has("preserve-throttles") {
         clear_throttles(cluster, &topics, out).await?;
     }
     Ok(())

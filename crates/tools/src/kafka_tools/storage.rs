@@ -99,10 +99,16 @@ fn info(options: &Options) -> Exit {
         Ok(loaded) => loaded,
         Err(error) => return exit(Err(crate::failed(error))),
     };
-    let (mut found, mut problems, mut meta) = (Vec::new(), Vec::new(), None);
+    let mut found = Vec::new();
+    let mut problems = Vec::new();
+    let mut meta = None;
     for dir in loaded.config.log_dirs() {
-        match MetaProperties::read(&RealDisk::default(), Path::new(dir)) {
-            _ if !Path::new(dir).exists() => problems.push(format!("{dir} does not exist")),
+        let stored = MetaProperties::read(&RealDisk::default(), Path::new(dir));
+        if !Path::new(dir).exists() {
+            problems.push(format!("{dir} does not exist"));
+            continue;
+        }
+        match stored {
             Ok(Some(read)) => {
                 found.push(dir.clone());
                 meta = Some(read);

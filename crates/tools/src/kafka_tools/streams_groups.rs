@@ -92,32 +92,35 @@ fn usage_error(options: &Options, action: &str) -> Option<String> {
     let has_scope = SCOPES.iter().any(|name| options.has(name));
     let is_executed_reset = action == "reset-offsets" && options.has("execute");
     let all_internal = "delete-all-internal-topics";
-    let text = match action {
-        "delete" if has_scope => {
-            "Kafka Streams does not support topic-specific offset deletion from a streams group."
-        }
-        "delete-offsets" if !has_scope || !options.has("group") => {
-            "Option [delete-offsets] takes the [group] and one of these options: \
-             [all-input-topics], [input-topic]"
-        }
-        "reset-offsets" if options.has(all_internal) && !is_executed_reset => {
-            "Option [delete-all-internal-topics] takes [execute] when [reset-offsets] is used."
-        }
-        "list" | "describe" | "delete-offsets" if options.has(all_internal) => {
-            &takes_one_of(all_internal, &["delete", "reset-offsets"])
-        }
-        _ if options.has("delete-internal-topic") && !is_executed_reset => {
-            "Option [delete-internal-topic] takes [reset-offsets] when [execute] is used."
-        }
-        "reset-offsets" => {
-            return reset::missing_mode(options).or_else(|| reset::usage_error(options, SCOPES));
-        }
-        _ if options.has("execute") || options.has("dry-run") => {
-            "Only Option [reset-offsets] accepts [execute] or [dry-run]"
-        }
-        _ => return options.conflict(&[("input-topic", &["list", "describe"])]),
-    };
-    Some(text.to_owned())
+    if action == "delete" && has_scope {
+        let text =
+            "Kafka Streams does not support topic-specific offset deletion from a streams group.";
+        return Some(text.to_owned());
+    }
+    if action == "delete-offsets" && (!has_scope || !options.has("group")) {
+        let text = "Option [delete-offsets] takes the [group] and one of these options: \
+                    [all-input-topics], [input-topic]";
+        return Some(text.to_owned());
+    }
+    if options.has(all_internal) && action == "reset-offsets" && !is_executed_reset {
+        let text =
+            "Option [delete-all-internal-topics] takes [execute] when [reset-offsets] is used.";
+        return Some(text.to_owned());
+    }
+    if options.has(all_internal) && matches!(action, "list" | "describe" | "delete-offsets") {
+        return Some(takes_one_of(all_internal, &["delete", "reset-offsets"]));
+    }
+    if options.has("delete-internal-topic") && !is_executed_reset {
+        let text = "Option [delete-internal-topic] takes [reset-offsets] when [execute] is used.";
+        return Some(text.to_owned());
+    }
+    if action == "reset-offsets" {
+        return reset::missing_mode(options).or_else(|| reset::usage_error(options, SCOPES));
+    }
+    if options.has("execute") || options.has("dry-run") {
+        return Some("Only Option [reset-offsets] accepts [execute] or [dry-run]".to_owned());
+    }
+    options.conflict(&[("input-topic", &["list", "describe"])])
 }
 
 async fn delete_groups(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -139,17 +142,12 @@ async fn delete_groups(options: &Options, cluster: &mut Cluster, out: &mut Out) 
 async fn reset_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let mut reset = Reset::new(KIND, options)?;
     let scopes = group_tool::scopes(options, "input-topic")?;
+    // Without a topology, only explicit partitions can be reset, and only to a fixed position.
+    let needs_topology = options.has("all-input-topics") || reset.is_relative();
     for group in &KIND.select(options, cluster).await? {
         let description = match cluster.require_streams_group(group, false).await {
             Ok((_, description)) => Some(description),
-            // Without a topology, only explicit partitions can be reset, and only to a fixed position.
-            Err(failure)
-                if failure.is_not_found()
-                    && !options.has("all-input-topics")
-                    && !reset.is_relative() =>
-            {
-                None
-            }
+            Err(failure) if failure.is_not_found() && !needs_topology => None,
             Err(failure) => return Err(nested(failure)),
         };
         let state = description.as_ref().map(|found| &*found.group_state);
@@ -157,10 +155,14 @@ async fn reset_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) 
             continue;
         }
         let current = reset::committed_offsets(cluster, group).await.map_err(nested)?;
-        let partitions = match &description {
-            Some(found) if options.has("all-input-topics") => input_partitions(found, &current),
-            _ if scopes.is_empty() => Vec::new(),
-            _ => reset::existing_partitions(cluster, &scopes).await?,
+        let partitions = if options.has("all-input-topics")
+            && let Some(found) = &description
+        {
+            input_partitions(found, &current)
+        } else if scopes.is_empty() {
+            Vec::new()
+        } else {
+            reset::existing_partitions(cluster, &scopes).await?
         };
         if !partitions.iter().all(|partition| current.contains_key(partition)) {
             let why = format!("One or more topics are not part of the group '{group}'.");
@@ -168,7 +170,8 @@ async fn reset_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) 
             continue;
         }
         let was_reset = reset.run(group, partitions, &current, cluster, out).await?;
-        if let Some(description) = description.filter(|_| was_reset && options.has("execute")) {
+        let has_committed = was_reset && options.has("execute");
+        if has_committed && let Some(description) = description {
             internal_topics::delete_after_reset(options, &description, cluster, out).await?;
         }
     }
