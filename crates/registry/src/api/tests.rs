@@ -333,6 +333,17 @@ fn a_config_is_deleted_only_with_the_last_version_of_its_subject() {
 }
 
 #[test]
+fn only_a_recursive_deletion_removes_the_modes_of_subjects() {
+    let mut registry = Registry::default();
+    registry.send("PUT /mode/a", &json!({"mode": "READONLY"}));
+    for (request, keeps_mode) in [("DELETE /mode", true), ("DELETE /mode?recursive=true", false)] {
+        registry.call(request);
+        let has_mode = registry.state.setting(&Key::Mode("a".to_owned())).is_some();
+        assert_eq!(has_mode, keeps_mode, "{request}");
+    }
+}
+
+#[test]
 fn a_referenced_version_outlives_its_referrers() {
     let mut registry = Registry::default();
     registry.register("a", &schema(1));
