@@ -199,8 +199,10 @@ pub(super) fn put_mode(call: &Call<'_>) -> Result<Reply> {
     else {
         fail!(InvalidMode, "Invalid mode; use {}", MODES.join(", "))
     };
-    let (mut records, mut detail) = (Vec::new(), new.to_owned());
-    if new == "IMPORT" && mode(call.state, &subject) != new && !call.request.flag("force") {
+    let mut records = Vec::new();
+    let mut detail = new.to_owned();
+    let enters_import = new == "IMPORT" && mode(call.state, &subject) != new;
+    if enters_import && !call.request.flag("force") {
         let versions = call.state.in_scope(&subject);
         if versions.iter().any(|version| !version.is_deleted) {
             fail!(
@@ -229,13 +231,15 @@ pub(super) fn delete_mode(call: &Call<'_>) -> Result<Reply> {
         return Err(subject_not_found(&subject));
     }
     let mut records = call.state.tombstones(&Key::Mode(subject.clone()));
-    for key in call.state.setting_keys().take_while(|_| is_recursive) {
-        if let Key::Mode(inner) = key
-            && !is_context(inner)
-            && subject::split(inner).0 == subject::split(&subject).0
-        {
-            call.authorize(Operation::AlterConfigs, inner)?;
-            records.extend(call.state.tombstones(key));
+    if is_recursive {
+        for key in call.state.setting_keys() {
+            if let Key::Mode(inner) = key
+                && !is_context(inner)
+                && subject::split(inner).0 == subject::split(&subject).0
+            {
+                call.authorize(Operation::AlterConfigs, inner)?;
+                records.extend(call.state.tombstones(key));
+            }
         }
     }
     let reply = Reply::json(&json!({"mode": mode(call.state, &subject)}));
