@@ -144,17 +144,25 @@ impl<'a, S: Sink> Reader<'a, S> {
     }
 
     async fn read(&mut self, cluster: &mut Cluster) -> Outcome {
-        let (mut failing_since, mut has_warned, waits) = (None, false, self.reading.settings.waits);
+        let waits = self.reading.settings.waits;
+        let mut failing_since = None;
+        let mut has_warned = false;
         while self.delivery.end.is_none() {
             let started = (Instant::now(), self.delivery.blocked);
-            match self.update(cluster).await {
-                _ if self.delivery.end.is_some() => break,
+            let updated = self.update(cluster).await;
+            if self.delivery.end.is_some() {
+                break;
+            }
+            match updated {
                 Ok(()) if self.lookups.oldest().is_some() => {
                     failing_since.get_or_insert(started);
                 }
                 Ok(()) if self.is_finished()? => break,
                 Ok(()) if self.delivery.pipeline.failing_partition().is_some() => {}
-                Ok(()) => (failing_since, has_warned) = (None, false),
+                Ok(()) => {
+                    failing_since = None;
+                    has_warned = false;
+                }
                 Err(failure) => {
                     // After a deletion, resolving the subscription again decides whether the topic is required.
                     let is_stale = failure.is_not_found()
@@ -163,10 +171,9 @@ impl<'a, S: Sink> Reader<'a, S> {
                     let (since, blocked_before) = *failing_since.get_or_insert(started);
                     let lasted =
                         (since.elapsed() + blocked_before).saturating_sub(self.delivery.blocked);
-                    if !(is_retriable(&failure) || is_stale)
-                        || self.idle_excess().is_some()
-                        || (!waits && lasted >= cluster.target.timeout)
-                    {
+                    let may_retry = is_retriable(&failure) || is_stale;
+                    let has_timed_out = !waits && lasted >= cluster.target.timeout;
+                    if !may_retry || self.idle_excess().is_some() || has_timed_out {
                         return Err(failure);
                     }
                     if waits && !has_warned && lasted >= WARN_AFTER {
@@ -292,7 +299,9 @@ impl<'a, S: Sink> Reader<'a, S> {
     }
 
     async fn join(&mut self, cluster: &mut Cluster) -> Outcome {
-        if let Some(member) = self.member.as_mut().filter(|_| self.must_join) {
+        if self.must_join
+            && let Some(member) = self.member.as_mut()
+        {
             // Another member may commit later offsets meanwhile.
             self.lookups.retain(|_, _| false);
             member.rejoin(cluster).await?;

@@ -78,12 +78,13 @@ impl Resolved {
         let deleted =
             self.ids.iter().filter(|(name, id)| id.is_some() && ids.get(*name) != Some(id));
         let deleted: BTreeSet<_> = deleted.map(|(name, _)| name.clone()).collect();
-        if let Some(name) = deleted.first().filter(|_| is_bounded) {
+        if is_bounded && let Some(name) = deleted.first() {
             return Err(failed(format_args!("topic {name} was deleted; the output is incomplete")));
         }
         let initial = self.initial.get_or_insert_with(|| leaders.keys().cloned().collect());
         initial.retain(|partition| !deleted.contains(&partition.topic));
-        (self.ids, self.leaders) = (ids, leaders);
+        self.ids = ids;
+        self.leaders = leaders;
         Ok(deleted)
     }
 }

@@ -113,9 +113,10 @@ impl Bucket {
         loop {
             let listing = self.list(cluster::DIRECTORY)?;
             let missing = listing.missing_catalog_objects().next();
-            let Some(key) = missing.filter(|_| Instant::now() < deadline) else {
+            let Some(key) = missing else { return Ok(listing) };
+            if Instant::now() >= deadline {
                 return Ok(listing);
-            };
+            }
             if !std::mem::replace(&mut has_warned, true) {
                 let seconds = CATALOG_UPLOAD_TIMEOUT.as_secs();
                 warn(&format!("waiting up to {seconds} s for a broker to upload {key:?}"));
@@ -230,7 +231,8 @@ impl Bucket {
         store_id: Uuid,
         mut change: impl FnMut(&mut Identity) -> bool,
     ) -> Outcome {
-        let (key, mut result) = (cluster::key(&self.config.key_prefix, store_id, IDENTITY), Ok(()));
+        let key = cluster::key(&self.config.key_prefix, store_id, IDENTITY);
+        let mut result = Ok(());
         let mut apply = |json: Option<&[u8]>| {
             let lost = Identity { cluster_id: "unknown".to_owned(), ..Identity::default() };
             let mut identity = json.map_or(Ok(lost), serde_json::from_slice)?;
