@@ -432,6 +432,15 @@ fn a_segment_that_the_leader_could_still_contradict_is_not_attached() {
 }
 
 #[test]
+fn a_segment_beyond_the_high_watermark_fills_no_gap() {
+    let store = Store::of("lim lim");
+    let leader = LeaderLog { log_start: 0, local_start: 15, end: 15, epoch_ends: [(0, 15)].into() };
+    let live = LivePartition { leader, known: finished([]), examined: store.examined() };
+    let (added, _) = live.forgotten();
+    assert_eq!(Vec::from_iter(added.iter().map(|segment| segment.stored.start)), [0]);
+}
+
+#[test]
 fn a_digest_covers_exactly_its_offsets_and_survives_corrupt_objects() {
     let digest = |log: &[u8], index: &[u8], offsets| {
         let segment = RemoteSegment { size_bytes: log.len() as u32, ..segment(0, 99, &[(0, 0)]) };
