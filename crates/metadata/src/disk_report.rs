@@ -159,3 +159,34 @@ impl Disks {
         report.condition == DiskCondition::Working && !is_stalled
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_impaired_broker_lags_until_it_reaches_its_target_and_is_blocked_without_progress() {
+        let mut disks = Disks::default();
+        let id = BrokerId(1);
+        for (second, offset, log_end, lags, is_blocked) in [
+            (0, 9, 10, false, false),
+            (1, 9, 20, true, false),
+            (3, 9, 20, true, true),
+            (4, 15, 30, true, false),
+            (5, 19, 40, false, false),
+            (6, 20, 40, true, false),
+        ] {
+            let now = Monotonic(0).plus(Duration::from_secs(second));
+            let mut request = BrokerHeartbeatRequest {
+                broker_id: id.0,
+                current_metadata_offset: offset,
+                ..Default::default()
+            };
+            DiskReport { condition: DiskCondition::Impaired, stalled: Vec::new() }
+                .attach(&mut request);
+            disks.receive(&request, Offset(log_end), now);
+            assert_eq!(disks.lags(id), lags, "second {second}");
+            assert_eq!(disks.is_blocked(id, false, now), is_blocked, "second {second}");
+        }
+    }
+}

@@ -143,6 +143,14 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_broker_key_is_rejected() {
+        let overrides = vec![("bogus.key".to_owned(), "1".to_owned())];
+        let options = Options { overrides, data_dir: Some("/d".into()), ..Options::default() };
+        let error = check_for_tests(&options.load().unwrap()).unwrap_err().to_string();
+        assert!(error.contains("bogus.key is not"), "{error}");
+    }
+
+    #[test]
     fn an_unknown_tiered_storage_key_is_rejected() {
         let settings = [("ottla.remote.storage.url", "file:///r"), ("rsm.config.bogus", "1")];
         let overrides = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();

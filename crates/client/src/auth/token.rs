@@ -360,6 +360,13 @@ mod tests {
     }
 
     #[test]
+    fn a_token_in_an_error_response_is_ignored() {
+        let (token, _) = fetched(r#"400 {"access_token":"abc"}"#, "");
+        let error = token.unwrap_err();
+        assert!(error.contains("no reason given (400"), "{error}");
+    }
+
+    #[test]
     fn a_failed_renewal_keeps_the_valid_token_and_backs_off() {
         let (url, requested) = provider(r#"503 {"error":"down"}"#);
         let settings = "sasl.oauthbearer.client.id=me\nsasl.oauthbearer.client.secret=s\n\

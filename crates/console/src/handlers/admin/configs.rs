@@ -280,6 +280,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_value_of_a_sensitive_setting_is_never_shown() {
+        for (sensitive, want) in [(false, Some("v")), (true, None)] {
+            let entry = ConfigEntry {
+                name: "ssl.key.password".to_owned(),
+                value: Some("v".to_owned()),
+                source: 4,
+                read_only: false,
+                sensitive,
+                synonyms: Vec::new(),
+                documentation: None,
+            };
+            assert_eq!(described_setting(Scope::Broker(1), entry).value.as_deref(), want);
+        }
+    }
+
+    #[test]
     fn a_summary_hides_every_value_that_may_be_secret() {
         for (kind, key, want) in [
             (Kind::Topic, "cleanup.policy", "cleanup.policy=v"),

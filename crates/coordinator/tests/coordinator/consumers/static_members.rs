@@ -2,6 +2,8 @@
 
 use ottla_coordinator::{GroupOperation, GroupResponse};
 use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::LeaveGroupRequest;
+use ottla_protocol::messages::leave_group_request::MemberIdentity;
 
 use super::{Classic, Group, heartbeat, image, join, with_instance};
 
@@ -146,4 +148,31 @@ fn a_member_that_repeats_a_protocol_can_rejoin_after_a_downgrade() {
     group.node.advance(0);
     assert_eq!(group.types(), ["classic"]);
     assert_eq!(group.classic_join(&mut member, &[]).unwrap().error_code, 0);
+}
+
+#[test]
+fn leave_group_rejects_an_instance_id_with_the_id_of_another_member() {
+    for (member_id, instance, want) in [
+        ("a", Some("i"), ErrorCode::None),
+        ("", Some("i"), ErrorCode::None),
+        ("a", None, ErrorCode::None),
+        ("b", Some("i"), ErrorCode::FencedInstanceId),
+        ("a", Some("j"), ErrorCode::UnknownMemberId),
+        ("b", None, ErrorCode::UnknownMemberId),
+    ] {
+        let mut group = Group::new(&[(1, 4)], 0);
+        group.heartbeat(with_instance(join("a", "t1")));
+        let members = vec![MemberIdentity {
+            member_id: member_id.into(),
+            group_instance_id: instance.map(Into::into),
+            ..Default::default()
+        }];
+        let request = LeaveGroupRequest { group_id: "g".into(), members, ..Default::default() };
+        let Some(GroupResponse::LeaveGroup(response)) =
+            group.send(GroupOperation::LeaveGroup(request), 5)
+        else {
+            panic!("no response for {member_id:?} {instance:?}")
+        };
+        assert_eq!(response.members[0].error_code, want.code(), "{member_id:?} {instance:?}");
+    }
 }
