@@ -141,11 +141,13 @@ impl Log {
         if !is_run || !self.producers.accepts_run(first.header()) {
             return Ok(Vec::new());
         }
-        let (mut headers, mut run) = (Vec::with_capacity(batches.len()), None);
+        let mut headers = Vec::with_capacity(batches.len());
+        let mut run = None;
         let mut offset = self.next_offset;
         for batch in batches {
             let (encoded, parsed) = assign_offsets(batch.header_bytes(), offset, leader_epoch)?;
-            (offset, run) = (parsed.next_offset(), Some(Run::with(run, &Entry::from(&parsed))));
+            offset = parsed.next_offset();
+            run = Some(Run::with(run, &Entry::from(&parsed)));
             headers.push((encoded, parsed));
         }
         let Some(run) = run else { return Ok(Vec::new()) };

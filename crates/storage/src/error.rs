@@ -99,11 +99,14 @@ impl StorageError {
             Err(source) => source,
         };
         let path = path.to_path_buf();
-        match source.kind() {
-            io::ErrorKind::FileTooLarge => Self::FileTooLarge { action, path, source },
-            _ if is_full(&source) => Self::Full { action, path, source },
-            _ if is_out_of_files(&source) => Self::TooManyFiles { action, path, source },
-            _ => Self::Offline { action, path, source },
+        if source.kind() == io::ErrorKind::FileTooLarge {
+            Self::FileTooLarge { action, path, source }
+        } else if is_full(&source) {
+            Self::Full { action, path, source }
+        } else if is_out_of_files(&source) {
+            Self::TooManyFiles { action, path, source }
+        } else {
+            Self::Offline { action, path, source }
         }
     }
 

@@ -84,6 +84,14 @@ struct AuxiliaryFiles {
     truncations_seen: u32,
 }
 
+/// The result of [`AuxiliaryFiles::publish`].
+struct Published {
+    /// The producer snapshot that was written, which the caller must sync.
+    snapshot: Option<Arc<dyn DiskFile>>,
+    /// Whether a file was created or renamed, so that the caller must sync the directory.
+    dir_changed: bool,
+}
+
 /// Whether closing the log must sync the active segment's indexes and write a producer snapshot.
 struct Closing {
     indexes: bool,
@@ -120,7 +128,7 @@ impl FlushWork {
         if self.sync_parent {
             sync_topic_id(loc)?;
         }
-        let (snapshot, dir_changed) = self.auxiliary.publish(&mut directory)?;
+        let Published { snapshot, dir_changed } = self.auxiliary.publish(&mut directory)?;
         if let Some(file) = snapshot {
             file.sync().map_err(fatal_sync_error)?;
         }
@@ -169,7 +177,7 @@ impl SharedFlush {
         for SharedFlush { auxiliary, .. } in flushes {
             let mut directory = auxiliary.loc.directory.lock();
             if directory.is_owned {
-                dir_changed |= auxiliary.publish(&mut directory)?.1;
+                dir_changed |= auxiliary.publish(&mut directory)?.dir_changed;
             }
         }
         if dir_changed { disk.sync_tree(root, syncs).map_err(fatal_sync_error) } else { Ok(true) }
@@ -185,7 +193,8 @@ impl AuxiliaryFiles {
     /// truncation has written a newer checkpoint since the flush was prepared.
     fn newer_epochs(&self, directory: &Directory) -> Option<&(u32, String)> {
         let epochs = self.epochs.as_ref()?;
-        (!directory.has_later_epochs(epochs.0)).then_some(epochs)
+        let (change, _) = epochs;
+        if directory.has_later_epochs(*change) { None } else { Some(epochs) }
     }
 
     fn retire(&self) -> io::Result<()> {
@@ -201,11 +210,11 @@ impl AuxiliaryFiles {
     }
 
     /// Renames the temporary leader epoch checkpoint to its final name, and writes the producer
-    /// snapshot. Returns the snapshot file to sync, and whether the directory changed.
+    /// snapshot.
     ///
     /// The temporary checkpoint must already be synced. The indexes must be synced too, because
     /// recovery does not rebuild the index entries below a producer snapshot's offset.
-    fn publish(&self, directory: &mut Directory) -> io::Result<(Option<Arc<dyn DiskFile>>, bool)> {
+    fn publish(&self, directory: &mut Directory) -> io::Result<Published> {
         let disk = self.loc.disk.as_ref();
         let epochs = self.newer_epochs(directory);
         if let Some((change, _)) = epochs {
@@ -218,10 +227,10 @@ impl AuxiliaryFiles {
         let is_current = self.truncations.load(Ordering::Acquire) == self.truncations_seen;
         let snapshot = if is_current { self.snapshot.as_ref() } else { None };
         let Some((offset, bytes)) = snapshot else {
-            return Ok((None, epochs.is_some()));
+            return Ok(Published { snapshot: None, dir_changed: epochs.is_some() });
         };
         let path = self.loc.path(*offset, ext::SNAPSHOT);
-        Ok((Some(write_whole(disk, &path, bytes)?), true))
+        Ok(Published { snapshot: Some(write_whole(disk, &path, bytes)?), dir_changed: true })
     }
 }
 
@@ -494,13 +503,18 @@ impl Log {
     fn drop_old_snapshots(&mut self) {
         let newest = self.snapshots.last().copied();
         let below = self.snapshots.partition_point(|&at| at <= self.unsynced.checkpointed);
-        let usable = below.checked_sub(1).and_then(|at| self.snapshots.get(at)).copied();
-        let (loc, segments) = (&self.loc, &self.segments);
-        self.snapshots.retain(|&at| {
-            let kept = Some(at) == newest
-                || Some(at) == usable
-                || segments.binary_search_by_key(&at, |segment| segment.base).is_ok();
-            kept || loc.remove(&loc.path(at, ext::SNAPSHOT)).is_err()
+        let for_recovery = below.checked_sub(1).and_then(|at| self.snapshots.get(at)).copied();
+        let loc = &self.loc;
+        let segments = &self.segments;
+        self.snapshots.retain(|&offset| {
+            let is_needed = Some(offset) == newest
+                || Some(offset) == for_recovery
+                || segments.binary_search_by_key(&offset, |segment| segment.base).is_ok();
+            if is_needed {
+                return true;
+            }
+            // A snapshot whose deletion fails stays in the list, so that the next call retries it.
+            loc.remove(&loc.path(offset, ext::SNAPSHOT)).is_err()
         });
     }
 

@@ -388,7 +388,8 @@ impl Producers {
         }
         if let Some(known) = self.verifying.get_mut(&batch.producer_id) {
             if batch.epoch > known.epoch {
-                (known.epoch, known.first_sequence) = (batch.epoch, batch.first_sequence);
+                known.epoch = batch.epoch;
+                known.first_sequence = batch.first_sequence;
                 known.implicit = batch.implicit;
             } else if batch.epoch == known.epoch {
                 known.first_sequence = known.first_sequence.min(batch.first_sequence);
@@ -397,7 +398,9 @@ impl Producers {
         }
         if self.verifying.len() >= max as usize {
             let oldest = self.verifying.iter().min_by_key(|(_, v)| v.guard.0).map(|(id, _)| *id);
-            oldest.and_then(|id| self.verifying.remove(&id));
+            if let Some(oldest) = oldest {
+                self.verifying.remove(&oldest);
+            }
         }
         let guard = VerificationGuard(self.next_guard);
         self.next_guard += 1;
@@ -633,7 +636,9 @@ impl Producers {
             }
             if let Some(tracked) = producers.states.get_mut(&state.producer_id) {
                 let earlier = &mut tracked.state;
-                if let Some(&batch) = state.last_batch().filter(|_| earlier.epoch == state.epoch) {
+                if earlier.epoch == state.epoch
+                    && let Some(&batch) = state.last_batch()
+                {
                     state.batches = earlier.batches;
                     state.add_batch(batch);
                 }

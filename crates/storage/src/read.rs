@@ -93,7 +93,8 @@ impl LogSlice {
     /// Returns the slice's bytes if they are in the in-memory cache of recently appended bytes.
     #[must_use]
     pub fn cached(&self) -> Option<Bytes> {
-        self.tail.as_ref()?.read(self.position, self.len).filter(|_| self.is_intact())
+        let bytes = self.tail.as_ref()?.read(self.position, self.len)?;
+        if self.is_intact() { Some(bytes) } else { None }
     }
 
     /// Reads the slice's bytes from the file.
@@ -283,7 +284,9 @@ impl LogReader<'_> {
         let upper_bound = upper_bound.min(self.log.next_offset);
         let request = ReadRequest { upper_bound, ..request };
         let mut at = self.log.segment_at(from);
-        while let Some(segment) = self.log.segments.get(at).filter(|_| from < upper_bound) {
+        while from < upper_bound
+            && let Some(segment) = self.log.segments.get(at)
+        {
             let last = at + 1 == self.log.segments.len();
             if let Some(slice) = self.read_segment(segment, last, &request)? {
                 return Ok(LogSlice { segment: at, ..slice });

@@ -354,8 +354,10 @@ impl Log {
             self.next_offset = summary.next.max(segment.base);
             self.rebuild_epochs(&summary);
             let invalid = match invalid {
-                Some(_) if self.trim_preallocated(at, file_size, recovery_point)? => None,
-                Some(defect) => Some(defect),
+                Some(defect) => {
+                    let was_preallocated = self.trim_preallocated(at, file_size, recovery_point)?;
+                    if was_preallocated { None } else { Some(defect) }
+                }
                 None => gaps.discontinuity(self, at, last_indexed)?.map(Defect::Malformed),
             };
             if let Some(defect) = invalid {

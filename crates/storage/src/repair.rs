@@ -155,6 +155,7 @@ impl Log {
         let Some(segment) = segment else {
             return Ok(RepairStatus::Skipped);
         };
+        let has_unprocessed_bytes = repair.position < repair.end;
         match repair.phase {
             Phase::NeedsCopy => {
                 let corrected = CorrectedFile::new(Arc::clone(&repair.source), 0..repair.end);
@@ -167,7 +168,9 @@ impl Log {
                 repair.phase = Phase::Copying { corrected, copy };
                 Ok(RepairStatus::Working)
             }
-            _ if repair.position < repair.end => Ok(RepairStatus::Working),
+            Phase::Scanning | Phase::Copying { .. } if has_unprocessed_bytes => {
+                Ok(RepairStatus::Working)
+            }
             Phase::Scanning => {
                 segment.unrepaired_bytes = 0;
                 Ok(RepairStatus::Skipped)

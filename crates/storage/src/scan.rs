@@ -123,14 +123,13 @@ impl Entry {
         }
         // In message format 1, the timestamp starts at byte 18, after the offset, length, CRC,
         // magic and attributes.
-        let timestamp = bytes.get(18..26).and_then(|b| b.try_into().ok()).map(i64::from_be_bytes);
+        let timestamp_bytes = if bounds.magic == 1 { bytes.get(18..26) } else { None };
+        let timestamp = timestamp_bytes.and_then(|b| b.try_into().ok()).map(i64::from_be_bytes);
         Ok(Self {
             base_offset: bounds.offset,
             last_offset: bounds.offset,
             size: u32::try_from(bounds.size).unwrap_or(u32::MAX),
-            max_timestamp: timestamp
-                .filter(|_| bounds.magic == 1)
-                .map_or(Timestamp::NONE, Timestamp),
+            max_timestamp: timestamp.map_or(Timestamp::NONE, Timestamp),
             leader_epoch: LeaderEpoch::NONE,
             header: None,
         })
@@ -260,10 +259,12 @@ impl<'f> Scanner<'f> {
         position: u32,
         entry: &Entry,
     ) -> io::Result<Result<(), String>> {
-        let Some(header) = entry.header.filter(|_| entry.size > VERIFY_WHOLE_BYTES_MAX) else {
-            return Ok(entry.verify(self.read_entry(position, entry)?));
+        let header = match entry.header {
+            Some(header) if entry.size > VERIFY_WHOLE_BYTES_MAX => header,
+            _ => return Ok(entry.verify(self.read_entry(position, entry)?)),
         };
-        let (mut computed, end) = (0, position + entry.size);
+        let end = position + entry.size;
+        let mut computed = 0;
         for at in (position + CRC_START as u32..end).step_by(SCAN_CHUNK) {
             computed =
                 crc32c_append(computed, self.bytes(at, SCAN_CHUNK.min((end - at) as usize))?);

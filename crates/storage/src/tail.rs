@@ -65,7 +65,10 @@ impl Tail {
     /// Returns the cache of this log's recently appended bytes, for a reader that is `behind` bytes
     /// from the log end. Returns `None` if the reader lags by more than the cache can hold.
     pub(crate) fn bytes(&self, cache: &TailCache, behind: u32) -> Option<Arc<TailBytes>> {
-        let ring = self.ring.as_ref().filter(|_| behind as usize <= LOG_BYTES_MAX)?;
+        if behind as usize > LOG_BYTES_MAX {
+            return None;
+        }
+        let ring = self.ring.as_ref()?;
         let bytes = ring.bytes.get_or_init(Arc::default);
         cache.admit(bytes);
         Some(Arc::clone(bytes))

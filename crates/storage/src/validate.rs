@@ -445,11 +445,12 @@ fn check_records(
         || (in_range(earliest, rules, now)
             && in_range(latest, rules, now)
             && earliest != Timestamp::NONE);
-    if are_times_valid && !(rules.topic.cleanup_policy.compact && summary.first_null_key.is_some())
-    {
+    let lacks_required_key = rules.topic.cleanup_policy.compact && summary.first_null_key.is_some();
+    if are_times_valid && !lacks_required_key {
         return Ok(());
     }
-    let (mut rejected, mut has_invalid_time) = (Vec::new(), false);
+    let mut rejected = Vec::new();
+    let mut has_invalid_time = false;
     let limits = WalkLimits { inflated_bytes_max: rules.inflated_bytes_max };
     let walked = walk_each(batch, &limits, |record| {
         let timestamp = fixed.unwrap_or(record.timestamp);

@@ -56,9 +56,12 @@ pub fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, DirsError> 
         Err(error) => return Err(error).at("open", path),
     };
     let len = file.len().at("stat", path)?;
-    let Some(len) = usize::try_from(len).ok().filter(|_| len <= BYTES_MAX) else {
-        let what = format!("the file has {len} bytes, expected at most {BYTES_MAX}");
-        return Err(DirsError::Malformed { path: path.to_path_buf(), what });
+    let len = match usize::try_from(len) {
+        Ok(buffer_len) if len <= BYTES_MAX => buffer_len,
+        _ => {
+            let what = format!("the file has {len} bytes, expected at most {BYTES_MAX}");
+            return Err(DirsError::Malformed { path: path.to_path_buf(), what });
+        }
     };
     let mut bytes = vec![0; len];
     let read = file.read_at(&mut bytes, 0).at("read", path)?;

@@ -169,7 +169,9 @@ impl LogDirs {
     /// be open.
     pub fn set_offline(&mut self, path: &Path, reason: String) -> bool {
         let dir = self.dirs.iter_mut().find(|dir| dir.path == path && dir.is_online());
-        dir.map(|dir| dir.state = DirState::Offline(reason)).is_some()
+        let Some(dir) = dir else { return false };
+        dir.state = DirState::Offline(reason);
+        true
     }
 
     /// Returns the previous broker epoch if all directories were shut down cleanly in that epoch
@@ -178,11 +180,15 @@ impl LogDirs {
     #[must_use]
     pub fn previous_broker_epoch(&self) -> Option<i64> {
         let mut epochs = self.dirs.iter().map(|dir| {
-            let online = Some(dir).filter(|dir| dir.is_online())?;
-            CleanShutdown::read(&*self.disk, &online.path).ok()??.broker_epoch
+            if !dir.is_online() {
+                return None;
+            }
+            let clean_shutdown = CleanShutdown::read(&*self.disk, &dir.path).ok().flatten()?;
+            clean_shutdown.broker_epoch
         });
-        let first = epochs.next()??;
-        epochs.all(|epoch| epoch == Some(first)).then_some(first)
+        let first = epochs.next().flatten()?;
+        let do_all_agree = epochs.all(|epoch| epoch == Some(first));
+        do_all_agree.then_some(first)
     }
 
     /// Reads and deletes the clean shutdown file of directory `path`. Call this before opening any

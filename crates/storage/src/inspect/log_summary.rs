@@ -68,16 +68,20 @@ impl LogSummary {
             for producer in producers {
                 summary.add_producer(producer.producer_id.0);
             }
-            from = if on_batch.is_some() { from } else { offset.min(recovery_point) };
+            if on_batch.is_none() {
+                from = offset.min(recovery_point);
+            }
             break;
         }
         let segments: Vec<_> = files_of(ext::LOG).collect();
         let first = segments.iter().rposition(|(base, _)| *base < from).unwrap_or(0);
         let mut scan = Scan { summary, recovery_point, on_batch, is_compacted: false };
-        let (mut is_intact, mut previous) = (true, None);
+        let mut is_intact = true;
+        let mut previous_base = None;
         for (base, path) in segments.iter().skip(first) {
-            let is_near = previous.replace(*base).is_some_and(|before| can_reach(before, *base));
-            let has_gap = is_near && *base != scan.summary.end && !scan.is_compacted;
+            let is_reachable = previous_base.is_some_and(|previous| can_reach(previous, *base));
+            previous_base = Some(*base);
+            let has_gap = is_reachable && *base != scan.summary.end && !scan.is_compacted;
             if *base > recovery_point && (has_gap || !is_intact) {
                 break;
             }
@@ -140,7 +144,10 @@ impl Scan<'_> {
             self.is_compacted |=
                 entry.is_compacted() || (position > start && entry.base_offset > self.summary.end);
             self.summary.end = entry.next_offset();
-            let Some(header) = entry.header.filter(|_| is_valid) else { continue };
+            if !is_valid {
+                continue;
+            }
+            let Some(header) = entry.header else { continue };
             self.summary.last_epoch = entry.leader_epoch;
             self.summary.highest_epoch = self.summary.highest_epoch.max(entry.leader_epoch);
             self.summary.add_producer(header.producer_id.0);

@@ -92,12 +92,13 @@ impl Log {
         self.check_online()?;
         let at = self.segment_at(base);
         let segment = self.segments.get(at).filter(|found| found.base == base);
-        let (Some(segment), Some(next), None) =
-            (segment, self.segments.get(at + 1), self.pending_truncation)
-        else {
+        let Some(segment) = segment else { return Ok(None) };
+        let Some(next_segment) = self.segments.get(at + 1) else { return Ok(None) };
+        if self.pending_truncation.is_some() {
             return Ok(None);
-        };
-        let (next, has_aborts) = (next.base, segment.txn_len > 0);
+        }
+        let next = next_segment.base;
+        let has_aborts = segment.txn_len > 0;
         let open = |offset: Offset, suffix: &str| {
             self.loc.open(&self.loc.path(offset, suffix), OpenMode::Read)
         };
@@ -106,8 +107,10 @@ impl Log {
             offset_index: open(base, ext::INDEX)?,
             time_index: open(base, ext::TIME_INDEX)?,
             txn_index: has_aborts.then(|| open(base, ext::TXN_INDEX)).transpose()?,
-            snapshot: unless_missing(open(next, ext::SNAPSHOT))?
-                .filter(|_| self.has_snapshot(next)),
+            snapshot: {
+                let file = unless_missing(open(next, ext::SNAPSHOT))?;
+                if self.has_snapshot(next) { file } else { None }
+            },
         };
         let first = self.segments.first().map_or(base, |first| first.base);
         let earlier = self.snapshots.iter().copied();
