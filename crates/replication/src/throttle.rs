@@ -107,7 +107,7 @@ impl ReplicaManager {
     pub(crate) fn should_throttle(&self, image: &Image, key: PartitionKey) -> bool {
         let assigned = image.partition(key.topic_id, key.index);
         let in_sync = assigned.is_some_and(|assigned| assigned.isr.contains(&self.cache.node_id()));
-        let local = self.partitions.get(key.topic_id, key.index.0).filter(|_| !in_sync);
-        local.is_some_and(|local| self.is_throttled(Side::Follower, &local))
+        let local = self.partitions.get(key.topic_id, key.index.0);
+        !in_sync && local.is_some_and(|local| self.is_throttled(Side::Follower, &local))
     }
 }

@@ -243,7 +243,9 @@ impl Assignments {
             let is_unopened = self.unopened.contains(&key);
             self.forget(key);
             self.follow(key, placement, position);
-            self.unopened.extend(is_unopened.then_some(key));
+            if is_unopened {
+                self.unopened.insert(key);
+            }
         }
     }
 

@@ -147,7 +147,9 @@ impl ReplicaManager {
             let group = FetcherGroup { leader: *leader, is_synced };
             let directory = self.directory_position(*key).unwrap_or(0);
             state.follow(*key, Placement { group, directory }, position);
-            state.unopened.extend(local.is_none().then_some(*key));
+            if local.is_none() {
+                state.unopened.insert(*key);
+            }
         }
         drop(state);
         let next = self.fetch_from_leaders(self.runtime.now());

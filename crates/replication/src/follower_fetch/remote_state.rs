@@ -158,9 +158,11 @@ impl ReplicaManager {
             if let Some(fetcher) = state.fetcher_mut(fetcher) {
                 fetcher.session.delay(key, self.retry_at());
             }
-            if std::mem::replace(&mut state.rebuilds.entry(key).or_default().is_running, true) {
+            let status = state.rebuilds.entry(key).or_default();
+            if status.is_running {
                 return;
             }
+            status.is_running = true;
         }
         let Some(remote) = self.remote.clone() else {
             let cause = "this broker has no tiered storage; set ottla.remote.storage.url on it, or \
@@ -241,7 +243,9 @@ impl ReplicaManager {
         // The leader cannot confirm a segment that ends below its log start offset, where its
         // leader epoch cache is truncated.
         let from = local_start.plus(-1).max(log_start).max(rebuild.log_end);
-        if local_start <= rebuild.log_end.max(log_start) && highest_remote < from {
+        let can_fetch_from_local_log = local_start <= rebuild.log_end.max(log_start);
+        let has_segment_to_skip = highest_remote >= from;
+        if can_fetch_from_local_log && !has_segment_to_skip {
             return self.submit_rebuilt(rebuild, Rebuilt::Unneeded);
         }
         let key = rebuild.assignment.key;
@@ -368,7 +372,8 @@ impl ReplicaManager {
             if let Some(fetcher) = state.fetcher_of(key) {
                 fetcher.session.delay(key, now.plus(backoff));
             }
-        } else if !std::mem::replace(&mut status.copies_local, true) {
+        } else if !status.copies_local {
+            status.copies_local = true;
             // Resume only once: a leader that keeps rejecting the fetch offset must not cause a busy loop.
             state.resume(key);
         }
@@ -448,7 +453,7 @@ fn epoch_end(
 fn check_state(state: RemoteState, boundary: RemoteBoundary) -> Result<RemoteState, String> {
     let RemoteBoundary { end, last_epoch, .. } = boundary;
     let epoch = state.epochs.epoch_at(end).unwrap_or(LeaderEpoch::NONE);
-    if (state.next_offset, epoch) == (end.plus(1), last_epoch) {
+    if state.next_offset == end.plus(1) && epoch == last_epoch {
         return Ok(state);
     }
     Err(format!(

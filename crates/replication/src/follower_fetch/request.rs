@@ -202,8 +202,11 @@ impl Findings {
         let truncations = self.unready.iter().filter_map(|(key, (local, prerequisite))| {
             let FetchPrerequisite::Truncation(end) = prerequisite else { return None };
             let assignment = state.get(*key)?;
-            let job = || Truncation::up_to(*end, assignment, Arc::clone(local));
-            state.truncating.insert(*key).then(job)
+            let was_pending = !state.truncating.insert(*key);
+            if was_pending {
+                return None;
+            }
+            Some(Truncation::up_to(*end, assignment, Arc::clone(local)))
         });
         truncations.collect()
     }

@@ -74,8 +74,9 @@ impl Partition {
             if mirror_state != Some(MirrorState::Active.name()) {
                 return Err(MirrorAppendError::WrongState);
             }
-            let (epoch, base_offset) = (state.leader_epoch, state.log.log_end_offset());
-            if (condition.leader_epoch, condition.log_end) != (epoch, base_offset) {
+            let epoch = state.leader_epoch;
+            let base_offset = state.log.log_end_offset();
+            if condition.leader_epoch != epoch || condition.log_end != base_offset {
                 return Err(MirrorAppendError::ConditionFailed);
             }
             state.latest_time = state.latest_time.max(now.monotonic);

@@ -599,20 +599,20 @@ impl Partition {
         if matches!(error, StorageError::Full { .. }) {
             self.directory.load().set_full(true);
         }
-        match error {
-            StorageError::TooManyFiles { .. } => PartitionError::TooManyFiles(error.to_string()),
-            _ if !error.is_fatal() => PartitionError::DiskFull(error.to_string()),
-            StorageError::Corrupt { .. } => {
-                // Fail only the requests for these records: the disk itself may be healthy.
-                tracing::error!(partition = %self.name, "{error}");
-                PartitionError::Damaged(error.to_string())
-            }
-            _ => {
-                let reason = format!("{}: {error}", self.name);
-                self.directory.load().take_offline(&reason);
-                PartitionError::Offline(reason)
-            }
+        if matches!(error, StorageError::TooManyFiles { .. }) {
+            return PartitionError::TooManyFiles(error.to_string());
         }
+        if !error.is_fatal() {
+            return PartitionError::DiskFull(error.to_string());
+        }
+        if matches!(error, StorageError::Corrupt { .. }) {
+            // Fail only the requests for these records: the disk itself may be healthy.
+            tracing::error!(partition = %self.name, "{error}");
+            return PartitionError::Damaged(error.to_string());
+        }
+        let reason = format!("{}: {error}", self.name);
+        self.directory.load().take_offline(&reason);
+        PartitionError::Offline(reason)
     }
 }
 
