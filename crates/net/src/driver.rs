@@ -280,11 +280,10 @@ impl Driver {
             if self.ended {
                 // The client may have closed only its sending side. An incomplete frame frees its memory now.
                 self.inbox = Inbox::default();
-                return self
-                    .connection
-                    .has_pending_requests()
-                    .then_some(Waits::Us)
-                    .ok_or(CloseReason::Peer);
+                if self.connection.has_pending_requests() {
+                    return Ok(Waits::Us);
+                }
+                return Err(CloseReason::Peer);
             }
             if *received >= POLL_BYTES {
                 break;

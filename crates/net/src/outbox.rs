@@ -433,10 +433,10 @@ fn poll_socket(
             result = call();
             result.map(|_| ()).map_err(io::Error::from)
         });
-        match result {
-            Err(Errno::AGAIN | Errno::INTR) => {}
-            _ if tried.is_ok() || result.is_err() => return Poll::Ready(result),
-            _ => {}
+        let must_retry = matches!(result, Err(Errno::AGAIN | Errno::INTR));
+        let has_outcome = tried.is_ok() || result.is_err();
+        if has_outcome && !must_retry {
+            return Poll::Ready(result);
         }
     }
 }

@@ -81,7 +81,11 @@ impl ReadAhead {
         let is_open = Arc::downgrade(&self.is_open);
         self.loading = Some(tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            for range in ranges.into_iter().take_while(|_| is_open.strong_count() > 0) {
+            for range in ranges {
+                let has_connection_closed = is_open.strong_count() == 0;
+                if has_connection_closed {
+                    break;
+                }
                 // Only a read that needs the range reports its error.
                 drop(load(&range));
             }

@@ -260,8 +260,10 @@ impl Shared {
     /// Polls the connection if a poll is owed and no other thread is at it.
     fn run(self: &Arc<Self>, stopwatch: &mut Stopwatch) {
         let mut state = self.state.lock();
-        let is_woken = state.is_woken;
-        let Some(mut work) = state.work.take_if(|_| is_woken) else { return };
+        if !state.is_woken {
+            return;
+        }
+        let Some(mut work) = state.work.take() else { return };
         state.is_woken = false;
         drop(state);
         let waker = Waker::from(Arc::clone(self));

@@ -104,11 +104,13 @@ impl ClientTime {
         let begun = Instant::now();
         let result = timeout(self.left, io).await;
         self.left = self.left.saturating_sub(begun.elapsed());
-        result.ok().filter(|_| !self.left.is_zero()).unwrap_or_else(|| {
-            let late =
-                format!("the client did not complete the handshake within {HANDSHAKE_MAX:?}");
-            Err(io::Error::new(io::ErrorKind::TimedOut, late))
-        })
+        if !self.left.is_zero()
+            && let Ok(completed) = result
+        {
+            return completed;
+        }
+        let late = format!("the client did not complete the handshake within {HANDSHAKE_MAX:?}");
+        Err(io::Error::new(io::ErrorKind::TimedOut, late))
     }
 }
 

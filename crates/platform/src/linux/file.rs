@@ -142,8 +142,11 @@ fn superblock_id(directory: &File, kind: &str) -> Option<String> {
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let target = std::fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
     let entry = Path::new("/sys/fs").join(kind).join(target.file_name()?);
+    let inode = entry.metadata().ok()?.ino();
     // Before Linux 5.5, sysfs may reuse inode numbers.
-    let inode = entry.metadata().ok().filter(|_| kernel_version() >= (5, 5))?.ino();
+    if kernel_version() < (5, 5) {
+        return None;
+    }
     Some(format!("{kind}-{major}:{minor}-{inode}"))
 }
 

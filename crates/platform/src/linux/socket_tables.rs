@@ -31,9 +31,11 @@ pub fn default_gateway() -> Option<IpAddr> {
 fn owner(row: &str, peer: SocketAddr, port: u16) -> Option<u32> {
     let fields: Vec<&str> = row.split_ascii_whitespace().take(8).collect();
     let [_, local, remote, ESTABLISHED, _, _, _, uid] = fields[..] else { return None };
-    let (local, remote) = (address(local)?, address(remote)?);
-    let is_peer = local == (peer.ip().to_canonical(), peer.port());
-    (is_peer && remote.0.is_loopback() && remote.1 == port).then(|| uid.parse().ok())?
+    let (local_ip, local_port) = address(local)?;
+    let (remote_ip, remote_port) = address(remote)?;
+    let is_from_peer = local_ip == peer.ip().to_canonical() && local_port == peer.port();
+    let is_to_listener = remote_ip.is_loopback() && remote_port == port;
+    if is_from_peer && is_to_listener { uid.parse().ok() } else { None }
 }
 
 /// Parses an address such as `0100007F:25AC`: 32-bit words in native byte order, then the port.
