@@ -263,7 +263,10 @@ impl<'a> Survey<'a> {
 
 /// Returns the offsets of `segment` that are in the head's lineage, unless brokers would prefer it to the head.
 fn shared(head: &Head, segment: &RemoteSegment) -> Option<Range<i64>> {
-    let end = head.lineage.shared_end(segment).filter(|_| rank(segment) <= rank(&head.segment))?;
+    if rank(segment) > rank(&head.segment) {
+        return None;
+    }
+    let end = head.lineage.shared_end(segment)?;
     Some(segment.start.0..end.0 + 1)
 }
 

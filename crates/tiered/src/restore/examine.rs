@@ -70,7 +70,7 @@ impl<'a> Examined<'a> {
 
     /// Returns the metadata if no check has failed.
     pub fn intact(&self) -> Option<&RemoteSegment> {
-        self.segment.as_ref().filter(|_| self.defects.is_empty())
+        if self.defects.is_empty() { self.segment.as_ref() } else { None }
     }
 }
 

@@ -120,8 +120,9 @@ impl<'a> Histories<'a> {
         let mut members: BTreeSet<_> = undisputed.map(|it| it.segment.id).collect();
         let span =
             self.claims.iter().map(|it| it.offsets.end - it.offsets.start).max().unwrap_or(0);
-        let (mut rivals, mut inferred, mut next) =
-            (BTreeSet::new(), Vec::new(), self.by_id.get(&head));
+        let mut rivals: BTreeSet<Uuid> = BTreeSet::new();
+        let mut inferred = Vec::new();
+        let mut next = self.by_id.get(&head);
         while let Some(Claim { segment, offsets: Range { start, .. } }) = next {
             members.insert(segment.id);
             rivals.extend(self.rivals(segment.id));
@@ -138,16 +139,26 @@ impl<'a> Histories<'a> {
                 (is_certain(it), it.segment.event_time.0 <= began, it.segment.event_time)
             });
             let is_disputed = *start > self.undisputed_end();
-            inferred.extend(
-                next.filter(|it| is_disputed && !is_certain(it)).map(|it| (it, segment.id, began)),
-            );
+            if is_disputed
+                && let Some(earlier) = next
+                && !is_certain(earlier)
+            {
+                inferred.push(InferredLink {
+                    earlier: earlier.segment,
+                    later_id: segment.id,
+                    later_upload_ms: began,
+                });
+            }
         }
         let interruptions: BTreeSet<_> =
             rivals.iter().filter_map(|id| Some(self.by_id.get(id)?.segment.event_time.0)).collect();
-        for (earlier, later, began) in inferred {
-            let uploaded = earlier.segment.event_time.0;
-            if uploaded > began || interruptions.range(uploaded..began).next().is_some() {
-                let ids = [earlier.segment.id].into_iter().chain(self.rivals(earlier.segment.id));
+        for InferredLink { earlier, later_id: later, later_upload_ms } in inferred {
+            let earlier_upload_ms = earlier.event_time.0;
+            let is_out_of_order = earlier_upload_ms > later_upload_ms;
+            let has_rival_between =
+                || interruptions.range(earlier_upload_ms..later_upload_ms).next().is_some();
+            if is_out_of_order || has_rival_between() {
+                let ids = [earlier.id].into_iter().chain(self.rivals(earlier.id));
                 return Err(format!(
                     "nothing shows whether segment {later} continues {}; if you know, name that segment too",
                     Vec::from_iter(ids.map(|id| id.to_string())).join(" or ")
@@ -169,6 +180,14 @@ impl<'a> Histories<'a> {
     fn compared(&self, id: Uuid) -> impl Iterator<Item = (Uuid, Agreement)> {
         self.agreements.get(&id).into_iter().flatten().map(|(id, agreement)| (*id, *agreement))
     }
+}
+
+/// Two consecutive segments of a history, which only their upload order links.
+struct InferredLink<'a> {
+    earlier: &'a RemoteSegment,
+    later_id: Uuid,
+    /// When any history first uploaded the first batch of the later segment.
+    later_upload_ms: i64,
 }
 
 /// Returns the segments after which the uploads went back to earlier offsets or ended, the latest first.

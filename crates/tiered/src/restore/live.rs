@@ -43,11 +43,16 @@ impl LeaderLog {
         segment.end.0 >= self.log_start && self.retained(segment).is_none()
     }
 
+    /// Whether the leader has never had a record, or has lost its whole log.
+    const fn is_blank(&self) -> bool {
+        self.end == 0
+    }
+
     /// Returns the retained offsets of `segment` that are in the leader's lineage.
     fn retained(&self, segment: &RemoteSegment) -> Option<Range<i64>> {
         let (start, mut next) = (segment.start.0.max(self.log_start), segment.end.0 + 1);
         // A leader that has lost its log has no lineage, and continues from the remote segments.
-        if self.end == 0 {
+        if self.is_blank() {
             return Some(start..next);
         }
         for entry in segment.epochs.iter().rev() {
@@ -64,59 +69,94 @@ impl LeaderLog {
 impl<'a> LivePartition<'a> {
     /// Returns the segments that the metadata should name as finished but does not, the highest rank first.
     pub fn forgotten(&self) -> (Vec<&Examined<'a>>, Findings) {
-        let state = |it: &Examined<'_>| self.known.get(it.stored.id).map(|known| known.state);
-        let retained = |it: &Examined<'_>| self.leader.retained(it.intact()?);
-        let remote_gaps = |added: &[&Examined<'_>]| {
-            let known = self.finished().filter_map(|segment| self.leader.retained(segment));
-            let held = known.chain(added.iter().filter_map(|it| retained(it)));
-            Gaps::of(self.leader.log_start..self.leader.local_start, held)
-        };
-        let unknown = || self.examined.iter().filter(|it| state(it).is_none());
-        let is_whole = |it: &Examined<'_>| {
-            retained(it).zip(it.intact()).is_some_and(|(held, it)| held.end > it.end.0)
-        };
-        // Beyond its end, the leader may yet append other records in the same epoch.
-        let is_settled = |it: &&Examined<'_>| {
-            self.leader.end == 0 || it.intact().is_some_and(|it| it.end.0 < self.leader.end)
-        };
-        let (mut added, partial): (Vec<_>, Vec<_>) =
-            unknown().filter(is_settled).partition(|it| is_whole(it));
-        // A started copy that fills no gap is the leader's to finish or to delete.
-        let gaps = remote_gaps(&added);
-        let started =
-            self.examined.iter().filter(|it| state(it) == Some(SegmentState::CopyStarted));
-        added.extend(
-            started
-                .chain(partial)
-                .filter(|it| retained(it).is_some_and(|held| gaps.overlap(&held))),
-        );
-        added.sort_by_key(|it| Reverse(it.intact().map(rank)));
+        let added = self.segments_to_add();
+        let findings = self.findings_after_adding(&added);
+        (added, findings)
+    }
 
-        let (gaps, mut findings) = (remote_gaps(&added), Findings::default());
-        for broken in self.examined.iter().filter(|it| it.intact().is_none()) {
+    fn segments_to_add(&self) -> Vec<&Examined<'a>> {
+        let settled = self.unknown().filter(|examined| self.is_settled(examined));
+        let (mut added, partial): (Vec<_>, Vec<_>) =
+            settled.partition(|examined| self.is_wholly_in_lineage(examined));
+        // A started copy that fills no gap is the leader's to finish or to delete.
+        let gaps = self.remote_gaps(&added);
+        let fills_gap = |examined: &Examined<'_>| {
+            self.retained_offsets(examined).is_some_and(|held| gaps.overlap(&held))
+        };
+        let started = self
+            .examined
+            .iter()
+            .filter(|examined| self.state_of(examined) == Some(SegmentState::CopyStarted));
+        added.extend(started.chain(partial).filter(|examined| fills_gap(examined)));
+        added.sort_by_key(|examined| Reverse(examined.intact().map(rank)));
+        added
+    }
+
+    /// Describes the damage that remains once the metadata names the segments `added`.
+    fn findings_after_adding(&self, added: &[&Examined<'_>]) -> Findings {
+        let gaps = self.remote_gaps(added);
+        let mut findings = Findings::default();
+        for broken in self.examined.iter().filter(|examined| examined.intact().is_none()) {
             let offsets = extent(broken, &self.examined);
-            let is_served = state(broken) == Some(SegmentState::CopyFinished)
+            let is_served = self.state_of(broken) == Some(SegmentState::CopyFinished)
                 && offsets.end > self.leader.log_start;
             // An incomplete segment may have been finished after the listing; see `unconfirmed`.
             if gaps.overlap(&offsets) || (is_served && broken.stored.is_complete()) {
                 findings.damage.extend(broken.defects.iter().cloned());
             }
         }
-        findings
-            .damage
-            .extend(gaps.0.iter().map(|gap| format!("{} are in no intact segment", show(gap))));
-        let foreign =
-            unknown().filter_map(Examined::intact).filter(|it| self.leader.excludes(it)).count();
+        for gap in &gaps.0 {
+            findings.damage.push(format!("{} are in no intact segment", show(gap)));
+        }
+        let intact_unknown = self.unknown().filter_map(Examined::intact);
+        let foreign = intact_unknown.filter(|segment| self.leader.excludes(segment)).count();
         if foreign > 0 && self.has_lost_history() {
             findings.damage.push(format!(
                 "the log has started over without {foreign} segment(s); read them with --as"
             ));
         } else {
-            let diverging = unknown().filter(|it| !is_whole(it)).filter_map(Examined::intact);
-            let kept = diverging.filter(|it| it.end.0 >= self.leader.log_start);
+            let diverging = self.unknown().filter(|examined| !self.is_wholly_in_lineage(examined));
+            let kept = diverging
+                .filter_map(Examined::intact)
+                .filter(|segment| segment.end.0 >= self.leader.log_start);
             findings.notes.extend(describe_unattached(kept));
         }
-        (added, findings)
+        findings
+    }
+
+    /// Returns the stored segments that the metadata does not name.
+    fn unknown(&self) -> impl Iterator<Item = &Examined<'a>> {
+        self.examined.iter().filter(|examined| self.state_of(examined).is_none())
+    }
+
+    /// Returns the state that the metadata has for a stored segment.
+    fn state_of(&self, examined: &Examined<'_>) -> Option<SegmentState> {
+        self.known.get(examined.stored.id).map(|known| known.state)
+    }
+
+    /// Returns the retained offsets of an intact segment that are in the leader's lineage.
+    fn retained_offsets(&self, examined: &Examined<'_>) -> Option<Range<i64>> {
+        self.leader.retained(examined.intact()?)
+    }
+
+    /// Whether a segment is intact, and the leader's lineage includes it up to its last offset.
+    fn is_wholly_in_lineage(&self, examined: &Examined<'_>) -> bool {
+        let Some(segment) = examined.intact() else { return false };
+        self.leader.retained(segment).is_some_and(|held| held.end > segment.end.0)
+    }
+
+    /// Whether the leader can no longer contradict a segment. Beyond its high watermark, the leader may yet append
+    /// other records in the same epoch.
+    fn is_settled(&self, examined: &Examined<'_>) -> bool {
+        self.leader.is_blank()
+            || examined.intact().is_some_and(|segment| segment.end.0 < self.leader.end)
+    }
+
+    /// Returns the offsets below the leader's local log that neither a finished segment nor one of `added` holds.
+    fn remote_gaps(&self, added: &[&Examined<'_>]) -> Gaps {
+        let in_finished = self.finished().filter_map(|segment| self.leader.retained(segment));
+        let in_added = added.iter().filter_map(|examined| self.retained_offsets(examined));
+        Gaps::of(self.leader.log_start..self.leader.local_start, in_finished.chain(in_added))
     }
 
     /// Returns the segments that the cluster serves, but of which the listing lacks an object.
@@ -158,7 +198,7 @@ impl<'a> LivePartition<'a> {
             .filter(|it| finished.contains(&it.id));
         let held = served.filter_map(|segment| self.leader.retained(segment));
         let gaps = Gaps::of(self.leader.log_start..i64::MAX, held);
-        let local_start = if self.leader.end == 0 { i64::MAX } else { self.leader.local_start };
+        let local_start = if self.leader.is_blank() { i64::MAX } else { self.leader.local_start };
         let has_lost_history = self.has_lost_history();
         let is_needed = |it: &&Examined<'_>| match &it.segment {
             Some(segment) if has_lost_history && self.leader.excludes(segment) => true,
