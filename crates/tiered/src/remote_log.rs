@@ -170,14 +170,19 @@ impl RemoteLog {
         offsets: Range<i64>,
         held_end: impl Fn(&RemoteSegment) -> Option<i64>,
     ) -> bool {
-        let ends = std::iter::successors(Some(offsets.start), |next| {
-            let later = self.holding(Offset(*next)).filter(|it| it.event_time > segment.event_time);
-            later
-                .filter_map(|it| held_end(it))
-                .max()
-                .filter(|end| end > next && *next < offsets.end)
-        });
-        ends.last() >= Some(offsets.end)
+        let mut next = offsets.start;
+        while next < offsets.end {
+            let later_copies =
+                self.holding(Offset(next)).filter(|copy| copy.event_time > segment.event_time);
+            let Some(end) = later_copies.filter_map(|copy| held_end(copy)).max() else {
+                return false;
+            };
+            if end <= next {
+                return false;
+            }
+            next = end;
+        }
+        true
     }
 
     /// Returns the first local offset that is not in remote storage. Local retention may delete the offsets

@@ -115,7 +115,10 @@ impl Contents {
 
     /// Serializes the first object that has changed.
     pub(super) fn next_upload(&mut self, now: Timestamp) -> Option<(Object, Bytes)> {
-        let object = *self.changed.first().filter(|_| self.is_needed)?;
+        if !self.is_needed {
+            return None;
+        }
+        let object = *self.changed.first()?;
         self.topics.time_ms = now.0;
         let json = match object {
             Object::Topics => serde_json::to_vec(&self.topics),

@@ -75,10 +75,12 @@ impl Suspensions {
         let newest = std::mem::take(&mut self.newest);
         self.by_id.retain(|id, suspension| {
             let is_open = newest.get(id).is_none_or(|(_, is_open)| *is_open);
-            let lost = source.lost_retention(id, suspension).filter(|_| is_open);
+            let lost = source.lost_retention(id, suspension);
             let confirmation = now.0.max(suspension.time_ms);
-            messages.insert(id.clone(), lost.as_ref().map(|it| it.message(confirmation)));
-            lost.is_some()
+            let message = if is_open { lost.map(|lost| lost.message(confirmation)) } else { None };
+            let stays_suspended = message.is_some();
+            messages.insert(id.clone(), message);
+            stays_suspended
         });
         messages
     }
@@ -113,12 +115,16 @@ impl LostRetention {
 pub(super) fn is_rolled_back(stored: &Topics, image: &Image, log: &dyn MetadataLog) -> bool {
     let offset = Offset(stored.metadata_offset);
     let recoveries = RecoveryHistory::read(image).recoveries;
-    offset > image.provenance().offset
-        || recoveries.iter().any(|it| (it.source.1..it.start).contains(&offset))
-        || stored
-            .metadata_checksum
-            .zip(log.checksum_at(offset))
-            .is_some_and(|(old, new)| old != new)
+    let is_beyond_metadata = offset > image.provenance().offset;
+    let is_discarded_by_recovery = recoveries.iter().any(|recovery| {
+        let (_, recovered_end) = recovery.source;
+        (recovered_end..recovery.start).contains(&offset)
+    });
+    let has_another_batch = || {
+        let checksums = stored.metadata_checksum.zip(log.checksum_at(offset));
+        checksums.is_some_and(|(old, new)| old != new)
+    };
+    is_beyond_metadata || is_discarded_by_recovery || has_another_batch()
 }
 
 /// Returns the settings that make `config` retain at least `wanted`.

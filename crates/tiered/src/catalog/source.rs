@@ -115,17 +115,20 @@ impl Source for CatalogSource {
     }
 
     fn lost_retention(&self, topic_id: &str, lost: &Suspension) -> Option<LostRetention> {
-        let (broker, image) = (self.cache.config(), self.cache.image());
-        let (topic, defaults) =
-            (image.topic_by_id(topic_id.parse().ok()?)?, TopicSettings::defaults(&broker));
+        let broker = self.cache.config();
+        let image = self.cache.image();
+        let topic = image.topic_by_id(topic_id.parse().ok()?)?;
+        let defaults = TopicSettings::defaults(&broker);
         let overrides = image.config(&ConfigResource::topic(&topic.name)).cloned();
         let (current, _) = defaults.clone().with(&overrides.unwrap_or_default());
-        let wanted =
-            if broker.get(keys::OTTLA_REMOTE_STORAGE_RETENTION_CONFIRMED_AT) >= lost.time_ms {
-                Retention::of(&current)
-            } else {
-                Retention::of(&defaults.with(&lost.topic.inherited).0.with(&lost.topic.settings).0)
-            };
+        let confirmed_at_ms = broker.get(keys::OTTLA_REMOTE_STORAGE_RETENTION_CONFIRMED_AT);
+        let wanted = if confirmed_at_ms >= lost.time_ms {
+            Retention::of(&current)
+        } else {
+            let (lost_defaults, _) = defaults.with(&lost.topic.inherited);
+            let (lost_settings, _) = lost_defaults.with(&lost.topic.settings);
+            Retention::of(&lost_settings)
+        };
         // A replica applies a change after the image has it.
         let replicas =
             topic.partitions().filter_map(|(index, _)| self.partitions.get(topic.id, index.0));
@@ -213,8 +216,8 @@ impl CatalogSource {
         let partition = self.partitions.get(status.name.topic_id, status.name.index.0)?;
         let leader_epoch = partition.leader_epoch();
         let described = partition.with_log(Some(leader_epoch), |log, offsets| {
-            let (copied_end, all) =
-                (status.highest_remote.plus(1).max(offsets.log_start), log.epochs());
+            let copied_end = status.highest_remote.plus(1).max(offsets.log_start);
+            let all = log.epochs();
             let first =
                 all.partition_point(|entry| entry.start_offset <= copied_end).saturating_sub(1);
             let epochs = all.iter().skip(first.max(all.len().saturating_sub(EPOCHS_MAX)));

@@ -39,10 +39,11 @@ impl ChunkIndex {
         let mut end = 0_u32;
         for frame in frames {
             let size = *frame;
-            end = end
-                .checked_add(size)
-                .filter(|_| size > 0 && u64::from(size) <= size_max)
-                .ok_or_else(|| format!("the chunk at byte {end} has the invalid size {size}"))?;
+            let is_size_valid = size > 0 && u64::from(size) <= size_max;
+            end = match end.checked_add(size) {
+                Some(frame_end) if is_size_valid => frame_end,
+                _ => return Err(format!("the chunk at byte {end} has the invalid size {size}")),
+            };
             *frame = end;
         }
         Ok(index)

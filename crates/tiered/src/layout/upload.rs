@@ -57,7 +57,12 @@ impl Corruption {
         {
             self.found.get_or_init(|| cause);
         }
-        self.found.get().filter(|_| !self.is_tolerated).map_or(Ok(()), |cause| Err(corrupt(cause)))
+        if !self.is_tolerated
+            && let Some(cause) = self.found.get()
+        {
+            return Err(corrupt(cause));
+        }
+        Ok(())
     }
 }
 

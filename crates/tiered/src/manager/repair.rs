@@ -287,21 +287,25 @@ fn repair_lineage(
     let has_same_records = |log: &Log| {
         log.is_tiered() && log.epochs() == lineage.epochs && log.log_end_offset() >= lineage.log_end
     };
-    let updated = partition.update_log(|log, _| match rebuilt {
-        _ if has_start_changed(log) => Ok(()),
-        Some(epochs) if has_same_records(log) => {
-            tracing::warn!(
-                partition = %partition.name,
-                "the local files lacked the leader epochs of remote records; restoring them"
-            );
-            log.replace_lineage(epochs)
+    let updated = partition.update_log(|log, _| {
+        if has_start_changed(log) {
+            return Ok(());
         }
-        None if remembered.is_some() && !has_earlier => log.clear_remote_start(),
-        None if remembered.is_some() => {
-            log.mark_start_unrepairable();
-            Ok(())
+        match rebuilt {
+            Some(epochs) if has_same_records(log) => {
+                tracing::warn!(
+                    partition = %partition.name,
+                    "the local files lacked the leader epochs of remote records; restoring them"
+                );
+                log.replace_lineage(epochs)
+            }
+            None if remembered.is_some() && !has_earlier => log.clear_remote_start(),
+            None if remembered.is_some() => {
+                log.mark_start_unrepairable();
+                Ok(())
+            }
+            _ => Ok(()),
         }
-        _ => Ok(()),
     });
     if let Err(error) = updated {
         tracing::warn!(partition = %partition.name, "failed to store the leader epochs: {error}; retrying");

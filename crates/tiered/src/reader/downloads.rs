@@ -191,13 +191,11 @@ impl Downloads {
             if is_retry || is_unconfirmed {
                 state.faults.record(key.1, failure, turn.now);
             }
-            match state.faults.get(key).filter(|_| !is_retry) {
-                Some(fault) => fault.stop(turn.now),
-                None => {
-                    state.cache.discard(key.0, &range, &mut turn.wakes);
-                    Stop::Later(turn.now)
-                }
+            if !is_retry && let Some(fault) = state.faults.get(key) {
+                return fault.stop(turn.now);
             }
+            state.cache.discard(segment.id, &range, &mut turn.wakes);
+            Stop::Later(turn.now)
         })
     }
 

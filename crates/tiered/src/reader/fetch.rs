@@ -311,8 +311,10 @@ impl ReadAhead<'_> {
             }
             distance += u64::from(segment.size_bytes - position);
             let next = located.end.plus(1);
-            let following = log.find(next, lineage).filter(|_| next < lineage.local_start);
-            let Some(following) = following else { return };
+            if next >= lineage.local_start {
+                return;
+            }
+            let Some(following) = log.find(next, lineage) else { return };
             is_position_known = following.segment.start == next
                 || following.segment.size_bytes <= UNINDEXED_BYTES_MAX;
             (located, position) = (following, 0);
