@@ -69,13 +69,16 @@ impl Directory {
         let (root, path) = (Arc::clone(&self.root), self.path(key)?);
         let read = move || {
             let failed = |error: io::Error| classify(&root, &error);
-            let file = File::open(&path).or_else(|error| match failed(error) {
-                failure if failure.kind != StoreErrorKind::Unavailable => Err(failure),
-                _ if is_missing(&path) => {
-                    Err(Failure::new(StoreErrorKind::NotFound, "the file does not exist"))
+            let file = File::open(&path).or_else(|error| {
+                let failure = failed(error);
+                if failure.kind != StoreErrorKind::Unavailable {
+                    return Err(failure);
+                }
+                if is_missing(&path) {
+                    return Err(Failure::new(StoreErrorKind::NotFound, "the file does not exist"));
                 }
                 // Another writer may have created the file since the first attempt.
-                _ => File::open(&path).map_err(failed),
+                File::open(&path).map_err(failed)
             })?;
             let size = file.metadata().map_err(failed)?.len();
             let (start, end) = range.as_ref().map_or((0, size), |range| (range.start, range.end));

@@ -40,10 +40,11 @@ impl Failure {
 
 /// Returns the size of the buffer for a read of `bytes`. The caller of a ranged read has chosen its limit.
 pub(crate) fn buffer_size(bytes: u64, is_ranged: bool) -> Result<usize, Failure> {
-    let size = usize::try_from(bytes).ok().filter(|_| is_ranged || bytes <= WHOLE_OBJECT_BYTES_MAX);
-    size.ok_or_else(|| {
-        Failure::unavailable(format!(
-            "the object has {bytes} bytes, and at most {WHOLE_OBJECT_BYTES_MAX} are read at once"
-        ))
-    })
+    let is_within_limit = is_ranged || bytes <= WHOLE_OBJECT_BYTES_MAX;
+    if is_within_limit && let Ok(size) = usize::try_from(bytes) {
+        return Ok(size);
+    }
+    Err(Failure::unavailable(format!(
+        "the object has {bytes} bytes, and at most {WHOLE_OBJECT_BYTES_MAX} are read at once"
+    )))
 }

@@ -17,7 +17,9 @@ impl Bucket {
         Write: Future<Output = Result<T, Failure>>,
     {
         let with_checksums = self.client.with_checksums.as_deref();
-        if let Some(api) = with_checksums.filter(|_| self.needs_checksums.load(Relaxed)) {
+        if let Some(api) = with_checksums
+            && self.needs_checksums.load(Relaxed)
+        {
             return write(api).await;
         }
         let failure = match write(&*self.client.api).await {

@@ -142,7 +142,10 @@ impl IncompleteUploads {
 
     async fn search(&self, path: &Path) -> Result<Vec<MultipartId>, Failure> {
         let is_paused = Instant::now() < *self.search_resumes_at.lock();
-        let Some(search) = self.client.upload_search.as_ref().filter(|_| !is_paused) else {
+        if is_paused {
+            return Ok(Vec::new());
+        }
+        let Some(search) = &self.client.upload_search else {
             return Ok(Vec::new());
         };
         let found = search.find(path.as_ref()).await;

@@ -205,12 +205,16 @@ impl Trial<'_> {
     fn describe(&self, step: &Step, failure: Failure) -> String {
         let is_forbidden = failure.kind == StoreErrorKind::Denied;
         let error = failure.into_error(&format!("{} in {}", step.action, self.backend));
-        match self.backend {
-            Backend::S3(_) if is_forbidden => format!("{error}; grant {}", step.s3),
-            Backend::Gcs(_) if is_forbidden => format!("{error}; grant {}", step.gcs),
-            Backend::Azure(_) if is_forbidden => format!("{error}; grant {AZURE}"),
-            _ => format!("{error}; {}", error.remedy()),
+        let permission = match self.backend {
+            Backend::S3(_) => Some(step.s3),
+            Backend::Gcs(_) => Some(step.gcs),
+            Backend::Azure(_) => Some(AZURE),
+            Backend::Directory(_) => None,
+        };
+        if is_forbidden && let Some(permission) = permission {
+            return format!("{error}; grant {permission}");
         }
+        format!("{error}; {}", error.remedy())
     }
 }
 

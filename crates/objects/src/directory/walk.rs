@@ -88,12 +88,18 @@ impl Walk {
 
 /// Returns `None` if the error shows that `path` has no objects, and adds the path to any other error.
 fn if_present<T>(path: &Path, result: io::Result<T>) -> io::Result<Option<T>> {
-    result.map(Some).or_else(|error| match error.kind() {
-        ErrorKind::NotFound | ErrorKind::NotADirectory => Ok(None),
-        ErrorKind::PermissionDenied if path.ends_with(LOST_AND_FOUND) => Ok(None),
-        _ if Errno::from_io_error(&error) == Some(Errno::LOOP) => Ok(None),
-        kind => Err(io::Error::new(kind, format!("{}: {error}", path.display()))),
-    })
+    let error = match result {
+        Ok(value) => return Ok(Some(value)),
+        Err(error) => error,
+    };
+    let kind = error.kind();
+    let is_missing = matches!(kind, ErrorKind::NotFound | ErrorKind::NotADirectory);
+    let is_lost_and_found = kind == ErrorKind::PermissionDenied && path.ends_with(LOST_AND_FOUND);
+    let is_symlink_loop = Errno::from_io_error(&error) == Some(Errno::LOOP);
+    if is_missing || is_lost_and_found || is_symlink_loop {
+        return Ok(None);
+    }
+    Err(io::Error::new(kind, format!("{}: {error}", path.display())))
 }
 
 #[cfg(test)]

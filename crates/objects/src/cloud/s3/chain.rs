@@ -104,7 +104,9 @@ impl Source {
         transport: &Transport,
     ) -> Result<Provider<AwsCredential>, String> {
         for (source, name, key) in VARIABLES {
-            if let Some(value) = environment.get(name).filter(|_| source == self) {
+            if source == self
+                && let Some(value) = environment.get(name)
+            {
                 builder = builder.with_config(key, value.trim());
             }
         }

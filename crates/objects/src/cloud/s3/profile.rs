@@ -52,7 +52,10 @@ pub(super) fn check(environment: &Environment) -> Result<(), String> {
             ));
         }
     }
-    selector.filter(|_| !is_found).map_or(Ok(()), |name| Err(rejection(name)))
+    if !is_found && let Some(name) = selector {
+        return Err(rejection(name));
+    }
+    Ok(())
 }
 
 /// Returns `None` if the file lacks the profile.
