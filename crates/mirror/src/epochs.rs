@@ -60,7 +60,9 @@ impl EpochEnd {
     /// Checks that the source still has the mirrored records, whose last one is `mirrored`. Compaction can remove a
     /// whole epoch, so a compacted log may lack it.
     pub(crate) fn check(self, mirrored: Self, is_compacted: bool) -> Result<(), Stop> {
-        if self.offset >= mirrored.offset && (self.epoch >= mirrored.epoch || is_compacted) {
+        let reaches_mirrored_offset = self.offset >= mirrored.offset;
+        let has_mirrored_epoch = self.epoch >= mirrored.epoch;
+        if reaches_mirrored_offset && (has_mirrored_epoch || is_compacted) {
             return Ok(());
         }
         let found = if self.epoch == mirrored.epoch {

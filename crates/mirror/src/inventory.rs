@@ -54,12 +54,11 @@ impl Inventory {
         let (mut found, mut excluded) = (BTreeMap::new(), Vec::new());
         for (name, settings) in topics::describe(cluster, None, layout.topics.keys()).await? {
             let Some(id) = layout.topics.get(&name).map(|topic| topic.id) else { continue };
-            let (is_named, is_admitted) =
-                (selection.names.contains(&name), selection.admits(&name)?);
-            let is_relevant = is_admitted
-                && (is_named
-                    || store.checkpoints.contains_key(&(id, 0))
-                    || store.checkpoints.is_empty());
+            let is_named = selection.names.contains(&name);
+            let is_admitted = selection.admits(&name)?;
+            let may_be_mirrored =
+                store.checkpoints.contains_key(&(id, 0)) || store.checkpoints.is_empty();
+            let is_relevant = is_admitted && (is_named || may_be_mirrored);
             let settings = match settings {
                 Err(failure) if failure.is_not_found() || !is_relevant => continue,
                 settings => settings?,
@@ -70,7 +69,8 @@ impl Inventory {
                 (None, None) => continue,
             };
             let is_mirror = matches!(phase, Phase::Mirror(_));
-            if is_admitted && (is_named || !is_mirror || !store.is_excluded(id)) {
+            let is_stale_copy = is_mirror && store.is_excluded(id);
+            if is_admitted && (is_named || !is_stale_copy) {
                 found.insert(name, Topic { id, origin, settings, phase });
             } else if is_mirror {
                 excluded.push(name);

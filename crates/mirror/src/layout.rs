@@ -80,18 +80,23 @@ impl Layout {
                 continue;
             }
             let is_selected = selection.contains(name)?;
-            let error = match check_topic(topic) {
-                _ if is_internal => format!("topic {name} is internal, and cannot be mirrored"),
-                Ok(()) => {
-                    let topics =
-                        if is_selected { &mut layout.topics } else { &mut layout.left_out };
-                    topics.insert(name.to_owned(), TopicLayout::new(topic));
-                    continue;
+            let error = if is_internal {
+                format!("topic {name} is internal, and cannot be mirrored")
+            } else {
+                match check_topic(topic) {
+                    Ok(()) => {
+                        let topics =
+                            if is_selected { &mut layout.topics } else { &mut layout.left_out };
+                        topics.insert(name.to_owned(), TopicLayout::new(topic));
+                        continue;
+                    }
+                    Err(failure) if failure.is_not_found() => continue,
+                    Err(failure) => failure.to_string(),
                 }
-                Err(failure) if failure.is_not_found() => continue,
-                Err(failure) => failure.to_string(),
             };
-            layout.errors.extend(is_selected.then(|| (name.to_owned(), error)));
+            if is_selected {
+                layout.errors.insert(name.to_owned(), error);
+            }
         }
         Ok(layout)
     }

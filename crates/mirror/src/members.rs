@@ -98,8 +98,13 @@ impl GroupType {
         match group.group_type.to_ascii_lowercase().as_str() {
             "consumer" => Self::Consumer,
             "streams" => Self::Streams,
-            _ if is_share_group(group) => Self::Share,
-            _ => Self::Classic,
+            _ => {
+                if is_share_group(group) {
+                    Self::Share
+                } else {
+                    Self::Classic
+                }
+            }
         }
     }
 
@@ -115,9 +120,10 @@ impl GroupType {
                 let groups = cluster.call_broker(broker, &request, i16::MAX).await?.groups;
                 Vec::from_iter(groups.into_iter().map(|group| {
                     // Other protocols have other assignments, and any client can send an invalid one.
-                    let consumers =
-                        group.members.iter().filter(|_| group.protocol_type == "consumer");
-                    let assigned = consumers.flat_map(|it| read_assignment(&it.member_assignment));
+                    let is_consumer_group = group.protocol_type == "consumer";
+                    let consumers = if is_consumer_group { group.members.as_slice() } else { &[] };
+                    let assigned =
+                        consumers.iter().flat_map(|it| read_assignment(&it.member_assignment));
                     let topics = assigned.flatten().map(|it| it.topic).collect();
                     (group.group_id, group.error_code, group.members.len(), topics)
                 }))

@@ -114,7 +114,9 @@ impl TopicSelection {
     pub(crate) fn required(&self) -> Outcome<BTreeSet<String>> {
         let mut required = BTreeSet::new();
         for name in &self.names {
-            required.extend(self.admits(name)?.then(|| name.clone()));
+            if self.admits(name)? {
+                required.insert(name.clone());
+            }
         }
         Ok(required)
     }

@@ -103,14 +103,14 @@ impl Discovery {
     /// Runs the first round. Fails if none of the named topics can be mirrored.
     pub(super) async fn start(&mut self) -> Outcome {
         let selection = &self.shared.options.topics;
-        let named = selection.others.is_empty().then_some(selection.required()?.len());
-        match self.round().await {
-            Ok(round) if named.is_some_and(|count| round.rejected.len() >= count) => {
-                Err(failed(round.problems.join("; ")))
-            }
-            // The next round reports any problem that lasts.
-            Ok(_) | Err(_) => Ok(()),
+        let named_count = selection.required()?.len();
+        let has_only_named_topics = selection.others.is_empty();
+        // The next round reports any problem that lasts.
+        let Ok(round) = self.round().await else { return Ok(()) };
+        if has_only_named_topics && round.rejected.len() >= named_count {
+            return Err(failed(round.problems.join("; ")));
         }
+        Ok(())
     }
 
     pub(super) async fn run(mut self) {
@@ -190,9 +190,9 @@ impl Discovery {
         };
         let mut round = Round::default();
         for (name, topic) in destination.left_out.iter().filter(|(name, _)| is_ours(name)) {
-            round
-                .excluded
-                .extend(selection.excluded.contains(name)?.then(|| (name.clone(), topic.id)));
+            if selection.excluded.contains(name)? {
+                round.excluded.insert(name.clone(), topic.id);
+            }
         }
         let mirrored = destination.topics.keys().filter(is_ours).cloned().collect();
         let source = source.confirm(&mut self.source, mirrored).await?;
@@ -234,27 +234,16 @@ impl Discovery {
         copy: Side<'_>,
     ) {
         let is_named = self.shared.options.topics.names.contains(name);
-        let (layout, settings) = match (&original, copy) {
-            (_, Some((layout, Ok(settings)))) => (layout, settings),
-            (None, Some(_)) if !is_named => return,
-            (_, Some((_, Err(failure)))) => {
-                return round.reject(name, format!("destination: {failure}"));
-            }
-            (Some((_, Err(failure))), None) => {
-                return round.reject(name, format!("source: {failure}"));
-            }
-            (Some((layout, Ok(settings))), None) => {
-                return round.to_create.push(self.new_topic(source, name, layout, settings));
-            }
-            (None, None) => {
-                if !source.errors.contains_key(name) {
-                    round.awaited.insert(name.to_owned());
+        let Some((layout, described)) = copy else {
+            return self.plan_creation(round, source, name, original);
+        };
+        let settings = match described {
+            Ok(settings) => settings,
+            Err(failure) => {
+                if original.is_some() || is_named {
+                    round.reject(name, format!("destination: {failure}"));
                 }
-                let missing = format!("topic {name} does not exist");
-                return round.reject(
-                    name,
-                    format!("source: {}", source.errors.get(name).unwrap_or(&missing)),
-                );
+                return;
             }
         };
         let mirror = settings.mirror();
@@ -296,6 +285,23 @@ impl Discovery {
             (_, None) => {}
         }
         round.topics.insert(name.to_owned(), Some(topic));
+    }
+
+    /// Plans the mirror topic for a selected name that the destination lacks, or rejects that name.
+    fn plan_creation(&self, round: &mut Round, source: &Layout, name: &str, original: Side<'_>) {
+        let Some((layout, described)) = original else {
+            if let Some(error) = source.errors.get(name) {
+                round.reject(name, format!("source: {error}"));
+            } else {
+                round.awaited.insert(name.to_owned());
+                round.reject(name, format!("source: topic {name} does not exist"));
+            }
+            return;
+        };
+        match described {
+            Ok(settings) => round.to_create.push(self.new_topic(source, name, layout, &settings)),
+            Err(failure) => round.reject(name, format!("source: {failure}")),
+        }
     }
 
     /// Returns the changes that make the `current` settings follow the source's, without those that must wait.

@@ -75,7 +75,7 @@ impl Fetcher {
         }
         let (mut changed, mut bytes) = (Vec::new(), 0);
         for topic in response.responses {
-            let by_id = self.names.get(&topic.topic_id).filter(|_| topic.topic.is_empty());
+            let by_id = if topic.topic.is_empty() { self.names.get(&topic.topic_id) } else { None };
             for data in topic.partitions {
                 let name = TopicPartition::new(
                     by_id.map_or(&*topic.topic, String::as_str),

@@ -303,7 +303,9 @@ impl Lane {
         for (name, cursor) in
             self.cursors.iter().filter(|(_, it)| is_heartbeat || it.can_raise_log_start())
         {
-            if let Some(end) = cursor.position().filter(|_| cursor.in_session.is_some()) {
+            if let Some(end) = cursor.position()
+                && cursor.in_session.is_some()
+            {
                 batches
                     .entry(name.clone())
                     .or_insert_with(|| Converted { end, ..Converted::default() });

@@ -65,17 +65,24 @@ fn assign(
     shared: &Shared,
     [source, destination]: [(&Cluster, &Layout); 2],
 ) -> BTreeMap<LaneId, Assignment> {
-    let (mut lanes, topics) = (BTreeMap::<_, Vec<_>>::new(), shared.topics.borrow());
-    let shards = LANES_MIN.div_ceil((source.0.nodes.len() * destination.0.nodes.len()).max(1));
+    let (source_cluster, source_layout) = source;
+    let (destination_cluster, _) = destination;
+    let mut lanes = BTreeMap::<_, Vec<_>>::new();
+    let topics = shared.topics.borrow();
+    let broker_pairs = source_cluster.nodes.len() * destination_cluster.nodes.len();
+    let shards = LANES_MIN.div_ceil(broker_pairs.max(1));
     for claim in shared.claims.borrow().values() {
         claim.route.set(None);
         let topic = topics.get(&claim.name.topic).and_then(Option::as_ref);
         let Some(topic) = topic.filter(|it| it.id == claim.topic_id) else { continue };
         claim.tombstone_retention_ms.set(topic.tombstone_retention_ms);
         let mut checkpoint = claim.checkpoint.borrow_mut();
-        let original = topic.origin.find(source.1, &claim.name.topic);
+        let original = topic.origin.find(source_layout, &claim.name.topic);
         checkpoint.mismatch = original.as_ref().err().cloned();
-        let (Ok(original), None) = (original, &checkpoint.stop) else { continue };
+        let Ok(original) = original else { continue };
+        if checkpoint.stop.is_some() {
+            continue;
+        }
         let leader = |(cluster, layout): (&Cluster, &Layout)| -> Option<(Leader, Address)> {
             let leader = layout.leader(&claim.name)?;
             Some((leader, cluster.nodes.get(&leader.id)?.clone()))

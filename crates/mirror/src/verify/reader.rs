@@ -116,7 +116,11 @@ impl<'a> Reader<'a> {
             }
             Err(failure) if failure.code() == Some(ErrorCode::OffsetOutOfRange) => {
                 let start = self.offset(Bound::LogStart).await?;
-                self.seek(Some(start).filter(|start| *start > from).ok_or(failure)?);
+                let was_overtaken_by_retention = start > from;
+                if !was_overtaken_by_retention {
+                    return Err(failure);
+                }
+                self.seek(start);
             }
             Err(failure) => return Err(failure),
         }
