@@ -468,6 +468,42 @@ fn keys_of_keytool_work_on_both_sides() {
 }
 
 #[test]
+fn critical_policy_qualifiers_are_rejected_only_while_the_path_has_a_policy() {
+    let dir = Dir::new();
+    dir.issue("localhost", "localhost", LEAF, "");
+    dir.issue("root", "root", CA, "");
+    let qualified = "certificatePolicies=critical,@policy\n[policy]\n\
+                     policyIdentifier=1.2.3.4\nCPS.1=http://cps.test";
+    for (policies, want) in
+        [("certificatePolicies=1.2.3.4", "certificatePolicies with qualifiers"), ("", "Ok(")]
+    {
+        dir.issue("ca", "root", &format!("{CA}\n{policies}"), "");
+        dir.issue("alice", "ca", qualified, "");
+        let got = format!("{:?}", dir.authenticate(&trusting("root"), "alice"));
+        assert!(got.contains(want), "{policies}: {got}");
+    }
+}
+
+#[test]
+fn an_unordered_chain_has_at_most_five_intermediate_cas() {
+    let dir = Dir::new();
+    dir.issue("localhost", "localhost", LEAF, "");
+    dir.issue("ca0", "ca0", CA, "");
+    // The CAs follow the leaf from the top down, so the listener must build the path.
+    let mut intermediates = String::new();
+    for count in 1..=6 {
+        let ca = format!("ca{count}");
+        dir.issue(&ca, &format!("ca{}", count - 1), CA, "");
+        intermediates.push_str(&dir.text(&format!("{ca}.crt")));
+        dir.issue("alice", &ca, LEAF, "");
+        let parts = [dir.text("alice.key"), dir.text("alice.crt"), intermediates.clone()];
+        dir.write("alice.pem", &parts.concat());
+        let got = dir.authenticate(&trusting("ca0"), "alice");
+        assert_eq!(got.is_ok(), count <= 5, "{count} intermediate CAs: {got:?}");
+    }
+}
+
+#[test]
 fn a_server_certificate_is_checked_for_its_host_and_usage() {
     let dir = Dir::new();
     dir.issue("root", "root", CA, "");

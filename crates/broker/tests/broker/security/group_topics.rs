@@ -1,8 +1,9 @@
-//! A group's description needs Describe on the topics that it shows.
+//! A group's description needs Describe on the topics that it shows, and an offset commit needs Read on its topics.
 
 use super::*;
 
 const GROUP: i8 = 3;
+const READ: i8 = 3;
 const DESCRIBE: i8 = 8;
 
 /// A node with topic "t", on which the user "viewer" may describe group "g".
@@ -54,4 +55,36 @@ fn a_streams_group_hides_internal_topics() {
     assert_eq!((describe().error_code, describe().topology), (29, None));
     allow(&node, "viewer", DESCRIBE, (TOPIC, "changelog"));
     assert_eq!(describe().error_code, 0);
+}
+
+#[test]
+fn an_offset_commit_needs_read_on_a_topic_unless_its_id_is_unknown() {
+    let (node, _admin) = start();
+    allow(&node, "viewer", READ, (GROUP, "g"));
+    allow(&node, "viewer", READ, (TOPIC, "allowed"));
+    let known_id = node.broker.image().topic("t").unwrap().id;
+    let unknown_id = ottla_protocol::Uuid::from_random([9; 16]);
+    let no_id = ottla_protocol::Uuid::ZERO;
+    for (version, name, topic_id, want) in [
+        (9, "t", no_id, ErrorCode::TopicAuthorizationFailed),
+        (9, "missing", no_id, ErrorCode::TopicAuthorizationFailed),
+        (9, "allowed", no_id, ErrorCode::UnknownTopicOrPartition),
+        (10, "", known_id, ErrorCode::TopicAuthorizationFailed),
+        (10, "", unknown_id, ErrorCode::UnknownTopicId),
+    ] {
+        let topic = m::offset_commit_request::OffsetCommitRequestTopic {
+            name: name.into(),
+            topic_id,
+            partitions: vec![Default::default()],
+            ..Default::default()
+        };
+        let request = m::OffsetCommitRequest {
+            group_id: "g".into(),
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let response = connect(&node, "viewer").call(&node, version, &request);
+        let got = response.topics[0].partitions[0].error_code;
+        assert_eq!(got, want.code(), "v{version} {name} {topic_id}");
+    }
 }
