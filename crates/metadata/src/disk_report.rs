@@ -50,12 +50,21 @@ pub(crate) struct Disks(BTreeMap<BrokerId, Reported>);
 #[derive(Debug)]
 struct Reported {
     report: DiskReport,
-    /// If the broker lacks metadata: its metadata offset, and when it first lagged at that offset.
-    lag: Option<(i64, Monotonic)>,
+    /// `None` unless the broker lacks metadata.
+    lag: Option<Lag>,
     /// The last offset of the metadata log when the broker fell behind it.
     target: Option<i64>,
     /// Whether the last heartbeat had reached the target. A log that keeps growing is always ahead.
     keeps_up: bool,
+}
+
+/// The position of a broker that is behind the metadata log.
+#[derive(Debug, Clone, Copy)]
+struct Lag {
+    /// The broker's metadata offset.
+    offset: i64,
+    /// When the broker first lagged at that offset.
+    since: Monotonic,
 }
 
 impl DiskReport {
@@ -108,14 +117,25 @@ impl Disks {
         log_end: Offset,
         now: Monotonic,
     ) {
-        let (id, offset) = (BrokerId(request.broker_id), request.current_metadata_offset);
-        let (lag, target) = self.0.remove(&id).map_or((None, None), |old| (old.lag, old.target));
-        let missing = Some(log_end.0 - 1).filter(|last| offset < *last);
-        let lag = lag.filter(|(at, _)| *at == offset).or(missing.and(Some((offset, now))));
-        let target = target.or(missing);
-        let keeps_up = target.is_none_or(|target| offset >= target);
-        let target = if keeps_up { missing } else { target };
-        if let Some(report) = DiskReport::read(request).filter(|it| *it != DiskReport::default()) {
+        let id = BrokerId(request.broker_id);
+        let offset = request.current_metadata_offset;
+        let last_offset = log_end.0 - 1;
+        let is_behind = offset < last_offset;
+        let previous = self.0.remove(&id);
+
+        let previous_lag = previous.as_ref().and_then(|reported| reported.lag);
+        let has_not_advanced = previous_lag.is_some_and(|lag| lag.offset == offset);
+        let new_lag = is_behind.then_some(Lag { offset, since: now });
+        let lag = if has_not_advanced { previous_lag } else { new_lag };
+
+        let previous_target = previous.and_then(|reported| reported.target);
+        let keeps_up = offset >= previous_target.unwrap_or(last_offset);
+        let new_target = is_behind.then_some(last_offset);
+        let target = if keeps_up { new_target } else { previous_target.or(new_target) };
+
+        if let Some(report) = DiskReport::read(request)
+            && report != DiskReport::default()
+        {
             self.0.insert(id, Reported { report, lag, target, keeps_up });
         }
     }
@@ -132,7 +152,7 @@ impl Disks {
                 DiskCondition::Working => false,
                 DiskCondition::Impaired if is_fenced => !keeps_up,
                 DiskCondition::Impaired => {
-                    lag.is_some_and(|(_, since)| now.since(since) >= STALE_AFTER)
+                    lag.is_some_and(|lag| now.since(lag.since) >= STALE_AFTER)
                 }
                 DiskCondition::Blocked => true,
             }

@@ -38,13 +38,19 @@ pub enum InvalidTopicName {
 /// Returns the first rule that `name` violates.
 pub fn validate_topic_name(name: &str) -> Result<(), InvalidTopicName> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    match name {
-        "" => Err(InvalidTopicName::Empty),
-        "." | ".." => Err(InvalidTopicName::Dots(name.to_owned())),
-        _ if name.len() > NAME_LENGTH_MAX => Err(InvalidTopicName::Long(name.len())),
-        _ if !name.bytes().all(allowed) => Err(InvalidTopicName::Character(name.to_owned())),
-        _ => Ok(()),
+    if name.is_empty() {
+        return Err(InvalidTopicName::Empty);
     }
+    if matches!(name, "." | "..") {
+        return Err(InvalidTopicName::Dots(name.to_owned()));
+    }
+    if name.len() > NAME_LENGTH_MAX {
+        return Err(InvalidTopicName::Long(name.len()));
+    }
+    if !name.bytes().all(allowed) {
+        return Err(InvalidTopicName::Character(name.to_owned()));
+    }
+    Ok(())
 }
 
 /// Whether the topic is one of the [`INTERNAL_TOPICS`].

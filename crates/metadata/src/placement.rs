@@ -61,14 +61,15 @@ pub fn place(
     replicas: usize,
 ) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
     let usable: Vec<_> = image.brokers().filter(|broker| !is_cordoned(broker)).collect();
-    let active = usable.iter().filter(|broker| broker.is_active()).count();
-    match (usable.len(), active) {
-        (0, _) => return Err(PlacementError::NoBrokers),
-        (registered, _) if registered < replicas => {
-            return Err(PlacementError::TooFewBrokers { wanted: replicas, registered });
-        }
-        (registered, 0) => return Err(PlacementError::AllFenced(registered)),
-        _ => {}
+    let registered = usable.len();
+    if registered == 0 {
+        return Err(PlacementError::NoBrokers);
+    }
+    if registered < replicas {
+        return Err(PlacementError::TooFewBrokers { wanted: replicas, registered });
+    }
+    if !usable.iter().any(|broker| broker.is_active()) {
+        return Err(PlacementError::AllFenced(registered));
     }
     let mut racks = racks(&usable, random);
     shuffle(&mut racks, random);

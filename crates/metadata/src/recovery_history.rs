@@ -116,6 +116,7 @@ impl PastRecovery {
 /// logs even if the topic allows unclean elections, so that the first broker to start does not win.
 pub(crate) fn awaits_first_leader(image: &Image, partition: &PartitionImage) -> bool {
     crate::recovery::is_needed(partition)
-        && PastRecovery::latest(image)
-            .is_some_and(|it| !it.continues && it.leader_epoch == partition.leader_epoch)
+        && PastRecovery::latest(image).is_some_and(|latest| {
+            !latest.continues && latest.leader_epoch == partition.leader_epoch
+        })
 }

@@ -164,8 +164,10 @@ impl Observer {
     }
 
     fn controller_overdue_at(&self) -> Monotonic {
-        let since = self.awaiting_since.filter(|_| self.controller.is_some());
-        since.map_or(Monotonic::NEVER, |since| since.plus(OVERDUE_AFTER))
+        if self.controller.is_none() {
+            return Monotonic::NEVER;
+        }
+        self.awaiting_since.map_or(Monotonic::NEVER, |since| since.plus(OVERDUE_AFTER))
     }
 
     /// If this process was paused, restarts the timers that measure how long other brokers have

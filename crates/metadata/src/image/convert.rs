@@ -173,7 +173,11 @@ impl BrokerRegistration {
             fenced: self.fenced,
             in_controlled_shutdown: self.in_controlled_shutdown,
             log_dirs: if version.has_directories() { self.log_dirs.clone() } else { Vec::new() },
-            cordoned_log_dirs: self.cordoned_dirs.clone().filter(|_| version.has_cordoned_dirs()),
+            cordoned_log_dirs: if version.has_cordoned_dirs() {
+                self.cordoned_dirs.clone()
+            } else {
+                None
+            },
             ..Default::default()
         }
     }
