@@ -191,7 +191,8 @@ impl Machine for GroupCoordinatorShard {
 
     #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
     fn handle(&mut self, ticket: Ticket, command: GroupOperation, ctx: &CommandContext) -> Output {
-        (self.now, self.assigned) = (ctx.now, None);
+        self.now = ctx.now;
+        self.assigned = None;
         self.observer.begin();
         self.downgraded_protocols.clear();
         let mut out = Output::default();

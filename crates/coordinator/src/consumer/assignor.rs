@@ -210,7 +210,9 @@ impl Balance {
         let is_subscribed = loads.first().is_some_and(|first| self.candidates.remove(first));
         loads.remove(&(*slot, member));
         loads.insert((load, member));
-        self.candidates.extend(loads.first().filter(|_| is_subscribed));
+        if is_subscribed {
+            self.candidates.extend(loads.first());
+        }
         *slot = load;
     }
 
@@ -254,7 +256,9 @@ fn range(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Partit
         for (place, member) in subscribers.into_iter().enumerate() {
             let share = each + usize::from(place < extra);
             let range: BTreeSet<i32> = partitions.by_ref().take(share).collect();
-            if let Some(target) = targets.get_mut(member).filter(|_| share > 0) {
+            if share > 0
+                && let Some(target) = targets.get_mut(member)
+            {
                 target.insert(topic, range);
             }
         }

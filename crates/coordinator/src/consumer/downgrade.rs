@@ -133,9 +133,8 @@ impl ConsumerGroup {
         image: &Image,
         now: Now,
     ) -> Option<ClassicGroup> {
-        if self.classic_members + removed.iter().filter(|id| !self.is_classic(id)).count()
-            < self.members.len()
-        {
+        let removed_consumer_members = removed.iter().filter(|id| !self.is_classic(id)).count();
+        if self.classic_members + removed_consumer_members < self.members.len() {
             return None;
         }
         let mut group = ClassicGroup::new(id.clone(), now.wall);

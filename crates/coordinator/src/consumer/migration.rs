@@ -233,24 +233,17 @@ impl GroupCoordinatorShard {
         records: &mut Vec<LogRecord>,
     ) -> Vec<MemberResponse> {
         let Some(group) = self.consumers.get(group_id) else { return Vec::new() };
-        let mut removed = Vec::new();
+        let mut removed: Vec<&ByteString> = Vec::new();
         let mut responses = Vec::with_capacity(leaving.len());
         for member in leaving {
-            let instance = member.group_instance_id.as_ref();
-            let known = match instance.map(|instance| group.instances.get(instance)) {
-                Some(Some(known)) if member.member_id.is_empty() || *known == member.member_id => {
-                    Ok(known)
-                }
-                Some(Some(_)) => Err(Errors::FencedInstanceId),
-                Some(None) => Err(Errors::UnknownMemberId),
-                None if group.members.contains_key(&member.member_id) => Ok(&member.member_id),
-                None => Err(Errors::UnknownMemberId),
-            };
+            let known = group.leaving_member(member);
             responses.push(leave_result(member, known.err().unwrap_or(Errors::None)));
             if let Ok(id) = known {
                 self.observer.expect_removal(id, Removal::LeaveGroup(member.reason.clone()));
+                if !removed.contains(&id) {
+                    removed.push(id);
+                }
             }
-            removed.extend(known.ok().filter(|id| !removed.contains(id)));
         }
         if !removed.is_empty() {
             self.remove_consumer_members(group_id, &removed, now, records);
@@ -343,6 +336,25 @@ impl GroupCoordinatorShard {
 }
 
 impl ConsumerGroup {
+    /// Returns the id of the member that an entry of a LeaveGroup request names. An instance id is enough to
+    /// name a static member.
+    fn leaving_member<'a>(
+        &'a self,
+        identity: &'a MemberIdentity,
+    ) -> Result<&'a ByteString, Errors> {
+        let member_id = &identity.member_id;
+        let Some(instance) = &identity.group_instance_id else {
+            let is_member = self.members.contains_key(member_id);
+            return if is_member { Ok(member_id) } else { Err(Errors::UnknownMemberId) };
+        };
+        let owner = self.instances.get(instance).ok_or(Errors::UnknownMemberId)?;
+        if member_id.is_empty() || owner == member_id {
+            Ok(owner)
+        } else {
+            Err(Errors::FencedInstanceId)
+        }
+    }
+
     /// Whether the request has a protocol that all classic members of the group support.
     fn shares_protocol(&self, request: &JoinGroupRequest) -> bool {
         request
@@ -357,9 +369,9 @@ impl ConsumerGroup {
         let mut wanted = target.flat_map(|(topic, partitions)| {
             partitions.iter().map(move |partition| (*topic, *partition))
         });
-        wanted.any(|key| {
-            let has = current.assigned.get(&key.0).is_some_and(|p| p.contains_key(&key.1));
-            !has && self.owners.contains_key(&key)
+        wanted.any(|(topic, partition)| {
+            let is_own = current.assigned.get(&topic).is_some_and(|p| p.contains_key(&partition));
+            !is_own && self.owners.contains_key(&(topic, partition))
         })
     }
 }

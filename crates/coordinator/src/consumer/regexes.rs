@@ -194,11 +194,12 @@ impl Resolver<'_> {
         has_time: &dyn Fn() -> bool,
     ) -> (Scan, bool) {
         let earlier = self.reusable().zip(self.group.regexes.get(text));
-        let mut scan = match (started, earlier) {
-            (Some(scan), _) if scan.is_full || earlier.is_some() => scan,
-            (_, Some((last, known))) => Scan::since(image, &last.names, known),
-            (_, None) => Scan::full(image),
-        };
+        // A partial scan is valid only as long as the result that it builds on is reusable.
+        let resumable = started.filter(|scan| scan.is_full || earlier.is_some());
+        let mut scan = resumable.unwrap_or_else(|| match earlier {
+            Some((last, known)) => Scan::since(image, &last.names, known),
+            None => Scan::full(image),
+        });
         let is_stored = self.group.subscriptions.regexes.get(text) > 0;
         let compile = || {
             if is_stored {

@@ -246,11 +246,15 @@ impl<'a> Parser<'a> {
             'd' => "0-9".to_owned(),
             's' => r"\t\n\f\r ".to_owned(),
             'w' => "0-9A-Za-z_".to_owned(),
-            _ if self.eat("{") => {
-                is_negated ^= self.eat("^");
-                unicode_class(self.take_until("}")?)?
+            _ => {
+                let has_braces = self.eat("{");
+                if has_braces {
+                    is_negated ^= self.eat("^");
+                    unicode_class(self.take_until("}")?)?
+                } else {
+                    unicode_class(self.take(1)?)?
+                }
             }
-            _ => unicode_class(self.take(1)?)?,
         };
         if letter.eq_ignore_ascii_case(&'p') {
             self.count_folded(if items == r"\p{Any}" { CODE_POINTS } else { CODE_POINTS / 16 });
@@ -342,11 +346,13 @@ fn is_word(text: &str) -> bool {
 /// Translates a Unicode class name. RE2/J accepts scripts, and the short names of general
 /// categories.
 fn unicode_class(name: &str) -> Option<String> {
+    if !is_word(name) || !name.starts_with(char::is_uppercase) {
+        return None;
+    }
+    let property = if name.len() <= 2 { "gc" } else { "sc" };
     match name {
-        _ if !is_word(name) || !name.starts_with(char::is_uppercase) => None,
         "Cs" => Some(NOTHING.to_owned()),
         "Any" | "Yi" => Some(format!(r"\p{{{name}}}")),
-        _ if name.len() <= 2 => Some(format!(r"\p{{gc={name}}}")),
-        _ => Some(format!(r"\p{{sc={name}}}")),
+        _ => Some(format!(r"\p{{{property}={name}}}")),
     }
 }

@@ -98,7 +98,9 @@ impl GroupCoordinatorShard {
                 _ => None,
             };
             group.apply(change);
-            if let Some(member) = reassigned.filter(|_| self.is_loaded) {
+            if self.is_loaded
+                && let Some(member) = reassigned
+            {
                 group.reset_rebalance_timeout(&id, &member, &mut self.timers, self.now);
             }
         } else if change.has_value() {
@@ -121,7 +123,9 @@ impl GroupCoordinatorShard {
                 _ => None,
             };
             group.apply(change);
-            if let Some(member) = reassigned.filter(|_| self.is_loaded) {
+            if self.is_loaded
+                && let Some(member) = reassigned
+            {
                 group.reset_rebalance_timeout(&id, &member, &mut self.timers, self.now);
             }
         } else if change.has_value() {
@@ -168,13 +172,14 @@ fn restore(id: ByteString, value: &GroupMetadataValue) -> ClassicGroup {
     let mut group = ClassicGroup::new(id, Timestamp(value.current_state_timestamp));
     let protocol = value.protocol.as_ref().map(detach);
     for stored in &value.members {
-        let timeouts = (stored.session_timeout, stored.rebalance_timeout);
+        let session_ms = stored.session_timeout;
+        let has_rebalance_timeout = stored.rebalance_timeout != -1;
         let member = Member {
             instance: stored.group_instance_id.as_ref().map(detach),
             client_id: detach(&stored.client_id),
             client_host: detach(&stored.client_host),
-            session_ms: timeouts.0,
-            rebalance_ms: if timeouts.1 == -1 { timeouts.0 } else { timeouts.1 },
+            session_ms,
+            rebalance_ms: if has_rebalance_timeout { stored.rebalance_timeout } else { session_ms },
             protocols: protocol
                 .iter()
                 .map(|name| (name.clone(), detach_bytes(&stored.subscription)))

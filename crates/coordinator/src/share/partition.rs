@@ -290,7 +290,11 @@ impl SharePartition {
         let mut order: Vec<(i64, i64)> =
             runs.iter().map(|(first, last, _)| (*first, *last)).collect();
         order.sort_unstable();
-        if order.windows(2).any(|pair| matches!(pair, [a, b] if a.1 >= b.0.max(self.start))) {
+        let overlaps = |pair: &[(i64, i64)]| {
+            let &[(_, last), (next_first, _)] = pair else { return false };
+            last >= next_first.max(self.start)
+        };
+        if order.windows(2).any(overlaps) {
             return Err(ErrorCode::InvalidRecordState);
         }
         let mut change = self.begin_change();

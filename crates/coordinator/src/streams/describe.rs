@@ -14,8 +14,10 @@ const ASSIGNOR: ByteString = ByteString::from_static("sticky");
 
 impl GroupCoordinatorShard {
     pub(crate) fn describe_streams_group(&self, id: &ByteString) -> r::DescribedGroup {
+        if id.is_empty() {
+            return describe_error(id, ErrorCode::InvalidGroupId.code());
+        }
         match self.streams.get(id) {
-            _ if id.is_empty() => describe_error(id, ErrorCode::InvalidGroupId.code()),
             None => describe_error(id, ErrorCode::GroupIdNotFound.code()),
             Some(group) => group.describe(id, &self.topics.image()),
         }

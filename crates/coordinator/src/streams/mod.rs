@@ -184,7 +184,8 @@ impl StreamsGroup {
     pub(crate) fn apply(&mut self, change: Change) {
         match change {
             Change::Group(Some(value)) => {
-                (self.epochs.group, self.metadata_hash) = (value.epoch, value.metadata_hash);
+                self.epochs.group = value.epoch;
+                self.metadata_hash = value.metadata_hash;
                 self.validated = value.validated_topology_epoch;
                 self.standbys = records::standbys(&value);
             }
@@ -300,8 +301,10 @@ impl StreamsGroup {
     }
 
     pub(crate) fn is_subscribed_to(&self, name: &str) -> bool {
-        let topics = self.topology.as_ref().filter(|_| !self.members.is_empty());
-        topics.is_some_and(|topology| {
+        if self.members.is_empty() {
+            return false;
+        }
+        self.topology.as_ref().is_some_and(|topology| {
             topology.subtopologies.iter().flat_map(topology::inputs).any(|topic| **topic == *name)
         })
     }

@@ -24,29 +24,24 @@ pub(super) fn check(request: &Request) -> Result<(), Rejection> {
     let invalid = |message| Err(Rejection::invalid(message));
     sender(request).validate(request.rack_id.as_deref(), true)?;
     let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
-    match request.member_epoch {
-        JOIN_EPOCH => {
-            let none = |tasks: &Option<Vec<OwnedTasks>>| tasks.as_ref().is_some_and(Vec::is_empty);
-            if request.rebalance_timeout_ms == -1 {
-                return invalid("RebalanceTimeoutMs must be provided in first request.");
-            } else if !tasks.into_iter().all(none) {
-                return invalid(
-                    "ActiveTasks, StandbyTasks and WarmupTasks must be empty when \
-                                    (re-)joining.",
-                );
-            }
-            let Some(topology) = &request.topology else {
-                return invalid("Topology must be non-null when (re-)joining.");
-            };
-            if topology.subtopologies.iter().any(|sub| !sub.source_topic_regex.is_empty()) {
-                return invalid("Regular expressions for source topics are not supported yet.");
-            }
-            check_changelogs(topology)?;
+    if request.member_epoch == JOIN_EPOCH {
+        let none = |tasks: &Option<Vec<OwnedTasks>>| tasks.as_ref().is_some_and(Vec::is_empty);
+        if request.rebalance_timeout_ms == -1 {
+            return invalid("RebalanceTimeoutMs must be provided in first request.");
+        } else if !tasks.into_iter().all(none) {
+            return invalid(
+                "ActiveTasks, StandbyTasks and WarmupTasks must be empty when (re-)joining.",
+            );
         }
-        _ if request.topology.is_some() => {
-            return invalid("Topology can only be provided when (re-)joining.");
+        let Some(topology) = &request.topology else {
+            return invalid("Topology must be non-null when (re-)joining.");
+        };
+        if topology.subtopologies.iter().any(|sub| !sub.source_topic_regex.is_empty()) {
+            return invalid("Regular expressions for source topics are not supported yet.");
         }
-        _ => {}
+        check_changelogs(topology)?;
+    } else if request.topology.is_some() {
+        return invalid("Topology can only be provided when (re-)joining.");
     }
     if tasks.iter().any(|list| list.is_some() != request.active_tasks.is_some()) {
         return invalid(

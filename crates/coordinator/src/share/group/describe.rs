@@ -16,8 +16,10 @@ const ASSIGNOR: ByteString = ByteString::from_static("simple");
 
 impl GroupCoordinatorShard {
     pub(crate) fn describe_share_group(&self, id: &ByteString) -> DescribedGroup {
+        if id.is_empty() {
+            return describe_error(id, ErrorCode::InvalidGroupId.code());
+        }
         match self.shares.get(id) {
-            _ if id.is_empty() => describe_error(id, ErrorCode::InvalidGroupId.code()),
             None => describe_error(id, ErrorCode::GroupIdNotFound.code()),
             Some(group) => group.describe(id, &self.topics.image()),
         }

@@ -170,7 +170,8 @@ impl Acquisition<'_> {
     /// The records of a size-limited redelivery may span several batches.
     fn continue_isolated(&mut self, first: i64, last: i64, isolated_last: i64) {
         let is_adjacent = self.acquired.last().is_none_or(|before| before.last + 1 == first);
-        let Some(range) = self.next_range(first, first).filter(|_| is_adjacent) else {
+        let next = if is_adjacent { self.next_range(first, first) } else { None };
+        let Some(range) = next else {
             self.is_complete = true;
             return;
         };

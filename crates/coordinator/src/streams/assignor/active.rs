@@ -94,7 +94,7 @@ impl<'a> Placer<'a, '_> {
         let mut index = 0;
         while let Some(Move { task, mut from }) = moves.get(index).copied() {
             let newest = task.state.values().copied().filter(|state| !state.is_active).max();
-            let required = newest.filter(|_| search.newest_only);
+            let required = if search.newest_only { newest } else { None };
             let candidates =
                 task.local.iter().copied().take_while(|m| task.recency(*m) >= required);
             if let Some(member) =
