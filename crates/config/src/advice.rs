@@ -1,7 +1,5 @@
 //! What an operator should know about a configuration that a node can start with.
 
-use std::ops::ControlFlow;
-
 use crate::broker::{BrokerConfig, Settings};
 use crate::def::Support;
 use crate::error::Warning;
@@ -109,20 +107,10 @@ pub(crate) fn did_you_mean(kind: Kind, name: &str) -> Option<String> {
     let meant = plain(name);
     // More than every fifth character wrong is another name.
     let allowed = (meant.len() / 5).clamp(1, 3);
-    let nearest = kind.keys().filter(|row| !row.internal).try_fold(None, |best, row| {
-        let distance = strsim::damerau_levenshtein(&meant, row.name);
-        match best {
-            _ if distance == 0 => ControlFlow::Break(row.name),
-            Some((nearer, _)) if nearer <= distance => ControlFlow::Continue(best),
-            _ if distance > allowed => ControlFlow::Continue(best),
-            _ => ControlFlow::Continue(Some((distance, row.name))),
-        }
-    });
-    let nearest = match nearest {
-        ControlFlow::Break(name) => Some(name),
-        ControlFlow::Continue(best) => best.map(|(_, name)| name),
-    };
-    nearest.map(|known| format!("Did you mean {known}?"))
+    let names = kind.keys().filter(|row| !row.internal).map(|row| row.name);
+    let distances = names.map(|known| (known, strsim::damerau_levenshtein(&meant, known)));
+    let (nearest, distance) = distances.min_by_key(|(_, distance)| *distance)?;
+    (distance <= allowed).then(|| format!("Did you mean {nearest}?"))
 }
 
 /// What to do about a name that is no key of a broker.

@@ -225,10 +225,11 @@ fn apply_to_layer(
     );
     // Setting a value again makes brokers read files anew, for example a renewed certificate.
     for change in changes {
-        let same = existing
-            .get(change.name)
-            .filter(|_| after.get(change.name) == existing.get(change.name));
-        delta.extend(same.map(|value| (change.name.to_owned(), Some(value.clone()))));
+        if let Some(value) = existing.get(change.name)
+            && after.get(change.name) == Some(value)
+        {
+            delta.push((change.name.to_owned(), Some(value.clone())));
+        }
     }
     Ok(delta)
 }
@@ -393,7 +394,11 @@ fn check_threads(
         else {
             continue;
         };
-        if old != new && (*new < 1 || (has_own_file && !(old / 2..=old * 2).contains(new))) {
+        if old == new {
+            continue;
+        }
+        let is_step_too_large = has_own_file && !(old / 2..=old * 2).contains(new);
+        if *new < 1 || is_step_too_large {
             return Err(AlterError::InvalidRequest(format!(
                 "{name}={new}: the current value is {old}, so the new value must be between {} \
                  and {}",
@@ -415,8 +420,10 @@ fn check_connections(
     let is_zero = |text: &String| text.trim().parse() == Ok(0);
     for (name, _) in after.iter().filter(|(_, text)| is_zero(text)) {
         let is_limit = find_broker(name).is_some_and(|row| {
+            let is_for_listener = row.name != name;
+            let closes_one_listener = is_for_listener && layer == BrokerLayer::OneBroker;
             matches!(row.name, "max.connections" | "max.connection.creation.rate")
-                && (row.name == name || layer == BrokerLayer::AllBrokers)
+                && !closes_one_listener
         });
         if is_limit && !before.get(name).is_some_and(is_zero) {
             return Err(AlterError::InvalidRequest(format!(

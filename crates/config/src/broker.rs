@@ -318,7 +318,10 @@ impl BrokerConfig {
         let prefixed = format!("listener.name.{}.{key}", listener.to_ascii_lowercase());
         let name = if self.is_set(&prefixed) { &prefixed } else { key };
         let is_dynamic = self.broker.contains_key(name) || self.cluster.contains_key(name);
-        let written = self.provided.written(name).filter(|_| !is_dynamic)?;
+        if is_dynamic {
+            return None;
+        }
+        let written = self.provided.written(name)?;
         let mut settings = self.file.clone();
         settings.insert(name.to_owned(), written.to_owned());
         Some(providers::expand(&settings, name, host).map(|value| trim(&value.text).to_owned()))

@@ -154,8 +154,9 @@ fn unescape(text: &str, line: usize) -> Result<String, ConfigError> {
 fn unicode_escape(chars: &mut std::str::Chars<'_>, line: usize) -> Result<u16, ConfigError> {
     let digits: String = chars.take(4).collect();
     let valid = digits.len() == 4 && digits.bytes().all(|b| b.is_ascii_hexdigit());
+    let unit = if valid { u16::from_str_radix(&digits, 16).ok() } else { None };
     // The error does not repeat the characters, which may be a part of a password.
-    u16::from_str_radix(&digits, 16).ok().filter(|_| valid).ok_or_else(|| ConfigError::Syntax {
+    unit.ok_or_else(|| ConfigError::Syntax {
         line,
         problem: "expected four hexadecimal digits after \\u".to_owned(),
     })

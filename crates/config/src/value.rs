@@ -210,8 +210,11 @@ fn double(text: &str) -> Option<f64> {
     let digits = digits.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(digits);
     let is_number = digits.starts_with(|c: char| c.is_ascii_digit() || c == '.')
         && digits.bytes().all(|b| b.is_ascii_digit() || b".eE+-".contains(&b));
+    if !is_number {
+        return None;
+    }
     // What is too large for a double is infinite, in Java too.
-    digits.parse::<f64>().ok().filter(|_| is_number).map(|value| sign * value)
+    digits.parse::<f64>().ok().map(|value| sign * value)
 }
 
 fn throttled_replicas(items: &[String]) -> bool {

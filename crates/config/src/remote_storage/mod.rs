@@ -116,10 +116,10 @@ impl RemoteStorageConfig {
     /// # Errors
     /// A setting is invalid, contradicts another, or selects something that Ottla does not implement.
     pub fn from_broker(config: &BrokerConfig) -> Result<Option<Self>, ConfigError> {
-        let file = config.layer(Source::StaticBroker);
-        let Some(file) = file.filter(|_| config.has_tiered_storage() && config.is_broker()) else {
+        if !config.has_tiered_storage() || !config.is_broker() {
             return Ok(None);
-        };
+        }
+        let Some(file) = config.layer(Source::StaticBroker) else { return Ok(None) };
         let names = PluginNames::of(file);
         let read = || {
             check_supported(config)?;
@@ -260,10 +260,10 @@ pub(crate) fn check_supported(config: &BrokerConfig) -> Result<(), ConfigError> 
     // Even an unused URL is checked, because `DescribeConfigs` would show a credential in it.
     url::parse(config.get(keys::OTTLA_REMOTE_STORAGE_URL))?;
     stores::metadata_endpoint(config)?;
-    let file = config.layer(Source::StaticBroker);
-    let Some(file) = file.filter(|_| config.has_tiered_storage() && config.is_broker()) else {
+    if !config.has_tiered_storage() || !config.is_broker() {
         return Ok(());
-    };
+    }
+    let Some(file) = config.layer(Source::StaticBroker) else { return Ok(()) };
     let manager = config.get(keys::REMOTE_LOG_STORAGE_MANAGER_CLASS_NAME);
     if let Some(class) = manager.filter(|class| *class != STORAGE_MANAGER) {
         return Err(ConfigError::Unsafe(format!(
@@ -360,7 +360,8 @@ fn default_location(config: &BrokerConfig, plugin: &Plugin<'_>) -> Result<Locati
         && config.quorum_voters().len() <= 1
         && config.bootstrap_servers().len() <= 1
         && !config.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE);
-    let Some(first) = config.log_dirs().first().filter(|_| is_alone) else {
+    let local_dir = if is_alone { config.log_dirs().first() } else { None };
+    let Some(first) = local_dir else {
         return Err(missing(
             "tiered storage in a cluster of several nodes needs a store that all brokers share; \
              set it to s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or the path \

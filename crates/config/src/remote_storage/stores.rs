@@ -165,8 +165,9 @@ fn azure(plugin: &Plugin<'_>) -> Result<AzureConfig, ConfigError> {
         return Err(plugin.invalid(ACCOUNT, "expected the name of a storage account"));
     }
     let account_key = plugin.secret(AZURE_KEY)?;
+    let sas_token = plugin.secret(AZURE_SAS)?;
     // As in the plug-in, the key takes precedence.
-    let sas_token = plugin.secret(AZURE_SAS)?.filter(|_| account_key.is_none());
+    let sas_token = if account_key.is_some() { None } else { sas_token };
     Ok(AzureConfig {
         account: account.map(str::to_owned),
         endpoint: plugin.endpoint(ENDPOINT)?,
