@@ -180,10 +180,11 @@ async fn handle_connection(
         }
         () = slot.closed() => {}
     }
-    match queue.filter(|_| owes_response.load(Ordering::Relaxed)) {
-        Some(Queue { busy, .. }) => timeout(ACCEPT_PAUSE, reject(stream, busy)).await?,
-        None => Ok(()),
+    let Some(Queue { busy, .. }) = queue else { return Ok(()) };
+    if !owes_response.load(Ordering::Relaxed) {
+        return Ok(());
     }
+    timeout(ACCEPT_PAUSE, reject(stream, busy)).await?
 }
 
 async fn reject(mut stream: Box<dyn Stream>, body: &str) -> io::Result<()> {

@@ -235,7 +235,7 @@ impl PeerConnection {
         queued_at: Instant,
         timer: &mut ConnectionTimer,
     ) -> Result<Bytes, CallError> {
-        let progress = self.last_response.filter(|_| !self.line.expires_in_queue());
+        let progress = if self.line.expires_in_queue() { None } else { self.last_response };
         let (mut response, now) = (None, Instant::now());
         if now - progress.map_or(queued_at, |at| at.max(queued_at)) < timeout {
             let deadline = now + timeout.min(TIMEOUT_MAX);

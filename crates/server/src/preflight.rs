@@ -194,7 +194,9 @@ fn check_own_credentials(config: &BrokerConfig, keys: &TlsKeys) -> Result<(), St
         }
         tracing::warn!("this node cannot connect to other controllers: {}", config.redact(&error));
     }
-    if let Some(error) = problem(TrafficClass::Replicas).filter(|_| config.is_broker()) {
+    if let Some(error) = problem(TrafficClass::Replicas)
+        && config.is_broker()
+    {
         tracing::warn!("this node cannot connect to other brokers: {}", config.redact(&error));
     }
     Ok(())

@@ -21,7 +21,10 @@ const BACKLOG: i32 = 4096;
 
 /// Binds `ottla.schema.registry.listener`, if this node serves the registry.
 pub(crate) fn bind(config: &BrokerConfig) -> Result<Option<TcpListener>, StartError> {
-    let Some(address) = address(config).filter(|_| config.is_broker()) else { return Ok(None) };
+    if !config.is_broker() {
+        return Ok(None);
+    }
+    let Some(address) = address(config) else { return Ok(None) };
     let socket = TcpListener::bind(address).and_then(|socket| {
         socket2::SockRef::from(&socket).listen(BACKLOG)?;
         socket.set_nonblocking(true).map(|()| socket)

@@ -5,7 +5,7 @@ mod topic_spec;
 
 use std::path::{Component, Path, PathBuf};
 
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, Warning};
 use ottla_storage::dirs::{META_PROPERTIES, list_logs};
 
 pub use self::initial_topics::InitialTopics;
@@ -75,13 +75,17 @@ pub fn with_test_defaults(overrides: &[(String, String)]) -> Vec<(String, String
 /// # Errors
 /// One of those mistakes.
 pub fn check_for_tests(loaded: &Loaded) -> Result<(), StartError> {
-    let is_unknown = |warning: &str| UNKNOWN_KEY.iter().any(|part| warning.contains(part));
-    let unknown = loaded.warnings.iter().filter(|warning| is_unknown(&warning.0));
+    let unknown = loaded.warnings.iter().filter(|warning| is_about_unknown_key(warning));
     let unknown: Vec<_> = unknown.map(|warning| warning.0.replace("; ignored", "")).collect();
     if !unknown.is_empty() {
         return Err(StartError::Format(format!("configuration: {}", unknown.join("; "))));
     }
     all_dirs(&loaded.config).iter().try_for_each(|dir| reject_foreign_data(dir))
+}
+
+/// Whether a warning reports an unknown key. The released [`Warning`] type holds only text.
+fn is_about_unknown_key(warning: &Warning) -> bool {
+    UNKNOWN_KEY.iter().any(|part| warning.0.contains(part))
 }
 
 fn reject_foreign_data(dir: &Path) -> Result<(), StartError> {

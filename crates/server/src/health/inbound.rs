@@ -34,7 +34,9 @@ impl Greeter {
         }
         let reached = brokers::query(broker, due);
         for ((id, _), since) in &mut self.pending {
-            since.take_if(|_| reached.contains_key(id));
+            if reached.contains_key(id) {
+                *since = None;
+            }
         }
     }
 

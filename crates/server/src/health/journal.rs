@@ -58,14 +58,18 @@ fn key(finding: &Finding) -> (String, String) {
 
 /// The subject of a finding. It stays the same while the finding's counts change.
 pub(crate) fn subject(finding: &Finding) -> String {
-    match (&finding.issue, &finding.nodes[..], finding.partitions.first()) {
-        (Some(issue), ..) => issue.subject.clone(),
-        (_, _, Some(first)) if finding.cause == cause::INTERNAL_TOPIC_REPLICAS.name => {
-            first.topic.clone()
-        }
-        (_, [node], None) if finding.cause != cause::NO_ACTIVE_CONTROLLER.name => {
-            format!("node {node}")
-        }
-        _ => "cluster".to_owned(),
+    if let Some(issue) = &finding.issue {
+        return issue.subject.clone();
     }
+    if finding.cause == cause::INTERNAL_TOPIC_REPLICAS.name
+        && let Some(first) = finding.partitions.first()
+    {
+        return first.topic.clone();
+    }
+    let is_about_nodes =
+        finding.partitions.is_empty() && finding.cause != cause::NO_ACTIVE_CONTROLLER.name;
+    if is_about_nodes && let [node] = &finding.nodes[..] {
+        return format!("node {node}");
+    }
+    "cluster".to_owned()
 }

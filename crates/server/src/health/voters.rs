@@ -87,15 +87,15 @@ impl Poller {
         }
         let claims = responses.values().filter_map(remote_claim).chain(local_claim(&local));
         let denied = ErrorCode::ClusterAuthorizationFailed.code();
+        let do_all_deny = !responses.is_empty()
+            && responses.values().all(|response| response.error_code == denied);
         poll.quorum = match claims.max_by_key(|claim| claim.epoch) {
             Some(claim) => {
                 poll.stale =
                     self.staleness(local.high_watermark.0, claim.high_watermark, Instant::now());
                 claim.quorum
             }
-            None if !responses.is_empty()
-                && responses.values().all(|one| one.error_code == denied) =>
-            {
+            None if do_all_deny => {
                 poll.is_denied = true;
                 let why = "the controllers deny DescribeQuorum to this node; allow its principal \
                            Describe on the cluster";
@@ -112,8 +112,10 @@ impl Poller {
 
     /// Compares this node's high watermark with the leader's.
     fn staleness(&mut self, own: i64, leader: i64, now: Instant) -> Option<String> {
-        let unreached = self.behind.filter(|(target, _)| own < *target);
-        self.behind = unreached.or((own < leader).then_some((leader, now)));
+        let has_reached_target = self.behind.is_none_or(|(target, _)| own >= target);
+        if has_reached_target {
+            self.behind = (own < leader).then_some((leader, now));
+        }
         let (_, since) = self.behind?;
         (now.duration_since(since) >= BEHIND_MAX)
             .then(|| "this node does not keep up with the metadata log".to_owned())

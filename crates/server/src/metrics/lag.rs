@@ -31,7 +31,7 @@ impl Sums {
 
     /// The sum of the lags, if all are known.
     fn complete_lag(&self) -> Option<i64> {
-        self.lag.filter(|_| self.unknown_lags == 0)
+        if self.unknown_lags == 0 { self.lag } else { None }
     }
 
     fn add(&mut self, positions: &[PartitionLag], now: Timestamp) {
@@ -103,7 +103,7 @@ impl Rows {
         page.rows(declared::GROUP_LAG_UNKNOWN, topics, |sums| Some(sums.unknown_lags));
         page.rows(declared::GROUP_LAG_SUM, topics, Sums::complete_lag);
         page.rows(declared::GROUP_OFFSET_SUM, topics, |sums| {
-            sums.offset.filter(|_| sums.unknown_offsets == 0)
+            if sums.unknown_offsets == 0 { sums.offset } else { None }
         });
         let unknown: usize = topics.iter().map(|(_, sums)| sums.unknown_times).sum();
         page.single(declared::GROUP_TIME_LAG_UNKNOWN, unknown);

@@ -49,11 +49,15 @@ pub(super) fn render(page: &mut Page, broker: &Broker) {
     let is_reporter = reports_for_cluster(broker, &image);
     brokers(page, broker, &image, is_reporter);
     let mut family = page.family(declared::TOPIC_PARTITIONS);
-    let mut topics = image.topics().filter(|_| is_reporter);
-    let shown = topics.by_ref().take(SERIES_MAX).map(|t| (&*t.name, t.partition_count()));
-    family.samples(shown);
-    if let Some(other) = topics.map(TopicImage::partition_count).reduce(|sum, count| sum + count) {
-        family.unlabeled(other);
+    if is_reporter {
+        let mut topics = image.topics();
+        let shown = topics.by_ref().take(SERIES_MAX).map(|t| (&*t.name, t.partition_count()));
+        family.samples(shown);
+        if let Some(other) =
+            topics.map(TopicImage::partition_count).reduce(|sum, count| sum + count)
+        {
+            family.unlabeled(other);
+        }
     }
     let mut rows = Vec::new();
     for topic in image.topics() {

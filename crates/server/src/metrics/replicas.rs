@@ -67,7 +67,7 @@ fn count(broker: &Broker, image: &Image) -> Counts {
             counts.offline += usize::from(local.is_none());
             let leads = partition.leader == me;
             counts.leaderless += usize::from(!is_alive || (leads && local.is_none()));
-            if let Some(local) = local.filter(|_| leads) {
+            if leads && let Some(local) = local {
                 counts.add_led(partition, local.topic_settings().min_insync_replicas);
             }
         }

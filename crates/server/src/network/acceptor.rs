@@ -271,7 +271,10 @@ impl Wake for NetWake {
 impl FileSource for SliceSource {
     /// Returns `None` once the log was truncated below the slice; `read_at` then fails.
     fn fd(&self) -> Option<BorrowedFd<'_>> {
-        let fd = self.0.file.raw_fd().filter(|_| self.0.is_intact())?;
+        let fd = self.0.file.raw_fd()?;
+        if !self.0.is_intact() {
+            return None;
+        }
         // SAFETY: `raw_fd` is the descriptor of the open file that `self.0.file` holds, which is
         // not closed before the `Arc` is dropped; the borrow ends with `self`.
         Some(unsafe { BorrowedFd::borrow_raw(fd) })

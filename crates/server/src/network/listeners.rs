@@ -112,7 +112,8 @@ pub(crate) fn assemble(
         let mapping_rules = tls::mapping_rules(config, &name)?;
         let settings = Settings { tls: keys.listener(&name), ..settings(config, &name) };
         let port = socket.local_addr().port();
-        let advertised = advertised_for(&name).filter(|_| matches!(kind, ListenerKind::Broker));
+        let advertised =
+            if matches!(kind, ListenerKind::Broker) { advertised_for(&name) } else { None };
         let advertised = advertised.map(|entry| Endpoint {
             host: entry.server.host.clone(),
             port: if entry.server.port == 0 { port } else { entry.server.port },
@@ -138,7 +139,9 @@ pub(crate) fn advertised(
     let mut configured = configured.to_vec();
     for listener in &mut configured {
         let bound = bound.iter().find(|bound| bound.listener.name == listener.name);
-        if let Some(bound) = bound.filter(|_| listener.server.port == 0) {
+        if listener.server.port == 0
+            && let Some(bound) = bound
+        {
             listener.server.port = bound.listener.port;
         }
         if listener.server.host.is_empty() {

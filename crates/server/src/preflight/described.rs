@@ -61,10 +61,12 @@ impl Layers {
         }
         self.hidden.push(name.clone());
         let is_static = *source == Source::StaticBroker;
+        // The SASL check supplies login modules of its own, and providers need not run.
+        let is_login_module = is_static && name.ends_with("sasl.jaas.config");
+        if is_login_module || name.starts_with("config.providers") {
+            return;
+        }
         let stand_in = match find_broker(name) {
-            // The SASL check supplies login modules of its own, and providers need not run.
-            _ if is_static && name.ends_with("sasl.jaas.config") => return,
-            _ if name.starts_with("config.providers") => return,
             Some(row) if row.sensitive() => HIDDEN,
             Some(_) => {
                 self.is_incomplete |= is_static;

@@ -128,7 +128,8 @@ fn creatable(broker: &Broker, spec: &TopicSpec) -> CreatableTopic {
 /// The brokers that the topics need. The only voter expects no others, so that too many replicas fail at once.
 fn brokers_for(broker: &Broker, topics: &[CreatableTopic]) -> usize {
     let factors = topics.iter().filter_map(|topic| usize::try_from(topic.replication_factor).ok());
-    factors.max().filter(|_| !broker.quorum.is_alone()).unwrap_or(1)
+    let Some(largest) = factors.max() else { return 1 };
+    if broker.quorum.is_alone() { 1 } else { largest }
 }
 
 fn check(result: Result<ControllerResponse, ErrorCode>) -> Result<(), String> {

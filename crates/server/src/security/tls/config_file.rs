@@ -23,7 +23,7 @@ impl ConfigFile {
     /// Starts with the configuration that the node has loaded from `path`.
     pub(super) fn new(config: &BrokerConfig, path: Option<&Path>) -> Self {
         let text = path.and_then(read);
-        let path = path.filter(|_| text.is_some()).map(Path::to_path_buf);
+        let path = if text.is_some() { path.map(Path::to_path_buf) } else { None };
         let text = text.unwrap_or_default();
         let written = properties::parse(&text).unwrap_or_default();
         let written: Settings = written.into_iter().map(|it| (it.key, it.value)).collect();

@@ -88,7 +88,10 @@ impl<'a> Usage<'a> {
             return None;
         }
         let voter = config.quorum_voters().into_iter().find(|voter| voter.id == config.node_id());
-        if let Some(voter) = voter.filter(|_| is_for_controllers && self.connects) {
+        if is_for_controllers
+            && self.connects
+            && let Some(voter) = voter
+        {
             return Some(voter.server.host);
         }
         let mut all =
