@@ -177,7 +177,10 @@ impl Cluster {
 
     /// Fails with the retriable `LEADER_NOT_AVAILABLE` unless the leader of `partitions` is a known broker.
     pub(crate) fn check_leader(&self, leader: i32, partitions: &[TopicPartition]) -> Outcome {
-        match partitions.first().filter(|_| !self.nodes.contains_key(&leader)) {
+        if self.nodes.contains_key(&leader) {
+            return Ok(());
+        }
+        match partitions.first() {
             Some(partition) => Err(Failure::Refused(ApiError {
                 what: format!("partition {partition} has no leader"),
                 code: ErrorCode::LeaderNotAvailable.code(),
@@ -233,7 +236,7 @@ impl Cluster {
         max: i16,
     ) -> Outcome<R::Response> {
         let is_kraft = self.connections.values().any(Connection::supports::<DescribeQuorumRequest>);
-        let named = self.nodes.get(&self.controller).filter(|_| !is_kraft);
+        let named = if is_kraft { None } else { self.nodes.get(&self.controller) };
         let address = named.unwrap_or(&self.bootstrap).clone();
         match self.connection(&address).await.map(drop) {
             // The metadata names a dead broker until the controller fences it.

@@ -258,7 +258,8 @@ impl Fetcher {
         sink: &mut impl Sink,
     ) -> Outcome<Next> {
         let is_out_of_range = part.error_code == ErrorCode::OffsetOutOfRange.code();
-        let Some(reset) = self.settings.reset.filter(|_| is_out_of_range) else {
+        let reset = if is_out_of_range { self.settings.reset } else { None };
+        let Some(reset) = reset else {
             check(format_args!("failed to fetch from {partition}"), part.error_code, None)?;
             return self.deliver_records(partition, &part, sink);
         };

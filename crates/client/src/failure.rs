@@ -76,10 +76,14 @@ impl ApiError {
 
     /// The broker's error message or, without one, the name of the error code.
     pub fn message_with_fallback(&self) -> String {
-        match (&self.message, Errors::from_code(self.code)) {
-            (Some(message), _) if !message.is_empty() => message.clone(),
-            (_, Some(code)) => code.name().to_owned(),
-            (_, None) => format!("error {}", self.code),
+        if let Some(message) = &self.message
+            && !message.is_empty()
+        {
+            return message.clone();
+        }
+        match Errors::from_code(self.code) {
+            Some(code) => code.name().to_owned(),
+            None => format!("error {}", self.code),
         }
     }
 

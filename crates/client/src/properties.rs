@@ -108,8 +108,11 @@ fn pairs(bytes: &[u8]) -> Result<Vec<(String, String)>, ConfigError> {
     let text = properties::decode(bytes)?.text;
     let lines: Vec<_> = text.lines().collect();
     let literal = |property: &Property| {
-        let line = lines.get(property.line.saturating_sub(1));
-        let value = line.filter(|_| property.key == OF_LIBRDKAFKA)?.split_once('=')?.1;
+        if property.key != OF_LIBRDKAFKA {
+            return None;
+        }
+        let line = lines.get(property.line.saturating_sub(1))?;
+        let (_, value) = line.split_once('=')?;
         Some(value.trim().to_owned())
     };
     let pair = |property: Property| {

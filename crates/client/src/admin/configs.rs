@@ -75,7 +75,7 @@ impl ConfigResource {
     /// concerned knows its own configuration and loggers.
     fn node(&self) -> Option<i32> {
         let is_per_node = matches!(self.kind, ConfigType::Broker | ConfigType::BrokerLogger);
-        self.name.parse().ok().filter(|_| is_per_node)
+        if is_per_node { self.name.parse().ok() } else { None }
     }
 }
 
@@ -304,7 +304,8 @@ impl Cluster {
         // When connected to controllers, send configuration changes to the active controller. Logger changes
         // go to the named node, because each node has its own loggers.
         let is_direct = resource.kind == ConfigType::BrokerLogger || !self.target.are_controllers;
-        let response = match resource.node().filter(|_| is_direct) {
+        let node = if is_direct { resource.node() } else { None };
+        let response = match node {
             Some(id) => self.call_broker(id, &request, i16::MAX).await?,
             None => self.call_controller(&request, i16::MAX).await?,
         };

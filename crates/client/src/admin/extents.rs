@@ -98,7 +98,7 @@ async fn add_offsets(
                 let extent = found.entry(partition).or_default();
                 let slot =
                     if spec == OffsetSpec::Earliest { &mut extent.start } else { &mut extent.end };
-                *slot = offset.filter(|_| code == 0);
+                *slot = if code == 0 { offset } else { None };
             }
         }
         if !should_retry {
@@ -122,7 +122,9 @@ async fn add_sizes(
     };
     let response = leader.call(&request, i16::MAX).await?;
     for (partition, log) in response.results.iter().flat_map(logs_in) {
-        if let Some(extent) = found.get_mut(&partition).filter(|_| !log.is_future_key) {
+        if !log.is_future_key
+            && let Some(extent) = found.get_mut(&partition)
+        {
             extent.bytes = Some(log.partition_size);
         }
     }

@@ -124,7 +124,9 @@ impl Cluster {
                         return;
                     }
                     let known = positions.get_mut(&TopicPartition::new(*name, part.partition));
-                    if let Some(known) = known.filter(|_| part.error_code == 0) {
+                    if part.error_code == 0
+                        && let Some(known) = known
+                    {
                         let start = known.start.max(part.start_offset);
                         *known = StoredProgress::new(start, &part.state_batches);
                     }

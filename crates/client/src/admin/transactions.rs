@@ -64,7 +64,9 @@ impl Cluster {
         };
         let mut all = Vec::new();
         for (id, response) in self.call_all(&request, "transactions", |it| it.error_code).await? {
-            if let (Some(state), false) = (&state, response.unknown_state_filters.is_empty()) {
+            if let Some(state) = &state
+                && !response.unknown_state_filters.is_empty()
+            {
                 return Err(Failure::Usage(format!(
                     "unknown transaction state {state}: expected Empty, Ongoing, PrepareCommit, \
                      PrepareAbort, CompleteCommit or CompleteAbort"

@@ -132,9 +132,11 @@ fn principal(text: &str) -> Validated {
 }
 
 fn host(text: &str) -> Validated {
+    if text == "*" {
+        return Ok(());
+    }
     let address = text.split_once('/').map_or(text, |(address, _)| address);
     match address.parse::<IpAddr>() {
-        _ if text == "*" => Ok(()),
         Ok(ip) if ip != ip.to_canonical() => {
             Err(format!("the host {text:?} is IPv4-mapped; use {}", ip.to_canonical()))
         }
@@ -151,11 +153,13 @@ fn host(text: &str) -> Validated {
 
 fn resource(kind: ResourceType, text: &str, is_prefix: bool) -> Validated {
     name("resource name", text)?;
+    if is_prefix && text.ends_with('*') {
+        return Err(format!("the * in the prefix {text:?} is not a wildcard; remove it"));
+    }
+    if text == EVERY_NAME {
+        return Ok(());
+    }
     match kind {
-        _ if is_prefix && text.ends_with('*') => {
-            Err(format!("the * in the prefix {text:?} is not a wildcard; remove it"))
-        }
-        _ if text == EVERY_NAME => Ok(()),
         ResourceType::Topic if text.contains('*') => {
             Err(format!("the * in the topic name {text:?} is not a wildcard; use a prefix"))
         }

@@ -239,7 +239,8 @@ impl Grant {
         let body: Value =
             serde_json::from_slice(&body.map_err(http::describe)?).unwrap_or_default();
         let text = |name: &str| body.get(name).and_then(Value::as_str);
-        let Some(token) = text("access_token").filter(|_| status.is_success()) else {
+        let issued = if status.is_success() { text("access_token") } else { None };
+        let Some(token) = issued else {
             let why =
                 text("error_description").or_else(|| text("error")).unwrap_or("no reason given");
             let why: String = why.chars().filter(|c| !c.is_control()).take(300).collect();

@@ -101,16 +101,22 @@ impl<'a> Parser<'a> {
     fn operand(&mut self, operator: Operator) -> Result<Operand, String> {
         let start = self.skip_spaces();
         let text = self.text("text or a number", |_| false)?;
-        if let Some(time) = parse_time(text.as_bytes()).filter(|_| operator != Operator::Contains) {
+        if operator != Operator::Contains
+            && let Some(time) = parse_time(text.as_bytes())
+        {
             return Ok(Operand::Time(time, text));
         }
+        if start.0.starts_with(QUOTES) {
+            return Ok(Operand::Text(text));
+        }
+        // As text, `key=a&&value=b` would silently match nothing.
+        if text.contains("&&") || text.contains("||") {
+            return Err(start.expected("quoted text") + "; only `and` joins conditions");
+        }
+        if operator == Operator::Contains {
+            return Ok(Operand::Text(text));
+        }
         match text.as_str() {
-            _ if start.0.starts_with(QUOTES) => Ok(Operand::Text(text)),
-            // As text, `key=a&&value=b` would silently match nothing.
-            _ if text.contains("&&") || text.contains("||") => {
-                Err(start.expected("quoted text") + "; only `and` joins conditions")
-            }
-            _ if operator == Operator::Contains => Ok(Operand::Text(text)),
             "null" if operator == EQUALS => Ok(Operand::Null),
             "null" => Err(start.expected("text or a number")),
             _ => Ok(Number::parse(text.as_bytes()).map_or(Operand::Text(text), Operand::Number)),

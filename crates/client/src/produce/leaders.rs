@@ -76,8 +76,8 @@ impl Leaders {
         let partitions: Vec<_> = batches.keys().cloned().collect();
         let connecting =
             cluster.connect_leader(leader, &partitions, self.connections.remove(&leader));
-        let (limit, deadline) =
-            (cluster.attempt_timeout().filter(|_| is_idempotent), cluster.deadline());
+        let limit = if is_idempotent { cluster.attempt_timeout() } else { None };
+        let deadline = cluster.deadline();
         self.requests.insert(leader, async move {
             let (connection, results, stage) = match connecting.await {
                 Ok(mut connection) => {

@@ -162,7 +162,9 @@ impl Producer {
                         .push((partition.clone(), base..base.saturating_add_unsigned(count)));
                 }
                 // Without responses, only the metadata shows that the leader has changed.
-                queue.leader.take_if(|_| self.config.acks == 0);
+                if self.config.acks == 0 {
+                    queue.leader = None;
+                }
                 return Ok(());
             }
             Err(failure) => failure,
