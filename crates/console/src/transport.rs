@@ -77,16 +77,17 @@ impl fmt::Debug for Dialer {
 
 impl Connector for Dialer {
     fn dial(&self, address: &Address) -> Box<dyn Transport> {
-        match self.node(address) {
-            Some(node) if node != self.broker.node_id() => {
-                Box::new(PeerConnection { dialer: self.clone(), node })
-            }
-            // A broker listener forwards to the active controller, unless this node is the only voter.
-            _ if *address == controller_address() && self.broker.quorum.is_alone() => {
-                Box::new(self.local(ListenerKind::Controller))
-            }
-            _ => Box::new(self.local(ListenerKind::Broker)),
+        if let Some(node) = self.node(address)
+            && node != self.broker.node_id()
+        {
+            return Box::new(PeerConnection { dialer: self.clone(), node });
         }
+        // A broker listener forwards to the active controller, unless this node is the only voter.
+        let needs_controller_listener =
+            *address == controller_address() && self.broker.quorum.is_alone();
+        let kind =
+            if needs_controller_listener { ListenerKind::Controller } else { ListenerKind::Broker };
+        Box::new(self.local(kind))
     }
 }
 

@@ -145,7 +145,10 @@ impl<'a> Measurement<'a> {
             Self { broker, image, groups, uncommitted: BTreeMap::new(), is_remote: false };
         for (group, topic, index, offset) in committed {
             // A negative offset means that the group has none.
-            let Some(topic) = this.image.topic(&topic).filter(|_| offset >= 0) else { continue };
+            if offset < 0 {
+                continue;
+            }
+            let Some(topic) = this.image.topic(&topic) else { continue };
             let id = (topic.id, PartitionIndex(index));
             this.add(&group, PartitionLag { id, offset: Some(offset), ..PartitionLag::default() });
         }
@@ -199,8 +202,8 @@ impl<'a> Measurement<'a> {
                 // The group has not started on this partition, like a consumer without a committed offset.
                 Some(state) if state.start_offset < 0 => continue,
                 Some(state) => {
-                    (position.offset, position.completed) =
-                        (Some(state.start_offset), state.complete_count);
+                    position.offset = Some(state.start_offset);
+                    position.completed = state.complete_count;
                 }
                 None => {}
             }
@@ -230,7 +233,8 @@ impl<'a> Measurement<'a> {
                 continue;
             };
             position.lag = Some(lag(log.log_start..log.high_watermark, offset, position.completed));
-            position.oldest = log.timestamps.get(&offset).copied().filter(|_| is_behind(position));
+            position.oldest =
+                if is_behind(position) { log.timestamps.get(&offset).copied() } else { None };
         }
         for position in positions(&mut self.uncommitted) {
             position.lag = found

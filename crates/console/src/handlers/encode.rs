@@ -31,7 +31,10 @@ impl Field<'_> {
     pub(super) fn encode(self, ctx: Context<'_>, topic: &str) -> Handled<Encoded> {
         let plain =
             || Encoded { bytes: self.text.map(Vec::from), schema: None, unchecked: Vec::new() };
-        let Some(text) = self.text.filter(|_| self.schema != Some("")) else { return Ok(plain()) };
+        if self.schema == Some("") {
+            return Ok(plain());
+        }
+        let Some(text) = self.text else { return Ok(plain()) };
         let (name, default) = (self.name, format!("{topic}-{}", self.name));
         let selector = self.schema.unwrap_or(&default);
         let failed = |error: ApiError| {

@@ -27,11 +27,15 @@ pub(super) fn rows(
         let id = registration.id;
         let result = samples.latest.get(&id.0);
         let report = result.and_then(|result| result.as_ref().ok());
-        let state = match cluster.broker(id.0) {
-            _ if report.is_some_and(|report| !report.ready) => "starting",
-            Some(Broker::Up) => "up",
-            Some(Broker::Unresponsive(_)) => "silent",
-            Some(Broker::Down) | None => "down",
+        let is_starting = report.is_some_and(|report| !report.ready);
+        let state = if is_starting {
+            "starting"
+        } else {
+            match cluster.broker(id.0) {
+                Some(Broker::Up) => "up",
+                Some(Broker::Unresponsive(_)) => "silent",
+                Some(Broker::Down) | None => "down",
+            }
         };
         let has_reported =
             cluster.nodes.get(&id.0).is_some_and(|node| node.report.known().is_some());

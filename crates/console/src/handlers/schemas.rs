@@ -121,10 +121,12 @@ impl<'a> UserSource<'a> {
 
     /// The response for a lookup that has failed with this source.
     pub(super) fn failure(&self, error: LookupError) -> ApiError {
-        let status = match error {
-            _ if self.is_denied.load(Ordering::Relaxed) => StatusCode::FORBIDDEN,
-            LookupError::Unknown(_) => StatusCode::NOT_FOUND,
-            _ => StatusCode::BAD_GATEWAY,
+        let status = if self.is_denied.load(Ordering::Relaxed) {
+            StatusCode::FORBIDDEN
+        } else if matches!(error, LookupError::Unknown(_)) {
+            StatusCode::NOT_FOUND
+        } else {
+            StatusCode::BAD_GATEWAY
         };
         ApiError::new(status, error.into_message())
     }

@@ -36,7 +36,7 @@ pub(super) async fn handle(console: &Console, request: &Request) -> Handled<Resp
             may_view,
             may_change: caller.is_some_and(|caller| caller.is_logged_in),
             has_users: authenticator.has_users(),
-            registry: registry.filter(|_| may_view),
+            registry: if may_view { registry } else { None },
             login_hint: authenticator.login_hint(),
         })),
         "POST" => {

@@ -33,8 +33,10 @@ fn may_describe_configs(ctx: Context<'_>, topic: &str) -> bool {
 /// Describes a mirror topic; `None` for any other, or if the caller may not see its configuration.
 pub(super) fn mirror(ctx: Context<'_>, image: &Image, topic: &str) -> Option<Mirror> {
     let resource = ConfigResource::topic(topic);
-    let state =
-        image.config_value(&resource, STATE_KEY).filter(|_| may_describe_configs(ctx, topic))?;
+    let state = image.config_value(&resource, STATE_KEY)?;
+    if !may_describe_configs(ctx, topic) {
+        return None;
+    }
     let source = image.config_value(&resource, SOURCE_KEY).unwrap_or_default();
     let cluster_id = source.rsplit_once('/').map_or(source, |(cluster_id, _)| cluster_id);
     Some(Mirror { state: state.to_owned(), source_cluster_id: cluster_id.to_owned() })

@@ -52,14 +52,14 @@ impl Sum {
 
     fn point(&self, time: i64) -> HistoryPoint {
         let is_complete = self.expected > 0 && self.counted >= self.expected;
-        let rates = self.rates.filter(|_| is_complete);
+        let rates = if is_complete { self.rates } else { None };
         HistoryPoint {
             time,
             records_in: rates.map(|rates| rates.records_in),
             bytes_in: rates.map(|rates| rates.bytes_in),
             bytes_out: rates.map(|rates| rates.bytes_out),
-            lag: self.lag.filter(|_| !self.is_loading),
-            at_least: self.rates.filter(|_| !is_complete),
+            lag: if self.is_loading { None } else { self.lag },
+            at_least: if is_complete { None } else { self.rates },
         }
     }
 }

@@ -95,8 +95,11 @@ pub(super) async fn get(ctx: Context<'_>, scope: Scope<'_>) -> Handled<Config> {
     ctx.check(Operation::DescribeConfigs, scope.acl_resource())?;
     let image = ctx.console.cluster.broker.image();
     check_registered(&image, scope)?;
-    let brokers = image.brokers().map(|broker| broker.id.0);
-    let brokers = brokers.filter(|_| scope.kind() == Kind::Broker).collect();
+    let brokers = if scope.kind() == Kind::Broker {
+        image.brokers().map(|broker| broker.id.0).collect()
+    } else {
+        Vec::new()
+    };
     if matches!(scope, Scope::Broker(id) if !image.is_alive(BrokerId(id))) {
         return Ok(Config { settings: stored_settings(&image, scope), brokers, is_down: true });
     }
@@ -232,7 +235,7 @@ fn described_setting(scope: Scope<'_>, entry: ConfigEntry) -> ConfigSetting {
     let is_protected = matches!(scope, Scope::Topic(name) if topics::is_protected(name));
     let is_override = source == scope.source() && !is_protected;
     ConfigSetting {
-        value: entry.value.filter(|_| !entry.sensitive),
+        value: if entry.sensitive { None } else { entry.value },
         source,
         is_override,
         read_only: (entry.read_only && !is_override) || is_protected,
@@ -245,7 +248,10 @@ fn described_setting(scope: Scope<'_>, entry: ConfigEntry) -> ConfigSetting {
 /// Whether a topic's value comes from a broker setting in another unit, such as `log.retention.hours`.
 /// DescribeConfigs reports such a value as a default.
 fn is_inherited(scope: Scope<'_>, entry: &ConfigEntry) -> bool {
-    let row = Kind::Topic.find(&entry.name).filter(|_| scope.kind() == Kind::Topic);
+    if scope.kind() != Kind::Topic {
+        return false;
+    }
+    let row = Kind::Topic.find(&entry.name);
     row.is_some_and(|row| row.synonyms.len() > 1 && row.default.text() != entry.value.as_deref())
 }
 

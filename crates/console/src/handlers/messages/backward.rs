@@ -340,7 +340,12 @@ impl Lane {
         if progress.position < end {
             // Shrink after an error, too: the records after a corrupt batch are readable.
             self.window = if progress.error.is_some() { (end - start) / 2 } else { 1 };
-            return progress.error.filter(|_| self.window == 0).map_or(Ok(()), Err);
+            if self.window == 0
+                && let Some(error) = progress.error
+            {
+                return Err(error);
+            }
+            return Ok(());
         }
         if window.records < WINDOW_RECORDS
             && window.matches.len() < scan.limits.rows

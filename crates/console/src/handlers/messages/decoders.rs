@@ -104,7 +104,8 @@ impl Decoder {
 
 impl<'a> FieldDecoder<'a> {
     pub(super) fn new(decoder: Decoder, registry: Option<&'a Registry>, clock: Clock<'a>) -> Self {
-        let registry = registry.filter(|_| matches!(decoder, Decoder::Auto | Decoder::Registry));
+        let uses_registry = matches!(decoder, Decoder::Auto | Decoder::Registry);
+        let registry = if uses_registry { registry } else { None };
         let reader = |registry| Reader::new(registry, clock, decoder == Decoder::Auto);
         Self { decoder, schemas: registry.map(reader) }
     }

@@ -56,7 +56,11 @@ fn unescape(text: &str) -> Option<(char, &str)> {
 }
 
 fn code_unit(text: &str) -> Option<(u16, &str)> {
-    let (digits, rest) = text.split_at_checked(4).filter(|_| !text.starts_with('+'))?;
+    // `from_str_radix` would accept a sign.
+    if text.starts_with('+') {
+        return None;
+    }
+    let (digits, rest) = text.split_at_checked(4)?;
     Some((u16::from_str_radix(digits, 16).ok()?, rest))
 }
 

@@ -161,10 +161,16 @@ fn meets(
     let mut compared = [None, None];
     for ((part, field), data) in [Part::Key, Part::Value].into_iter().zip(fields).zip(&mut compared)
     {
-        let Some(field) = field.filter(|_| conditions.reads(part)) else { continue };
+        let Some(field) = field else { continue };
+        if !conditions.reads(part) {
+            continue;
+        }
+        let is_text = matches!(field.shown, Shown::Text(..));
+        if !is_text && (field.error.is_some() || conditions.reads_fields(part)) {
+            return None;
+        }
         *data = Some(match &field.shown {
             Shown::Text(_, text) => Cow::Borrowed(text.as_bytes()),
-            _ if field.error.is_some() || conditions.reads_fields(part) => return None,
             Shown::Binary => Cow::Borrowed(field.data),
             Shown::Hex | Shown::Base64 if field.data.len() > WHOLE_BYTES_MAX => return None,
             Shown::Hex | Shown::Base64 => Cow::Owned(field.text().into_owned().into_bytes()),

@@ -169,8 +169,10 @@ impl Topic {
         let named =
             |(partition, at): &(i32, _)| (TopicPartition::new(&*self.name, *partition), *at);
         let wanted: Vec<_> = wanted.iter().map(named).collect();
+        if wanted.is_empty() {
+            return BTreeMap::new();
+        }
         let result = match leader {
-            _ if wanted.is_empty() => return BTreeMap::new(),
             ..0 => Err(Failure::Unreachable("the partition is offline".to_owned())),
             _ => in_time(leader, self.kafka.list_offsets_partial(&wanted, self.isolation)).await,
         };
@@ -268,12 +270,14 @@ impl Source for Topic {
             Ok(response) => response,
             Err(failure) => {
                 self.kafka.disconnect_broker(leader);
-                let error = match throttle_ms {
-                    _ if is_downloading => format!(
+                let error = if is_downloading {
+                    format!(
                         "node {leader} has not read the records from remote storage yet; try again"
-                    ),
-                    0 => failure.to_string(),
-                    _ => format!("a quota on node {leader} throttles reads for {throttle_ms} ms"),
+                    )
+                } else if throttle_ms == 0 {
+                    failure.to_string()
+                } else {
+                    format!("a quota on node {leader} throttles reads for {throttle_ms} ms")
                 };
                 return Ok(wanted
                     .iter()
