@@ -118,11 +118,30 @@ impl NodeCause {
             Severity::Warning => false,
             Severity::Critical => true,
             Severity::CriticalOnceNeeded => count > 0,
-            Severity::CriticalOnceExpired => subject.ends_with(EXPIRED_SUFFIX),
+            Severity::CriticalOnceExpired => names_expired_certificate(subject),
         }
     }
 
     pub(super) const fn bit(self) -> u64 {
         1 << self as u8
+    }
+}
+
+/// Whether a subject marks an expired certificate. The released `Broker::report_certificate` has no other parameter
+/// for that, so its callers append [`EXPIRED_SUFFIX`].
+fn names_expired_certificate(subject: &str) -> bool {
+    subject.ends_with(EXPIRED_SUFFIX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::names_expired_certificate;
+
+    #[test]
+    fn only_the_released_suffix_marks_an_expired_certificate() {
+        assert!(names_expired_certificate("CLIENT (expired)"));
+        for subject in ["CLIENT", "CLIENT (expiry)", "CLIENT (rejected)", "next start", "others"] {
+            assert!(!names_expired_certificate(subject), "{subject}");
+        }
     }
 }
