@@ -158,9 +158,7 @@ impl AuditContext {
     /// Reports an offset commit from outside the group. An admin client is reported every time, and a
     /// consumer with manual assignment once per [`COMMIT_REPORT_MS`].
     pub(crate) fn report_offsets(&self, group: &str) {
-        let is_admin =
-            ["client \"adminclient", "client \"ottla"].iter().any(|of| self.suffix.contains(of));
-        if is_admin {
+        if is_admin_client(&self.client_id) {
             self.report((GROUP, group), format_args!("offsets of group {} altered", quoted(group)));
         } else {
             self.report_periodic_commit(group);
@@ -182,9 +180,20 @@ impl AuditContext {
     }
 }
 
+/// Whether a client id is the default of Kafka's admin client, or that of one of Ottla's tools.
+fn is_admin_client(client_id: &str) -> bool {
+    client_id.starts_with("adminclient") || client_id.starts_with("ottla")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_admin_client_is_recognized_by_the_start_of_its_id() {
+        let client_ids = ["adminclient-1", "ottla", "consumer-ottla-1", ""];
+        assert_eq!(client_ids.map(is_admin_client), [true, true, false, false]);
+    }
 
     #[test]
     fn repeated_commits_are_counted_and_reported_every_ten_minutes() {
