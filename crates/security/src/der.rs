@@ -30,6 +30,9 @@ pub(crate) fn value(tag: u8, content: &[u8]) -> Vec<u8> {
 /// `None` if the value is truncated or has another tag.
 pub(crate) fn read(tag: u8, input: &[u8]) -> Option<(&[u8], &[u8])> {
     let (&found, rest) = input.split_first()?;
+    if found != tag {
+        return None;
+    }
     let (&first, mut rest) = rest.split_first()?;
     let mut len = usize::from(first);
     if first >= 0x80 {
@@ -40,7 +43,7 @@ pub(crate) fn read(tag: u8, input: &[u8]) -> Option<(&[u8], &[u8])> {
         len = digits.iter().fold(0, |len, digit| len << 8 | usize::from(*digit));
         rest = after;
     }
-    rest.split_at_checked(len).filter(|_| found == tag)
+    rest.split_at_checked(len)
 }
 
 #[cfg(test)]

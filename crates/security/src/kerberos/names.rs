@@ -144,7 +144,10 @@ impl Rule {
 
     fn apply(&self, principal: &Principal, default_realm: &str) -> Option<String> {
         let Self::Map(map) = self else {
-            return principal.parts.first().filter(|_| principal.realm == default_realm).cloned();
+            if principal.realm != default_realm {
+                return None;
+            }
+            return principal.parts.first().cloned();
         };
         if map.parts != principal.parts.len() {
             return None;

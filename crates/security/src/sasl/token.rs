@@ -114,7 +114,8 @@ impl Keys {
         let id = text("kid");
         let is_named = |key: &&Key| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
         let claims = self.0.iter().filter(is_named).find_map(|key| match &key.verifier {
-            Verifier::Es512(key) => is_es512.then(|| es512::verify(key, token))?,
+            Verifier::Es512(key) if is_es512 => es512::verify(key, token),
+            Verifier::Es512(_) => None,
             Verifier::Library(key, algorithms) => {
                 let allowed_algorithm = algorithm.filter(|named| algorithms.contains(named))?;
                 let mut validation = Validation::new(allowed_algorithm);
@@ -163,7 +164,10 @@ impl Key {
         let allows = |algorithm: &str| text("alg").is_none_or(|only| only == algorithm);
         let id = text("kid").map(str::to_owned);
         if (text("kty"), text("crv")) == (Some("EC"), Some("P-521")) {
-            let key = es512::key(&value).filter(|_| allows(es512::NAME))?;
+            if !allows(es512::NAME) {
+                return None;
+            }
+            let key = es512::key(&value)?;
             return Some(Self { id, verifier: Verifier::Es512(Box::new(key)) });
         }
         let jwk: Jwk = serde_json::from_value(value.clone()).ok()?;

@@ -111,7 +111,10 @@ impl Credential {
     /// # Errors
     /// None of its names matches.
     pub fn check_host(&self, host: &str) -> Result<(), TlsError> {
-        let Some(leaf) = self.leaf().filter(|_| self.checks_names) else { return Ok(()) };
+        if !self.checks_names {
+            return Ok(());
+        }
+        let Some(leaf) = self.leaf() else { return Ok(()) };
         let Ok(name) = ServerName::try_from(host) else { return Ok(()) };
         let Err(Error::InvalidCertificate(NotValidForNameContext { presented, .. })) =
             host_name::check(&leaf, &name)

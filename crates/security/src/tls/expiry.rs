@@ -88,23 +88,25 @@ impl Credential {
         if trust.anchors().any(|anchor| anchor == own) {
             return Some(Vec::new());
         }
-        let holds = |trust: &Trust, time: i64| {
+        let is_valid_at = |trust: &Trust, time: i64| {
             let time = Duration::from_secs(time.max(0).unsigned_abs());
             check_chain(trust, chain, Scope::Issuers, UnixTime::since_unix_epoch(time)).is_ok()
         };
-        let ca = if holds(trust, NEVER) {
+        // The CA whose expiry ends the chain; `None` if the path needs no intermediate CA.
+        let ca = if is_valid_at(trust, NEVER) {
             None
         } else {
-            Some(latest_first(above).into_iter().find(|ca| holds(trust, end(ca)))?)
+            Some(latest_first(above).into_iter().find(|ca| is_valid_at(trust, end(ca)))?)
         };
         let chain_end = ca.as_ref().map_or(NEVER, end);
 
         let is_related = |anchor: &&CertificateDer<'_>| chain.iter().any(|it| issued(anchor, it));
         let anchors: Vec<_> = trust.anchors().filter(is_related).collect();
+        // Whether the chain is valid under the anchors that do not expire before `limit`.
         let lasts_until = |limit: i64| {
             let lasts = |der: &&CertificateDer<'_>| parse(der).is_some_and(|it| end(&it) >= limit);
             let lasting = Trust::new(anchors.iter().copied().filter(lasts).cloned().collect());
-            lasting.is_ok_and(|trust| holds(&trust, limit.max(now).min(chain_end)))
+            lasting.is_ok_and(|trust| is_valid_at(&trust, limit.max(now).min(chain_end)))
         };
         let candidates = latest_first(anchors.iter().copied().chain(above));
         let last = candidates.into_iter().find(|candidate| lasts_until(end(candidate)));

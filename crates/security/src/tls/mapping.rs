@@ -112,11 +112,12 @@ fn next(text: &str) -> Result<(Rule, &str), RuleError> {
 fn part(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     for (index, c) in text.char_indices() {
-        match c {
-            _ if is_escaped => is_escaped = false,
-            '\\' => is_escaped = true,
-            '/' => return Some((text.get(..index)?, text.get(index + 1..)?)),
-            _ => {}
+        if is_escaped {
+            is_escaped = false;
+        } else if c == '\\' {
+            is_escaped = true;
+        } else if c == '/' {
+            return Some((text.get(..index)?, text.get(index + 1..)?));
         }
     }
     None

@@ -178,9 +178,11 @@ impl Search<'_> {
         if self.ends_at_anchor(path) {
             return true;
         }
-        let Some(&top) = path.last().filter(|_| path.len() <= BUILT_INTERMEDIATES_MAX) else {
+        // The path includes the leaf, so its length is the number of intermediate CAs after the next step.
+        if path.len() > BUILT_INTERMEDIATES_MAX {
             return false;
-        };
+        }
+        let Some(&top) = path.last() else { return false };
         for link in chain.iter().filter(|link| link.subject == top.issuer) {
             if path.iter().any(|used| std::ptr::eq(*used, link)) || !self.spend(1) {
                 continue;
@@ -273,8 +275,10 @@ impl<'a> Limits<'a> {
         extensions::check_form(certificate)?;
         self.policies.step(certificate, is_leaf)?;
         let is_rollover = !is_leaf && is_self_issued(certificate);
-        for constraints in self.names.iter().filter(|_| !is_rollover) {
-            constraints.check(certificate, self.role)?;
+        if !is_rollover {
+            for constraints in &self.names {
+                constraints.check(certificate, self.role)?;
+            }
         }
         if is_leaf {
             return Ok(());
@@ -299,7 +303,7 @@ fn check_signature(
     let is_valid = signed.signature == certificate.signature_algorithm
         && signature.unused_bits == 0
         && key.verifies(algorithm, signed.as_ref(), &signature.data);
-    is_valid.then_some(()).ok_or_else(|| CertificateError::BadSignature.into())
+    if is_valid { Ok(()) } else { Err(CertificateError::BadSignature.into()) }
 }
 
 pub(super) fn check_dates(certificate: &X509Certificate<'_>, time: UnixTime) -> Result<(), Error> {

@@ -60,9 +60,13 @@ impl<'a> Policies<'a> {
         certificate: &'a X509Certificate<'_>,
         is_rollover: bool,
     ) -> Result<(), String> {
+        // Once the path has no valid policy, no later certificate can add one.
+        if self.expected.is_empty() {
+            return Ok(());
+        }
         let mut valid = BTreeSet::new();
         let mut has_any = false;
-        for extension in certificate.extensions().iter().filter(|_| !self.expected.is_empty()) {
+        for extension in certificate.extensions() {
             let ParsedExtension::CertificatePolicies(policies) = extension.parsed_extension()
             else {
                 continue;

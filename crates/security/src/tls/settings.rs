@@ -347,7 +347,7 @@ impl Store {
             is_pem: own("type").is_some_and(|kind| kind.eq_ignore_ascii_case("PEM")),
             // An empty password is valid, and differs from an unset one.
             password: written("password").map(Secret::from),
-            key: own("key").filter(|_| is_key_store).map(Secret::from),
+            key: if is_key_store { own("key").map(Secret::from) } else { None },
             certificates: own(certificates).map(Secret::from),
         };
         let kind = own("type").unwrap_or("JKS").to_ascii_uppercase();
