@@ -122,11 +122,15 @@ impl SharePartitionManager {
             return;
         }
         let mut partitions = self.shared.lock();
-        // The map and the caller hold two references; a third means that the partition is still in use.
-        if shared.is_idle(now)
-            && Arc::strong_count(&shared) == 2
-            && (shared.unstored_start().is_none() || !self.sessions.has_group(&shared.key.group))
-        {
+        // A fetch may have arrived since the first check. The map and the caller hold two references; a third
+        // means that the partition is still in use.
+        let is_unused = shared.is_idle(now) && Arc::strong_count(&shared) == 2;
+        if !is_unused {
+            return;
+        }
+        let is_start_needed =
+            shared.unstored_start().is_some() && self.sessions.has_group(&shared.key.group);
+        if !is_start_needed {
             partitions.remove(&shared.key);
         }
     }
@@ -183,7 +187,9 @@ impl SharePartitionManager {
             }
             let unstored = existing.as_ref().map(|it| it.unstored()).unwrap_or_default();
             let mut partitions = self.shared.lock();
-            if partitions.get(key).map(Arc::as_ptr) == existing.as_ref().map(Arc::as_ptr) {
+            let is_unchanged =
+                partitions.get(key).map(Arc::as_ptr) == existing.as_ref().map(Arc::as_ptr);
+            if is_unchanged {
                 let now = self.deps.runtime.monotonic();
                 let shared = Arc::new(SharedPartition::new(key, partition, epoch, unstored, now));
                 partitions.insert(key.clone(), Arc::clone(&shared));
@@ -192,8 +198,8 @@ impl SharePartitionManager {
         };
         self.failures.add(key, FailureCounts::default(), self.deps.runtime.monotonic());
         let operation = ShareStateOperation::Read { leader_epoch: epoch.0 };
-        let (loading, limits) =
-            (Arc::clone(&shared), limits(&settings(&self.deps.cache, &key.group)));
+        let loading = Arc::clone(&shared);
+        let limits = limits(&settings(&self.deps.cache, &key.group));
         let backoff = retry_backoff(&self.deps.cache, &key.group);
         let command = ShareStateRequest { key: key.clone(), operation };
         let runtime = Arc::clone(&self.deps.runtime);
@@ -235,8 +241,9 @@ impl SharePartitionManager {
             batches: change.batches,
         };
         let letters = change.dead_letters;
-        let (result, shared, runtime) =
-            (Arc::clone(&promise), Arc::clone(shared), Arc::clone(&self.deps.runtime));
+        let result = Arc::clone(&promise);
+        let shared = Arc::clone(shared);
+        let runtime = Arc::clone(&self.deps.runtime);
         let command = ShareStateRequest { key: shared.key.clone(), operation };
         let coordinators = &self.deps.coordinators;
         coordinators.persister().submit(coordinators, command, move |response| {

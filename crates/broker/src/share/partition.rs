@@ -266,21 +266,25 @@ impl SharedPartition {
     ) {
         self.update(|state| {
             state.state_epoch = response.state_epoch;
-            let delayed = state.delayed.take_if(|_| response.error == ErrorCode::None);
-            state.load_state = match response.error {
-                ErrorCode::None if response.start_offset == Offset::NONE.0 => LoadState::New,
-                ErrorCode::None if response.start_offset < 0 => LoadState::OutOfRange,
-                ErrorCode::None => {
-                    state.unstored_start = None;
-                    let start = response.start_offset;
-                    let mut records = SharePartition::new(limits, start, &response.batches);
-                    records.set_backoff(backoff);
-                    if let Some(earlier) = delayed {
-                        records.restore_delays(&earlier);
-                    }
-                    LoadState::Ready(Box::new(records))
+            if response.error != ErrorCode::None {
+                // `state.delayed` remains for the next attempt.
+                state.load_state = LoadState::Failed(to_client_error(response.error));
+                return;
+            }
+            let delayed = state.delayed.take();
+            state.load_state = if response.start_offset == Offset::NONE.0 {
+                LoadState::New
+            } else if response.start_offset < 0 {
+                LoadState::OutOfRange
+            } else {
+                state.unstored_start = None;
+                let start = response.start_offset;
+                let mut records = SharePartition::new(limits, start, &response.batches);
+                records.set_backoff(backoff);
+                if let Some(earlier) = delayed {
+                    records.restore_delays(&earlier);
                 }
-                error => LoadState::Failed(to_client_error(error)),
+                LoadState::Ready(Box::new(records))
             };
         });
     }

@@ -8,7 +8,7 @@ use ottla_coordinator::{DeadLetters, TopicPartition};
 use ottla_protocol::ids::Now;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, Record, RecordHeader};
 
-use super::content::Contents;
+use super::content::{Content, Contents};
 use super::target::Target;
 use super::{Omitted, Source, WriteError};
 use crate::share::{SharePartitionManager, SharedPartition};
@@ -108,11 +108,9 @@ impl SharePartitionManager {
                 continue;
             }
             // Omit a key and value that exceed the topic's limits.
-            let content = contents
-                .take(offset)
-                .filter(|_| target.copy_records)
-                .filter(|content| overhead + content.bytes() <= target.record_bytes_max);
-            let content = content.unwrap_or_default();
+            let found = contents.take(offset).unwrap_or_default();
+            let fits = overhead + found.bytes() <= target.record_bytes_max;
+            let content = if target.copy_records && fits { found } else { Content::default() };
             let bytes = batch.builder.uncompressed_size() + overhead + content.bytes();
             if batch.builder.count() > 0 && bytes > target.batch_bytes_max.min(BATCH_BYTES_MAX) {
                 batch.is_full = true;
