@@ -274,9 +274,8 @@ impl FetchSessions {
         random: impl Fn() -> u64,
     ) -> Option<(i32, Arc<Mutex<Session>>)> {
         let mut sessions = self.sessions.lock();
-        if (sessions.by_id.len() >= self.slots && !sessions.evict(is_follower, now))
-            || !self.evict_to_fit(&mut sessions, partitions.len(), is_follower, now)
-        {
+        let has_slot = sessions.by_id.len() < self.slots || sessions.evict(is_follower, now);
+        if !has_slot || !self.evict_to_fit(&mut sessions, partitions.len(), is_follower, now) {
             return None;
         }
         let id = loop {
@@ -317,7 +316,9 @@ impl FetchSessions {
         id: i32,
         last: &mut LastSession,
     ) -> Result<Arc<Mutex<Session>>, ErrorCode> {
-        if let Some(entry) = last.entry.upgrade().filter(|_| last.id == id) {
+        if last.id == id
+            && let Some(entry) = last.entry.upgrade()
+        {
             return Ok(Arc::clone(&entry.0));
         }
         let sessions = self.sessions.lock();

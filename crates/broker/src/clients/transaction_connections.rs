@@ -64,9 +64,9 @@ impl NewestConnections {
             // A fenced instance on an older connection must not replace its successor.
             let is_successor =
                 producer.id != newest.producer.id || producer.epoch > newest.producer.epoch;
-            if is_successor
-                || (producer == newest.producer && connection.id >= newest.connection_id)
-            {
+            let is_on_newest_connection =
+                producer == newest.producer && connection.id >= newest.connection_id;
+            if is_successor || is_on_newest_connection {
                 *newest = current;
             }
             return;
@@ -90,7 +90,9 @@ impl NewestConnections {
         if newest.producer != producer || connection.id >= newest.connection_id {
             return false;
         }
-        (0..newest.lowest_correlation_id).contains(&correlation_id)
-            || is_librdkafka(&connection.software)
+        let precedes_newest_connection =
+            (0..newest.lowest_correlation_id).contains(&correlation_id);
+        // librdkafka has no connection pool, so it has given up every older connection.
+        precedes_newest_connection || is_librdkafka(&connection.software)
     }
 }

@@ -98,9 +98,11 @@ pub(crate) fn check_health(
     let image = cache.image();
     health.resolve(now, |issue| match issue.cause {
         NodeCause::CoordinatorTopic => {
-            image.topic(&issue.subject).is_some()
-                || (creation_error(cache, &issue.subject).is_none()
-                    && issue.is_quiet(HEALTH_CHECK_INTERVAL_MS, now))
+            if image.topic(&issue.subject).is_some() {
+                return true;
+            }
+            let has_enough_brokers = creation_error(cache, &issue.subject).is_none();
+            has_enough_brokers && issue.is_quiet(HEALTH_CHECK_INTERVAL_MS, now)
         }
         NodeCause::TopicCreation => image.topic(&issue.subject).is_some(),
         _ => false,

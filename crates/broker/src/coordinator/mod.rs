@@ -181,10 +181,9 @@ impl Coordinators {
         let Some(shards) = self.coordinator_of(&partition.name.topic) else { return };
         let is_leader = partition.is_leader();
         // Keep the shard unless the leader epoch skipped a number: another broker may have led in between.
-        if is_leader
-            && previous_epoch.is_some_and(|before| partition.leader_epoch().0 - before.0 <= 1)
-            && shards.is_usable(partition.name.index.0)
-        {
+        let has_led_throughout = is_leader
+            && previous_epoch.is_some_and(|before| partition.leader_epoch().0 - before.0 <= 1);
+        if has_led_throughout && shards.is_usable(partition.name.index.0) {
             return;
         }
         if previous_epoch.is_some() {

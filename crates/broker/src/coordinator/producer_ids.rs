@@ -42,15 +42,13 @@ impl ProducerIds {
         let polled = lock_and_wake(&self.state, |state, wakes| {
             // After a restore, the rest of the block and the next one may belong to producers of the lost cluster.
             let allocated = image.producer_id_block().map_or(0, |block| block.next);
-            if state.end > 0
-                && allocated.saturating_sub(state.end) >= RestoredTopic::PRODUCER_ID_MARGIN
-            {
-                (state.next, state.end, state.prefetch_from, state.in_flight) = (0, 0, 0, None);
+            let predates_restore = state.end > 0
+                && allocated.saturating_sub(state.end) >= RestoredTopic::PRODUCER_ID_MARGIN;
+            if predates_restore {
+                state.discard_blocks();
             }
-            if state.next >= state.prefetch_from
-                && state.in_flight.is_none()
-                && !state.is_submitting
-            {
+            let is_requested = state.in_flight.is_some() || state.is_submitting;
+            if state.next >= state.prefetch_from && !is_requested {
                 state.is_submitting = true;
                 return None;
             }
@@ -59,7 +57,8 @@ impl ProducerIds {
         polled.unwrap_or_else(|| {
             let in_flight = request_block();
             lock_and_wake(&self.state, |state, wakes| {
-                (state.in_flight, state.is_submitting) = (Some(in_flight), false);
+                state.in_flight = Some(in_flight);
+                state.is_submitting = false;
                 // The others must wait for the promise too, in case this request's client disconnects.
                 state.waiting.take_into(wakes);
                 state.poll(waiter, wakes)
@@ -69,6 +68,14 @@ impl ProducerIds {
 }
 
 impl State {
+    /// Discards the rest of the current block, and the request for the next one.
+    fn discard_blocks(&mut self) {
+        self.next = 0;
+        self.end = 0;
+        self.prefetch_from = 0;
+        self.in_flight = None;
+    }
+
     fn poll(
         &mut self,
         waiter: &Arc<Waiter>,

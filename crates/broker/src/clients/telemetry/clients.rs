@@ -117,7 +117,8 @@ impl Clients {
         if client.version != version {
             client.version = version;
             client.subscription = subscriptions.for_client(id, facts);
-            (client.last_subscribe, client.last_push) = (None, None);
+            client.last_subscribe = None;
+            client.last_push = None;
         }
         client
     }

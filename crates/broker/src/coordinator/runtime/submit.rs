@@ -97,14 +97,16 @@ impl<M: Coordinator> Shard<M> {
         let Some(position) = active.update_position(&self.partition) else {
             return reject(state, ErrorCode::NotCoordinator);
         };
-        let is_early = (active.loaded_end..position.log_end).contains(&position.high_watermark)
-            && active.machine.can_respond_early(&command);
+        // Everything that the shard has loaded is committed, but some of its own appends are not.
+        let awaits_own_appends =
+            (active.loaded_end..position.log_end).contains(&position.high_watermark);
+        let may_respond_early = awaits_own_appends && active.machine.can_respond_early(&command);
         let ticket = Ticket(active.next_ticket);
         active.next_ticket += 1;
         active.promises.insert(ticket, promise);
         let before = active.deadline();
         let mut output = active.machine.handle(ticket, command, &context);
-        let is_early = is_early && output.records.is_empty();
+        let is_early = may_respond_early && output.records.is_empty();
         let early = output.completions.pop_if(|(completed, _)| is_early && *completed == ticket);
         let mut effects = active.apply_output(&self.partition, output, guard, context.now);
         if let Some((_, response)) = early {
