@@ -37,7 +37,8 @@ pub(super) struct StoredMetadata {
 impl StoredMetadata {
     /// Reads the newest snapshot in `dir` and the log after it.
     pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, QuorumError> {
-        let (mut stored, mut start) = (Self::default(), Offset::ZERO);
+        let mut stored = Self::default();
+        let mut start = Offset::ZERO;
         if !disk.exists(dir).map_err(|error| QuorumError::io("look for", dir, error))? {
             return Ok(stored);
         }
@@ -46,7 +47,8 @@ impl StoredMetadata {
             stored.voters = newest.voters;
             // The records of the bootstrap snapshot count only once a leader has appended them to the log.
             if id.end > Offset::ZERO {
-                (stored.loader, start) = (Loader::new(newest.image), id.end);
+                stored.loader = Loader::new(newest.image);
+                start = id.end;
             }
         }
         let entries = disk.list(dir).map_err(|error| QuorumError::io("list", dir, error))?;
@@ -78,7 +80,8 @@ fn replay_segment(
 ) -> Result<bool, QuorumError> {
     let failed = |error| QuorumError::io("read", path, error);
     let file = disk.open(path, OpenMode::Read).map_err(failed)?;
-    let (mut position, len) = (0, file.len().map_err(failed)?);
+    let len = file.len().map_err(failed)?;
+    let mut position = 0;
     while position < len {
         let mut bytes = vec![0; usize::try_from(READ_BYTES.min(len - position)).unwrap_or(0)];
         let read = file.read_at(&mut bytes, position).map_err(failed)?;
@@ -90,21 +93,22 @@ fn replay_segment(
             };
             position += batch.bytes().len() as u64;
             let offset = batch.header().last_offset();
+            if offset < start {
+                continue;
+            }
             let is_diverged =
                 batch.header().partition_leader_epoch < loader.image().provenance().epoch;
-            if offset >= start && is_diverged {
+            if is_diverged {
                 return Ok(false);
             }
-            if offset >= start && batch.header().is_control() {
+            if batch.header().is_control() {
                 let found = decode_control(&batch)
                     .map_err(|error| QuorumError::Damaged { offset, reason: error.to_string() })?;
                 *voters = snapshot::voters_of(found).or(voters.take());
             }
-            if offset >= start {
-                let (at, records) = read_batch(&batch)
-                    .map_err(|error| QuorumError::Damaged { offset, reason: error.to_string() })?;
-                loader.replay_batch(at, &records).map_err(QuorumError::replay)?;
-            }
+            let (at, records) = read_batch(&batch)
+                .map_err(|error| QuorumError::Damaged { offset, reason: error.to_string() })?;
+            loader.replay_batch(at, &records).map_err(QuorumError::replay)?;
         }
         if position == before {
             return Ok(false);

@@ -82,7 +82,9 @@ impl Checkpoints {
             let mut offsets = state.cleaner_offsets.lock();
             let before = offsets.progress.len();
             offsets.progress.retain(|log, progress| stale.get(log) != Some(progress));
-            if !std::mem::take(&mut offsets.is_changed) && offsets.progress.len() == before {
+            let has_dropped_offsets = offsets.progress.len() != before;
+            let was_changed = std::mem::take(&mut offsets.is_changed);
+            if !was_changed && !has_dropped_offsets {
                 return true;
             }
             offsets.progress.clone()

@@ -103,7 +103,8 @@ impl Monitor {
             status.max_clean_time = status.max_clean_time.max(*took);
             status.max_buffer_utilization =
                 status.max_buffer_utilization.max(stats.buffer_utilization);
-            (read, written) = (read + stats.read_bytes, written + stats.written_bytes);
+            read += stats.read_bytes;
+            written += stats.written_bytes;
         }
         status.recopy_ratio = written as f64 / read.max(1) as f64;
         for (log, failed) in &state.failed {
@@ -122,7 +123,8 @@ impl Monitor {
         now: Monotonic,
     ) {
         let mut state = self.state.lock();
-        (state.last_run, state.backlogs) = (now, backlogs);
+        state.last_run = now;
+        state.backlogs = backlogs;
         state.finished.retain(|worker, _| *worker < workers);
     }
 
@@ -142,8 +144,9 @@ impl Monitor {
     /// Clears the failures of the logs that match `is_resolved`.
     pub(super) fn resolve(&self, now: Now, is_resolved: impl Fn(PartitionId, &Failure) -> bool) {
         let mut state = self.state.lock();
-        if state.failed.extract_if(.., |log, failed| is_resolved(*log, &failed.failure)).count() > 0
-        {
+        let resolved_count =
+            state.failed.extract_if(.., |log, failed| is_resolved(*log, &failed.failure)).count();
+        if resolved_count > 0 {
             self.publish(&state, now);
         }
     }

@@ -43,9 +43,14 @@ fn format(VolumeId { files, mount }: &VolumeId, synced: &SyncedTopics) -> String
 
 fn parse(text: &str, volume: &VolumeId) -> Option<Proof> {
     let mut lines = text.strip_suffix('\n')?.split('\n');
-    lines.next().filter(|version| *version == VERSION)?;
+    if lines.next()? != VERSION {
+        return None;
+    }
     let broker_epoch = lines.next()?.parse().ok()?;
-    lines.next().filter(|files| *files == volume.files)?;
+    let has_same_files = lines.next()? == volume.files;
+    if !has_same_files {
+        return None;
+    }
     let is_same_mount = Some(lines.next()?) == volume.mount.as_deref();
     let ids = lines.map(|id| id.parse().ok()).collect::<Option<_>>()?;
     Some(Proof { is_same_mount, synced: SyncedTopics { broker_epoch, ids } })

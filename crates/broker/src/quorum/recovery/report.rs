@@ -140,7 +140,7 @@ impl Report {
         &self.image
     }
 
-    /// Whether both reports describe the same state.
+    /// Whether both reports describe the same state, whatever their nonces and deletion delays.
     pub(super) fn has_state_of(&self, other: &Self) -> bool {
         let NodeState { nonce, kept_until_ms, .. } = other.node;
         self.metadata() == other.metadata()
