@@ -86,30 +86,21 @@ fn merge_topics(
     topics
 }
 
-/// Looks up a topic and checks Read on it. Returns `None` and the error if the topic is unknown or denied.
-/// Otherwise returns the topic and the error to use for partitions that it does not have.
+/// Looks up a topic and checks Read on it. Fails if the topic is unknown or denied.
 pub(super) fn readable<'a>(
     ctx: &'a Context<'_>,
     by_id: bool,
     id: Uuid,
     name: &str,
-) -> (Option<&'a TopicImage>, ErrorCode) {
-    let (found, error) = if by_id {
-        (ctx.image.topic_by_id(id), ErrorCode::UnknownTopicId)
-    } else {
-        (ctx.image.topic(name), ErrorCode::UnknownTopicOrPartition)
-    };
-    let name = found.map_or(name, |topic| &topic.name);
-    // An unknown topic id is reported without an ACL check.
-    let checked = if by_id && found.is_none() {
-        Ok(())
-    } else {
-        ctx.check(Operation::Read, Resource::Topic(name))
-    };
-    match checked {
-        Ok(()) => (found, error),
-        Err(error) => (None, error),
+) -> Result<&'a TopicImage, ErrorCode> {
+    if by_id {
+        // An unknown topic id is reported without an ACL check.
+        let topic = ctx.image.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
+        ctx.check(Operation::Read, Resource::Topic(&topic.name))?;
+        return Ok(topic);
     }
+    ctx.check(Operation::Read, Resource::Topic(name))?;
+    ctx.image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
 /// Removes unknown and denied partitions from the request and returns their errors. An unknown topic is
@@ -118,10 +109,9 @@ fn take_unknown(
     ctx: &Context<'_>,
     topic: &mut OffsetCommitRequestTopic,
 ) -> Option<OffsetCommitResponseTopic> {
-    let (found, error) = match ctx.check_mirror_entry(&topic.unknown_tagged_fields) {
-        Ok(()) => readable(ctx, ctx.version() >= BY_ID, topic.topic_id, &topic.name),
-        Err(error) => (None, error),
-    };
+    let found = ctx
+        .check_mirror_entry(&topic.unknown_tagged_fields)
+        .and_then(|()| readable(ctx, ctx.version() >= BY_ID, topic.topic_id, &topic.name));
     let mut rejected = OffsetCommitResponseTopic {
         name: topic.name.clone(),
         topic_id: topic.topic_id,
@@ -135,11 +125,11 @@ fn take_unknown(
         });
     };
     match found {
-        None => {
+        Err(error) => {
             topic.partitions.drain(..).for_each(|p| reject(p.partition_index, error));
             return Some(rejected);
         }
-        Some(found) => {
+        Ok(found) => {
             topic.name = ByteString::from(&*found.name);
             topic.topic_id = found.id;
             topic.partitions.retain(|p| {

@@ -1,12 +1,12 @@
 //! OffsetDelete (KIP-496): deletes a group's committed offsets for topics that it does not subscribe to.
 
 use ottla_coordinator::{GroupOperation, GroupResponse};
-use ottla_protocol::Uuid;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use ottla_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
+use ottla_protocol::{ErrorCode, Uuid};
 use ottla_security::Resource;
 
 use super::offset_commit::readable;
@@ -28,11 +28,12 @@ impl ApiHandler for OffsetDelete {
         }
         let mut rejected = Vec::new();
         for topic in &mut request.topics {
-            let (found, error) = readable(ctx, false, Uuid::ZERO, &topic.name);
+            let found = readable(ctx, false, Uuid::ZERO, &topic.name);
+            let error = found.err().unwrap_or(ErrorCode::UnknownTopicOrPartition);
             let mut unknown = Vec::new();
             topic.partitions.retain(|p| {
                 let index = PartitionIndex(p.partition_index);
-                let known = found.is_some_and(|topic| topic.partition(index).is_some());
+                let known = found.is_ok_and(|topic| topic.partition(index).is_some());
                 if !known {
                     unknown.push(OffsetDeleteResponsePartition {
                         partition_index: p.partition_index,

@@ -197,13 +197,13 @@ fn take_unknown(
     ctx: &Context<'_>,
     topic: &mut TxnOffsetCommitRequestTopic,
 ) -> TxnOffsetCommitResponseTopic {
-    let (found, error) = readable(ctx, ctx.version() >= BY_ID, topic.topic_id, &topic.name);
+    let found = readable(ctx, ctx.version() >= BY_ID, topic.topic_id, &topic.name);
     let mut rejected = TxnOffsetCommitResponseTopic {
         name: topic.name.clone(),
         topic_id: topic.topic_id,
         ..TxnOffsetCommitResponseTopic::default()
     };
-    if let Some(found) = found {
+    if let Ok(found) = found {
         rejected.topic_id = found.id;
     }
     let mut reject = |partition_index, error: ErrorCode| {
@@ -214,8 +214,8 @@ fn take_unknown(
         });
     };
     match found {
-        None => topic.partitions.drain(..).for_each(|p| reject(p.partition_index, error)),
-        Some(found) => {
+        Err(error) => topic.partitions.drain(..).for_each(|p| reject(p.partition_index, error)),
+        Ok(found) => {
             topic.name = ByteString::from(&*found.name);
             topic.topic_id = found.id;
             topic.partitions.retain(|p| {
