@@ -106,11 +106,9 @@ impl Context<'_> {
         let trail = &self.forwarded_by.unwrap_or(self.connection).trail;
         let (entity, counter) = (self.quota_entity(), &trail.throttled_fetches);
         let throttled = counter.swap(0, Ordering::Relaxed);
-        if (throttled > 0 && !quotas.has_fetch_debt(entity, now))
-            || (throttled >= THROTTLED_FETCHES_MAX
-                && bytes > 0
-                && quotas.claim_fetch_overdraft(entity, bytes, now))
-        {
+        let has_repaid_debt = throttled > 0 && !quotas.has_fetch_debt(entity, now);
+        let is_starving = throttled >= THROTTLED_FETCHES_MAX && bytes > 0;
+        if has_repaid_debt || (is_starving && quotas.claim_fetch_overdraft(entity, bytes, now)) {
             self.count_sent_bytes(bytes);
             return false;
         }

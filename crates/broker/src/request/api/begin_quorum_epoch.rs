@@ -87,13 +87,13 @@ macro_rules! quorum_epoch_helpers {
                 partitions: vec![partition],
                 ..TopicData::default()
             };
-            let node =
-                leader.endpoint.filter(|_| ctx.version() >= 1).map(|endpoint| NodeEndpoint {
-                    node_id: leader.id.0,
-                    host: endpoint.host.into(),
-                    port: endpoint.port,
-                    ..NodeEndpoint::default()
-                });
+            let endpoint = if ctx.version() >= 1 { leader.endpoint } else { None };
+            let node = endpoint.map(|endpoint| NodeEndpoint {
+                node_id: leader.id.0,
+                host: endpoint.host.into(),
+                port: endpoint.port,
+                ..NodeEndpoint::default()
+            });
             let node_endpoints = node.into_iter().collect();
             $response { topics: vec![topic], node_endpoints, ..Default::default() }
         }

@@ -78,10 +78,12 @@ fn validate_endpoint_type(
         }
         _ => "unsupported endpoint type; expected 1 (brokers) or 2 (controllers)",
     };
-    let error = match requested {
-        _ if ctx.version() < ENDPOINT_TYPE_FROM => ErrorCode::InvalidRequest,
-        BROKERS | CONTROLLERS => ErrorCode::MismatchedEndpointType,
-        _ => ErrorCode::UnsupportedEndpointType,
+    let error = if ctx.version() < ENDPOINT_TYPE_FROM {
+        ErrorCode::InvalidRequest
+    } else if matches!(requested, BROKERS | CONTROLLERS) {
+        ErrorCode::MismatchedEndpointType
+    } else {
+        ErrorCode::UnsupportedEndpointType
     };
     Some((error, message))
 }

@@ -101,7 +101,7 @@ fn build_response(
         port: endpoint.port,
         ..NodeEndpoint::default()
     };
-    let nodes = leader.endpoint.filter(|_| ctx.version() >= 1).map(node);
+    let nodes = if ctx.version() >= 1 { leader.endpoint.map(node) } else { None };
     FetchSnapshotResponse {
         topics: vec![topic],
         node_endpoints: nodes.into_iter().collect(),

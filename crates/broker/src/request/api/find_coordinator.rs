@@ -118,16 +118,19 @@ fn is_share_key(key: &str) -> bool {
 
 /// Returns the error message for versions before 4. These always have a message, which is "NONE" on success.
 fn legacy_message(found: &Coordinator) -> ByteString {
-    match &found.error_message {
-        Some(message) if !message.is_empty() => message.clone(),
-        _ if found.error_code == ErrorCode::None.code() => ByteString::from_static("NONE"),
-        _ if found.error_code == ErrorCode::CoordinatorNotAvailable.code() => {
-            ByteString::from_static(
-                "the coordinator's internal topic is being created; retry the request",
-            )
-        }
-        _ => ByteString::from_static(UNSUPPORTED_KEY_TYPE),
+    if let Some(message) = &found.error_message
+        && !message.is_empty()
+    {
+        return message.clone();
     }
+    let message = if found.error_code == ErrorCode::None.code() {
+        "NONE"
+    } else if found.error_code == ErrorCode::CoordinatorNotAvailable.code() {
+        "the coordinator's internal topic is being created; retry the request"
+    } else {
+        UNSUPPORTED_KEY_TYPE
+    };
+    ByteString::from_static(message)
 }
 
 /// Finds the leader of `key`'s partition in an internal topic.

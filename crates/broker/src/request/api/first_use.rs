@@ -68,7 +68,10 @@ struct FirstUse<F> {
 impl<F: FnOnce(&Context<'_>) -> R + Send, R> Wait<R> for FirstUse<F> {
     fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<R> {
         self.poll_at = ctx.now.monotonic.plus(POLL_INTERVAL);
-        self.handle.take_if(|_| self.creation.has_ended(ctx)).map(|handle| handle(ctx))
+        if self.handle.is_none() || !self.creation.has_ended(ctx) {
+            return None;
+        }
+        self.handle.take().map(|handle| handle(ctx))
     }
 
     fn deadline(&self) -> Monotonic {

@@ -39,8 +39,9 @@ impl ApiHandler for InitProducerId {
 }
 
 fn idempotent(ctx: &Context<'_>) -> Reply<InitProducerIdResponse> {
-    if !ctx.authorize_by_type(Operation::Write, ResourceType::Topic)
-        && !writes_remote_log_metadata(ctx)
+    let may_write_a_topic = ctx.authorize_by_type(Operation::Write, ResourceType::Topic)
+        || writes_remote_log_metadata(ctx);
+    if !may_write_a_topic
         && let Err(error) = ctx.check(Operation::IdempotentWrite, Resource::Cluster)
     {
         return Reply::Now(error_response(error));

@@ -364,9 +364,8 @@ fn list(
             let lookup = |log: &Log, offsets: Offsets| match special {
                 LATEST if is_unknown(offsets) => Err(not_available(ctx)),
                 LATEST => {
-                    let epoch = log
-                        .latest_epoch()
-                        .filter(|_| !leader_only && offsets.log_start < offsets.log_end);
+                    let has_records = offsets.log_start < offsets.log_end;
+                    let epoch = if has_records && !leader_only { log.latest_epoch() } else { None };
                     Ok((visible_end(offsets), Timestamp::NONE, epoch.unwrap_or(current)))
                 }
                 EARLIEST
@@ -407,7 +406,7 @@ fn list(
 
 /// Looks up the start or the end of a tier.
 fn tier_offset(log: &Log, timestamp: i64) -> Found {
-    let highest_remote = log.highest_remote_offset().filter(|_| log.is_tiered());
+    let highest_remote = if log.is_tiered() { log.highest_remote_offset() } else { None };
     let offset = match timestamp {
         EARLIEST_LOCAL if log.is_tiered() => Some(log.local_log_start_offset()),
         LATEST_TIERED => highest_remote.filter(|highest| *highest >= Offset::ZERO),

@@ -100,8 +100,11 @@ impl ApiHandler for Produce {
                 || acks == 0
                 || ctx.quotas.is_set(Quota::Request)
         };
-        if let Some(burst) = burst.take_if(|_| runs_alone()) {
-            burst.lock().append(ctx.logs, ctx.now);
+        if let Some(earlier) = burst
+            && runs_alone()
+        {
+            earlier.lock().append(ctx.logs, ctx.now);
+            burst = None;
         }
         let state = match (transactional, burst) {
             (None, None) => RequestState::begin(ctx, request, Guards::default(), ticket),
@@ -610,8 +613,10 @@ impl Failure {
                 ctx.health.on_partition_error(partition, error, ctx.now);
                 let code = ErrorCode::from(error);
                 let mut response = partition_error(index, code);
+                if code == ErrorCode::RecordListTooLarge {
+                    return response;
+                }
                 match error {
-                    _ if code == ErrorCode::RecordListTooLarge => {}
                     PartitionError::Append(_) | PartitionError::NotEnoughReplicas { .. } => {
                         response.log_start_offset = log_start();
                     }
@@ -689,8 +694,9 @@ impl Pending {
 
 impl AckWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<ProduceResponse> {
-        let expired =
-            expired && (self.retry_at == Monotonic::NEVER || ctx.now.monotonic >= self.deadline);
+        // `expired` is also set at `retry_at`, which is no timeout.
+        let is_retry = self.retry_at != Monotonic::NEVER && ctx.now.monotonic < self.deadline;
+        let is_timed_out = expired && !is_retry;
         self.retry_at = Monotonic::NEVER;
         let response = &mut self.response;
         self.waits.retain(|wait| {
@@ -702,8 +708,8 @@ impl AckWait {
             };
             let error = match done {
                 Ok(true) => return false,
-                Ok(_) if expired => ErrorCode::RequestTimedOut,
-                Ok(_) => return true,
+                Ok(false) if is_timed_out => ErrorCode::RequestTimedOut,
+                Ok(false) => return true,
                 Err(error) => error,
             };
             let (topic, position) = wait.at;

@@ -118,7 +118,7 @@ fn build_response(ctx: &Context<'_>, read: LogRead) -> FetchResponse {
         port: i32::from(endpoint.port),
         ..NodeEndpoint::default()
     };
-    let nodes = leader.endpoint.filter(|_| ctx.version() >= ENDPOINTS).map(node);
+    let nodes = if ctx.version() >= ENDPOINTS { leader.endpoint.map(node) } else { None };
     FetchResponse {
         responses: vec![topic],
         node_endpoints: nodes.into_iter().collect(),

@@ -52,14 +52,14 @@ pub fn reference_markdown() -> String {
             }
             Throttle::Exempt => "exempt from all quotas".to_owned(),
         };
-        let broker = row.is_served_on(ListenerKind::Broker);
-        let listeners = match (broker, row.is_served_on(ListenerKind::Controller)) {
-            _ if row.api == ottla_protocol::ApiKeys::Envelope => {
-                "controller, [inter-broker](security.md#forwarded-requests)"
-            }
-            (true, true) => "both",
-            (true, false) => "broker",
-            (false, _) => "controller",
+        let listeners = if row.api == ottla_protocol::ApiKeys::Envelope {
+            "controller, [inter-broker](security.md#forwarded-requests)"
+        } else if !row.is_served_on(ListenerKind::Broker) {
+            "controller"
+        } else if row.is_served_on(ListenerKind::Controller) {
+            "both"
+        } else {
+            "broker"
         };
         let (key, name, items) = (row.api.key(), row.name(), row.items_max);
         let _infallible = writeln!(

@@ -63,7 +63,8 @@ fn check(ctx: &Context<'_>, request: &UpdateRaftVoterRequest) -> Result<(), Erro
     let quorum = ctx.quorum;
     quorum.check_leader(LeaderEpoch(request.current_leader_epoch))?;
     let voters = quorum.describe(ctx.now).voters;
-    let (finalized, range) = (quorum.kraft_version(), &request.kraft_version_feature);
+    let finalized = quorum.kraft_version();
+    let range = &request.kraft_version_feature;
     let is_valid = !request.listeners.is_empty()
         && (0..=finalized).contains(&range.min_supported_version)
         && finalized <= range.max_supported_version;

@@ -59,7 +59,8 @@ fn to_vote_request(voter_id: i32, partition: &request::PartitionData) -> ottla_r
 fn response(ctx: &Context<'_>, result: &VoteResult) -> VoteResponse {
     let leader = raft::leader(ctx);
     // Include the endpoint only if the leader in the vote result is still the current leader.
-    let endpoint = leader.endpoint.filter(|_| result.leader == Some(leader.id));
+    let is_current_leader = result.leader == Some(leader.id);
+    let endpoint = if is_current_leader && ctx.version() >= 1 { leader.endpoint } else { None };
     let partition = PartitionData {
         partition_index: 0,
         error_code: result.refused.map_or(ErrorCode::None, ErrorCode::from).code(),
@@ -79,10 +80,9 @@ fn response(ctx: &Context<'_>, result: &VoteResult) -> VoteResponse {
         port: endpoint.port,
         ..NodeEndpoint::default()
     };
-    let node_endpoints = endpoint.map(node).into_iter();
     VoteResponse {
         topics: vec![topic],
-        node_endpoints: node_endpoints.filter(|_| ctx.version() >= 1).collect(),
+        node_endpoints: endpoint.map(node).into_iter().collect(),
         ..VoteResponse::default()
     }
 }

@@ -116,7 +116,8 @@ impl RemotePass {
     }
 
     fn retry(&mut self, at: Monotonic) -> RemoteOutcome {
-        (self.is_pending, self.retry_at) = (true, self.retry_at.min(at));
+        self.is_pending = true;
+        self.retry_at = self.retry_at.min(at);
         RemoteOutcome::Nothing
     }
 }

@@ -47,8 +47,8 @@ pub(super) fn open(
     }
     let requested = requested(ctx, request);
     if epoch == INITIAL_EPOCH && may_be_cached(request) {
-        let (is_follower, cached) =
-            (reader.follower.is_some(), requested.iter().cloned().collect());
+        let is_follower = reader.follower.is_some();
+        let cached = requested.iter().cloned().collect();
         // If the session cache is full, the client gets session id 0 and continues with full requests.
         let created =
             ctx.sessions.create_for(is_follower, cached, is_by_id(ctx), now, || ctx.env.random());
@@ -87,7 +87,8 @@ fn resume(
             session.forget(&FetchKey { topic_id, topic, partition });
         }
     }
-    let (is_empty, has_grown) = (session.partitions.is_empty(), session.reserve());
+    let is_empty = session.partitions.is_empty();
+    let has_grown = session.reserve();
     let superseded = session.take_parked();
     let (number, visits) = session.begin_request(now, reader);
     drop(session);
