@@ -8,28 +8,33 @@ use crate::shared::messages::list;
 
 pub(super) fn text(assessment: &Assessment) -> String {
     let (clients, problems): (Vec<_>, Vec<_>) =
-        distinct(assessment).partition(|(_, one)| one.is_about_client());
-    let mut text = match (assessment.is_healthy(), problems.len()) {
-        (true, 0) => "The cluster is healthy.\n".to_owned(),
-        (true, count) => format!("The cluster is healthy, with {count} warning(s).\n"),
-        (false, _) => String::new(),
+        distinct(assessment).partition(|(_, finding)| finding.is_about_client());
+    let mut text = if !assessment.is_healthy() {
+        String::new()
+    } else if problems.is_empty() {
+        "The cluster is healthy.\n".to_owned()
+    } else {
+        format!("The cluster is healthy, with {} warning(s).\n", problems.len())
     };
     let (effects, causes): (Vec<_>, Vec<_>) =
-        problems.into_iter().partition(|(_, one)| assessment.explanation(one).is_some());
+        problems.into_iter().partition(|(_, finding)| assessment.explanation(finding).is_some());
     for group in causes.chunk_by(|(_, a), (_, b)| a.remedy == b.remedy) {
-        text.extend(group.iter().map(|(_, one)| line("", one)));
-        text.extend(group.first().and_then(|(_, one)| remedy("  ", one)));
-        let is_of_group =
-            |one: &Finding| group.iter().any(|(at, _)| assessment.explanation(one) == Some(*at));
-        for (_, effect) in effects.iter().filter(|(_, one)| is_of_group(one)) {
+        text.extend(group.iter().map(|(_, finding)| line("", finding)));
+        text.extend(group.first().and_then(|(_, finding)| remedy("  ", finding)));
+        let is_of_group = |finding: &Finding| {
+            group.iter().any(|(at, _)| assessment.explanation(finding) == Some(*at))
+        };
+        for (_, effect) in effects.iter().filter(|(_, finding)| is_of_group(finding)) {
             text += &line("  Effect: ", effect);
             // Clients fail meanwhile, so the operator may not want to wait for the repair of the cause.
-            text.extend(remedy("    ", effect).filter(|_| effect.severity == Severity::Critical));
+            if effect.severity == Severity::Critical {
+                text.extend(remedy("    ", effect));
+            }
         }
     }
     if let Some((_, first)) = clients.first() {
         text += "Issues of clients:\n";
-        text.extend(clients.iter().map(|(_, one)| client_line(assessment, one)));
+        text.extend(clients.iter().map(|(_, finding)| client_line(assessment, finding)));
         text.extend(remedy("  ", first));
     }
     text
@@ -41,25 +46,34 @@ pub(super) fn distinct(assessment: &Assessment) -> impl Iterator<Item = (usize, 
 }
 
 /// Names every node that reports the issue.
-fn client_line(assessment: &Assessment, one: &Finding) -> String {
-    let same = assessment.findings.iter().filter(|it| it.message == one.message);
+fn client_line(assessment: &Assessment, finding: &Finding) -> String {
+    let same = assessment.findings.iter().filter(|other| other.message == finding.message);
     match Vec::from_iter(same.filter_map(Finding::local_node)).as_slice() {
-        [] | [_] => line("  ", one),
-        nodes => line_with("  ", one, &format!("nodes {}: {}", list(nodes), one.message)),
+        [] | [_] => line("  ", finding),
+        nodes => line_with("  ", finding, &format!("nodes {}: {}", list(nodes), finding.message)),
     }
 }
 
-fn line(start: &str, one: &Finding) -> String {
-    line_with(start, one, &one.summary())
+fn line(start: &str, finding: &Finding) -> String {
+    line_with(start, finding, &finding.summary())
 }
 
-fn line_with(start: &str, one: &Finding, summary: &str) -> String {
-    let line = format!("{} [{}] {summary}", one.severity.name().to_uppercase(), one.cause);
+fn line_with(start: &str, finding: &Finding, summary: &str) -> String {
+    let line = format!("{} [{}] {summary}", finding.severity.name().to_uppercase(), finding.cause);
     format!("{start}{}\n", escape(&line))
 }
 
-fn remedy(start: &str, one: &Finding) -> Option<String> {
-    (!one.message.ends_with(one.remedy)).then(|| format!("{start}{}\n", one.remedy))
+fn remedy(start: &str, finding: &Finding) -> Option<String> {
+    if message_includes_remedy(finding) {
+        return None;
+    }
+    Some(format!("{start}{}\n", finding.remedy))
+}
+
+/// Whether printing the remedy would repeat the end of the message, as for an issue of a log directory. Only the text
+/// shows that: a node of any release may have written the message, and the released `Finding` cannot get another field.
+fn message_includes_remedy(finding: &Finding) -> bool {
+    finding.message.ends_with(finding.remedy)
 }
 
 pub(super) fn values(assessment: &Assessment) -> Vec<Value> {
@@ -113,5 +127,24 @@ mod tests {
         ];
         assert_eq!(text.lines().count(), starts.len(), "{text}");
         assert!(text.lines().zip(starts).all(|(line, start)| line.starts_with(start)), "{text}");
+    }
+
+    #[test]
+    fn a_remedy_that_ends_the_message_is_not_repeated() {
+        let finding = |message: &str| Finding {
+            cause: "disk-low".to_owned(),
+            severity: Severity::Warning,
+            nodes: vec![1],
+            partitions: Vec::new(),
+            partition_count: 0,
+            message: message.to_owned(),
+            remedy: "Free disk space",
+            issue: None,
+        };
+        assert_eq!(remedy("  ", &finding("/d is nearly full. Free disk space")), None);
+        assert_eq!(
+            remedy("  ", &finding("/d is nearly full")).as_deref(),
+            Some("  Free disk space\n")
+        );
     }
 }
