@@ -28,6 +28,13 @@ pub(super) struct Comparer<'a, 'b> {
     stored: BTreeMap<Uuid, &'a StoredSegment>,
 }
 
+/// A stored segment whose index has been read.
+struct OpenSegment {
+    /// The key of the segment's `.log` object.
+    log_key: String,
+    indexed: IndexedSegment,
+}
+
 /// The reason why a comparison has no result.
 enum Stop {
     /// Retention has deleted a segment since the listing, so it contradicts nothing.
@@ -71,24 +78,22 @@ impl<'a, 'b> Comparer<'a, 'b> {
     ) -> Outcome<bool> {
         let compared = async {
             let segment = self.open(id).await?;
-            let offsets = self.sample(&segment.1, offsets);
+            let offsets = self.sample(&segment.indexed, offsets);
             let leader = async |offsets| Ok(fetch_digest(cluster, partition, offsets).await?);
             self.agrees(&segment, offsets, leader).await
         };
         Ok(settle(compared.await, true)?.unwrap_or(false))
     }
 
-    async fn agreement(
-        &self,
-        Overlap { ids: [one, other], offsets }: &Overlap,
-    ) -> Result<Agreement, Stop> {
-        let (one, other) = (self.open(*one).await?, self.open(*other).await?);
-        let first = offsets.start..offsets.start + 1;
-        for (offsets, agreement) in
-            [(self.sample(&one.1, offsets.clone()), Agreement::Whole), (first, Agreement::Start)]
-        {
+    async fn agreement(&self, overlap: &Overlap) -> Result<Agreement, Stop> {
+        let Overlap { ids: [left_id, right_id], offsets } = overlap;
+        let left = self.open(*left_id).await?;
+        let right = self.open(*right_id).await?;
+        let sample = self.sample(&left.indexed, offsets.clone());
+        let first_offset = offsets.start..offsets.start + 1;
+        for (offsets, agreement) in [(sample, Agreement::Whole), (first_offset, Agreement::Start)] {
             if self
-                .agrees(&one, offsets, async |offsets| self.digest(&other, offsets).await)
+                .agrees(&left, offsets, async |offsets| self.digest(&right, offsets).await)
                 .await?
             {
                 return Ok(agreement);
@@ -100,7 +105,7 @@ impl<'a, 'b> Comparer<'a, 'b> {
     /// Compares a segment's batches with those of `other`, as many at a time as a digest holds.
     async fn agrees(
         &self,
-        segment: &(String, IndexedSegment),
+        segment: &OpenSegment,
         mut offsets: Range<i64>,
         mut other: impl AsyncFnMut(Range<i64>) -> Result<Digest, Stop>,
     ) -> Result<bool, Stop> {
@@ -119,8 +124,7 @@ impl<'a, 'b> Comparer<'a, 'b> {
         if self.scan.verifies { offsets } else { segment.tail(offsets) }
     }
 
-    /// Returns the key of a segment's `.log` object, and its index.
-    async fn open(&self, id: Uuid) -> Result<(String, IndexedSegment), Stop> {
+    async fn open(&self, id: Uuid) -> Result<OpenSegment, Stop> {
         let stored = *self.stored.get(&id).ok_or(Stop::Deleted)?;
         let contents =
             self.scan.manifest(stored).await?.and_then(|(_, it)| it).ok_or(Stop::Deleted)?;
@@ -129,15 +133,16 @@ impl<'a, 'b> Comparer<'a, 'b> {
             .bucket
             .get(stored.key(Part::Indexes), IndexedSegment::index_range(&contents))
             .await?;
-        Ok((stored.key(Part::Log), IndexedSegment::new(contents, &index.ok_or(Stop::Deleted)?)))
+        let index = index.ok_or(Stop::Deleted)?;
+        Ok(OpenSegment {
+            log_key: stored.key(Part::Log),
+            indexed: IndexedSegment::new(contents, &index),
+        })
     }
 
-    async fn digest(
-        &self,
-        (key, segment): &(String, IndexedSegment),
-        offsets: Range<i64>,
-    ) -> Result<Digest, Stop> {
-        let mut scan = segment.scan(offsets);
+    async fn digest(&self, segment: &OpenSegment, offsets: Range<i64>) -> Result<Digest, Stop> {
+        let key = &segment.log_key;
+        let mut scan = segment.indexed.scan(offsets);
         while let Some(range) = scan.next_range() {
             let bytes = self.scan.bucket.get(key.clone(), range).await?.ok_or(Stop::Deleted)?;
             scan.feed(bytes)
@@ -169,7 +174,8 @@ async fn fetch_digest(
 ) -> Outcome<Digest> {
     let mut fetcher =
         Fetcher::new([(partition.clone(), offsets.start)].into(), IsolationLevel::ReadUncommitted);
-    let (mut batches, mut deadline) = (Batches(Digest::new(offsets.clone())), cluster.deadline());
+    let mut batches = Batches(Digest::new(offsets.clone()));
+    let mut deadline = cluster.deadline();
     while let Some(&next) = fetcher.positions.get(partition).filter(|next| **next < offsets.end) {
         fetcher.poll(cluster, Duration::from_millis(500), &mut batches).await?;
         if fetcher.positions.get(partition) != Some(&next) {
