@@ -101,12 +101,14 @@ impl Brokers {
     pub(super) fn check_store(&self, bucket: &Bucket, accepted: &Accepted) -> Outcome {
         // The segments' metadata can name the prefix, unless it holds a copy of the cluster's own store.
         let needs_same_prefix = self.have_identity_in(bucket);
-        let doubtful =
-            self.stores.iter().filter(|it| it.has_same_address != Some(true) || needs_same_prefix);
-        doubtful.filter_map(|it| Some((it.unknown(), it.difference(bucket)?))).try_for_each(|(unknown, finding)| {
-            let remedy = "run the command with the settings, the environment and the mounts of the running brokers";
-            accepted.require(unknown, finding, remedy)
-        })
+        let remedy = "run the command with the settings, the environment and the mounts of the running brokers";
+        for store in &self.stores {
+            let is_doubtful = store.has_same_address != Some(true) || needs_same_prefix;
+            if is_doubtful && let Some(difference) = store.difference(bucket) {
+                accepted.require(store.unknown(), difference, remedy)?;
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the brokers' directory is evidently not `bucket`. A takeover that is recorded in a copy does not
@@ -141,8 +143,10 @@ impl Brokers {
 
     /// The prefix to record with each segment; `None` if the brokers are known to use it.
     pub(super) fn explicit_prefix<'a>(&self, bucket: &'a Bucket) -> Option<&'a str> {
-        (!self.use_same_prefix() && !self.have_identity_in(bucket))
-            .then_some(&bucket.config.key_prefix)
+        if self.use_same_prefix() || self.have_identity_in(bucket) {
+            return None;
+        }
+        Some(&bucket.config.key_prefix)
     }
 
     pub(super) fn have_identity_in(&self, bucket: &Bucket) -> bool {
