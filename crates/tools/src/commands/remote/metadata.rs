@@ -83,7 +83,7 @@ impl MetadataTopic {
                 self.positions.iter().find(|(_, start)| **start > 0).map(|(it, _)| it.clone());
         }
         let ends = offsets(OffsetSpec::Latest).await?;
-        if (self.positions.len(), ends.len()) != (partitions.len(), partitions.len()) {
+        if self.positions.len() != partitions.len() || ends.len() != partitions.len() {
             return Err(failed(format_args!(
                 "failed to list the offsets of all partitions of {TOPIC}; try again"
             )));

@@ -73,8 +73,10 @@ pub(super) async fn plan<'a>(
     index: i32,
     mut examined: Vec<Examined<'a>>,
 ) -> Outcome<Result<Chain<'a>, String>> {
-    let (choices, head) = (&restore.args.histories, scan.head(&mut examined).await?);
-    let (expected, named) = (Expected::of(source, index, &examined), Choice::segments(choices));
+    let choices = &restore.args.histories;
+    let head = scan.head(&mut examined).await?;
+    let expected = Expected::of(source, index, &examined);
+    let named = Choice::segments(choices);
     let mut all = Candidates { scan, source, examined, expected };
     let stored = all.examined.iter().map(|it| it.stored);
     let chosen =
@@ -113,9 +115,12 @@ pub(super) async fn plan<'a>(
     }
     let mut chain = Chain { leader_epoch_max, ..Chain::plan(kept, head, &all.expected) };
     chain.findings.notes.extend(describe_unattached(ignored.iter().filter_map(Examined::intact)));
-    chain.findings.notes.extend(
-        is_older.then(|| "the group offsets belong to the latest history; reset them".to_owned()),
-    );
+    if is_older {
+        chain
+            .findings
+            .notes
+            .push("the group offsets belong to the latest history; reset them".to_owned());
+    }
     Ok(Ok(chain))
 }
 
@@ -153,7 +158,10 @@ impl Candidates<'_, '_> {
                 "{last} has the highest leader epoch, but {other} of another history was uploaded later"
             )));
         }
-        Ok(self.compare(head).await?.map_or_else(Some, |histories| histories.conflict()))
+        match self.compare(head).await? {
+            Ok(histories) => Ok(histories.conflict()),
+            Err(corruption) => Ok(Some(corruption)),
+        }
     }
 
     fn offers(&self) -> String {
@@ -214,7 +222,8 @@ pub(super) async fn retain_own<'a>(
         Ok(histories) => histories,
         Err(cause) => return Ok(Err(format!("{cause}; --verify excludes corrupt segments"))),
     };
-    let (mut conflict, mut foreign) = (histories.conflict(), BTreeSet::new());
+    let mut conflict = histories.conflict();
+    let mut foreign = BTreeSet::new();
     for claim in live.claims().filter(|it| live.known.get(it.segment.id).is_none()) {
         let local = claim.offsets.start.max(live.leader.local_start)
             ..claim.offsets.end.min(live.leader.end);

@@ -96,9 +96,9 @@ impl<'a> Plan<'a> {
         report.catalog_time = self.source.described_ms().map(show_millis);
         if self.source.definition.is_none() {
             report.notes.push(format!("topic {name} is in no catalog, so its settings, group offsets and uncopied offsets are unknown"));
-            report.notes.extend(restore.args.partitions.is_none().then(|| {
-                format!("topic {name}: the partition count {partitions} is a guess; use --partitions, or add partitions afterwards")
-            }));
+            if restore.args.partitions.is_none() {
+                report.notes.push(format!("topic {name}: the partition count {partitions} is a guess; use --partitions, or add partitions afterwards"));
+            }
         }
         if restore.args.take_ownership {
             report.confirm_retention =
@@ -218,11 +218,12 @@ async fn chains<'a>(
     partitions: i32,
     is_resumed: bool,
 ) -> Outcome<Vec<Result<Chain<'a>, String>>> {
-    let (scan, replay) =
-        (Scan::new(restore.bucket, source.id, restore.args.verify), &restore.metadata.replay);
+    let scan = Scan::new(restore.bucket, source.id, restore.args.verify);
+    let replay = &restore.metadata.replay;
     let chains = stream::iter(0..partitions).map(async |index| {
+        let known = replay.log(source.id, index);
+        let now = Timestamp(now_millis());
         // A drill can still read what this cluster has deleted within a deletion delay.
-        let (known, now) = (replay.log(source.id, index), Timestamp(now_millis()));
         let is_kept = |id| {
             known.get(id).is_some_and(|it| {
                 SegmentFlags::of(it).is_kept(now) || now.0 < restore.brokers.kept_until_ms
@@ -245,8 +246,8 @@ async fn chains<'a>(
 /// Describes a segment in the metadata from which a leader would continue in place of the planned head.
 fn better_head(replay: &Replay, topic_id: Uuid, chains: &[Chain<'_>]) -> Option<String> {
     chains.iter().zip(0..).find_map(|(chain, index)| {
-        let (log, planned) =
-            (replay.log(topic_id, index), chain.head.as_ref().map(|head| rank(&head.segment)));
+        let log = replay.log(topic_id, index);
+        let planned = chain.head.as_ref().map(|head| rank(&head.segment));
         log.finished_from(Offset::ZERO).find(|it| Some(rank(it)) > planned).map(ToString::to_string)
     })
 }
@@ -259,8 +260,9 @@ fn drill_id(
     existing: Option<&LiveTopic>,
     chains: &[Chain<'_>],
 ) -> Uuid {
-    let (replay, prefix) = (&restore.metadata.replay, &restore.bucket.config.key_prefix);
-    // Another history must not continue it.
+    let replay = &restore.metadata.replay;
+    let prefix = &restore.bucket.config.key_prefix;
+    // A restore of another history must not continue that metadata.
     let histories: String = restore.args.histories.iter().map(ToString::to_string).collect();
     let mut ids = (0_u64..).map(|counter| {
         let hash = digest(
