@@ -94,7 +94,9 @@ impl Observer {
 
     /// Waits until the node no longer fetches the metadata log.
     pub(super) async fn stop(&self, timeout: Duration) -> Stop {
-        let (started, mut observed_at, mut first) = (Instant::now(), Instant::now(), None);
+        let started = Instant::now();
+        let mut observed_at = Instant::now();
+        let mut first = None;
         loop {
             // Silence takes time to show, so a short timeout must not end the wait before that.
             let is_over = started.elapsed() >= timeout.max(2 * POLL_TIMEOUT);

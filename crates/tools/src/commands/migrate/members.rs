@@ -51,7 +51,8 @@ pub(super) async fn list(cluster: &mut Cluster) -> Outcome<BTreeMap<i32, Member>
     let fenced = cluster.list_fenced_brokers().await?;
     for id in cluster.nodes.keys().chain(&fenced).chain(assigned) {
         let member = members.entry(*id).or_default();
-        (member.is_broker, member.is_running) = (true, cluster.nodes.contains_key(id));
+        member.is_broker = true;
+        member.is_running = cluster.nodes.contains_key(id);
     }
     Ok(members)
 }

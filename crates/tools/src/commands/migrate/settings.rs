@@ -40,17 +40,19 @@ pub(super) async fn check(
             continue;
         }
         let resource = ConfigResource::broker(id);
-        let entries = match &mut controllers {
-            _ if member.is_broker => cluster.describe_config(&resource, false).await?,
-            Some(controllers) => controllers.describe_config(&resource, false).await?,
-            None => match describe_controller(cluster, id, &member.controller_addresses).await {
+        let entries = if member.is_broker {
+            cluster.describe_config(&resource, false).await?
+        } else if let Some(controllers) = &mut controllers {
+            controllers.describe_config(&resource, false).await?
+        } else {
+            match describe_controller(cluster, id, &member.controller_addresses).await {
                 Ok(entries) => entries,
                 Err(failure) => {
                     let found = format!("node {id}: not checked here: {failure}");
                     findings.push(Finding::warning("controller", found, CONTROLLER));
                     continue;
                 }
-            },
+            }
         };
         let skipped = assess(id, &entries, &mut findings);
         if !skipped.is_empty() {
