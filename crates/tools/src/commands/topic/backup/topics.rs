@@ -41,8 +41,11 @@ pub(super) async fn describe(
             Some(ErrorCode::UnknownTopicOrPartition) if named.is_none() => {}
             Some(ErrorCode::UnknownTopicOrPartition) => return Err(topic_not_found(&name)),
             Some(ErrorCode::TopicAuthorizationFailed) => skipped.push(denied(&name, "Describe")),
-            _ if unreadable.contains(&name) => skipped.push(denied(&name, "Read")),
             _ => {
+                if unreadable.contains(&name) {
+                    skipped.push(denied(&name, "Read"));
+                    continue;
+                }
                 check(format_args!("topic {name}"), topic.error_code, None)?;
                 let source = describe_topic(cluster, &name, &topic, skipped).await?;
                 sources.insert(name, source);
