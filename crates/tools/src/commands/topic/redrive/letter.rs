@@ -86,7 +86,9 @@ pub(super) fn origin(letter: &Record<'_>) -> Result<Option<Origin>, String> {
         Writer::ShareGroup | Writer::Streams | Writer::Connect => parse(bytes),
     });
     let needs_position = !writer.copies_whole_record();
-    if (needs_position || value("partition").is_some()) && partition < Some(0) {
+    let expects_partition = needs_position || value("partition").is_some();
+    let has_valid_partition = partition.is_some_and(|index| index >= 0);
+    if expects_partition && !has_valid_partition {
         return Err(invalid("partition"));
     }
     let offset = long("offset").filter(|offset| *offset >= 0);
@@ -94,7 +96,7 @@ pub(super) fn origin(letter: &Record<'_>) -> Result<Option<Origin>, String> {
         return Err(invalid("offset"));
     }
     let timestamp = long("timestamp").filter(|time| writer == Writer::Spring && *time >= 0);
-    let group = value("group").and_then(parse).filter(|_| writer == Writer::ShareGroup);
+    let group = if writer == Writer::ShareGroup { value("group").and_then(parse) } else { None };
     Ok(Some(Origin { writer, topic, partition, offset, timestamp, group }))
 }
 

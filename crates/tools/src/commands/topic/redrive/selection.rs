@@ -94,7 +94,8 @@ impl<'a> Selection<'a> {
         let origin = letter::origin(letter);
         let known = origin.as_ref().ok().and_then(Option::as_ref);
         if let Some(origin) = known
-            .filter(|origin| origin.offset.is_some() && self.needs_original(letter, origin.writer))
+            && origin.offset.is_some()
+            && self.needs_original(letter, origin.writer)
         {
             let is_known = |name: &str| origin.writer.copies_whole_record() || is_own_header(name);
             let is_excluded =
@@ -122,7 +123,9 @@ impl<'a> Selection<'a> {
     ) {
         for skip in self.unmatched_skips.iter().filter(|skip| skip.partition == partition) {
             let (first, last) = (*skip.offsets.start(), *skip.offsets.end());
-            if judged_end < pending.end && first < pending.end && last >= judged_end {
+            let covers_unjudged_offsets =
+                judged_end < pending.end && first < pending.end && last >= judged_end;
+            if covers_unjudged_offsets {
                 continue;
             }
             let offsets = if first == last { first.to_string() } else { format!("{first}-{last}") };

@@ -105,21 +105,23 @@ impl<'a> Topics<'a> {
         source: i32,
     ) -> Outcome<TopicPartition> {
         let count = self.targets.get(&target).copied().unwrap_or(1).max(1);
-        let index = match (
-            origin.filter(|origin| origin.topic == target).and_then(|origin| origin.partition),
-            &record.key,
-        ) {
-            (Some(own), _) => own.unsigned_abs() as usize,
-            (None, Some(key)) => partition_of(key, count),
-            (None, None) => source.unsigned_abs() as usize % count,
+        let original_partition =
+            origin.filter(|origin| origin.topic == target).and_then(|origin| origin.partition);
+        let index = if let Some(partition) = original_partition {
+            partition.unsigned_abs() as usize
+        } else if let Some(key) = &record.key {
+            partition_of(key, count)
+        } else {
+            source.unsigned_abs() as usize % count
         };
-        let partition = i32::try_from(index).ok().filter(|_| index < count);
-        let missing = || {
-            failed(format_args!(
-                "its headers name partition {index} of {target}, which has only {count}"
-            ))
-        };
-        Ok(TopicPartition { partition: partition.ok_or_else(missing)?, topic: target })
+        if index < count
+            && let Ok(partition) = i32::try_from(index)
+        {
+            return Ok(TopicPartition { partition, topic: target });
+        }
+        Err(failed(format_args!(
+            "its headers name partition {index} of {target}, which has only {count}"
+        )))
     }
 
     /// Fails if no record may be written to a topic.
