@@ -127,10 +127,12 @@ async fn create(new: &NewTopic<'_>, if_not_exists: bool, cluster: &mut Cluster) 
 fn text(result: &Value) -> String {
     let [topic, state, partitions, replicas] =
         ["topic", "state", "partitions", "replicas"].map(|name| cell(result.get(name)));
-    match state.as_str() {
-        "exists" => format!("Topic {topic} already exists."),
-        // The broker reports the counts only to a user with DescribeConfigs.
-        _ if partitions == "-1" => format!("Topic {topic} {state}."),
-        _ => format!("Topic {topic} {state}: {partitions} partition(s), {replicas} replica(s)."),
+    if state == "exists" {
+        return format!("Topic {topic} already exists.");
     }
+    // The broker reports the counts only to a user with DescribeConfigs.
+    if partitions == "-1" {
+        return format!("Topic {topic} {state}.");
+    }
+    format!("Topic {topic} {state}: {partitions} partition(s), {replicas} replica(s).")
 }

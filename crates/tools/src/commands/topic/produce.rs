@@ -371,7 +371,10 @@ impl Args {
         if let Some(key) = &self.key {
             line.record.key = Some(Cow::Owned(key.clone().into_bytes()));
         }
-        line.partition = self.partition.or(line.partition.filter(|_| !self.partition_by_key));
+        if self.partition_by_key {
+            line.partition = None;
+        }
+        line.partition = self.partition.or(line.partition);
         line.record.headers.extend(self.headers());
         line
     }

@@ -97,7 +97,8 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     check_brokers(cluster, &topics, count)?;
     let steps = steps(cluster, &topics, count, args.decrease).await?;
     let names: Vec<_> = steps.iter().map(|step| step.topic.clone()).collect();
-    let (topics, allow_below_min_isr) = (names.iter().cloned().collect(), args.allow_below_min_isr);
+    let topics = names.iter().cloned().collect();
+    let allow_below_min_isr = args.allow_below_min_isr;
     let goal = Goal::ReplicationFactor { topics, count, allow_below_min_isr };
     let job =
         Job { goal, options: args.options.clone(), wait: args.wait, may_decrease: args.decrease };
@@ -132,10 +133,13 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             list(&down)
         ));
     }
-    match (is_table, down.is_empty()) {
-        (true, true) => out.line("\nAll replicas are in sync."),
-        (true, false) => out.line("\nThe replicas on running brokers are in sync."),
-        (false, _) => out.rows(&COLUMNS, steps.iter().map(Step::value).collect()),
+    if !is_table {
+        return out.rows(&COLUMNS, steps.iter().map(Step::value).collect());
+    }
+    if down.is_empty() {
+        out.line("\nAll replicas are in sync.")
+    } else {
+        out.line("\nThe replicas on running brokers are in sync.")
     }
 }
 

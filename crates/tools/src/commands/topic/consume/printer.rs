@@ -103,7 +103,9 @@ impl Printer<'_> {
         let is_terminal = self.out.is_terminal();
         let item = || {
             let mut item = to_json(partition, record);
-            if let Some(fields) = item.as_object_mut().filter(|_| self.names_topics) {
+            if self.names_topics
+                && let Some(fields) = item.as_object_mut()
+            {
                 fields.shift_insert(0, "topic".to_owned(), partition.topic.as_str().into());
             }
             item
@@ -171,7 +173,8 @@ impl Sink for Printer<'_> {
     }
 
     fn expect(&mut self, records: u64) {
-        let limit = self.left.filter(|_| self.filter.is_none());
+        // With a filter, the count of printed records does not limit how many are read.
+        let limit = if self.filter.is_none() { self.left } else { None };
         self.progress = Progress::of_count(limit.unwrap_or(records).min(records));
     }
 }

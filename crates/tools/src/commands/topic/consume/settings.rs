@@ -71,7 +71,10 @@ pub(super) async fn check_start(
     cluster: &mut Cluster,
 ) -> Outcome {
     let has_start = args.from.is_some() || args.from_beginning;
-    let Some(group) = reading.group.as_ref().filter(|_| has_start) else { return Ok(()) };
+    if !has_start {
+        return Ok(());
+    }
+    let Some(group) = &reading.group else { return Ok(()) };
     let committed = match cluster.list_consumer_group_offsets(group).await {
         Err(failure) if failure.is_not_found() => return Ok(()),
         committed => committed?,

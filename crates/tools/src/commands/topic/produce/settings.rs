@@ -49,7 +49,9 @@ pub(super) fn reader(args: &Args, given: &mut PropertyArgs) -> Outcome<Option<Re
     for (prefix, flag) in [("key.", "parse.key"), ("headers.", "parse.headers")] {
         let unused =
             Reader::TEXTS.iter().find(|name| name.starts_with(prefix) && get(name).is_some());
-        if let Some(name) = unused.filter(|_| get(flag) != Some("true")) {
+        if let Some(name) = unused
+            && get(flag) != Some("true")
+        {
             print_error(format_args!(
                 "ottla: warning: the property {name} has no effect without {flag}=true"
             ));

@@ -45,7 +45,8 @@ impl<'a> GroupTarget<'a> {
             let count = group.members.len();
             return Err(failed(format_args!("it has {count} active member(s); stop them first")));
         }
-        if group.state != "Dead" && (group.kind == "share") != self.is_share {
+        let is_share_now = group.kind == "share";
+        if group.state != "Dead" && is_share_now != self.is_share {
             let kind = group.kind;
             return Err(failed(format_args!("it now exists as a {kind} group; delete it first")));
         }

@@ -134,8 +134,9 @@ impl<'a> Target<'a> {
     fn deferred(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let disable = self.settings.get("remote.log.copy.disable");
         let is_disabled = disable.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
-        let local = DEFERRED_WITHOUT_COPIES.into_iter().filter(move |_| is_disabled);
-        DEFERRED_CONFIGS.into_iter().chain(local)
+        let local: &'static [(&'static str, &'static str)] =
+            if is_disabled { &DEFERRED_WITHOUT_COPIES } else { &[] };
+        DEFERRED_CONFIGS.into_iter().chain(local.iter().copied())
     }
 
     /// Creates the topic with the [`DEFERRED_CONFIGS`].
