@@ -94,7 +94,8 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
 
 async fn fetch_lag(args: &Args, cluster: &mut Cluster) -> Outcome<Report> {
     let is_named = !args.groups.is_empty();
-    let (mut names, mut report) = (args.groups.clone(), Report::default());
+    let mut names = args.groups.clone();
+    let mut report = Report::default();
     if !is_named {
         let listing = cluster.list_available_groups().await?;
         names = listing.groups.iter().map(|group| group.group_id.to_string()).collect();
@@ -114,7 +115,9 @@ async fn fetch_lag(args: &Args, cluster: &mut Cluster) -> Outcome<Report> {
             }
             // A listed group may have been deleted since.
             Err(failure) if failure.is_not_found() => {
-                report.failures.extend(is_named.then_some(failure));
+                if is_named {
+                    report.failures.push(failure);
+                }
             }
             Err(failure) => {
                 report.groups.push(json!({
@@ -239,7 +242,9 @@ pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) 
         {
             fields.insert("error".to_owned(), why.as_str().into());
         }
-        if let ("share", Some(fields)) = (group.kind, value.as_object_mut()) {
+        if group.kind == "share"
+            && let Some(fields) = value.as_object_mut()
+        {
             fields.insert(
                 "waiting".to_owned(),
                 observed.waiting.get(&row.partition).map(|it| it.count).into(),
@@ -256,7 +261,9 @@ pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) 
         "partitions": partitions.collect::<Vec<_>>(),
         "causes": causes.into_iter().map(|cause| cause_value(cause, &group.id)).collect::<Vec<_>>(),
     });
-    if let (false, Some(fields)) = (lag.unknown.is_empty(), value.as_object_mut()) {
+    if !lag.unknown.is_empty()
+        && let Some(fields) = value.as_object_mut()
+    {
         fields.insert("known_lag".to_owned(), known.into());
     }
     value

@@ -86,13 +86,14 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         unknown += usize::from(lag.is_none());
         // Coordinators omit the topics that the user may not describe, so no partitions is not a lag of 0.
         let has_partitions = progress.as_ref().is_some_and(|it| !it.positions.is_empty());
+        let shown_lag = if has_partitions { lag } else { None };
         rows.push(json!({
             "group": &*group.group_id,
             "type": &*group.group_type,
             "protocol": &*group.protocol_type,
             "state": &*group.group_state,
             "members": progress.map(|it| it.members),
-            "lag": lag.filter(|_| has_partitions),
+            "lag": shown_lag,
         }));
     }
     out.rows(&["group", "type", "protocol", "state", "members", "lag"], rows)?;
@@ -136,14 +137,16 @@ impl Progress {
 
     /// The total lag, as `ottla group lag` counts it; `None` if any part is unknown.
     fn lag(&self, extents: &Extents) -> Option<i64> {
-        let total = self.positions.iter().try_fold(0_i64, |sum, position| {
+        if !self.is_complete {
+            return None;
+        }
+        self.positions.iter().try_fold(0_i64, |sum, position| {
             let lag = position.lag.or_else(|| {
                 let extent = extents.get(&position.partition)?;
                 Some(extent.end? - position.committed.or(extent.start)?)
             })?;
             Some(sum.saturating_add(lag.max(0)))
-        });
-        total.filter(|_| self.is_complete)
+        })
     }
 }
 
