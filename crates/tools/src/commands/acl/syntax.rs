@@ -78,10 +78,11 @@ impl ResourceArgs {
     /// Returns the pattern type and the resource name, without the trailing `*` that marks a prefix.
     fn pattern(&self) -> Outcome<(PatternType, &str)> {
         let name = self.name()?;
-        Ok(match name.strip_suffix('*').filter(|_| !self.literal && name != EVERY_NAME) {
-            Some(prefix) => (PatternType::Prefixed, prefix),
-            None => (PatternType::Literal, name),
-        })
+        let may_be_prefix = !self.literal && name != EVERY_NAME;
+        if may_be_prefix && let Some(prefix) = name.strip_suffix('*') {
+            return Ok((PatternType::Prefixed, prefix));
+        }
+        Ok((PatternType::Literal, name))
     }
 }
 
@@ -97,6 +98,9 @@ pub(super) fn word(kind: ResourceType) -> &'static str {
 
 /// Expands `alice` to `User:alice`, unless the text already has a principal type.
 pub(super) fn principal(text: &str) -> Result<String, String> {
+    if text.is_empty() {
+        return Err("expected a user name".to_owned());
+    }
     let is_type = |kind: &str| {
         kind.starts_with(|first: char| first.is_ascii_uppercase())
             && kind.chars().all(|letter| letter.is_ascii_alphabetic())
@@ -105,7 +109,6 @@ pub(super) fn principal(text: &str) -> Result<String, String> {
         Some((kind, name)) if is_type(kind) && !name.is_empty() => Ok(text.to_owned()),
         // Keep a mistyped `User:`, so that `add` rejects it and `remove` finds it.
         Some((kind, _)) if kind.trim().eq_ignore_ascii_case("User") => Ok(text.to_owned()),
-        _ if text.is_empty() => Err("expected a user name".to_owned()),
         _ => Ok(ottla_security::principal::user(text)),
     }
 }
@@ -191,12 +194,13 @@ pub(super) fn name(acl: &Acl) -> Option<String> {
 /// Formats an ACL as a sentence: `alice may read topic orders`.
 pub(super) fn describe_acl(acl: &Acl) -> String {
     let who = if user(&acl.principal) == "*" { "everybody" } else { user(&acl.principal) };
-    let may = if acl.permission == Permission::Deny.code() { "may not" } else { "may" };
+    let is_denied = acl.permission == Permission::Deny.code();
+    let may = if is_denied { "may not" } else { "may" };
     let kind = ResourceType::from_code(acl.resource_type).map_or("resource", word);
     let kind = if kind == "cluster" { "the cluster" } else { kind };
     let name = name(acl).map(|name| format!(" {name}")).unwrap_or_default();
     let what = match Operation::from_code(acl.operation) {
-        Some(Operation::All) if may == "may" => "perform all operations on".to_owned(),
+        Some(Operation::All) if !is_denied => "perform all operations on".to_owned(),
         Some(Operation::All) => "perform any operation on".to_owned(),
         _ => operation(acl.operation),
     };
