@@ -25,15 +25,13 @@ pub(crate) fn prepare(dir: &Path, port: Option<u16>, out: &mut dyn Write) -> Out
     secrets::create_private_dir(dir)?;
     let dir = fs::canonicalize(dir).map_err(|error| file_error(dir, &error))?;
     let settings = dir.join(SETTINGS);
-    match (settings.exists(), port) {
-        (false, _) => make(&dir, port.unwrap_or(DEFAULT_PORT))?,
-        (true, Some(_)) => {
-            return Err(Failure::Usage(format!(
-                "{} already exists and its files set the port; omit --port",
-                dir.display()
-            )));
-        }
-        (true, None) => {}
+    if !settings.exists() {
+        make(&dir, port.unwrap_or(DEFAULT_PORT))?;
+    } else if port.is_some() {
+        return Err(Failure::Usage(format!(
+            "{} already exists and its files set the port; omit --port",
+            dir.display()
+        )));
     }
     print_client_settings(&dir, out)?;
     warn_of_readable_data(&dir, out)?;

@@ -17,7 +17,8 @@ pub(super) fn with_absolute_paths((key, value): (String, String)) -> (String, St
         for option in ["keyTab=\"", "ticketCache=\""] {
             value = replace_between(&value, option, '"', absolute);
         }
-    } else if let Some(path) = value.trim().strip_prefix("file:").filter(|_| key.ends_with(".url"))
+    } else if key.ends_with(".url")
+        && let Some(path) = value.trim().strip_prefix("file:")
     {
         value = format!("file://{}", absolute(path.strip_prefix("//").unwrap_or(path)));
     }

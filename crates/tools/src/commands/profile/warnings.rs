@@ -54,12 +54,13 @@ pub(super) fn warn_of_ineffective(profile: &str, all: &Properties, typed: &[(Str
         .iter()
         .filter(|(key, _)| !APPLIED.contains(&key.as_str()) && !is_registry_property(key))
     {
+        if !is_known_property(key) {
+            warn(format!(
+                "the unknown client property {key} has no effect; use Kafka's names, such as bootstrap.servers"
+            ));
+            continue;
+        }
         match key.split('.').next().unwrap_or_default() {
-            _ if !is_known_property(key) => {
-                warn(format!(
-                    "the unknown client property {key} has no effect; use Kafka's names, such as bootstrap.servers"
-                ));
-            }
             "sasl" if !protocol.to_uppercase().contains("SASL") && !protocol.contains("${") => {
                 warn(format!(
                     "{key} has no effect with security.protocol={protocol}; use SASL_SSL or SASL_PLAINTEXT"

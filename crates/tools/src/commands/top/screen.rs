@@ -158,14 +158,17 @@ impl Screen {
         let end = size.height.saturating_sub(is_full.into());
         let body = Size { height: end.saturating_sub(lines.len()), ..size };
         let issues = views::issues(&self.snapshot);
-        lines.extend(match self.current_tab() {
-            _ if self.shows_help => self.scrolled(HELP.lines().map(str::to_owned).collect(), body),
-            Tab::Overview => overview(&self.snapshot, issues.clone(), body),
-            Tab::List(view) => self.list(view, body),
-            Tab::Health if issues.is_empty() => vec![Line::plain("No health issues.")],
-            Tab::Health => {
-                let wrapped = issues.iter().flat_map(|issue| wrap(issue, size.width)).collect();
-                self.scrolled(wrapped, body)
+        lines.extend(if self.shows_help {
+            self.scrolled(HELP.lines().map(str::to_owned).collect(), body)
+        } else {
+            match self.current_tab() {
+                Tab::Overview => overview(&self.snapshot, issues.clone(), body),
+                Tab::List(view) => self.list(view, body),
+                Tab::Health if issues.is_empty() => vec![Line::plain("No health issues.")],
+                Tab::Health => {
+                    let wrapped = issues.iter().flat_map(|issue| wrap(issue, size.width)).collect();
+                    self.scrolled(wrapped, body)
+                }
             }
         });
         lines.resize(end, Line::default());

@@ -51,11 +51,13 @@ impl Cell {
 
     /// A sum that lacks some of its terms if `is_partial`: a lower bound, or `?` if that bound is 0.
     pub(super) fn sum(value: Option<f64>, is_partial: bool, show: impl Fn(f64) -> String) -> Self {
-        match value {
-            Some(value) if is_partial && value <= 0.0 => Self::missing("?"),
-            _ if is_partial => Self::number(value, |value| format!(">={}", show(value))),
-            _ => Self::number(value, show),
+        if !is_partial {
+            return Self::number(value, show);
         }
+        if value.is_some_and(|bound| bound <= 0.0) {
+            return Self::missing("?");
+        }
+        Self::number(value, |value| format!(">={}", show(value)))
     }
 
     fn missing(text: &str) -> Self {
