@@ -280,10 +280,12 @@ pub(super) fn context_of(scope: &str) -> String {
 }
 
 pub(super) fn describe_scope(scope: &str) -> String {
-    match scope {
-        "" => "the default context".to_owned(),
-        _ if is_context(scope) => format!("context '{scope}'"),
-        _ => format!("subject '{scope}'"),
+    if scope.is_empty() {
+        "the default context".to_owned()
+    } else if is_context(scope) {
+        format!("context '{scope}'")
+    } else {
+        format!("subject '{scope}'")
     }
 }
 

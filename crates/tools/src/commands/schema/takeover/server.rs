@@ -128,21 +128,25 @@ impl ServerSettings {
             "Ottla rejects changes while group {} has a member",
             watched.join(" or ")
         ));
-        match (named, groups.as_slice()) {
-            (_, []) => {
-                check.summary = "no registry has an election group on this cluster".to_owned()
-            }
-            (Some(own), _) | (None, &[own]) if watched != [own] => check.differs(
+        let only_group = if groups.len() == 1 { groups.first().copied() } else { None };
+        // The old registry's group is the one that it names, or else the only one.
+        let own = named.or(only_group);
+        if groups.is_empty() {
+            check.summary = "no registry has an election group on this cluster".to_owned();
+        } else if let Some(own) = own
+            && watched != [own]
+        {
+            check.differs(
                 format!(
                     "the old registry's election group is {own}, but Ottla would watch other groups"
                 ),
                 &format!("set {GROUPS}={own}"),
-            ),
-            _ if watched.is_empty() => check.differs(
+            );
+        } else if watched.is_empty() {
+            check.differs(
                 format!("the old registry's election group is one of {}", groups.join(", ")),
                 &format!("set {GROUPS} to that group"),
-            ),
-            _ => {}
+            );
         }
         Ok(check)
     }

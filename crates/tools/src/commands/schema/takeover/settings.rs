@@ -15,7 +15,8 @@ use crate::failure::Outcome;
 impl Pair<'_> {
     /// Also adopts the old registry's level, so that later checks do not repeat the difference.
     pub(super) fn default_level(&mut self, server: &ServerSettings) -> Outcome<Check> {
-        let (own, mut wanted) = (server.get(DEFAULT_LEVEL), None);
+        let own = server.get(DEFAULT_LEVEL);
+        let mut wanted = None;
         // A context then has an empty level unless the topic sets one.
         self.new.default_level.clear();
         for (scope, config) in self.served.configs.iter().filter(|(scope, _)| is_context(scope)) {
