@@ -55,7 +55,8 @@ pub(super) fn complete(settings: Settings, host_info: &HostInfo<'_>) -> (Setting
     draft.advertised(&old);
     draft.protocols();
     draft.inter_broker();
-    if draft.quorum(host_info) {
+    let is_single_node = draft.quorum(host_info);
+    if is_single_node {
         draft.replicas();
     }
     draft.names_of_listeners();
@@ -213,7 +214,8 @@ impl Draft {
         self.or("controller.listener.names", "CONTROLLER");
         let names = self.list("controller.listener.names");
         let has_controller = listeners.iter().any(|text| is_of(&names, text));
-        if let (Some(name), false) = (names.first(), has_controller)
+        if let Some(name) = names.first()
+            && !has_controller
             && self.has_role("controller")
         {
             let local = || format!("localhost:{}", self.controller_port(&listeners));

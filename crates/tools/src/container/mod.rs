@@ -158,10 +158,8 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     // The only voter takes its id from the list of voters.
     let is_only_voter = defaults::list(&settings, "controller.quorum.voters").len() == 1
         && defaults::list(&settings, "process.roles") != ["broker"];
-    let host_info = HostInfo {
-        node_id: stored_id.or(environment.node_id.filter(|_| !is_only_voter)),
-        is_local: &host::is_local,
-    };
+    let variable_id = if is_only_voter { None } else { environment.node_id };
+    let host_info = HostInfo { node_id: stored_id.or(variable_id), is_local: &host::is_local };
     let lacks_quorum = zookeeper::check(settings.clone(), environment)?;
     let (mut settings, mut notes) = complete(settings, &host_info);
     notes.extend(zookeeper::replace_authorizer(&mut settings, environment));

@@ -156,10 +156,10 @@ pub(super) fn complete(
         let names = listeners.iter().filter(|(_, protocol)| is_sasl(protocol));
         modules(settings, &users, names.map(|(name, _)| name.as_str()));
     }
-    let is_unused = |name: &&str| !(if is_in_any_form(&TLS, name) { has_tls } else { has_sasl });
+    let is_unused = |name: &&str| if is_in_any_form(&TLS, name) { !has_tls } else { !has_sasl };
     let unused: Vec<_> = variables.0.keys().map(String::as_str).filter(is_unused).collect();
     let why = "ignored; these variables apply to TLS or SASL listeners, and none is configured";
-    Ok((!unused.is_empty()).then(|| format!("{}: {why}", unused.join(", "))).or(shared))
+    Ok(if unused.is_empty() { shared } else { Some(format!("{}: {why}", unused.join(", "))) })
 }
 
 /// Makes [`NODE_USER`] a super user, and has the nodes authenticate with PLAIN.
@@ -243,9 +243,11 @@ fn mounted_keys(settings: &mut Settings, variables: &Variables, folders: &Folder
     let kind = if is_pem { "pem" } else { "jks" };
     let has_keys = |folder: &&PathBuf| folder.join(format!("kafka.keystore.{kind}")).exists();
     let folder = folders.certificates.iter().find(has_keys);
-    let (Some(folder), false) = (folder, own.iter().any(|key| settings.contains_key(*key))) else {
+    let Some(folder) = folder else { return Ok(()) };
+    let has_key_store = own.iter().any(|key| settings.contains_key(*key));
+    if has_key_store {
         return Ok(());
-    };
+    }
     let trusted = variables.get("KAFKA_TLS_TRUSTSTORE_FILE")?;
     let trusted =
         trusted.map_or_else(|| folder.join(format!("kafka.truststore.{kind}")), PathBuf::from);
@@ -436,7 +438,9 @@ impl Users {
         if !matches!(self.source, Source::SeparateDir { .. }) {
             return self.all().into_iter().collect();
         }
-        let users = self.clients.iter().filter(|_| !is_controller).chain(own);
+        // Only nodes may authenticate to a controller listener.
+        let clients: &[(String, String)] = if is_controller { &[] } else { &self.clients };
+        let users = clients.iter().chain(own);
         users.map(|(name, password)| (name.as_str(), password.as_str())).collect()
     }
 }
