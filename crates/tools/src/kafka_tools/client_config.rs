@@ -148,7 +148,10 @@ fn check_properties(properties: &Properties, client: Client) -> Outcome {
         }
         let is_unused = |layer: &str| name.starts_with(layer) && !protocol.contains(layer);
         let row = client_properties::rows(&name).find(|row| row.clients.contains(&client));
-        if let Some(row) = row.filter(|_| !is_unused("ssl") && !is_unused("sasl")) {
+        let is_for_other_protocol = is_unused("ssl") || is_unused("sasl");
+        if let Some(row) = row
+            && !is_for_other_protocol
+        {
             match check_value(row, &name, value.trim()) {
                 Err(failure) if row.rule == Rule::Harmless || value.trim().is_empty() => {
                     print_error(format_args!("WARN {failure}; ignoring it"));

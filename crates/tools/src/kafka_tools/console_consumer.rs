@@ -141,8 +141,11 @@ pub(super) fn check_group(options: &Options) -> Outcome {
 
 /// The `auto.offset.reset` that `--from-beginning` implies.
 fn offset_reset(options: &Options) -> Outcome<Option<&'static str>> {
-    match options.client()?.first(&["auto.offset.reset"]) {
-        _ if !options.has("from-beginning") => Ok(None),
+    let configured = options.client()?.first(&["auto.offset.reset"]);
+    if !options.has("from-beginning") {
+        return Ok(None);
+    }
+    match configured {
         None | Some("earliest") => Ok(Some("earliest")),
         Some(other) => Err(invalid(format!(
             "Can't simultaneously specify --from-beginning and 'auto.offset.reset={other}', \

@@ -87,7 +87,8 @@ fn run(options: &Options) -> Outcome {
     config.default_id = Some("console-producer");
     let (producer_config, mut settings) = config.producer()?;
     if options.has("sync") {
-        (settings.batch_bytes, settings.buffer_bytes) = (Some(0), 0);
+        settings.batch_bytes = Some(0);
+        settings.buffer_bytes = 0;
     } else {
         settings.on_rejected = Some(print_rejection);
     }

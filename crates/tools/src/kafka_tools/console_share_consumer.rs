@@ -107,10 +107,12 @@ fn run(options: &Options) -> Outcome {
         let mut printer = Printer {
             out,
             formatter,
-            acknowledgement: match (options.has("reject"), options.has("release")) {
-                (true, _) => AcknowledgeType::Reject,
-                (_, true) => AcknowledgeType::Release,
-                _ => AcknowledgeType::Accept,
+            acknowledgement: if options.has("reject") {
+                AcknowledgeType::Reject
+            } else if options.has("release") {
+                AcknowledgeType::Release
+            } else {
+                AcknowledgeType::Accept
             },
             should_reject_on_error: options.has("reject-message-on-error"),
             count: 0,

@@ -194,7 +194,7 @@ async fn generate(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Ou
     let brokers = cluster.metadata(Some(&[])).await?.brokers;
     let aware = !options.has("disable-rack-aware");
     let brokers = brokers.iter().filter(|broker| ids.contains(&broker.node_id));
-    let rack = |rack: &Option<_>| rack.as_ref().filter(|_| aware).map(ToString::to_string);
+    let rack = |rack: &Option<_>| if aware { rack.as_ref().map(ToString::to_string) } else { None };
     let brokers: Vec<_> = brokers.map(|broker| (broker.node_id, rack(&broker.rack))).collect();
     let racks = brokers.iter().filter(|(_, rack)| rack.is_some()).count();
     if racks != 0 && racks != brokers.len() {

@@ -39,8 +39,10 @@ pub(super) fn entities(options: &Options, action: &str) -> Result<Vec<Entity>, S
     let general = ["entity-type", "entity-name", "entity-default"];
     let mixed = !flagged.is_empty() && general.iter().any(|name| options.has(name));
     let found = if flagged.is_empty() || mixed { typed } else { flagged.clone() };
-    let kinds: Vec<_> =
-        found.iter().chain(flagged.iter().filter(|_| mixed)).map(|e| e.kind).collect();
+    let mut kinds: Vec<_> = found.iter().map(|entity| entity.kind).collect();
+    if mixed {
+        kinds.extend(flagged.iter().map(|entity| entity.kind));
+    }
     let again = |(at, kind): &(usize, &&str)| kinds.iter().take(*at).any(|before| before == *kind);
     if let Some((_, kind)) = kinds.iter().enumerate().find(again) {
         return Err(format!("Duplicate entity type(s) specified: {kind}"));
