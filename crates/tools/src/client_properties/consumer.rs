@@ -19,7 +19,8 @@ impl Values<'_> {
             ..ConsumerSettings::default()
         };
         let interval = self.millis("auto.commit.interval.ms").or(settings.commit_interval);
-        settings.commit_interval = interval.filter(|_| !self.is("enable.auto.commit", "false"));
+        settings.commit_interval =
+            if self.is("enable.auto.commit", "false") { None } else { interval };
         settings.fetch.reset = reset;
         self.set_number("fetch.min.bytes", &mut settings.fetch.bytes_min);
         self.set_number("fetch.max.bytes", &mut settings.fetch.bytes_max);

@@ -94,10 +94,13 @@ impl Fields {
     ) -> Outcome<Vec<u8>> {
         let mut parts: Vec<Vec<u8>> = Vec::new();
         if self.timestamp {
-            let kind = match kind {
-                _ if record.timestamp.0 < 0 => "NO_TIMESTAMP".to_owned(),
-                TimestampType::CreateTime => format!("CreateTime:{}", record.timestamp),
-                TimestampType::LogAppendTime => format!("LogAppendTime:{}", record.timestamp),
+            let kind = if record.timestamp.0 < 0 {
+                "NO_TIMESTAMP".to_owned()
+            } else {
+                match kind {
+                    TimestampType::CreateTime => format!("CreateTime:{}", record.timestamp),
+                    TimestampType::LogAppendTime => format!("LogAppendTime:{}", record.timestamp),
+                }
             };
             parts.push(kind.into_bytes());
         }

@@ -135,10 +135,10 @@ fn is_base64(value: &Value) -> bool {
 /// Copies an embedded object or array from the line, because parsing rounds numbers.
 fn read_data(line: &str, name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
     let is_embedded = (value.is_object() || value.is_array()) && !is_base64(value);
-    match json_member(line.as_bytes(), name).filter(|_| is_embedded) {
-        Some(text) => Ok(Some(text.to_vec())),
-        None => read_bytes(name, value),
+    if is_embedded && let Some(text) = json_member(line.as_bytes(), name) {
+        return Ok(Some(text.to_vec()));
     }
+    read_bytes(name, value)
 }
 
 fn read_bytes(name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {

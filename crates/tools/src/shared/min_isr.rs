@@ -85,9 +85,11 @@ pub(crate) async fn check(
 
 /// The config source of the values that are set on a topic or broker resource.
 fn source_of(resource: &ConfigResource) -> i8 {
-    match resource.kind {
-        ConfigType::Topic => DYNAMIC_TOPIC_CONFIG,
-        _ if resource.name.is_empty() => DYNAMIC_DEFAULT_BROKER_CONFIG,
-        _ => DYNAMIC_BROKER_CONFIG,
+    if resource.kind == ConfigType::Topic {
+        DYNAMIC_TOPIC_CONFIG
+    } else if resource.name.is_empty() {
+        DYNAMIC_DEFAULT_BROKER_CONFIG
+    } else {
+        DYNAMIC_BROKER_CONFIG
     }
 }

@@ -102,7 +102,8 @@ impl<'a, S: Sink> Delivery<'a, S> {
         self.sink.flush()?;
         for (partition, position) in &self.pipeline.fetcher.positions {
             if let Some(written) = self.written.get_mut(partition).filter(|at| *at != position) {
-                (*written, self.active_at) = (*position, Instant::now());
+                *written = *position;
+                self.active_at = Instant::now();
             }
         }
         Ok(())

@@ -70,9 +70,14 @@ impl UnframedArgs {
     }
 
     fn load_file(&self, argument: &str) -> Outcome<UnframedDecoder> {
-        let split = argument.rsplit_once('#').filter(|_| !Path::new(argument).is_file());
-        let (path, message) =
-            split.map_or((argument, None), |(path, message)| (path, Some(message)));
+        // The argument is `FILE#MESSAGE`, unless the `#` is part of a file's name.
+        let (path, message) = if let Some((path, message)) = argument.rsplit_once('#')
+            && !Path::new(argument).is_file()
+        {
+            (path, Some(message))
+        } else {
+            (argument, None)
+        };
         let path = Path::new(path);
         let unknown = || {
             Failure::Usage(format!(
