@@ -236,13 +236,20 @@ impl Bucket {
         let mut apply = |json: Option<&[u8]>| {
             let lost = Identity { cluster_id: "unknown".to_owned(), ..Identity::default() };
             let mut identity = json.map_or(Ok(lost), serde_json::from_slice)?;
-            change(&mut identity)
-                .then(|| serde_json::to_vec(&identity).map(Bytes::from))
-                .transpose()
+            let has_changed = change(&mut identity);
+            if has_changed {
+                serde_json::to_vec(&identity).map(|json| Some(Bytes::from(json)))
+            } else {
+                Ok(None)
+            }
         };
         self.handle
-            .update(&key, &mut |json| {
-                apply(json).map_err(|error| result = Err(error)).ok().flatten()
+            .update(&key, &mut |json| match apply(json) {
+                Ok(changed) => changed,
+                Err(error) => {
+                    result = Err(error);
+                    None
+                }
             })
             .map_err(store_failure)?;
         result.map_err(|error| {
