@@ -287,7 +287,7 @@ fn client_row(client: &Value, is_inter_broker: bool) -> Vec<Cell> {
     let rate = |field| Cell::number(number(client, field), |rate| size(rate) + "/s");
     let list = |field| {
         let items: Vec<_> = array(client, field).iter().filter_map(Value::as_str).collect();
-        if items.is_empty() { Cell::text(None) } else { Cell::text(Some(items.join(",").as_str())) }
+        Cell::text(Some(items.join(",").as_str()))
     };
     vec![
         Cell::text(name.as_deref()),
