@@ -23,19 +23,24 @@ pub(super) fn handle(call: &Call<'_>, name: &str, number: Option<&str>) -> Resul
             (found, _) => Vec::from_iter(found),
         },
     };
-    let problems = Draft::new(call, subject, false).and_then(|draft| {
+    let checked = Draft::new(call, subject, false).and_then(|draft| {
         let parsed = resolve::parse(call, &draft.subject, &draft.content, draft.origin())??;
         validation::check(call, &draft.subject, &parsed)?;
         check(call, &draft, &parsed.schema, earlier)
     });
-    Ok(Reply::json(&match (problems, call.request.flag("verbose")) {
-        (Err(error), true) if error.code == Code::InvalidSchema => {
-            json!({"is_compatible": false, "messages": [error.message]})
-        }
-        (Err(error), _) => return Err(error),
-        (Ok(problems), true) => json!({"is_compatible": problems.is_empty(), "messages": problems}),
-        (Ok(problems), false) => json!({"is_compatible": problems.is_empty()}),
-    }))
+    let is_verbose = call.request.flag("verbose");
+    let problems = match checked {
+        Ok(problems) => problems,
+        Err(error) if is_verbose && error.code == Code::InvalidSchema => vec![error.message],
+        Err(error) => return Err(error),
+    };
+    let is_compatible = problems.is_empty();
+    let body = if is_verbose {
+        json!({"is_compatible": is_compatible, "messages": problems})
+    } else {
+        json!({"is_compatible": is_compatible})
+    };
+    Ok(Reply::json(&body))
 }
 
 /// Describes the conflicts with the newest incompatible version, in the notation of Confluent's messages.
@@ -61,14 +66,19 @@ pub(super) fn check(
     if settings::flag(&draft.config, "validateFields") == Some(true) {
         problems.extend(check_reserved(draft, schema, earlier.last().copied()));
     }
-    let count =
-        if level.ends_with("_TRANSITIVE") { usize::MAX } else { usize::from(level != "NONE") };
-    for version in earlier.into_iter().rev().take(count) {
+    if level == "NONE" {
+        earlier.clear();
+    }
+    let versions_max = if level.ends_with("_TRANSITIVE") { usize::MAX } else { 1 };
+    // The level FULL requires both directions.
+    let must_read_old = !level.starts_with("FORWARD");
+    let must_be_read_by_old = !level.starts_with("BACKWARD");
+    for version in earlier.into_iter().rev().take(versions_max) {
         let old = &resolve::parse_stored(call, version)?;
-        for (skipped_by, reader, writer, role) in
-            [("FORWARD", schema, old, "reader"), ("BACKWARD", old, schema, "writer")]
+        for (is_required, reader, writer, role) in
+            [(must_read_old, schema, old, "reader"), (must_be_read_by_old, old, schema, "writer")]
         {
-            if !level.starts_with(skipped_by)
+            if is_required
                 && let Some(found) = reader
                     .check_reads(writer, policy, call.is_late)
                     .map_err(|cause| undecided(version, cause))?
