@@ -25,7 +25,9 @@ pub(super) fn look_up<'a>(
     let is_plain_avro = |stored: &Content| {
         stored.format == "AVRO" && draft.content.format == "AVRO" && stored.references.is_empty()
     };
-    let (wanted, mut miss) = (fingerprint(&text, parsed, &draft.content), Ok(None));
+    let wanted = fingerprint(&text, parsed, &draft.content);
+    // The result if no version matches.
+    let mut miss = Ok(None);
     for version in
         candidates.iter().filter(|it| is_plain_avro(&it.content) || is_comparable(draft, it))
     {

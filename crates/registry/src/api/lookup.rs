@@ -92,7 +92,8 @@ impl Draft {
                 "schemaTagsToAdd and schemaTagsToRemove are not supported; put the tags in the schema or its metadata"
             );
         }
-        let (id, version) = (Some(document.id).filter(|id| *id > 0), document.version);
+        let id = Some(document.id).filter(|id| *id > 0);
+        let version = document.version;
         let mut content = document.into_content();
         let previous =
             call.state.live_versions(&subject).next_back().map(|previous| &*previous.content);

@@ -75,7 +75,8 @@ fn next_number(call: &Call<'_>, subject: &str) -> Result<i32> {
 }
 
 fn evolved(call: &Call<'_>, draft: Draft, schema: &Schema, live: Vec<&Version>) -> Result<Version> {
-    let (subject, number) = (&draft.subject, next_number(call, &draft.subject)?);
+    let subject = &draft.subject;
+    let number = next_number(call, subject)?;
     if draft.version > 0 && draft.version != number {
         fail!(
             InvalidSchema,
@@ -99,8 +100,8 @@ fn evolved(call: &Call<'_>, draft: Draft, schema: &Schema, live: Vec<&Version>) 
             .properties
             .insert(VERSION_PROPERTY.to_owned(), number.to_string());
     }
-    let (context, version) =
-        (subject::split(subject).0, Version::new(Slot::new(subject, number), 0, content));
+    let context = subject::split(subject).0;
+    let version = Version::new(Slot::new(subject, number), 0, content);
     let same = call
         .state
         .with_guid(version.guid)
@@ -117,12 +118,8 @@ fn imported(call: &Call<'_>, draft: Draft, id: i32, sent: &Content) -> Result<Ve
     call.authorize(Operation::Alter, "")?;
     let number = if draft.version > 0 { draft.version } else { next_number(call, &draft.subject)? };
     let slot = Slot::new(&draft.subject, number);
-    if call
-        .state
-        .with_id(slot.context(), id)
-        .next()
-        .is_some_and(|other| *other.content != draft.content)
-    {
+    let same_id = call.state.with_id(slot.context(), id).next();
+    if same_id.is_some_and(|other| *other.content != draft.content) {
         fail!(
             NotPermitted,
             "Overwrite new schema with id {id} is not permitted: the id names another schema"
@@ -146,20 +143,20 @@ fn imported(call: &Call<'_>, draft: Draft, id: i32, sent: &Content) -> Result<Ve
 }
 
 fn store(call: &Call<'_>, version: &Version) -> Result<Change> {
-    let (state, Version { slot, id, .. }) = (call.state, version);
+    let state = call.state;
+    let Version { slot, id, .. } = version;
     let context = Some(slot.context())
         .filter(|context| *context != DEFAULT_CONTEXT && !state.is_declared(context));
     let mut records = Vec::from_iter(context.map(Record::context));
     records.push(call.admit(Record::schema(version))?);
     // The new version replaces the soft-deleted ones with its id.
-    for old in state
+    let replaced = state
         .versions(&slot.subject)
-        .filter(|old| old.is_deleted && old.id == *id && old.slot < *slot)
-    {
+        .filter(|old| old.is_deleted && old.id == *id && old.slot < *slot);
+    for old in replaced {
+        let is_referenced = state.referrers(&old.slot).next().is_some();
         // An import copies a history, and must not shorten it.
-        if state.referrers(&old.slot).next().is_none()
-            && settings::mode(state, &slot.subject) != "IMPORT"
-        {
+        if !is_referenced && settings::mode(state, &slot.subject) != "IMPORT" {
             records.extend(state.tombstones(&Key::Schema(old.slot.clone())));
         }
     }

@@ -21,7 +21,8 @@ pub(super) fn handle(call: &Call<'_>) -> Result<Reply> {
     call.authorize(Operation::Alter, "")?;
     let name = call.request.qualify(call.request.param("subject").unwrap_or_default());
     check_name(&name)?;
-    let (context, Reservation { max_id }) = (subject::split(&name).0, call.request.json()?);
+    let context = subject::split(&name).0;
+    let Reservation { max_id } = call.request.json()?;
     let highest = call.state.highest_id(context);
     let reply = Reply::json(&json!({"maxId": highest.max(max_id)}));
     if max_id <= highest {
