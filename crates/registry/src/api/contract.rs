@@ -93,7 +93,9 @@ impl Contract {
             {
                 continue;
             }
-            let Some(rules) = rules.as_array().filter(|_| RULE_LISTS.contains(&&**list)) else {
+            let known_rules =
+                if RULE_LISTS.contains(&list.as_str()) { rules.as_array() } else { None };
+            let Some(rules) = known_rules else {
                 fail!(
                     InvalidRuleSet,
                     "a rule set has the arrays {}, but not this {list:.100}",

@@ -97,24 +97,28 @@ impl Request {
 
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T> {
         let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.body).trim_ascii();
-        match body {
-            b"" | b"null" => fail!(MissingBody, "the request needs a JSON body"),
-            _ if json_size::item_count(body) > BODY_ITEMS_MAX => {
-                fail!(TooLarge, "the body has more than {BODY_ITEMS_MAX} JSON values")
-            }
-            [b'{', ..] => serde_json::from_slice(body)
-                .map_err(|cause| error!(MalformedBody, "invalid body: {:.500}", cause.to_string())),
-            _ => fail!(MalformedBody, "the body must be a JSON object"),
+        if matches!(body, b"" | b"null") {
+            fail!(MissingBody, "the request needs a JSON body");
         }
+        if json_size::item_count(body) > BODY_ITEMS_MAX {
+            fail!(TooLarge, "the body has more than {BODY_ITEMS_MAX} JSON values");
+        }
+        if !body.starts_with(b"{") {
+            fail!(MalformedBody, "the body must be a JSON object");
+        }
+        serde_json::from_slice(body)
+            .map_err(|cause| error!(MalformedBody, "invalid body: {:.500}", cause.to_string()))
     }
 }
 
 impl Selector {
     pub(super) fn parse(text: &str) -> Result<Self> {
+        if text.trim().eq_ignore_ascii_case("latest") {
+            return Ok(Self::Latest);
+        }
         match text.trim().parse() {
             Ok(number @ 1..) => Ok(Self::Number(number)),
             Ok(-1) => Ok(Self::Latest),
-            _ if text.trim().eq_ignore_ascii_case("latest") => Ok(Self::Latest),
             _ => fail!(
                 InvalidVersion,
                 "the version '{text:.100}' is invalid; use a number from 1 to 2^31-1, or \"latest\""

@@ -150,11 +150,12 @@ fn check_media_types(head: &Parts, has_body: bool) -> Result<()> {
             .chain(&["application/octet-stream"])
             .any(|known| known.eq_ignore_ascii_case(essence(name)))
     };
-    // Any web page can make a browser post a body without a type.
-    if has_body
-        && !text(head, header::CONTENT_TYPE)
-            .map_or_else(|| !head.headers.contains_key(header::ORIGIN), is_known)
-    {
+    let has_acceptable_type = || match text(head, header::CONTENT_TYPE) {
+        Some(name) => is_known(name),
+        // Any web page can make a browser post a body without a type.
+        None => !head.headers.contains_key(header::ORIGIN),
+    };
+    if has_body && !has_acceptable_type() {
         fail!(UnsupportedMediaType, "set Content-Type to {} or application/json", MEDIA_TYPES[0]);
     }
     response_type(head)
@@ -195,7 +196,8 @@ async fn read_body(
             else {
                 fail!(Busy, "the registry is busy with other large requests; try again")
             };
-            (space, deadline) = (permit, deadline + begun.elapsed());
+            space = permit;
+            deadline += begun.elapsed();
         }
         bytes.extend_from_slice(&chunk);
     }

@@ -133,8 +133,8 @@ impl Reader {
     }
 
     async fn catch_up(&self, replica: &mut Replica) -> Result<(), String> {
-        let (is_awaited, was_in_use) =
-            (self.progress.receiver_count() > 0, self.topic.was_in_use());
+        let is_awaited = self.progress.receiver_count() > 0;
+        let was_in_use = self.topic.was_in_use();
         let Some(leader) = self.topic.leader()? else {
             replica.missing_at = Some(self.topic.broker.env().now().wall);
             if was_in_use || replica.leader.is_some() {
@@ -178,9 +178,13 @@ impl Reader {
             }
             tokio::task::yield_now().await;
         }
-        replica.missing_at.take_if(|_| is_compacted);
+        if is_compacted {
+            replica.missing_at = None;
+        }
         // No registry can write to a mirror topic, so its records must not block changes after the promotion.
-        replica.foreign_write.take_if(|_| self.topic.is_mirror());
+        if replica.foreign_write.is_some() && self.topic.is_mirror() {
+            replica.foreign_write = None;
+        }
         Ok(())
     }
 
