@@ -137,7 +137,8 @@ impl Checker<'_> {
             Matching { readers, taken: BTreeMap::new(), visited: BTreeSet::new(), closest: None };
         let mut spare = writers.len().saturating_sub(readers.len());
         for writer in writers {
-            (matching.visited, matching.closest) = Default::default();
+            matching.visited.clear();
+            matching.closest = None;
             if self.augment(&mut matching, *writer)? {
                 continue;
             }

@@ -53,11 +53,15 @@ impl Checker<'_> {
         }
         let is_open = writer.additional == Additional::Open && writer.patterns.is_empty();
         if is_open && self.policy == Policy::Strict {
-            let rule = match (is_required, is_needed) {
-                _ if matches!(self.reader.node(id), Node::Any) => return Ok(()),
-                (false, _) => "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
-                (true, false) => "REQUIRED_PROPERTY_WITH_DEFAULT_ADDED_TO_OPEN_CONTENT_MODEL",
-                (true, true) => "REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
+            if matches!(self.reader.node(id), Node::Any) {
+                return Ok(());
+            }
+            let rule = if is_needed {
+                "REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"
+            } else if is_required {
+                "REQUIRED_PROPERTY_WITH_DEFAULT_ADDED_TO_OPEN_CONTENT_MODEL"
+            } else {
+                "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"
             };
             violate!(
                 rule,

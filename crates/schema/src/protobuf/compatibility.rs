@@ -135,7 +135,9 @@ impl<'a> Checker<'a> {
             let known: Vec<_> =
                 oneof.fields.iter().filter_map(|field| written.get(&field.number)).collect();
             let mut moved = known.iter().filter(|(oneof, _)| oneof.is_none());
-            if let Some((_, field)) = moved.next().filter(|_| known.len() > 1) {
+            if known.len() > 1
+                && let Some((_, field)) = moved.next()
+            {
                 let rule = if moved.next().is_some() {
                     "MULTIPLE_FIELDS_MOVED_TO_ONEOF"
                 } else {
@@ -153,8 +155,8 @@ impl<'a> Checker<'a> {
     }
 
     fn field(&mut self, reader: &'a Field, writer: &'a Field) -> Verdict {
-        let ((key, kind), (written_key, written)) =
-            (self.reader.types(reader), self.writer.types(writer));
+        let (key, kind) = self.reader.types(reader);
+        let (written_key, written) = self.writer.types(writer);
         match (key, written_key) {
             (Some(key), Some(written)) => self.kind(key, written)?,
             (None, None) if reader.group.is_some() == writer.group.is_some() => {}
