@@ -50,7 +50,8 @@ fn node(schema: &Schema, kind: &Type) -> Node {
             let label = |branch| Some(schema.label(branch)).filter(|label| *label != "null");
             let has_choice = branches.iter().filter_map(label).count() > 1;
             let branch = |branch| {
-                (label(branch).filter(|_| has_choice).map(str::to_owned), node(schema, branch))
+                let name = if has_choice { label(branch) } else { None };
+                (name.map(str::to_owned), node(schema, branch))
             };
             Node::Union(branches.iter().map(branch).collect())
         }

@@ -82,7 +82,10 @@ pub(super) fn time(properties: &Properties, text: &str) -> Option<i64> {
         .find(|(name, _)| *name == unit)?;
     let nanos =
         i128::from(time.timestamp()) * 1_000_000_000 + i128::from(time.timestamp_subsec_nanos());
-    (nanos / unit).try_into().ok().filter(|_| nanos % unit == 0)
+    if nanos % unit != 0 {
+        return None;
+    }
+    (nanos / unit).try_into().ok()
 }
 
 /// The unscaled value in two's complement, extended to `size` bytes, and the scale.

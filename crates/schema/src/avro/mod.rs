@@ -86,7 +86,7 @@ impl Schema {
 
     fn named(&self, kind: &Type) -> Option<Named<'_>> {
         let Type::Named { name, is_relative, .. } = kind else { return None };
-        let bare = || self.definitions.get_full(split(name).1).filter(|_| *is_relative);
+        let bare = || if *is_relative { self.definitions.get_full(split(name).1) } else { None };
         let (index, name, definition) = self.definitions.get_full(name).or_else(bare)?;
         Some(Named { index, name, definition })
     }

@@ -110,7 +110,9 @@ impl Printer<'_> {
         set(&mut members, "type", Some(self.kind(&field.kind, namespace)?));
         set(&mut members, "doc", field.doc.as_deref());
         let mut default = field.default.clone();
-        if let Some(default) = default.as_mut().filter(|_| self.form.is_normalized()) {
+        if self.form.is_normalized()
+            && let Some(default) = &mut default
+        {
             self.normalize_default(&field.kind, default)?;
             default.sort();
         }

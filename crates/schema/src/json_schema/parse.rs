@@ -394,7 +394,8 @@ fn number(json: &Json, is_integer: bool) -> Result<Number> {
     let inclusive = bounds(json, "minimum", "maximum")?;
     // In draft 4, these keywords are flags of the inclusive bounds.
     let exclusive = |keyword, bound: Option<f64>| match json.get(keyword) {
-        Some(Json::Bool(is_exclusive)) => Ok(bound.filter(|_| *is_exclusive)),
+        Some(Json::Bool(true)) => Ok(bound),
+        Some(Json::Bool(false)) => Ok(None),
         _ => read(json, keyword, Json::number),
     };
     let exclusive = Bounds {

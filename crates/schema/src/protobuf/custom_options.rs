@@ -61,11 +61,11 @@ impl Declaration {
         if self.kind.as_message().is_some_and(MessageDescriptor::is_map_entry) {
             items.sort_by(|a, b| map_key(a).cmp(&map_key(b)));
         }
+        let omits_default = !is_repeated && !self.has_presence;
         let is_omitted = match &items[..] {
             [] => true,
-            _ if is_repeated || self.has_presence => false,
-            [Value::Word(word)] => word == "0",
-            [Value::Text(text)] => text.is_empty(),
+            [Value::Word(word)] => omits_default && word == "0",
+            [Value::Text(text)] => omits_default && text.is_empty(),
             _ => false,
         };
         (!is_omitted).then_some(Value::List(items))

@@ -114,10 +114,12 @@ impl<'a> Node<'a> {
         };
         for node in self.children("field") {
             let field = node.field(is_proto3, &mut message.messages);
-            let index = node
-                .get("oneof_index")
-                .and_then(Dynamic::as_i32)
-                .filter(|_| !node.is_set("proto3_optional"));
+            // The compiler puts each optional field of proto3 in a oneof that the schema's text does not have.
+            let index = if node.is_set("proto3_optional") {
+                None
+            } else {
+                node.get("oneof_index").and_then(Dynamic::as_i32)
+            };
             match index.and_then(|index| message.oneofs.get_mut(usize::try_from(index).ok()?)) {
                 Some(oneof) => oneof.fields.push(Field { label: None, ..field }),
                 None => message.fields.push(field),
@@ -185,7 +187,7 @@ impl<'a> Node<'a> {
             }),
         );
         let type_name = self.text("type_name");
-        let group = type_name.rsplit('.').next().filter(|_| kind == "group");
+        let group = if kind == "group" { type_name.rsplit('.').next() } else { None };
         let group = group.and_then(|name| siblings.iter().position(|sibling| sibling.name == name));
         let group = group.map(|index| Box::new(siblings.remove(index)));
         Field {

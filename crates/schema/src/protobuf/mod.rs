@@ -83,7 +83,7 @@ impl Schema {
             pool => pool?,
         };
         let descriptor =
-            self.descriptor.as_ref().filter(|_| keeps_custom_options).zip(pool.as_ref());
+            if keeps_custom_options { self.descriptor.as_ref().zip(pool.as_ref()) } else { None };
         let file = match descriptor.map(|(bytes, pool)| from_descriptor(bytes, pool, budget)) {
             None | Some(Err(Error::Invalid(_))) => self.file.clone(),
             Some(file) => {

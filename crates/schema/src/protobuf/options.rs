@@ -49,13 +49,9 @@ fn member(wire: Wire, owner: &MessageDescriptor, path: &str, value: &Value) -> W
             (found.map(|field| (field.number(), field.kind())), rest.trim_start_matches('.'))
         } else {
             let (name, rest) = path.split_once('.').unwrap_or((path, ""));
-            (
-                owner
-                    .get_field_by_name(name)
-                    .filter(|_| name != "uninterpreted_option")
-                    .map(|field| (field.number(), field.kind())),
-                rest,
-            )
+            let found =
+                if name == "uninterpreted_option" { None } else { owner.get_field_by_name(name) };
+            (found.map(|field| (field.number(), field.kind())), rest)
         };
     let Some((number, kind)) = found else { return wire };
     match (kind, value) {

@@ -88,7 +88,8 @@ impl<'a> Reader<'a> {
         match node {
             Node::Union(branches) => {
                 let (label, branch) = branches.get(usize::try_from(self.long()?).ok()?)?;
-                let Some(label) = label.as_ref().filter(|_| self.names_branches) else {
+                let label = if self.names_branches { label.as_ref() } else { None };
+                let Some(label) = label else {
                     return self.value(branch, depth);
                 };
                 self.out.raw("{")?;

@@ -115,8 +115,10 @@ impl Locator<'_> {
     }
 
     fn relation(&self, name: &str) -> Relation {
+        if name == self.subject {
+            return Relation::TopicName;
+        }
         match name.rsplit_once('-') {
-            _ if name == self.subject => Relation::TopicName,
             Some((_, "key" | "value")) => Relation::Unrelated,
             Some((topic, _)) if topic == subject::topic(self.subject) => Relation::TopicRecordName,
             _ => Relation::Unrelated,

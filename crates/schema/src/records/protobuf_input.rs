@@ -228,7 +228,7 @@ impl Input<'_> {
         let inner = type_url
             .rsplit_once('/')
             .and_then(|(_, name)| kind.parent_pool().get_message_by_name(name));
-        let only = |name: &str| members.get(name).filter(|_| members.len() == 1).copied();
+        let only = |name: &str| if members.len() == 1 { members.get(name).copied() } else { None };
         let value = match (inner, only("value"), only("@value_base64")) {
             (None, _, Some(json)) => STANDARD.decode(parse::<String>(json)?).map_err(invalid)?,
             (None, ..) => {

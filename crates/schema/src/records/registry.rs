@@ -124,7 +124,10 @@ impl Registry {
             Err(_) => false,
         };
         let earlier = cache.schemas.remove(&key).map(|entry| entry.lookup);
-        let lookup = earlier.filter(|it| it.found.is_ok() && !is_replaced).unwrap_or(lookup);
+        let lookup = match earlier {
+            Some(earlier) if earlier.found.is_ok() && !is_replaced => earlier,
+            _ => lookup,
+        };
         cache.insert(key, entry(&lookup));
         lookup
     }

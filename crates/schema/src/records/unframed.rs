@@ -56,9 +56,9 @@ impl UnframedDecoder {
                 if names.is_empty() {
                     return Err("it defines no message".to_owned());
                 }
-                let found = schema
-                    .select(message, &mut Vec::new())
-                    .filter(|_| message.is_some() || names.len() == 1);
+                let is_unambiguous = message.is_some() || names.len() == 1;
+                let found =
+                    if is_unambiguous { schema.select(message, &mut Vec::new()) } else { None };
                 Kind::Protobuf(found.ok_or_else(|| {
                     format!(
                         "append #MESSAGE with one of the schema's messages: {:.500}",
@@ -74,7 +74,7 @@ impl UnframedDecoder {
     pub fn decode(&self, data: &[u8], is_late: IsLate<'_>) -> Result<String, String> {
         match &self.0 {
             Kind::Json => json::read(data),
-            _ if data.len() > DATA_BYTES_MAX => Err(too_large()),
+            Kind::Avro(_) | Kind::Protobuf(_) if data.len() > DATA_BYTES_MAX => Err(too_large()),
             Kind::Avro(schema) => {
                 schema.read(data, true, is_late).map_err(|why| with_avro_format(why, data))
             }
