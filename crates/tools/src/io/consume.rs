@@ -307,7 +307,8 @@ impl<'a, S: Sink> Reader<'a, S> {
             member.rejoin(cluster).await?;
             let assigned = BTreeSet::from_iter(member.assignment.clone());
             self.retain(|partition| assigned.contains(partition));
-            (self.must_join, self.delivery.active_at) = (false, Instant::now());
+            self.must_join = false;
+            self.delivery.active_at = Instant::now();
             // The assignment may have partitions that are newer than the metadata.
             self.resolved_at = None;
             self.refresh(cluster).await?;
@@ -387,7 +388,8 @@ impl<'a, S: Sink> Reader<'a, S> {
         let (Some(member), Some(group)) = (&self.member, &self.reading.group) else {
             return Ok(());
         };
-        let ((generation, id), offsets) = (member.identity(), self.delivery.written.clone());
+        let (generation, id) = member.identity();
+        let offsets = self.delivery.written.clone();
         self.committed_at = Instant::now();
         let commit = cluster.commit_offsets(group, generation, id, &offsets);
         if is_last { commit.await } else { self.delivery.during(commit).await }
