@@ -202,8 +202,11 @@ impl Registry {
         if plan.reply.change.is_none() {
             return Ok(plan.reply);
         }
-        // The change ahead will outdate this plan, which would only hold memory in the queue.
-        let plan = if self.writer.is_busy() { None } else { Some(plan) };
+        let mut plan = Some(plan);
+        if self.writer.is_busy() {
+            // The change ahead will outdate this plan, which would only hold memory in the queue.
+            plan = None;
+        }
         let Ok(_turn) = timeout_at(deadline, self.changes.acquire(job.principal(), 1)).await else {
             let name = &self.topic.name;
             fail!(Timeout, "earlier changes are still being written to topic {name}; try again")

@@ -284,7 +284,7 @@ fn repair_lineage(
     let has_start_changed = |log: &Log| {
         log.log_start_offset() != lineage.log_start || log.remembered_remote_start() != remembered
     };
-    let has_same_records = |log: &Log| {
+    let still_has_lineage = |log: &Log| {
         log.is_tiered() && log.epochs() == lineage.epochs && log.log_end_offset() >= lineage.log_end
     };
     let updated = partition.update_log(|log, _| {
@@ -292,7 +292,7 @@ fn repair_lineage(
             return Ok(());
         }
         match rebuilt {
-            Some(epochs) if has_same_records(log) => {
+            Some(epochs) if still_has_lineage(log) => {
                 tracing::warn!(
                     partition = %partition.name,
                     "the local files lacked the leader epochs of remote records; restoring them"

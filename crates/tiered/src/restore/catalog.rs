@@ -445,7 +445,7 @@ impl<T> Dated<T> {
     }
 }
 
-/// Whether a leader's `log` has another leader epoch than `segment` at the segment's last offset.
+/// Whether a leader's `log` rules out the last record of `segment`. A higher epoch at an uncommitted offset does not.
 fn contradicts_last_record(log: &PartitionOffsets, segment: &RemoteSegment) -> bool {
     let end = segment.end.0;
     let epoch = segment.last_epoch().0;

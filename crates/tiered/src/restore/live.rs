@@ -43,7 +43,7 @@ impl LeaderLog {
         segment.end.0 >= self.log_start && self.retained(segment).is_none()
     }
 
-    /// Whether the leader has never had a record, or has lost its whole log.
+    /// Whether the leader has no committed record: it is new, or has lost its whole log.
     const fn is_blank(&self) -> bool {
         self.end == 0
     }
