@@ -236,9 +236,9 @@ impl Stop {
         );
         let delete = format!("`ottla topic delete {topic} -b DESTINATION`");
         let again = format!(
-            "to copy the topic again, stop its clients on the destination, which would create an ordinary topic, and \
-             run {delete}, which loses the records that only the copy has, and leaves the group offsets ahead of it \
-             until the new copy is complete"
+            "to copy the topic again, stop its clients on the destination (they would recreate it as an ordinary \
+             topic) and run {delete}, which loses the records that only the copy has, and leaves the group offsets \
+             ahead of the log until the new copy is complete"
         );
         let keep = format!(
             "to keep the copy, run `ottla mirror promote {topic} --force -b DESTINATION`, after which it gets no \
@@ -254,7 +254,8 @@ impl Stop {
             Cause::CompactionPassed => {
                 format!("{again}; {skip}, after which deleted keys may remain")
             }
-            Cause::NoCheckpoint => format!("{again}; {skip}, which trusts the mirrored records"),
+            Cause::NoCheckpoint => format!("{again}; {skip}, which accepts the mirrored records \
+                without validation"),
             Cause::SourceTruncated | Cause::TopicRecreated => format!("{again}; {keep}"),
             Cause::TopicDeleted => {
                 format!("{keep}; to delete the copy and its records, run {delete}")

@@ -240,7 +240,7 @@ pub(crate) fn describe_replaced(name: &str) -> String {
 pub(crate) fn describe_ordinary(name: &str) -> String {
     format!(
         "topic {name} is not mirrored: the destination has an ordinary topic of that name; check -b. To copy the \
-         topic, stop its clients on the destination, which would create it again, and run `ottla topic delete {name} \
+         topic, stop its clients on the destination (they would recreate it) and run `ottla topic delete {name} \
          -b DESTINATION`, which loses its records there. {}",
         describe_exclusion(name)
     )

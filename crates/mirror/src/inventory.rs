@@ -96,7 +96,7 @@ impl Inventory {
             }
         };
         Err(Failure::NotFound(format!(
-            "{what}; check that -b names the destination, and the log of `ottla mirror run`"
+            "{what}; check that -b names the destination, and read the log of `ottla mirror run`"
         )))
     }
 

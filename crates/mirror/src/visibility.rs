@@ -17,7 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const HIDDEN_GROUPS: &str = "groups may be missing: the source lists only those that the user may describe, and the \
                              others get no offsets; grant Describe on the cluster or on all groups";
 const HIDDEN_TOPICS: &str = "topics may be missing: the source lists only those that the user may describe; grant \
-                             Describe on the cluster to have that checked, or name the topics";
+                             Describe on the cluster so that the mirror can detect hidden \
+                             topics, or name the topics";
 
 /// Returns the warnings for the user that `source` is connected as.
 pub(crate) async fn warnings(

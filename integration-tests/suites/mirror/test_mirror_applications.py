@@ -145,7 +145,7 @@ def test_a_trial_consumer_does_not_pass_for_a_group_that_has_moved(source, desti
     source.commit("billing", "orders", 2)
     mirror.wait_for_output("clients use group billing")
     source.commit("billing", "orders", 3)
-    mirror.wait_for_output("but it has not moved there")
+    mirror.wait_for_output("but the group has not finished moving")
 
 
 def test_wait_rejects_a_stale_copy(source, destination, start_mirror):

@@ -162,7 +162,7 @@ def test_two_histories_with_equal_epochs_are_a_conflict(name: str, copied: int, 
         snapshot.rename(old.data)
         old.start()
         write_singly(topic, 2)
-        remote.restore(old, "--all", state="skipped", code=1, error="other records than the leader")
+        remote.restore(old, "--all", state="skipped", code=1, error="records that differ from the leader")
         time.sleep(DESCRIPTION_LAG_SECONDS)
         write_singly(topic, copied - 42)
         served = remote.read(topic)

@@ -152,7 +152,7 @@ def test_karapace_is_imported_with_its_own_credentials() -> None:
             for count in (3, 0):
                 report = run(broker, "import", old.url, "--from-config", source)
                 assert (report["new_versions"], report["changes"]) == (count, [])
-            assert "in its own layout" in report["warnings"][0]
+            assert "with different formatting" in report["warnings"][0]
             expect_versions(broker, [entries[0], entry("a", 2, 2, schema='"int"'), entries[2]])
             run(broker, "import", old.url, "--from-config", source, "-C", own, "--registry", other.url, "--dry-run")
             assert (old.authorizations, other.authorizations) == ({"Bearer source"}, {"Bearer own"})

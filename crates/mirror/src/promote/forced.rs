@@ -122,7 +122,8 @@ fn with_lag(
 }
 
 fn moved(group: &str, name: &TopicPartition, offset: i64) -> String {
-    format!("group {group} was outside the log of {name}, and now starts at offset {offset}")
+    format!("the committed offset of group {group} was outside the log of {name}, and the group \
+        now starts at offset {offset}")
 }
 
 impl Promoter<'_> {

@@ -227,7 +227,8 @@ impl Promoter<'_> {
             };
             if found.keys().any(|name| self.topics.contains_key(&name.topic)) {
                 return Err(failed(format_args!(
-                    "the source has just loaded group {group}; repeat the command"
+                    "the source's coordinator has only just loaded group \
+                     {group}; repeat the command"
                 )));
             }
             self.report.warnings.push(format!(
@@ -282,7 +283,8 @@ impl Promoter<'_> {
             }
         }
         self.report.warnings.extend(ahead.map(|state| {
-            format!("{state}; its offsets stay, which is right if the group has moved before its producers")
+            format!("{state}; its offsets on the destination are kept, which is correct if the group has moved before \
+                its producers")
         }));
         Ok(())
     }

@@ -256,8 +256,9 @@ impl Copier {
             commits.extend(in_use);
         } else {
             self.problems.push(format!(
-                "clients have used group {group} on the destination, but it has not moved there, so its offsets \
-                 there are wrong; stop those clients, and delete the group on the destination"
+                "clients have used group {group} on the destination, but the group has not finished moving from the \
+                 source, so its offsets on the destination are wrong; stop those clients, \
+                 and delete the group on the destination"
             ));
         }
         let keyed = commits.into_iter().filter_map(|(name, it)| Some((targets.key(&name)?, it)));

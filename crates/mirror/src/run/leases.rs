@@ -80,7 +80,7 @@ impl Leases {
             }
             return Ok(());
         }
-        Err(failed("the leader of their topic accepts no write"))
+        Err(failed("the leader of the checkpoint topic accepted no write before the timeout"))
     }
 
     /// Returns the selection to store, unless the stored one is recent and names the same rejected topics.

@@ -168,8 +168,8 @@ async fn get(
         let entry = entries.iter().find(|entry| entry.name == *key);
         let entry = entry.ok_or_else(|| {
             Failure::NotFound(format!(
-                "{resource} has no setting {key}; run `ottla config list --all` to list its \
-                 settings"
+                "{resource} has no setting {key}; run `ottla config list TYPE NAME --all` to list \
+                 its settings"
             ))
         })?;
         rows.push(row(entry));

@@ -76,7 +76,8 @@ struct AddArgs {
         value_parser = clap::value_parser!(i32).range(i64::from(ITERATIONS)..=i64::from(ITERATIONS_MAX))
     )]
     iterations: i32,
-    /// Derive the salt from the cluster ID and the user, so that the same password changes nothing
+    /// Derive the salt from the cluster ID and the user, so that setting the same password again
+    /// stores the same credential
     #[arg(long)]
     stable_salt: bool,
 }

@@ -40,7 +40,7 @@ pub(super) fn run(args: &Args) -> Outcome {
         args.commands.iter().map(|it| parse_command(it)).collect::<Outcome<_>>()?;
     args.rollouts.iter().for_each(Rollout::wait);
     let program = std::env::current_exe()
-        .map_err(|error| failed(format_args!("failed to find this program: {error}")))?;
+        .map_err(|error| failed(format_args!("failed to find the ottla executable: {error}")))?;
     for (done, words) in commands.iter().enumerate() {
         let line = command_line(words);
         print_error(format_args!("$ {line}"));

@@ -51,8 +51,8 @@ pub(crate) async fn check_known(
         let entries = cluster.describe_config(resource, false).await?;
         if !entries.iter().any(|entry| entry.name == *key) {
             return Err(Failure::NotFound(format!(
-                "{resource} has no setting {key}, so nothing was changed; run `ottla config list` \
-                 to list its settings"
+                "{resource} has no setting {key}, so nothing was changed; run `ottla config list \
+                 TYPE NAME --all` to list its settings"
             )));
         }
     }

@@ -88,7 +88,7 @@ struct HostAndPermission {
     /// Apply only to this IP address or CIDR block
     #[arg(long, value_name = "ADDRESS", default_value = "*")]
     host: String,
-    /// Deny the operations instead of allowing them
+    /// The ACL denies the operations instead of allowing them
     #[arg(long)]
     deny: bool,
 }

@@ -28,7 +28,7 @@ enum Command {
     /// Report offline and under-replicated partitions, and which nodes are safe to stop
     #[command(after_help = health::EXAMPLES)]
     Health(health::Args),
-    /// Cordon a broker and reassign all its replicas, also if it is dead
+    /// Cordon a broker and reassign all its replicas, even if it is down
     #[command(after_help = reassign::EXAMPLES)]
     Drain {
         /// Broker IDs
@@ -49,7 +49,7 @@ enum Command {
     /// Unregister a decommissioned node and remove it from the controller quorum
     #[command(after_help = remove::EXAMPLES)]
     Remove(remove::Args),
-    /// Format a node's new disk, and restore its vote and its replicas
+    /// Format a node's new disk, and restore its quorum membership and its replicas
     #[command(after_help = replace_disk::EXAMPLES)]
     ReplaceDisk(replace_disk::Args),
 }

@@ -24,7 +24,7 @@ pub(super) struct Args {
     /// Remove a dedicated controller that is still running, as when going from two voters to one
     #[arg(long)]
     allow_running: bool,
-    /// Remove the voter even if the remaining running voters are no majority
+    /// Remove the voter even if the remaining running voters are not a majority
     #[arg(long)]
     allow_quorum_loss: bool,
 }

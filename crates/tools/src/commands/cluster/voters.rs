@@ -107,7 +107,7 @@ impl Quorum {
         };
         Err(format!(
             "without node {node}, only {} of {size} voters are running and caught up{why}, which \
-             is no majority",
+             is not a majority",
             live.len()
         ))
     }

@@ -24,7 +24,7 @@ memory, the open file limit, the clock and the log directories (from --config, -
 default): write access, free disk space and fsync latency, for which it writes and removes a few
 small files.
 
-With --config, it runs the checks of `ottla start`, also beside a running node: settings, key
+With --config, it runs the checks of `ottla start`, even if the node is running: settings, key
 stores, login modules, listener addresses, log directories and stored metadata. Run it as the node's
 user. Unless you select a cluster, it connects to that file's PLAINTEXT listener. With tiered
 storage, it uploads, reads and deletes a small object in the store.

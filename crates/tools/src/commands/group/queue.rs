@@ -96,7 +96,7 @@ pub(super) fn text(queue: &Value) -> String {
         Some(_) => cell(queue.get("dead_letter_topic")),
     };
     let problem = queue.get("dead_letter_problem").filter(|it| !it.is_null());
-    let problem = problem.map(|it| format!(", which cannot work: {}", cell(Some(it))));
+    let problem = problem.map(|it| format!(", which is unusable: {}", cell(Some(it))));
     let mut text = format!(
         "In flight:    {}\nWaiting:      {}\nOldest task:  {oldest}\nDead letters: {topic}{}\n",
         shown("in_flight"),

@@ -26,8 +26,8 @@ Positions:
 An offset that is out of range is clamped to the start or the end of the partition. The group must
 have no active members; otherwise a dry run prints the offsets and then fails too.
 
-A share group's committed offset is that of its oldest unfinished record. A reset forgets which
-later records are finished, and the output says how many of them run again.
+A share group's committed offset is that of its oldest unfinished record. A reset discards the
+acknowledgements of later records, and the output says how many of them are delivered again.
 
 Examples:
   ottla group reset audit --to earliest

@@ -19,7 +19,7 @@ use crate::shared::health;
 
 pub(super) const EXAMPLES: &str =
     "The check is read-only. It runs the checks of `ottla start` on the settings that each broker and
-controller describes, and names those that need the node's files or secrets; for these, run
+controller describes, and lists the checks that need the node's files or secrets; for these, run
 `ottla doctor --local --config server.properties` on each node. Nodes hide the values of
 rsm.config.* and rlmm.config.*, so only that command checks a tiered storage plug-in's settings.
 

@@ -128,7 +128,8 @@ async fn wait_until_back(args: &Args, observer: &Observer, is_broker: bool) -> O
 fn rollback(node: i32) -> String {
     format!(
         "Do not migrate another node. To roll back, stop the new software and start the previous one, \
-         for example with `ottla migrate node {node}` and the services exchanged"
+         for example with `ottla migrate node {node}` and the services in --stop and --start \
+         swapped"
     )
 }
 

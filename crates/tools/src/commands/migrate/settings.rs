@@ -19,8 +19,8 @@ const LOCAL: &str = "run `ottla doctor --local --config server.properties` on ea
                      with its environment";
 const CONTROLLER: &str = "pass --bootstrap-controller and --controller-client-config, or run `ottla doctor \
                           --local --config server.properties` on the controller";
-const POLICY: &str = "the limits ottla.topic.replication.factor.min and ottla.topic.partitions.max replace the \
-                      usual policy; they apply once the active controller runs Ottla";
+const POLICY: &str = "the limits ottla.topic.replication.factor.min and ottla.topic.partitions.max can replace a \
+    policy that limits replicas and partitions; they apply once the active controller runs Ottla";
 
 /// The timeout for a controller listener that the user did not name, which a firewall may hide.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -18,9 +18,9 @@ use crate::shared::common::{Common, with_cluster};
 use crate::shared::servers;
 use crate::time::{now_millis, show_millis};
 
-const EXAMPLES: &str = "The global options name the destination, which must be Ottla. The source is only read. A mirror
-topic has the source's committed records at the same offsets, and rejects producers until it is
-promoted.
+const EXAMPLES: &str = "The options -b, -C and --profile select the destination, which must be Ottla. The source is
+only read. A mirror topic has the source's committed records at the same offsets, and rejects
+producers until it is promoted.
 
 Examples:
   ottla mirror run --all --from kafka:9092 -b ottla:9092
@@ -75,8 +75,8 @@ enum Command {
     },
     /// Wait until the final offsets of stopped groups are on the destination
     ///
-    /// Their consumers can then move before the producers, provided that they write to no mirror topic. By
-    /// default, each topic on which a group has offsets must be mirrored.
+    /// You can then switch their consumers to the destination before the producers, provided that those consumers write
+    /// to no mirror topic. By default, each topic on which a group has offsets must be mirrored.
     #[command(group = one_of("source", &SOURCE))]
     Wait(WaitArgs),
     /// Make mirror topics writable, and end their mirroring
@@ -104,11 +104,12 @@ struct RunArgs {
     /// Serve Prometheus metrics at this address, without authentication
     #[arg(long, value_name = "HOST:PORT")]
     metrics: Option<String>,
-    /// Add all of the source's ACLs for topics, groups and transactional IDs; none is ever deleted
+    /// Copy all of the source's ACLs for topics, groups and transactional IDs; the mirror never
+    /// deletes an ACL
     #[arg(long)]
     acls: bool,
-    /// Continue although the source has deleted records or tombstones that were not copied; with a value,
-    /// only in the topics that match as for --exclude
+    /// Continue although the source has deleted records or tombstones that were not copied; REGEX limits this to the
+    /// matching topics, and has the syntax of --exclude
     #[arg(long, value_name = "REGEX", num_args = 0..=1, require_equals = true, default_missing_value = ".*")]
     skip_gaps: Vec<String>,
 }
@@ -151,16 +152,18 @@ struct PromoteArgs {
 
 #[derive(Debug, clap::Args)]
 struct TopicArgs {
-    /// Topic names; beside --all or --matching, only those that start with two underscores
+    /// Topic names; with --all or --matching, only names that start with two underscores are valid
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
-    /// The topics whose whole name matches
+    /// Select the topics whose whole name matches this regular expression
     #[arg(long, value_name = "REGEX", conflicts_with = "all")]
     matching: Option<String>,
-    /// All topics; one whose name starts with two underscores is copied only by name
+    /// Select all topics; a topic that starts with two underscores is mirrored only if you also
+    /// name it
     #[arg(long)]
     all: bool,
-    /// Leave out the topics whose whole name matches; commas separate alternatives; may be repeated
+    /// Exclude the topics whose whole name matches one of these comma-separated regular
+    /// expressions; may be repeated
     #[arg(long, value_name = "REGEX")]
     exclude: Vec<String>,
 }
@@ -271,8 +274,8 @@ impl TopicArgs {
             self.topics.iter().find(|it| has_rule && !TopicSelection::needs_name(it))
         {
             return Err(Failure::Usage(format!(
-                "the topic name {name} cannot be combined with --all or --matching; only one that starts with two \
-                 underscores can. A value of --skip-gaps needs an equals sign"
+                "the topic name {name} cannot be combined with --all or --matching; only a name that starts with two \
+                 underscores can. If it is the value of --skip-gaps, write --skip-gaps=REGEX"
             )));
         }
         let others = match &self.matching {

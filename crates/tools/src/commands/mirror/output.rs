@@ -125,7 +125,8 @@ pub(super) fn promotion(report: &Report, out: &mut Out) -> Outcome {
                 "lag_time": it.lag_ms.map(show_duration),
             })
         });
-        let forced = "The lag is the last known one: records that the source got within the lag time may be missing. \
+        let forced = "The lag shown is the last that the mirror reported. Records produced to the source during that \
+            lag time may be missing. \
                       Delete the local state of Streams applications.";
         let notes = [
             report.topics.iter().any(|it| it.forced).then(|| forced.to_owned()),

@@ -44,7 +44,8 @@ pub(super) struct Args {
     /// Also download the segments and indexes, and verify their checksums
     #[arg(long)]
     download: bool,
-    /// Verify a copy, or another mount, of the brokers' store; their later uploads count as missing
+    /// Verify a copy, or another mount, of the brokers' store; segments uploaded after the copy was
+    /// made are reported as missing
     #[arg(long)]
     copy: bool,
     #[command(flatten)]
@@ -121,7 +122,8 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             format!("A deletion delay retains {} of deleted segments.", show_bytes(kept_bytes))
         }));
         lines.extend(args.copy.then(|| {
-            "With --copy, the brokers' stores are not checked, so this does not approve a move."
+            "With --copy, the brokers' stores are not checked, so this result does not show that \
+             the previous store can be removed."
                 .to_owned()
         }));
         lines.push(format!(
@@ -172,7 +174,7 @@ async fn check_store(
     }
     for store in &brokers.stores {
         let Some(finding) = store.difference(bucket) else { continue };
-        let remedy = "restart it with this store (--copy only verifies a backup)";
+        let remedy = "restart the broker with this store (to verify only a backup, use --copy)";
         let is_certainly_other = store.is_other_bucket || store.has_same_prefix == Some(false);
         problems.extend(if is_certainly_other {
             Some(format!("{finding}; {remedy}"))

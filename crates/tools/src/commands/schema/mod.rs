@@ -65,21 +65,22 @@ enum Command {
         #[arg(long, conflicts_with = "subject")]
         id: Option<u32>,
     },
-    /// Register a schema as a new version, unless the subject has it
+    /// Register a schema as a new version, unless the subject already has that schema
     #[command(after_help = EXAMPLES)]
     Register(SchemaFile),
     /// Check whether a schema is compatible; exit with 1 if not
     Check(SchemaFile),
-    /// Find the version of a subject that has a schema
+    /// Find the version under which a subject has the given schema
     Lookup(SchemaFile),
-    /// Soft-delete a subject or one version; its id still resolves
+    /// Soft-delete a subject or one version; clients can still fetch the schemas by ID
     Delete {
         /// Subject name
         subject: String,
         /// Version number [default: all]
         #[arg(value_name = "VERSION")]
         number: Option<u32>,
-        /// Remove what is already soft-deleted; records with its id become undecodable
+        /// Permanently delete a soft-deleted subject or version; records that use its schema ID may
+        /// become undecodable
         #[arg(long)]
         permanent: bool,
     },
@@ -106,7 +107,7 @@ struct ConfigArgs {
     /// NONE, or BACKWARD, FORWARD or FULL, each optionally with _TRANSITIVE
     #[arg(long, value_name = "LEVEL", conflicts_with = "reset")]
     compatibility: Option<String>,
-    /// STRICT, or LENIENT to let optional JSON properties come and go
+    /// STRICT, or LENIENT to allow adding and removing optional properties in a JSON schema
     #[arg(long, conflicts_with = "reset")]
     policy: Option<String>,
     /// Whether to normalize all schemas
@@ -124,7 +125,8 @@ struct ModeArgs {
     /// READWRITE, READONLY or IMPORT
     #[arg(long, value_name = "MODE", conflicts_with = "reset")]
     set: Option<String>,
-    /// Enter IMPORT even if versions exist, and keep the soft-deleted ones
+    /// Set the mode IMPORT even if schemas are already registered, and keep the soft-deleted
+    /// versions
     #[arg(long, requires = "set")]
     force: bool,
 }

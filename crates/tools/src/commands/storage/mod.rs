@@ -110,7 +110,7 @@ fn standalone(args: &StandaloneArgs, out: &mut Out) -> Outcome {
     let found = ottla_server::stand_alone(&config, args.execute).map_err(failed)?;
     if config.has_tiered_storage() {
         warn(&[
-            "brokers may delete remote segments by the retention settings in this node's metadata log; \
+            "brokers may delete remote segments according to the retention settings in this node's metadata log; \
              if another controller may have had a longer log, back up the remote storage before you \
              start the node"
                 .to_owned(),

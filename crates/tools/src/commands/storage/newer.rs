@@ -85,7 +85,7 @@ fn later_loss(
     let name = topic.name;
     if bucket.is_contested(store_id, topic.id) {
         return Some(format!(
-            "Another cluster has taken over topic {name}. Let no producer write to it here, unless you undo that \
+            "Another cluster has taken over topic {name}. Do not produce to it in this cluster, unless you undo that \
              takeover."
         ));
     }
@@ -101,7 +101,7 @@ fn is_tiered(image: &Image, topic: &str) -> bool {
 
 fn describe_deletion(topic: &str) -> String {
     format!(
-        "The original may have deleted segments of topic {topic} that this cluster expects. After the start, \
+        "The original cluster may have deleted segments of topic {topic} that this cluster expects. After the start, \
          `ottla remote verify` names them; copy them back, or skip them with `ottla topic trim-prefix`."
     )
 }

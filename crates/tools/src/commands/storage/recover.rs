@@ -38,13 +38,13 @@ pub(crate) struct RecoverArgs {
     /// Write the node's report to this directory; reports contain the cluster's secrets
     #[arg(long, value_name = "DIR", conflicts_with_all = ["from", "execute"])]
     collect: Option<PathBuf>,
-    /// Directory with the reports of all nodes; without it, only the nodes of --config take part
+    /// Directory with the reports of all nodes; without it, only the --config nodes are included
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
-    /// IDs of the nodes that are lost for good; --execute requires all others to take part
+    /// IDs of the permanently lost nodes; --execute requires a report from every other node
     #[arg(long, value_name = "IDS", value_delimiter = ',', conflicts_with = "collect")]
     without: Vec<i32>,
-    /// How long the existing remote segments outlast retention and topic deletion
+    /// How long to protect the existing remote segments from retention and topic deletion
     #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "from", value_parser = crate::shared::units::deletion_delay)]
     deletion_delay: Duration,
     /// Apply the plan instead of only showing it
@@ -105,7 +105,8 @@ pub(super) fn recover(args: &RecoverArgs, out: &mut Out) -> Outcome {
 fn check_absent(plan: &Plan, without: &[i32]) -> Outcome {
     if let Some(id) = plan.reports.iter().map(Report::node_id).find(|id| without.contains(&id.0)) {
         return Err(Failure::Failed(format!(
-            "--without names node {id}, which takes part; remove its report or its ID"
+            "--without names node {id}, but the recovery includes that node; remove its report, or \
+             remove its ID from --without"
         )));
     }
     let absent = plan.risks.get(&Risk::AbsentNode).map_or(&[][..], Vec::as_slice);
@@ -114,8 +115,8 @@ fn check_absent(plan: &Plan, without: &[i32]) -> Outcome {
     }
     let ids = absent.join(",");
     Err(Failure::Failed(format!(
-        "node(s) {ids} take no part, so nothing was changed; pass their reports with --from, or add \
-         --without {ids} if they are lost for good"
+        "node(s) {ids} have no report, so nothing was changed; pass their reports with --from, or add \
+         --without {ids} if they are permanently lost"
     )))
 }
 

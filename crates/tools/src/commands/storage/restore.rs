@@ -31,7 +31,7 @@ use crate::shared::store::watch;
 pub(crate) const EXAMPLES: &str = "\
 The command verifies the whole backup before it writes anything. The log directories must be empty
 or absent. Existing data is never overwritten. A single node continues with new leader epochs and
-producer IDs. The restored nodes of a cluster need `ottla storage recover` for that.
+producer IDs. In a multi-node cluster, run `ottla storage recover` after the restore to get them.
 
 Examples:
   ottla storage restore --from /backup/monday
@@ -44,7 +44,7 @@ const PLACEHOLDER: &str = "version=incomplete restore: empty this directory and 
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("unknowns", |unknowns| {
-    let help = "With `store`, continue even if the store cannot show whether the original node is running";
+    let help = "Pass `store` to continue even if remote storage does not show whether the original node is running";
     unknowns.help(help).hide_possible_values(true)
 }))]
 pub(crate) struct RestoreArgs {
@@ -60,7 +60,7 @@ pub(crate) struct RestoreArgs {
     /// Restore a backup with tiered topics; no other cluster may use the configured remote storage
     #[arg(long, conflicts_with = "verify_only")]
     take_over_remote_storage: bool,
-    /// Take the remote storage over even if this cluster's original node is running, without watching it first
+    /// Take over the remote storage without checking whether the original node of the named cluster is still running
     #[arg(
         long,
         value_name = "CLUSTER_ID",
@@ -68,7 +68,7 @@ pub(crate) struct RestoreArgs {
         allow_hyphen_values = true
     )]
     ignore_running_cluster: Option<String>,
-    /// How long the existing remote segments outlast retention and topic deletion
+    /// How long to protect the existing remote segments from retention and topic deletion
     #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "verify_only", value_parser = crate::shared::units::deletion_delay)]
     deletion_delay: Duration,
     #[command(flatten)]
@@ -204,7 +204,8 @@ fn recover(
         Ok(stopped) if !stopped.report().has_metadata() => {}
         Ok(stopped) if !config.is_controller() || !stopped.report().peers().is_empty() => {
             warn(&[format!(
-                "node {node} is one of several. Unless the others have their current data, run \
+                "node {node} belongs to a multi-node cluster. Unless the other nodes \
+                 have their current data, run \
                  `ottla storage recover` on all nodes before you start any: only that advances the \
                  epochs and delays remote deletions"
             )]);

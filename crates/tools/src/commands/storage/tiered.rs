@@ -69,8 +69,9 @@ pub(super) fn check_independent(manifest: &Manifest, listing: &Listing) -> Outco
     }
     Err(Failure::Failed(
         "nothing was restored, because the backup has tiered topics: the restored node would delete \
-         remote segments that the original node may still use. Retire the original node for good, \
-         or configure a copy of its remote storage, and add --take-over-remote-storage"
+         remote segments that the original node may still use. Shut down the original node \
+         permanently, or configure a copy of its remote storage; then \
+         add --take-over-remote-storage"
             .to_owned(),
     ))
 }
@@ -107,7 +108,8 @@ pub(super) fn check_retired(
     match block_on(watch::is_broker_running(config, cluster, BrokerId(node), &topics))? {
         Ok(false) => Ok(()),
         Ok(true) => Err(Failure::Failed(format!(
-            "nothing was restored, because node {node} of the topics' owner is running and has just changed \
+            "nothing was restored, because node {node} of the cluster that owns the topics is \
+             running and has just changed \
              its objects in remote storage. For a drill, configure a copy of the store. Otherwise stop that \
              node, or add --ignore-running-cluster {cluster}"
         ))),

@@ -32,7 +32,7 @@ pub(crate) struct Args {
     /// Topic setting; may be repeated
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
     configs: Vec<(String, String)>,
-    /// Succeed if the topic already exists; a warning names its differences
+    /// Succeed if the topic already exists; warn if it differs from the given options
     #[arg(long)]
     if_not_exists: bool,
     /// Validate the request without creating the topic

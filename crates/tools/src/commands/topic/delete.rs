@@ -30,8 +30,8 @@ pub(crate) struct Args {
     /// Topic names
     #[arg(required_unless_present = "matching", value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Select the topics whose whole name matches this regular expression, except internal topics and
-    /// the schema registry's; a dry run without --execute
+    /// Select the topics whose whole name matches this regular expression, except internal topics and the schema
+    /// registry's topic; nothing is deleted without --execute
     #[arg(short, long, value_name = "PATTERN", conflicts_with = "topics")]
     matching: Option<String>,
     /// Only show what would be deleted

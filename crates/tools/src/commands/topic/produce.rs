@@ -55,7 +55,7 @@ pub(crate) struct Args {
     /// Key for every record
     #[arg(short, long)]
     key: Option<String>,
-    /// Separator between key and value in text input, whose empty lines are then skipped
+    /// Separator between key and value in text input; with it, empty lines are skipped
     #[arg(short = 's', long, value_name = "TEXT", conflicts_with = "key")]
     key_separator: Option<String>,
     /// Header to add to every record; may be repeated

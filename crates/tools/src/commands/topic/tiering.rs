@@ -47,7 +47,7 @@ impl Sizes {
         let mut sizes = Self::default();
         // Check the permission first, because a denied request raises a health issue.
         if !by_leader.is_empty() && matches!(cluster.may_describe_cluster().await, Ok(false)) {
-            warn("the sizes of tiered topics are unknown: they need Describe on the cluster");
+            warn("the sizes of tiered topics are unknown: the user needs Describe on the cluster");
             return sizes;
         }
         for (leader, partitions) in by_leader {

@@ -134,8 +134,8 @@ impl Throttles {
                 OwnRates::Hidden if !is_known => {
                     if self.applied.insert(id, rate).is_none() {
                         warn(&format!(
-                            "broker {id} keeps its own throttle rate: it hides the value, which \
-                             could therefore not be restored"
+                            "broker {id} keeps its own throttle rate: the broker does not report \
+                             the value, so the CLI could not restore it after a change"
                         ));
                     }
                 }

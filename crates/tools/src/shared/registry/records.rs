@@ -45,7 +45,7 @@ pub(crate) struct EncodeArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct DecodeArgs {
-    /// Print the keys and values that name a schema as JSON
+    /// Decode the keys and values that carry a schema ID, and print them as JSON
     #[arg(long)]
     decode: bool,
     #[command(flatten)]
@@ -269,14 +269,14 @@ impl PartDecoder<'_> {
             (Some(Err(first)), Ok(json)) => {
                 if !std::mem::replace(&mut self.has_reported_fallback, true) {
                     print_error(format_args!(
-                        "ottla: warning: a record seems to name its schema, but {first}; it and any further such \
+                        "ottla: warning: a record seems to carry a schema ID, but {first}; it and any further such \
                          records are decoded with the given schema"
                     ));
                 }
                 Ok(json)
             }
             (_, Err(reason)) if self.framed.is_none() && has_prefix(data) => {
-                Err(format!("{reason}; it seems to name a schema, so pass --decode"))
+                Err(format!("{reason}; it seems to carry a schema ID, so pass --decode"))
             }
             (_, decoded) => decoded,
         })
@@ -359,7 +359,7 @@ impl Decoder<'_> {
                 ""
             };
             print_error(format_args!(
-                "ottla: warning: {partition}: the value at offset {offset} names no schema, although the \
+                "ottla: warning: {partition}: the value at offset {offset} carries no schema ID, although the \
                  subject {topic}-value exists{rest}"
             ));
         }

@@ -12,13 +12,13 @@ use crate::failure::{Failure, Outcome, failed, file_error};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct UnframedArgs {
-    /// Decode values that do not name a schema with this registered one; MESSAGE selects a Protobuf message
+    /// Decode values that carry no schema ID with this registered schema; MESSAGE selects a Protobuf message
     #[arg(long, value_name = "SUBJECT[@VERSION][#MESSAGE]")]
     value_schema: Option<String>,
     /// The same for keys
     #[arg(long, value_name = "SUBJECT[@VERSION][#MESSAGE]")]
     key_schema: Option<String>,
-    /// Decode values that do not name a schema with this .proto or .avsc file; needs no registry
+    /// Decode values that carry no schema ID with this .proto or .avsc file; needs no registry
     #[arg(long, value_name = "FILE[#MESSAGE]", conflicts_with = "value_schema")]
     value_schema_file: Option<String>,
     /// The same for keys

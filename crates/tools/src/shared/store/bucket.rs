@@ -172,7 +172,7 @@ impl Bucket {
             .map_or_else(|| format!("{prefix}{name}"), |id| cluster::key(prefix, id, &name));
         let found = self.handle.try_conditions(&key).map_err(store_failure);
         if let Err(failure) = self.delete(vec![key.clone()]).await {
-            warn(&format!("{key} may remain, and nothing needs it: {failure}"));
+            warn(&format!("{key} may remain in the store, and is safe to delete: {failure}"));
         }
         found
     }

@@ -27,7 +27,8 @@ pub(crate) enum Unknown {
 /// The unknowns that the operator accepts.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Accepted {
-    /// Continue without this evidence, which an earlier failure has named; may be repeated
+    /// Continue although the check NAME is inconclusive; the error message gives the
+    /// name; may be repeated
     #[arg(long = "accept-unknown", value_name = "NAME", value_delimiter = ',')]
     unknowns: Vec<Unknown>,
 }

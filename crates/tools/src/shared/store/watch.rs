@@ -24,7 +24,7 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(300);
 pub(crate) fn blind_spot(interval: Duration) -> Option<String> {
     (interval > WATCH_MAX).then(|| {
         format!(
-            "the owner writes its catalog only every {} s, so a watch of {} s cannot tell whether it is running",
+            "the owner writes its catalog only every {} s, so watching it for {} s cannot tell whether it is running",
             interval.as_secs(),
             WATCH_MAX.as_secs()
         )

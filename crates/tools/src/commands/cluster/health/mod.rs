@@ -27,8 +27,8 @@ pub(super) struct Args {
     /// Check only whether this node is safe to stop
     ///
     /// A node is safe to stop if no partition would lose its leader or fall below
-    /// min.insync.replicas, the controller quorum would keep its majority, and a node that
-    /// still serves could rejoin with its TLS keys.
+    /// min.insync.replicas, the controller quorum would keep its majority, and, if the node is
+    /// still serving, its TLS files would let it rejoin after a restart.
     #[arg(short, long, value_name = "ID")]
     node: Option<i32>,
     /// Wait until the check passes; the default duration is 10 minutes

@@ -56,10 +56,11 @@ pub(super) async fn before_format(
         let what = format!("the only replica of {} was on the lost disk", list(&unreplicated));
         if !args.allow_data_loss {
             return Err(Failure::Failed(format!(
-                "{what}; mount or restore that disk, or add --allow-data-loss to start them empty"
+                "{what}; mount or restore that disk, or add --allow-data-loss to recreate those \
+                 partitions empty"
             )));
         }
-        warn(&format!("{what}, so they start empty"));
+        warn(&format!("{what}, so those partitions start empty"));
     }
     if !leaderless.is_empty() {
         let what = format!(

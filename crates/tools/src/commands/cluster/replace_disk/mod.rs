@@ -222,7 +222,7 @@ mod tests {
             (vec![down(1, old), up(2, old), up(3, old)], vec![], "Ok(Wait"),
             (vec![down(1, old), up(2, old), up(3, old)], vec![lagging(1, new)], "Ok(Wait"),
             (vec![down(1, old), up(2, old), up(3, old)], vec![up(1, new)], "Ok(Remove"),
-            (vec![down(1, old), up(2, old), down(3, old)], vec![up(1, new)], "no majority"),
+            (vec![down(1, old), up(2, old), down(3, old)], vec![up(1, new)], "not a majority"),
             (vec![up(1, old), up(2, old), up(3, old)], vec![up(1, new)], "another process"),
             (vec![up(2, old)], vec![lagging(1, new)], "Ok(Wait"),
             (vec![up(2, old)], vec![up(1, new)], "Ok(Add"),

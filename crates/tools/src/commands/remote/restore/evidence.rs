@@ -61,8 +61,8 @@ fn hidden_owner(restore: &Restore<'_>, plan: &Plan<'_>) -> Option<String> {
     let is_own_takeover = source.takeover().map_or(plan.is_resumed(), |it| it.successor == own);
     let are_all_fenced = source.describer().is_some() && source.owner().is_none();
     (are_all_fenced && !is_own_takeover).then(|| {
-        "a cluster has taken it over and written no catalog here, so that cluster may have later \
-         records, and may not be fenced"
+        "another cluster has taken it over and written no catalog under this key prefix, so that \
+         cluster may have later records, and this restore might not fence it"
             .to_owned()
     })
 }

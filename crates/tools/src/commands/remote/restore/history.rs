@@ -110,7 +110,8 @@ pub(super) async fn plan<'a>(
         && let Some(other) = ignored.iter().find_map(|it| known.get(it.stored.id))
     {
         return Ok(Err(format!(
-            "the cluster already has {other} of another history; choose that one, or use a new cluster"
+            "the cluster already has {other} of another history; choose that history with --history, or restore to a \
+             new cluster"
         )));
     }
     let mut chain = Chain { leader_epoch_max, ..Chain::plan(kept, head, &all.expected) };
@@ -231,7 +232,7 @@ pub(super) async fn retain_own<'a>(
             && !comparer.matches_leader(cluster, name, claim.segment.id, local).await?
         {
             conflict.get_or_insert_with(|| {
-                format!("{} holds other records than the leader", claim.segment)
+                format!("{} holds records that differ from the leader's log", claim.segment)
             });
             foreign.insert(claim.segment.id);
         }

@@ -50,9 +50,10 @@ Records keep their offsets, and segments stay in the store. The cluster must use
 default the topics are read-only and no object changes, so a drill is safe beside the original
 cluster. With --take-ownership they accept records, and other clusters stop copying and deleting
 their segments; the command first watches the owner's objects for up to a minute, and fails if they
-change. Retention is unlimited until you confirm it. For a topic that the cluster already has, the
-command rebuilds the missing entries of __remote_log_metadata, and --take-ownership takes it back.
-It can be repeated after an interruption. See docs/REMOTE-RESTORE.md.
+change. Retention is unlimited until you set it with the command that the output shows. For a topic
+that the cluster already has, the command rebuilds the missing entries of __remote_log_metadata;
+if another cluster has taken that topic over, --take-ownership takes it back. After an interruption,
+run the command again. See docs/REMOTE-RESTORE.md.
 
 Examples:
   ottla remote restore --all --config server.properties --dry-run --verify
@@ -69,19 +70,21 @@ pub(super) struct Args {
     all: bool,
     #[command(flatten)]
     store: StoreArgs,
-    /// Choose among topics of the same name; may be repeated
+    /// ID of the topic to restore if several have the same name; may be repeated
     #[arg(long = "topic-id", value_name = "ID", allow_hyphen_values = true)]
     topic_ids: Vec<Uuid>,
-    /// Restore only the topics of this cluster; --all requires it if several share the key prefix
+    /// Restore only the topics of the named cluster; required with --all if several clusters
+    /// share the key prefix
     #[arg(long, value_name = "CLUSTER_ID", allow_hyphen_values = true)]
     source_cluster: Option<String>,
-    /// Resolve conflicting segments: `latest`, or the ID of a partition's last segment; may be repeated
+    /// Which log to restore if a partition's segments conflict: `latest`, or the ID of that log's last
+    /// segment; may be repeated
     #[arg(long = "history", value_name = "HISTORY", allow_hyphen_values = true)]
     histories: Vec<history::Choice>,
     /// Let this cluster append to the topics and delete their objects, in place of the original one
     #[arg(long, conflicts_with = "name")]
     take_ownership: bool,
-    /// Take ownership from this cluster even if it is running, without watching it first
+    /// Take ownership from the named cluster without checking whether it is still running
     #[arg(
         long,
         value_name = "CLUSTER_ID",
@@ -89,7 +92,7 @@ pub(super) struct Args {
         allow_hyphen_values = true
     )]
     fence_running_cluster: Option<String>,
-    /// How long after the takeover the restored objects outlast retention and topic deletion
+    /// How long after the takeover to protect restored objects from retention and topic deletion
     #[arg(long, value_name = "DURATION", default_value = "3d", requires = "take_ownership", value_parser = crate::shared::units::deletion_delay)]
     deletion_delay: Duration,
     /// Restore a single topic read-only under this name; group offsets are not restored
@@ -136,7 +139,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     select::check_usage(args)?;
     let bucket = &Bucket::open(&args.store).await?;
     if !args.allow_incomplete {
-        let advice = "restore the object, or add --allow-incomplete to do without it";
+        let advice = "restore the object, or add --allow-incomplete to continue without it";
         require_none(
             &bucket.damage,
             "nothing was restored, because the catalog is incomplete",
@@ -192,7 +195,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let advice = if args.allow_incomplete || report.has_own_remedies() {
         "see docs/REMOTE-RESTORE.md for the remedies"
     } else {
-        "fix the cause and run the command again, or add --allow-incomplete to accept a loss"
+        "fix the cause and run the command again, or add --allow-incomplete to accept data loss"
     };
     require_none(&problems, "the restore is incomplete", advice).and(printed)
 }

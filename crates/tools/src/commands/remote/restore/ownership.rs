@@ -28,7 +28,7 @@ use crate::time::show_millis;
 /// The name of an owner that writes no catalog, such as a Kafka cluster.
 const UNKNOWN_CLUSTER: &str = "unknown";
 pub(super) const LOST_RACE: &str =
-    "another cluster has taken it over meanwhile; run the command on only one";
+    "another cluster has taken it over meanwhile; restore the topic to only one cluster";
 
 /// The store at the end of the wait, which all topics share.
 pub(super) struct Watch {
@@ -173,8 +173,8 @@ pub(super) async fn confirm(
             Ok(store_id.is_none().then(|| "the brokers have recorded no store identity".to_owned()))
         });
         let problem = established.await.err().and_then(|failure| {
-            let finding = format_args!("another takeover may not fence this cluster: {failure}");
-            restore.args.accepted.problem(Unknown::Identity, finding, "then repeat the command")
+            let finding = format_args!("a later takeover might not fence this cluster: {failure}");
+            restore.args.accepted.problem(Unknown::Identity, finding, "wait and repeat the command")
         });
         if let Some(message) = problem {
             return Ok(Some(Problem::MissingEvidence(message)));

@@ -109,7 +109,8 @@ impl<'a> Plan<'a> {
             report.notes.extend(restore.brokers.use_other_prefix().then(|| {
                 format!(
                     "topic {name}: the restored objects must stay in {}, but new segments get another key \
-                     prefix. A later restore needs a copy of all under that one, and an undo cannot fence this cluster",
+                     prefix. Before a later restore, copy all objects to the new prefix. If the original cluster takes \
+                     the topic back, it cannot fence this cluster",
                     restore.bucket.location()
                 )
             }));
@@ -131,7 +132,7 @@ impl<'a> Plan<'a> {
         let (ms, condition) = match self.definition.settings.get(KEY).and_then(|it| limit(it)) {
             Some(ms) => (ms, "with"),
             None if restore.args.take_ownership => {
-                (limit(self.source.setting(KEY)?)?, "once you confirm")
+                (limit(self.source.setting(KEY)?)?, "once you set")
             }
             None => (limit(self.source.setting(KEY)?)?, "while the owner runs with"),
         };
@@ -189,7 +190,8 @@ impl<'a> Plan<'a> {
             return Ok(None);
         }
         if restore.brokers.tombstones.contains_key(&id) {
-            return Ok(Some("this cluster has deleted it, and would delete its segments; restore it to a new cluster, or read-only and back it up before the deletion delay ends".to_owned()));
+            return Ok(Some("this cluster has deleted it, and would delete its segments; restore it to a new cluster, \
+                or restore it read-only and back it up before the deletion delay ends".to_owned()));
         }
         let mut probe = self.definition.clone();
         if self.existing.is_some() {

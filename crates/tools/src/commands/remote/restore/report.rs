@@ -153,7 +153,8 @@ impl Report {
             (has(State::Planned) || has(State::ReadOnly) || has(State::Restored), NEVER_STORED),
             (
                 has(State::ReadOnly),
-                "No object was changed, so their owner's retention and topic deletion still remove them. To keep the \
+                "No object was changed, so the cluster that owns the objects still removes them through retention or \
+                 topic deletion. To keep the \
                  records, run `ottla topic backup`. To append to the topics, add --take-ownership.",
             ),
             (self.is_dry_run, "Nothing was changed: this was a dry run."),
@@ -232,7 +233,7 @@ impl TopicReport {
         lines.extend(
             self.confirm_retention
                 .iter()
-                .map(|command| format!("topic {topic}: to confirm its retention, run `{command}`")),
+                .map(|command| format!("topic {topic}: to set its retention, run `{command}`")),
         );
         lines
     }

@@ -228,7 +228,7 @@ fn cause(topic: &TopicRecord<'_>) -> &'static str {
         TopicStatus::Deleted => "was deleted",
         TopicStatus::Untiered if is_compacted => "was compacted",
         TopicStatus::Untiered => "was not tiered",
-        TopicStatus::Tiered | TopicStatus::Unknown => "is skipped under another of its ids",
+        TopicStatus::Tiered | TopicStatus::Unknown => "has another topic id, which is skipped",
     }
 }
 

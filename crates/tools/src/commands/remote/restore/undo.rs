@@ -118,7 +118,7 @@ pub(super) async fn take_back(
         match ownership::confirm(restore, cluster, source.id).await? {
             Some(objection) => report.reject(objection),
             None => report.notes.push(format!(
-                "topic {}: this cluster owns it again; delete it in the other one",
+                "topic {}: this cluster owns it again; delete the topic in the other cluster",
                 source.name
             )),
         }
@@ -152,7 +152,8 @@ async fn objection(
         Some(_) => accepted.problem(
             Unknown::Appends,
             format_args!(
-                "the new owner is not describing the partitions of {name}, so it may have records \
+                "the new owner is not updating its catalog for the partitions of {name}, \
+                 so it may have records \
                  that the store does not show"
             ),
             "check the topic in that cluster, delete it there, and keep that cluster running",
@@ -160,8 +161,8 @@ async fn objection(
         None => accepted.problem(
             Unknown::Owner,
             format_args!(
-                "the new owner of {name} has written no catalog here, so its appends are unknown. With \
-                 another key prefix it cannot be fenced, and must never run again"
+                "the new owner of {name} has written no catalog under this key prefix, so its appends are unknown. If \
+                 that cluster uses another key prefix, it cannot be fenced, and must never run again"
             ),
             "finish its takeover and keep it running",
         ),

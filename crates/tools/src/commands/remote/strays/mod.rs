@@ -76,7 +76,8 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let mut printed = out.rows(&columns, rows(&strays, args.execute));
     if !args.execute && strays.iter().any(|stray| stray.protection.is_none()) {
         printed = printed
-            .and(out.note("\nNothing was deleted: that needs --delete TOPIC_ID and --execute."));
+            .and(out.note("\nNothing was deleted: add --delete TOPIC_ID and --execute to delete \
+                segments."));
     }
     let kept: BTreeSet<_> = strays.iter().filter_map(|stray| stray.protection).collect();
     if args.execute && !kept.is_empty() {
@@ -85,7 +86,8 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             Vec::from_iter(kept).join("; ")
         )));
     }
-    require_none(&bucket.damage, "the claims of other clusters are unknown", "restore the object")
+    require_none(&bucket.damage, "failed to check whether other clusters use these \
+        segments", "restore the object")
         .and(printed)
 }
 

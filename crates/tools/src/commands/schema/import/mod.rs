@@ -22,7 +22,7 @@ use crate::failure::{Failure, Outcome, failed};
 use crate::io::output::Out;
 
 pub(super) const EXAMPLES: &str = "\
-Repeat the command to continue after an interruption, or to copy what the source has gained.
+Repeat the command to continue after an interruption, or to copy later additions to the source.
 It removes nothing from the destination. The exit code is 1 if there is a conflict.
 
 Examples:
@@ -45,7 +45,7 @@ pub(super) struct Args {
     /// Also change the configs and modes that apply to the destination's own schemas
     #[arg(long)]
     overwrite_settings: bool,
-    /// Also copy the config and mode of this subject without versions; may be repeated
+    /// Also copy the config and mode of this subject, even if it has no versions; may be repeated
     #[arg(long, value_name = "SUBJECT")]
     settings_of: Vec<String>,
 }

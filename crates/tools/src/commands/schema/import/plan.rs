@@ -113,7 +113,8 @@ impl<'a> Plan<'a> {
             }
         }
         if let Some(first) = reprinted.first() {
-            self.warnings.push(format!("the destination stores {} version(s) in its own layout and so with other GUIDs, such as {first}", reprinted.len()));
+            self.warnings.push(format!("the destination stores {} version(s) with different formatting, and therefore \
+                with different GUIDs, such as {first}", reprinted.len()));
         }
         contested
     }

@@ -34,7 +34,8 @@ const ROWS_MAX: usize = 20;
 pub(super) struct Args {
     #[command(flatten)]
     source: SourceArgs,
-    /// Assume this ottla.schema.registry.* setting in place of the brokers'; may be repeated
+    /// Run the check with this ottla.schema.registry.* setting instead of the brokers'
+    /// value; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = server::parse_override)]
     overrides: Vec<(String, String)>,
     /// Origin of a web page that calls the registry, to check CORS for; may be repeated

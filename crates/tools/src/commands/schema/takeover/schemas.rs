@@ -13,8 +13,8 @@ use crate::commands::schema::rest::{Rest, parse_deadline};
 use crate::failure::Outcome;
 use crate::io::output::cell;
 
-const MISMATCH: &str = "check ottla.schema.registry.topic and that the user may read all subjects, and repeat the check; \
-     if the topic has lost records, use a new one and `ottla schema import`";
+const MISMATCH: &str = "check that ottla.schema.registry.topic is correct and that the user may read all subjects, and \
+    repeat the check; if the topic has lost records, use a new topic and run `ottla schema import`";
 /// Stands for a subject that has no versions yet.
 const NEW_SUBJECT: &str = "ottla check-takeover";
 
@@ -23,7 +23,8 @@ pub(super) fn parsing(registry: &OfflineRegistry, stored: &Inventory) -> Check {
         Check::new(format!("{} version(s) parse with their references", stored.versions.len()));
     for slot in stored.versions.keys() {
         if let Err(reason) = registry.reprint(&slot.subject, slot.number, &parse_deadline()) {
-            check.differs(reason, "Ottla serves such a version, but cannot decode with it or check against it; to evolve its subject, soft-delete it or set the level NONE");
+            check.differs(reason, "Ottla serves such a version, but cannot decode with it or check against it; to evolve its subject, soft-delete it or \
+                set the compatibility level to NONE");
         }
     }
     check

@@ -70,7 +70,7 @@ impl ServerSettings {
         let serves = |broker: &Self| !broker.get(LISTENER).is_empty();
         let serving = brokers.iter().filter(|broker| serves(broker)).count();
         let mut check = Check::new(format!(
-            "{serving} of {} broker(s) have {LISTENER}; {} setting(s) are assumed",
+            "{serving} of {} broker(s) have {LISTENER}; {} setting(s) are overridden with --set",
             brokers.len(),
             self.0.len()
         ));

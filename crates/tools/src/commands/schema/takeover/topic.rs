@@ -125,7 +125,7 @@ impl Sink for Replay<'_> {
         if let Err(reason) = self.registry.replay(key, value, record.offset.0) {
             self.check.differs(
                 format!("Ottla skips offset {}: {reason:.1000}", record.offset),
-                "no setting loads a skipped record; make sure that no client needs it",
+                "Ottla cannot load this record with any setting; make sure that no client needs it",
             );
         }
         if self.check.differences.len() > SKIPPED_MAX {

@@ -65,7 +65,7 @@ pub(super) fn report_hidden(items: &str, has_wildcard: bool, skipped: &mut Vec<S
     if has_wildcard {
         warn(&[format!(
             "the backup omits any {items} that a Deny ACL hides from the user; allow Describe on \
-             the cluster to have that checked"
+             the cluster so that the backup can detect this"
         )]);
     } else {
         skipped.push(format!(

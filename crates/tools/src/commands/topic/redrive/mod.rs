@@ -54,7 +54,7 @@ partition. After a crash, the next run can write up to 100 records a second time
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("decode", |decode| {
-    decode.help("Decode the keys and values that name a schema, so that --where can compare their fields")
+    decode.help("Decode the keys and values that carry a schema ID, so that --where can compare their fields")
 }))]
 pub(crate) struct Args {
     /// The topic with the dead letters
@@ -78,7 +78,7 @@ pub(crate) struct Args {
     /// Write only matching records, as `topic consume --where` selects them
     #[arg(long = "where", visible_alias = "filter", value_name = "CONDITIONS")]
     filter: Option<Condition>,
-    /// Dead letters to pass over without writing them; may be repeated
+    /// Offsets in the dead-letter topic to skip; may be repeated
     #[arg(long, value_name = "PARTITION:OFFSET[-LAST]", value_delimiter = ',')]
     skip: Vec<Skip>,
     /// Write to a compacted topic, where an old record replaces the newer value of its key

@@ -143,11 +143,13 @@ impl Report {
             ),
             Source::UncheckedCopy => (
                 &mut self.unchecked,
-                "may not be read, so the record is written even if its transaction was aborted",
+                "is not readable by this user, \
+                 so the record is written even if its transaction was aborted",
             ),
             Source::SerializedCopy => (
                 &mut self.serialized_again,
-                "is gone, is another record, or may not be read, so the record is Spring's copy, which may have other \
+                "is gone, is another record, or is not readable by this user, \
+                 so the record is Spring's copy, which may have other \
                  bytes or fewer fields",
             ),
         };
@@ -226,7 +228,7 @@ impl Report {
         if self.is_dry_run {
             format!("{text}. Nothing was changed.")
         } else {
-            format!("{text}. Group {} has the progress.", self.group)
+            format!("{text}. The progress is stored in group {}.", self.group)
         }
     }
 }

@@ -88,8 +88,8 @@ impl Case<'_> {
                         source: Source::Original,
                     }),
                     Visibility::Aborted => Verdict::Lost(format!(
-                        "its original at {place} belongs to an aborted transaction, and read_committed consumers would \
-                     receive a copy"
+                        "its original at {place} belongs to an aborted transaction, so a redrive would expose an \
+                         aborted record to read_committed consumers"
                     )),
                     Visibility::Undecided => Verdict::Blocked(format!(
                         "its original at {place} belongs to a transaction that may still be aborted; wait until the \

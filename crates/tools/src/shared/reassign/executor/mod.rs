@@ -168,7 +168,7 @@ impl Run<'_> {
             |partition: &TopicPartition| is_balance || changed.contains_key(partition);
         leaders::elect(self.cluster, &view.layout, is_selected).await?;
         if review.is_blocked() {
-            Err(review.reject(view, "all others are in place"))
+            Err(review.reject(view, "all other partitions have their target replicas"))
         } else {
             Ok(())
         }
@@ -310,7 +310,7 @@ impl Run<'_> {
             return Ok(());
         }
         self.keeps_moves = is_moving;
-        Err(Failure::Failed("--wait has passed; repeat this command to continue".to_owned()))
+        Err(Failure::Failed("--wait timed out; repeat this command to continue".to_owned()))
     }
 
     /// The ongoing reassignments that this run started or adopted.
