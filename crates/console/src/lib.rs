@@ -5,7 +5,6 @@
 //! - `serve` runs each request within the memory `budget`, on `workers` if it is heavy.
 //! - `auth` authenticates requests and logins, `sessions` holds the sessions, and `audit` reports logins and
 //!   changes.
-//! - `acl_check` validates new ACLs, also for the CLI.
 //! - `transport` sends Kafka requests as the authenticated user.
 //! - `reports` collects the data that only one node has; `cluster` gathers and caches it from all brokers.
 //! - `sampler` records throughput and lag, and `history` keeps the last hour.
@@ -14,8 +13,6 @@
 //! The console has no permissions of its own. Every read and change is either a Kafka request in the user's
 //! name or checked against the brokers' ACLs.
 
-#[doc(hidden)]
-pub mod acl_check;
 mod admin_api;
 pub mod api;
 mod audit;

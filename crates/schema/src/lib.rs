@@ -3,9 +3,12 @@
 //! - [`Schema`] parses, prints and compares schemas as Confluent's registry does. It does no I/O.
 //! - [`records`] decodes and encodes keys and values with the schemas of a registry.
 //! - [`subject`] interprets the names of subjects.
+//! - [`acl_check`] validates new ACLs, whose topic names may also name subjects.
 //!
 //! This crate is internal to Ottla, and its interface may change in any release.
 
+#[doc(hidden)]
+pub mod acl_check;
 mod avro;
 mod budget;
 mod json;

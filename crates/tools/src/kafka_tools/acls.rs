@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_console::acl_check;
+use ottla_schema::acl_check;
 use ottla_protocol::Uuid;
 use ottla_security::acl::CLUSTER_NAME;
 use ottla_security::{ANY, Acl, Filter, MATCH, Operation, PatternType, Permission, ResourceType};

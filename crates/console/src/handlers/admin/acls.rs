@@ -4,11 +4,11 @@ use axum::http::StatusCode;
 use ottla_client::admin::acls::{ANY_FILTER, exact_filter, supported_operations};
 use ottla_metadata::Image;
 use ottla_protocol::Uuid;
+use ottla_schema::acl_check;
 use ottla_security::{Acl, Operation, PatternType, Permission, Resource, ResourceType};
 use serde::Deserialize;
 
 use super::{Context, Handled, check_confirmed, check_length, check_required, rejection};
-use crate::acl_check;
 use crate::admin_api::{AclRow, Acls, Changed};
 use crate::audit::Change;
 use crate::error::ApiError;

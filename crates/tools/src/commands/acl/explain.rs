@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use ottla_console::acl_check;
+use ottla_schema::acl_check;
 use ottla_security::acl::EVERY_NAME;
 use ottla_security::{
     Acl, Ask, Authorizer, Decision, Filter, MATCH, Operation, PatternType, Reason, Resource, Rules,

@@ -3,7 +3,7 @@
 mod explain;
 mod syntax;
 
-use ottla_console::acl_check;
+use ottla_schema::acl_check;
 use ottla_security::{Acl, Filter, MATCH, Permission};
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! Converts between ACLs and the `USER OPERATION TYPE NAME` syntax of `ottla acl`.
 
-use ottla_console::acl_check;
+use ottla_schema::acl_check;
 use ottla_protocol::Uuid;
 use ottla_security::acl::{CLUSTER_NAME, EVERY_NAME};
 use ottla_security::{Acl, Operation, PatternType, Permission, ResourceType};

@@ -1,9 +1,10 @@
 //! Validates ACLs for the console and the CLI. Topic ACLs also guard schema subjects, whose names are free text.
 
 use ottla_client::admin::validate::{self, Validated};
-use ottla_schema::subject;
 use ottla_security::acl::EVERY_NAME;
 use ottla_security::{Acl, Operation, PatternType, ResourceType};
+
+use crate::subject;
 
 const SCHEMA_EXTENSIONS: [&str; 3] = ["proto", "avsc", "json"];
 
