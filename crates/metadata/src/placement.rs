@@ -33,8 +33,8 @@ pub enum PlacementError {
     /// leader.
     #[error("all {0} brokers are fenced or cordoned; at least one must be available")]
     AllFenced(usize),
-    /// No broker is registered.
-    #[error("no broker is registered")]
+    /// No broker is registered, or every registered broker is cordoned.
+    #[error("no broker is registered, or all brokers are cordoned")]
     NoBrokers,
 }
 

@@ -244,7 +244,7 @@ fn confirm(question: &str, out: &mut Out) -> Outcome<bool> {
     out.flush()?;
     let mut response = String::new();
     match std::io::stdin().read_line(&mut response) {
-        Ok(0) => Err(failed("failed to read a confirmation, so no ACL was removed; add --force")),
+        Ok(0) => Err(failed("failed to read a confirmation, so these ACLs were not removed; add --force")),
         Ok(_) => Ok(response.trim().eq_ignore_ascii_case("y")),
         Err(error) => Err(failed(format!("standard input: {error}"))),
     }
