@@ -180,9 +180,14 @@ fn the_offsets_of_a_share_group_are_not_deleted_for_a_denied_topic() {
         topics: vec![topic],
         ..Default::default()
     };
-    // The first request creates the share coordinator's topic.
-    admin.call(&node, 0, &alteration);
-    assert_eq!(admin.call(&node, 0, &alteration).responses[0].partitions[0].error_code, 0);
+    admin.ask(&node, 0, &alteration);
+    // The request waits until the share coordinator's topic is created and loaded.
+    let altered = (0..100).find_map(|_| {
+        node.pass(100);
+        admin.settle(&node);
+        admin.answer::<m::AlterShareGroupOffsetsRequest>(0)
+    });
+    assert_eq!(altered.unwrap().responses[0].partitions[0].error_code, 0);
 
     allow(&node, "alice", DELETE, (GROUP, "g"));
     let topic = delete::DeleteShareGroupOffsetsRequestTopic {
